@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use tracing::Subscriber;
 use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, WorkerGuard};
 use tracing_appender::rolling::Rotation;
-use tracing_subscriber::filter::EnvFilter;
+use tracing_subscriber::filter::{EnvFilter, ParseError};
 use tracing_subscriber::fmt;
 use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::{Registry, reload};
@@ -40,18 +40,18 @@ crate::config_enum! {
 crate::config! {
     /// Keys of log output, the same for every role.
     pub struct LogConfig {
-        /// Least level that is written: off, error, warn, info, debug or trace; several parts by
-        /// comma set single modules, as in info,minimq_store=debug.
+        /// Lowest level that is logged: off, error, warn, info, debug or trace. Modules can have their own levels, for
+        /// example `info,minimq_store=debug`.
         level: LogFilter = LogFilter("info".to_owned()), "logLevel", mutable;
-        /// Form of a line: text or json.
+        /// Format of log lines: text or json.
         format: LogFormat = LogFormat::Text, "logFormat";
         /// Folder of log files; standard error if not set.
         folder: Option<PathBuf> = None, "logDir";
-        /// When a new file begins: size or daily.
+        /// When a new file is started in `logDir`: `size` (see `logMaxFileSize`) or `daily`.
         rotation: LogRotation = LogRotation::Size, "logRotation";
-        /// Size at which a new file begins.
+        /// Size at which a new file is started in `logDir`, bytes.
         max_file_size: ByteSize = ByteSize::mib(64), "logMaxFileSize", range(ByteSize(4096)..=ByteSize(1 << 40));
-        /// Number of files that are kept.
+        /// Number of files that are kept in `logDir`.
         max_files: u32 = 10, "logMaxFiles", range(1..=10_000);
     }
 }
@@ -130,7 +130,7 @@ impl Logging {
     /// [`LoggingError::Filter`]. The old level stays.
     pub fn set_level(&self, level: &LogFilter) -> Result<(), LoggingError> {
         let refused = || LoggingError::Filter(level.0.clone());
-        let filter = EnvFilter::try_new(&level.0).map_err(|_| refused())?;
+        let filter = filter_of(level).map_err(|_| refused())?;
         self.filter.reload(filter).map_err(|_| refused())
     }
 
@@ -139,6 +139,12 @@ impl Logging {
     pub fn dropped_lines(&self) -> usize {
         self.dropped.dropped_lines()
     }
+}
+
+/// The library openraft logs each request to a name server that is away. It is silent unless the filter names it; the
+/// name server logs what matters.
+fn filter_of(level: &LogFilter) -> Result<EnvFilter, ParseError> {
+    EnvFilter::try_new(format!("openraft=off,{}", level.0))
 }
 
 /// The filter of the process's log output.
@@ -150,7 +156,7 @@ static PROCESS: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 /// [`LoggingError::Filter`]. The old level stays.
 pub fn set_level(level: &LogFilter) -> Result<(), LoggingError> {
     let refused = || LoggingError::Filter(level.0.clone());
-    let filter = EnvFilter::try_new(&level.0).map_err(|_| refused())?;
+    let filter = filter_of(level).map_err(|_| refused())?;
     PROCESS.get().map_or(Ok(()), |handle| {
         handle.reload(filter).map_err(|_| refused())
     })
@@ -193,8 +199,8 @@ pub fn build(
 ) -> Result<(impl Subscriber + Send + Sync + 'static + use<>, Logging), LoggingError> {
     let (writer, worker, colours) = open(config, prefix)?;
     let dropped = writer.error_counter();
-    let filter = EnvFilter::try_new(&config.level.0)
-        .map_err(|_| LoggingError::Filter(config.level.0.clone()))?;
+    let filter =
+        filter_of(&config.level).map_err(|_| LoggingError::Filter(config.level.0.clone()))?;
     let (filter, handle) = reload::Layer::new(filter);
     let lines = match config.format {
         LogFormat::Text => fmt::layer().with_ansi(colours).with_writer(writer).boxed(),
@@ -290,6 +296,22 @@ mod tests {
             "{text}"
         );
         assert!(!text.contains('\x1b'), "no colours in a file");
+    }
+
+    #[test]
+    fn openraft_is_silent_unless_it_is_named() {
+        for (level, lines) in [("info", 0), ("off", 0), ("info,openraft=warn", 1)] {
+            let folder = tempdir().unwrap();
+            let config = config(&[&format!("logDir={}", folder.path().display())]);
+            let level = LogFilter::parse(level, Reading::Start).unwrap();
+            let (subscriber, logging) = build(&LogConfig { level, ..config }, "namesrv").unwrap();
+            tracing::subscriber::with_default(subscriber, || {
+                tracing::warn!(target: "openraft::core", "n1 is away");
+            });
+            drop(logging);
+            let text = fs::read_to_string(folder.path().join("namesrv.log")).unwrap();
+            assert_eq!(text.lines().count(), lines, "{text}");
+        }
     }
 
     #[test]

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_goes_though_somebody_still_writes() {
+    fn a_folder_is_removed_even_if_files_are_still_written() {
         let folder = TemporaryFolder::new().unwrap();
         let path = folder.path().to_owned();
         let writer = std::thread::spawn({

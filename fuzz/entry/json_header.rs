@@ -35,7 +35,7 @@ pub(crate) fn run(header: &[u8]) {
     );
 }
 
-/// The members, if this is JSON in the strict sense, of a command as the specification has it, not nested deeply.
+/// Returns the members if the input is strict JSON, has the form of a command header, and is not nested deeply.
 fn plain_command(header: &[u8]) -> Option<Map<String, Value>> {
     if header
         .iter()

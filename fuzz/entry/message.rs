@@ -108,7 +108,7 @@ pub(crate) fn properties_are_read_as_java_reads_them(data: &[u8]) {
     assert_eq!(appended.as_str().as_bytes(), joined);
 }
 
-/// Java's reading written down as the specification says it: split at 0x02, then at the first 0x01.
+/// A reference for the way Java reads properties: split at 0x02, then at the first 0x01.
 fn java_pairs(data: &[u8]) -> Vec<(&[u8], &[u8])> {
     data.split(|byte| *byte == 2)
         .filter_map(|piece| {

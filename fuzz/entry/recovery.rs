@@ -1,7 +1,7 @@
 //! Any damage to the files of a stopped store: opening it neither panics nor hangs, and no message is invented.
 //!
-//! The input is a program of damage. First byte: bit 0 leaves the `abort` file, bit 1 is SYNC_FLUSH. Then instructions of 7
-//! bytes: what is done, to which file (of all, in order), where (3 bytes), how many bytes or with what (2 bytes).
+//! The input describes the damage. In its first byte, bit 0 leaves the `abort` file and bit 1 chooses SYNC_FLUSH.
+//! Instructions of 7 bytes follow: operation, index of the file, offset (3 bytes), length or value (2 bytes).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -89,7 +89,7 @@ fn open(config: &StoreConfig, disk: &SimulatedDisk) -> Result<Store, minimq_stor
     Store::open_on(config, Arc::new(disk.clone()), StoreClock::System, |_| {})
 }
 
-/// Damages the files as the program says.
+/// Damages the files according to the instructions.
 fn damaged(mut program: &[u8], abort: bool) -> SimulatedDisk {
     let mut files = original().files.clone();
     if abort {
@@ -129,7 +129,7 @@ fn damaged(mut program: &[u8], abort: bool) -> SimulatedDisk {
                 .skip(from)
                 .take(operand % 64)
                 .for_each(|byte| *byte = b),
-            // A sector of another place: what a lost or misdirected write leaves.
+            // Copies a sector from elsewhere, like a lost or misdirected write.
             5 => {
                 let (from, to) = (from / 512 * 512, operand * 512 % len.max(1) / 512 * 512);
                 let sector: Vec<u8> = content.iter().skip(from).take(512).copied().collect();
@@ -154,7 +154,7 @@ fn damaged(mut program: &[u8], abort: bool) -> SimulatedDisk {
     disk
 }
 
-/// See the file's text.
+/// Damages a store as the input describes, opens it and checks its messages.
 pub(crate) fn run(data: &[u8]) {
     let (first, program) = data.split_first().unwrap_or((&0, &[]));
     let config = config(first & 2 != 0);
@@ -206,7 +206,7 @@ fn look_at(store: &Store) {
             continue;
         }
         match scanner.step(end).unwrap() {
-            // The scanner leaves bodies to those who read them.
+            // The scanner does not check bodies; readers do.
             Step::Record(record) if !record.body_crc_holds() => {}
             Step::Record(record) => assert_eq!(
                 bodies.get(&at).map(Vec::as_slice),
@@ -215,7 +215,7 @@ fn look_at(store: &Store) {
             ),
             Step::EndOfFile => {}
             Step::CaughtUp => break,
-            // Damage in a part that is not looked at after a clean stop: found when it is read.
+            // A start after a clean stop does not scan this part, so the damage is found when the message is read.
             Step::Damaged { .. } | Step::Nothing { .. } => break,
         }
     }

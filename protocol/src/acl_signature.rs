@@ -9,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, Mac};
 use sha1::Sha1;
+use sha2::Sha256;
 use smallvec::SmallVec;
 
 /// Ext field with the access key of the account.
@@ -39,13 +40,38 @@ pub fn content<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>, body: &
 
 /// A secret, prepared for signing.
 #[derive(Clone)]
-pub struct SigningKey(Hmac<Sha1>);
+pub struct SigningKey {
+    requests: Hmac<Sha1>,
+    /// With another function, so that no proof can pass for the signature of a request.
+    proofs: Hmac<Sha256>,
+}
+
+/// Shows that its sender knows a secret: see [`SigningKey::prove`].
+pub type Proof = [u8; 32];
 
 impl SigningKey {
     /// Prepares a secret.
     #[must_use]
     pub fn new(secret: &str) -> Self {
-        Self(Hmac::new_from_slice(secret.as_bytes()).expect("HMAC takes a key of any length"))
+        let secret = secret.as_bytes();
+        Self {
+            requests: Hmac::new_from_slice(secret).expect("HMAC takes a key of any length"),
+            proofs: Hmac::new_from_slice(secret).expect("HMAC takes a key of any length"),
+        }
+    }
+
+    /// Signs what is no request: between brokers, a challenge and what its receiver says of itself.
+    #[must_use]
+    pub fn prove(&self, content: &[u8]) -> Proof {
+        let mac = self.proofs.clone().chain_update(content);
+        mac.finalize().into_bytes().into()
+    }
+
+    /// Whether `proof` is that of `content`, compared in constant time.
+    #[must_use]
+    pub fn proves(&self, content: &[u8], proof: &Proof) -> bool {
+        let mac = self.proofs.clone().chain_update(content);
+        mac.verify_slice(proof).is_ok()
     }
 
     /// The value of `Signature` for a request with these ext fields, which must include `AccessKey`. An existing
@@ -90,7 +116,7 @@ impl SigningKey {
     }
 
     fn mac(&self, fields: &Sorted<'_>, left_out: Option<&str>, body: &[u8]) -> Hmac<Sha1> {
-        let mut mac = self.0.clone();
+        let mut mac = self.requests.clone();
         for (name, value) in fields {
             if Some(*name) != left_out {
                 mac.update(value.as_bytes());

@@ -142,6 +142,7 @@ impl ExtFields {
 
     /// Adds a field. Returns false if there are too many.
     #[must_use]
+    #[inline]
     pub(crate) fn push_spans(&mut self, key: Span, value: Span) -> bool {
         if self.fields.len() >= MAX_EXT_FIELDS {
             return false;

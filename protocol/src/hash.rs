@@ -10,7 +10,14 @@ impl JavaHash {
     pub fn update(self, text: &str) -> Self {
         let mut hash = self.0;
         if text.is_ascii() {
-            for &byte in text.as_bytes() {
+            // Four bytes a step: only one multiplication of each step waits for the step before.
+            let (steps, rest) = text.as_bytes().as_chunks::<4>();
+            for step in steps {
+                let [a, b, c, d] = step.map(i32::from);
+                let part = ((a * 31 + b) * 31 + c) * 31 + d;
+                hash = hash.wrapping_mul(31_i32.pow(4)).wrapping_add(part);
+            }
+            for &byte in rest {
                 hash = hash.wrapping_mul(31).wrapping_add(i32::from(byte));
             }
         } else {

@@ -18,7 +18,7 @@ macro_rules! comes_back {
 const QUEUE: &str = r#"{"brokerName":"brk-a","queueId":0,"topic":"T1"}"#;
 
 #[test]
-fn the_examples_of_the_wire_specification_come_back_in_the_same_bytes() {
+fn known_bodies_encode_to_the_same_bytes() {
     let subscription = r#"{"classFilterMode":false,"codeSet":[65,66],"expressionType":"TAG","subString":"A || B","subVersion":1700000000000,"tagsSet":["A","B"],"topic":"T1"}"#;
     let version = r#"{"counter":7,"timestamp":1700000000000}"#;
     let topics = format!(

@@ -1,4 +1,4 @@
-//! Runs what the fuzz targets run over their seeds and findings (fuzz/corpus).
+//! Runs the fuzz targets on their seeds and findings (fuzz/corpus).
 
 use std::path::Path;
 
@@ -22,7 +22,7 @@ fn replay(target: &str, run: fn(&[u8])) {
         let path = entry.expect("entry").path();
         let data =
             std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        // Every beginning as well: most bugs sit where something ends too early.
+        // Every prefix too, because truncated input causes most bugs.
         for len in 0..=data.len() {
             run(&data[..len]);
         }

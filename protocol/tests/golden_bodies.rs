@@ -1,5 +1,5 @@
-//! Every JSON body recorded from RocketMQ 4.9.8, 4.2.0 and the Go client decodes into its type and comes back as the same
-//! value; what Java wrote comes back byte for byte wherever order means something.
+//! Every JSON body recorded from RocketMQ 4.9.8, 4.2.0 and the Go client decodes into its type and encodes to the same
+//! value. Java's bodies encode to the same bytes wherever the order matters.
 
 use minimq_protocol::body::*;
 use minimq_protocol::json::{self, BodyError, Flavour, FromValue, ToJson, Value};
@@ -437,7 +437,7 @@ fn an_indented_route_looks_as_the_java_tool_prints_it() {
 
 #[test]
 fn the_files_the_java_tool_exported_come_back_in_the_same_bytes() {
-    // `metrics` has a set, which a parsed text does not tell from a list.
+    // `metrics` has a set, which looks like a list in parsed JSON.
     for name in ["configs", "metadata", "subscriptionGroup", "topic"] {
         let exported = golden(&format!("mqadmin/written-files/export__{name}.json"));
         let written = json::encode_pretty(&read(&exported), Flavour::Fastjson);

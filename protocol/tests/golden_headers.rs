@@ -1,5 +1,5 @@
-//! Typed headers: what a recorded frame carries is what its header reads and writes again; every code is either typed,
-//! or has no fields, or nobody serves it.
+//! Typed headers read and write all fields of the recorded frames. Every request code has a typed header, unless it has
+//! no fields or is not served.
 
 mod support;
 
@@ -97,7 +97,9 @@ typed! {
         351 => GetTopicConfigRequest,
         352 => GetSubscriptionGroupConfigRequest,
         361 => PullMessageRequest,
+        31020 => ReportMemberRequest,
         31022 => ElectMasterRequest,
+        31023 => AgreeRequest,
         31024 => HandOverRequest,
     }
     responses {
@@ -129,7 +131,7 @@ typed! {
 /// Requests without header fields.
 const WITHOUT_FIELDS: &[i32] = &[
     21, 25, 26, 28, 34, 41, 42, 43, 45, 46, 52, 54, 106, 200, 201, 206, 304, 305, 306, 311, 312,
-    313, 316, 318, 319, 328, 329, 907, 31000, 31001, 31002, 31003, 31010,
+    313, 316, 318, 319, 328, 329, 907, 1005, 1006, 31000, 31001, 31002, 31003, 31010,
 ];
 
 /// Requests that nobody serves.

@@ -367,8 +367,7 @@ fn sample<'a>(properties: &'a [u8], appended_properties: &'a [u8]) -> RecordFiel
 }
 
 #[test]
-fn the_wire_spec_s_record_reads_and_writes() {
-    // Test vector D6.
+fn a_known_record_is_read_and_written_byte_for_byte() {
     let expected = bytes(
         "0000006cdaa320a758932aac0000000300000000000000000000000700000000000003e8000000000000018bcfe568000a00000900001388\
          0000018bcfe568010a00000100002a9f000000000000000000000000000000026869025431000d6b017602544147530154616741",
@@ -388,8 +387,7 @@ fn the_wire_spec_s_record_reads_and_writes() {
 }
 
 #[test]
-fn the_wire_spec_s_batch_reads_and_writes() {
-    // Test vector D7.
+fn a_known_batch_is_read_and_written_byte_for_byte() {
     let expected = bytes(
         "00000028000000000000000000000000000000027831001057414954017472756502544147530141\
          000000210000000000000000000000000000000278320009574149540174727565",

@@ -1,4 +1,5 @@
-//! Whatever a command holds comes back from both encodings, however the stream is cut; other bytes never panic.
+//! Every command survives a round trip in both encodings, wherever the stream is split. Random bytes never cause a
+//! panic.
 
 use bytes::{Bytes, BytesMut};
 use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};

@@ -262,13 +262,13 @@ fn unique_keys_carry_address_process_time_and_count() {
     let key = UniqueKey::parse(&second).unwrap();
     assert_eq!((key.pid, key.salt, key.counter), (0x04D2, 0x18B4_AAC2, 1));
     assert_eq!(key.near_time(now + 1, &zone), Some(now));
-    // Seen in the next month, before that day of it: it must be of the month before.
+    // Read in the next month before that day, the key must belong to the previous month.
     assert_eq!(
         key.near_time(month_start + 31 * 86_400_000, &zone),
         Some(now)
     );
 
-    // The month turns, and the clock steps back over the turn.
+    // A new month starts, and then the clock steps back into the old one.
     let next_month = month_start + 30 * 86_400_000;
     assert_eq!(
         UniqueKey::parse(&keys.next(next_month + 7))
@@ -491,8 +491,7 @@ fn hmac_is_java_s() {
 }
 
 #[test]
-fn the_wire_spec_s_signature_is_made() {
-    // Test vector D5.
+fn a_known_request_gets_its_known_signature() {
     let fields = [
         ("a", "pg"),
         ("b", "T1"),
@@ -525,7 +524,7 @@ fn recorded_signatures_verify_and_those_with_a_wrong_secret_do_not() {
         ("GoldAdminAK", "goldadminsecret12"),
         ("GoldUserAK", "golduser12345678"),
     ]);
-    // One client had a wrong secret on purpose: its route query, its send, which the broker refused, and its farewell.
+    // One client had a wrong secret on purpose. It signed a route query, a refused send and its unregistration.
     let wrong = [
         "035-unregister-client.json.request.java.6.bin",
         "035-unregister-client.rocketmq.request.java.6.bin",

@@ -2,7 +2,7 @@
 
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{
-    ACCESS_KEY, SECURITY_TOKEN, SIGNATURE, SigningKey, UNIQUE_KEY_QUERY,
+    ACCESS_KEY, Proof, SECURITY_TOKEN, SIGNATURE, SigningKey, UNIQUE_KEY_QUERY,
 };
 
 use crate::connection::RequestSigner;
@@ -29,6 +29,16 @@ impl Credentials {
     pub fn security_token(mut self, token: impl Into<String>) -> Self {
         self.security_token = Some(token.into());
         self
+    }
+
+    /// The name of the account.
+    pub fn access_key(&self) -> &str {
+        &self.access_key
+    }
+
+    /// Shows a server that this client knows the secret. See [`SigningKey::prove`].
+    pub fn prove(&self, content: &[u8]) -> Proof {
+        self.key.prove(content)
     }
 
     /// Whether these are its access key and secret key. Takes equally long for a wrong and a right secret.

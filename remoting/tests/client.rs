@@ -194,7 +194,7 @@ async fn a_call_that_times_out_costs_the_others_nothing() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_answer_the_server_stays_connected() {
+async fn a_client_that_does_not_answer_requests_stays_connected() {
     let (probe, server) = serve(Limits::default());
     let mut raw = Raw::connect(server.local_addr()).await;
     raw.call(&request(ECHO, 1, b"")).await;
@@ -218,7 +218,7 @@ async fn a_client_that_does_not_answer_the_server_stays_connected() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_silent_for_too_long_is_connected_to_anew() {
+async fn a_new_connection_replaces_one_to_a_silent_server() {
     let (_, server) = serve(Limits::default());
     let addr = server.local_addr().to_string();
     let client = Client::new(ClientConfig {
@@ -297,7 +297,7 @@ impl ClearWithoutAnswer for Vec<minimq_remoting::Responder> {
 }
 
 #[tokio::test]
-async fn a_dead_address_fails_at_once_and_then_waits_longer_and_longer() {
+async fn after_a_failed_connection_the_pauses_become_longer() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     drop(listener);
@@ -390,7 +390,7 @@ async fn an_address_that_does_not_answer_times_out() {
 }
 
 #[tokio::test]
-async fn more_calls_than_may_wait_are_refused() {
+async fn calls_above_the_limit_are_refused() {
     let (_, server) = serve(Limits::default());
     let limits = Limits {
         calls: 3,

@@ -9,7 +9,7 @@ use minimq_remoting::Limits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn accepting_goes_on_when_there_are_descriptors_again() {
+async fn accepting_continues_when_descriptors_are_available_again() {
     let (_, server) = serve(Limits::default());
     let mut open = Raw::connect(server.local_addr()).await;
     open.call(&request(ECHO, 1, b"")).await;

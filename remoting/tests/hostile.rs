@@ -1,6 +1,6 @@
-//! Bytes of peers that mean harm or are broken: they cost their own connection and next to no memory.
+//! Malicious or broken peers lose only their own connection, and use almost no memory.
 //!
-//! One test, so that the memory measured is its own.
+//! This file has a single test, so that no other test affects the measured memory.
 
 mod common;
 
@@ -62,10 +62,10 @@ impl Honest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hostile_peers_cost_little_and_the_others_are_served() {
+async fn hostile_peers_use_few_resources_and_others_are_served() {
     // With a heap for each thread, memory that one has freed counts beside what another takes.
     if std::env::var_os("MALLOC_ARENA_MAX").is_none() {
-        let test = "hostile_peers_cost_little_and_the_others_are_served";
+        let test = "hostile_peers_use_few_resources_and_others_are_served";
         let with_one_heap = std::process::Command::new(std::env::current_exe().unwrap())
             .args(["--exact", test, "--nocapture"])
             .env("MALLOC_ARENA_MAX", "1")
@@ -101,7 +101,7 @@ async fn hostile_peers_cost_little_and_the_others_are_served() {
     let count = affordable(5_000);
     let before = rss_anon();
     idle(addr, &mut honest, count, before).await;
-    // Or their memory counts as that of the begun frames.
+    // Otherwise their memory would be counted for the partly received frames.
     until("the idle ones are gone", || server.connection_count() == 1).await;
     begun(addr, &mut honest, count, &server, before).await;
     until("all are gone", || server.connection_count() == 1).await;
@@ -147,7 +147,7 @@ async fn garbage(addr: SocketAddr, honest: &mut Honest) {
     );
 }
 
-/// Good frames with a few bytes changed: answered or closed, whatever comes out.
+/// Valid frames with a few changed bytes are answered, or their connection is closed.
 async fn damaged(addr: SocketAddr, honest: &mut Honest) {
     let mut random = 1_u64;
     let mut below = |limit: usize| {
@@ -179,7 +179,7 @@ async fn damaged(addr: SocketAddr, honest: &mut Honest) {
     }
 }
 
-/// Announced lengths cost nothing, allowed or not.
+/// An announced frame length allocates no memory, whether it is allowed or not.
 async fn oversize(addr: SocketAddr, honest: &mut Honest) {
     let before = rss_anon();
     for length in [16_777_213_i32, i32::MAX, i32::MIN] {
@@ -203,7 +203,7 @@ async fn oversize(addr: SocketAddr, honest: &mut Honest) {
     );
 }
 
-/// Asks for gigabytes and takes none of them.
+/// A peer requests gigabytes and reads none of them.
 async fn never_reading(addr: SocketAddr, honest: &mut Honest, probe: &Probe) {
     let before = rss_anon();
     let mut raw = Raw::connect(addr).await;
@@ -230,7 +230,7 @@ async fn never_reading(addr: SocketAddr, honest: &mut Honest, probe: &Probe) {
     until("it is closed", closed).await;
 }
 
-/// Connections that have spoken once and say nothing more.
+/// Connections that send one request and then stay idle.
 async fn idle(addr: SocketAddr, honest: &mut Honest, count: usize, before: usize) {
     let mut idle = Vec::with_capacity(count);
     for opaque in 0..count as i32 {
@@ -253,7 +253,7 @@ async fn idle(addr: SocketAddr, honest: &mut Honest, count: usize, before: usize
     );
 }
 
-/// Connections that begin a frame and do not go on.
+/// Connections that send only the start of a frame.
 async fn begun(
     addr: SocketAddr,
     honest: &mut Honest,

@@ -49,7 +49,7 @@ async fn past_the_in_flight_limit_requests_are_answered_busy() {
 }
 
 #[tokio::test]
-async fn what_does_not_fit_the_outbox_is_refused_and_answered_busy() {
+async fn answers_that_exceed_the_outbox_are_replaced_by_busy() {
     let limits = Limits {
         outbox_bytes: 4 << 20,
         pause_bytes: 1 << 20,
@@ -100,7 +100,7 @@ async fn what_does_not_fit_the_outbox_is_refused_and_answered_busy() {
 }
 
 #[tokio::test]
-async fn a_peer_that_asks_and_does_not_read_is_read_no_further() {
+async fn requests_of_a_peer_that_does_not_read_answers_are_not_read() {
     let limits = Limits {
         pause_bytes: 1 << 20,
         ..Default::default()
@@ -152,7 +152,7 @@ async fn a_peer_that_asks_and_does_not_read_is_read_no_further() {
 }
 
 #[tokio::test]
-async fn a_peer_that_takes_nothing_is_closed_and_its_memory_freed() {
+async fn the_connection_of_a_peer_that_reads_nothing_is_closed_and_its_memory_freed() {
     let limits = Limits {
         write_stall: SHORT,
         ..Default::default()
@@ -182,7 +182,7 @@ async fn a_peer_that_takes_nothing_is_closed_and_its_memory_freed() {
 }
 
 #[tokio::test]
-async fn a_slow_reader_that_takes_something_is_not_closed() {
+async fn the_connection_of_a_slow_reader_is_not_closed() {
     // Long enough for a machine that gives this test its turn late.
     let stall = Duration::from_secs(2);
     let limits = Limits {
@@ -209,7 +209,7 @@ async fn a_slow_reader_that_takes_something_is_not_closed() {
 }
 
 #[tokio::test]
-async fn quiet_connections_are_closed_and_busy_ones_not() {
+async fn idle_connections_are_closed_and_busy_ones_are_not() {
     let (probe, server) = serve(Limits {
         idle: SHORT,
         ..Default::default()
@@ -328,7 +328,7 @@ async fn begun_large_frames_share_a_budget() {
 }
 
 #[tokio::test]
-async fn what_waits_for_all_peers_together_is_bounded() {
+async fn the_total_size_of_waiting_answers_is_limited() {
     let limits = Limits {
         outbox_bytes_all: 16 << 20,
         write_stall: Duration::from_secs(30),
@@ -387,7 +387,7 @@ async fn what_waits_for_all_peers_together_is_bounded() {
 }
 
 #[tokio::test]
-async fn connections_past_the_limit_are_closed_as_they_come() {
+async fn connections_above_the_limit_are_closed_at_once() {
     let (probe, server) = serve(Limits {
         connections: 2,
         ..Default::default()
@@ -414,7 +414,7 @@ async fn connections_past_the_limit_are_closed_as_they_come() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_that_waits_holds_up_its_own_connection_only() {
+async fn a_blocking_service_delays_only_its_own_connection() {
     let (probe, server) = serve(Limits::default());
     let mut waiting = Raw::connect(server.local_addr()).await;
     let mut other = Raw::connect(server.local_addr()).await;

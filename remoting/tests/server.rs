@@ -27,7 +27,7 @@ async fn each_answer_has_the_encoding_and_opaque_of_its_request() {
 }
 
 #[tokio::test]
-async fn a_frame_that_comes_byte_by_byte_is_answered_once() {
+async fn a_frame_that_arrives_byte_by_byte_is_answered_once() {
     let (probe, server) = serve(Limits::default());
     let mut raw = Raw::connect(server.local_addr()).await;
     for byte in request(ECHO, 9, b"slowly").to_frame().iter() {
@@ -126,7 +126,7 @@ async fn the_largest_frame_is_answered() {
 }
 
 #[tokio::test]
-async fn an_unknown_code_is_answered_3_and_a_one_way_request_not_at_all() {
+async fn an_unknown_code_is_answered_with_3_and_a_one_way_request_gets_no_answer() {
     let (probe, server) = serve(Limits::default());
     let mut raw = Raw::connect(server.local_addr()).await;
     let answer = raw.call(&request(9999, 77, b"")).await;
@@ -197,7 +197,7 @@ async fn deferred_answers_of_a_read_come_together_later() {
 }
 
 #[tokio::test]
-async fn a_request_that_is_given_up_is_answered_1() {
+async fn a_dropped_request_is_answered_with_code_1() {
     let (_, server) = serve(Limits::default());
     let mut raw = Raw::connect(server.local_addr()).await;
     let answer = raw
@@ -312,7 +312,7 @@ async fn an_address_in_use_is_named() {
 }
 
 #[tokio::test]
-async fn shutting_down_lets_what_is_in_flight_finish() {
+async fn shutting_down_waits_for_open_requests() {
     let (probe, server) = serve(Limits::default());
     let mut busy = Raw::connect(server.local_addr()).await;
     let mut idle = Raw::connect(server.local_addr()).await;
@@ -382,7 +382,7 @@ async fn shutting_down_waits_for_the_answers_of_the_peer_too() {
 }
 
 #[tokio::test]
-async fn answers_are_not_lost_to_requests_that_come_too_late() {
+async fn late_requests_do_not_prevent_earlier_answers() {
     let (probe, server) = serve(Limits::default());
     let mut raw = Raw::connect(server.local_addr()).await;
     raw.send(&request(HOLD, 1, b"")).await;
@@ -403,7 +403,7 @@ async fn answers_are_not_lost_to_requests_that_come_too_late() {
 }
 
 #[tokio::test]
-async fn a_service_that_panics_costs_one_connection() {
+async fn a_panic_of_the_service_closes_only_its_connection() {
     let (probe, server) = serve(Limits::default());
     let mut raw = Raw::connect(server.local_addr()).await;
     let mut other = Raw::connect(server.local_addr()).await;
@@ -419,7 +419,7 @@ async fn a_service_that_panics_costs_one_connection() {
 }
 
 #[tokio::test]
-async fn shutting_down_cuts_off_what_does_not_finish_in_time() {
+async fn shutting_down_closes_connections_that_exceed_the_time_limit() {
     let (probe, server) = serve(Limits::default());
     let mut raw = Raw::connect(server.local_addr()).await;
     raw.send(&request(HOLD, 2, b"")).await;
@@ -455,7 +455,7 @@ impl Service for GoesOnLater {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_leave_before_the_service_does_what_can_wait_for_them() {
+async fn answers_are_sent_before_postponed_work_starts() {
     let (answered, is_answered) = std::sync::mpsc::channel();
     let service = Arc::new(GoesOnLater(parking_lot::Mutex::new(is_answered)));
     let server = Server::bind(ServerConfig::new("127.0.0.1:0".parse().unwrap()), service)

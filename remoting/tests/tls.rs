@@ -300,7 +300,7 @@ fn encrypt(path: &Path, password: &str) {
 }
 
 #[tokio::test]
-async fn wrong_settings_are_refused_by_name_at_start() {
+async fn the_refusal_of_wrong_settings_names_them() {
     let ours = Authority::new();
     let good = ours.server("127.0.0.1");
     let nonsense = ours.folder.path().join("nonsense.pem");
@@ -418,7 +418,7 @@ async fn changed_files_are_read_again_and_broken_ones_are_not_used() {
 }
 
 #[tokio::test]
-async fn a_handshake_that_does_not_go_on_is_given_up() {
+async fn an_incomplete_handshake_times_out() {
     let limits = Limits {
         handshake: Duration::from_millis(100),
         ..Default::default()

@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use minimq_protocol::acl_signature::{ACCESS_KEY, SIGNATURE};
+use minimq_protocol::acl_signature::{ACCESS_KEY, Proof, SIGNATURE};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -227,6 +227,14 @@ impl AccessControl {
             })?;
         }
         Ok(Pass::Signed)
+    }
+
+    /// Whether `proof` shows that its sender knows the secret of an account that may do everything.
+    #[must_use]
+    pub fn is_proved_admin(&self, access_key: &str, content: &[u8], proof: &Proof) -> bool {
+        let rules = self.rules.load();
+        let account = rules.accounts.get(access_key);
+        account.is_some_and(|a| a.admin && a.signing_key.proves(content, proof))
     }
 
     /// Whether an address is in a global white list. This is the only check for a peer that does not sign.

@@ -239,7 +239,7 @@ fn blanks_behind_a_value_do_not_count() {
 }
 
 #[test]
-fn what_only_looks_like_a_comment_or_quotes_is_told() {
+fn values_that_look_like_comments_or_quotes_are_reported() {
     for (odd, advice) in [
         ("7 # many", "a comment needs a line of its own"),
         ("7\t# many", "a comment needs a line of its own"),

@@ -22,13 +22,13 @@ crate::config_enum! {
 crate::config! {
     /// Keys of monitoring, the same for every role but for the port.
     pub struct MonitoringKeys {
-        /// PROM serves metrics for Prometheus at /metrics, with /healthz and /readyz beside it; DISABLE does not.
+        /// `PROM` serves `/metrics` for Prometheus, `/healthz` and `/readyz`. `DISABLE` serves none of them.
         exporter: Exporter = Exporter::Disable, "metricsExporterType", important;
-        /// Address metrics are served on; only this machine reaches them there unless it is set.
+        /// Address on which metrics are served. Change it if Prometheus runs on another machine.
         host: String = LOOPBACK.into(), "metricsPromExporterHost", important;
-        /// Labels of every series, as in region:eu,rack:7.
+        /// Labels that are added to every series, for example `region:eu,rack:7`.
         labels: Labels = Labels::default(), "metricsLabel";
-        /// Series of one name at most; what is beyond is left out, with a warning.
+        /// Maximum number of series per metric. Further series are omitted, with a warning.
         series_limit: usize = 50_000, "metricsOtelCardinalityLimit", range(1..=10_000_000);
     }
 }

@@ -156,21 +156,60 @@ impl Monitoring {
     }
 }
 
+/// What to say of metrics that lack series, if it was not said before.
+fn warning(
+    limit: usize,
+    told: &mut BTreeSet<String>,
+    left_out: Vec<(String, u64)>,
+) -> Option<String> {
+    let new = left_out.into_iter();
+    let new: Vec<String> = new
+        .filter(|(name, _)| told.insert(name.clone()))
+        .map(|(name, count)| format!("{count} of {name}"))
+        .collect();
+    (!new.is_empty()).then(|| {
+        format!(
+            "/metrics lacks series: {}. Each topic and group has its own, and a metric has at most \
+             metricsOtelCardinalityLimit={limit}. Set that key higher and start again, or delete topics and groups \
+             that nobody needs",
+            new.join(", ")
+        )
+    })
+}
+
 impl Shared {
     /// Logs once for each metric that some of its series are left out.
     fn tell(&self, left_out: Vec<(String, u64)>) {
-        let mut told = self.told.lock();
-        for (name, count) in left_out {
-            if told.insert(name.clone()) {
-                tracing::warn!(
-                    "metricsOtelCardinalityLimit={}: {count} series of {name} are left out",
-                    self.limit
-                );
-            }
+        if let Some(warning) = warning(self.limit, &mut self.told.lock(), left_out) {
+            tracing::warn!("{warning}");
         }
     }
 
     fn subject(&self) -> Arc<dyn Monitored> {
         self.subject.read().clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metrics_without_all_their_series_are_named_once_with_the_remedy() {
+        let mut told = BTreeSet::new();
+        let mut warn = |names: &[&str]| {
+            let left_out = names.iter().map(|name| ((*name).to_owned(), 2));
+            warning(3, &mut told, left_out.collect())
+        };
+        let text = warn(&["messages_in", "messages_out"]).unwrap();
+        for part in [
+            "2 of messages_in, 2 of messages_out.",
+            "metricsOtelCardinalityLimit=3. Set that key higher",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+        assert_eq!(warn(&["messages_in"]), None);
+        let text = warn(&["messages_in", "lag"]).unwrap();
+        assert!(text.contains("series: 2 of lag."), "{text}");
     }
 }

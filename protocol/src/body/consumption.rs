@@ -4,7 +4,7 @@ use super::{MessageQueue, body};
 use std::collections::BTreeMap;
 
 body! {
-    /// A queue's end and a group's place in it.
+    /// The end of a queue and a group's offset in it.
     #[derive(Copy, Eq)]
     pub struct OffsetWrapper: Fastjson {
         /// End of the queue at the broker.
@@ -56,7 +56,7 @@ body! {
     pub struct ConsumeStatsList: Fastjson, large {
         /// Address of the broker.
         broker_addr: Option<String> = "brokerAddr";
-        /// Group → one entry a topic; one group an item.
+        /// Each item maps one group to its progress, with one entry per topic.
         consume_stats_list: Vec<BTreeMap<String, Vec<ConsumeStats>>> = "consumeStatsList";
         /// Messages not consumed, all groups together.
         total_diff: i64 = "totalDiff";
@@ -64,7 +64,7 @@ body! {
 }
 
 body! {
-    /// The ends of a queue.
+    /// The minimum and maximum offset of a queue.
     #[derive(Copy, Eq)]
     pub struct TopicOffset: Fastjson {
         /// Store time of the last message, ms; 0 if there is none.
@@ -131,11 +131,11 @@ body! {
     /// Figures over one period.
     #[derive(Copy)]
     pub struct BrokerStatsItem: Fastjson {
-        /// Sum an event.
+        /// Average per event.
         avgpt: f64 = "avgpt";
         /// Sum over the period.
         sum: i64 = "sum";
-        /// Sum a second.
+        /// Average per second.
         tps: f64 = "tps";
     }
 }
@@ -157,9 +157,9 @@ body! {
     /// Which groups have consumed a message. Declared in Java, unused on the wire.
     #[derive(Eq)]
     pub struct ConsumeByWho: Fastjson {
-        /// Groups that have.
+        /// Groups that have consumed it.
         consumed_group: Vec<String> = "consumedGroup";
-        /// Groups that have not.
+        /// Groups that have not consumed it.
         not_consumed_group: Vec<String> = "notConsumedGroup";
         /// Queue offset of the message.
         offset: i64 = "offset";

@@ -1,4 +1,4 @@
-//! Figures of a filter server: answer to GET_FILTER_STATS, a request of mini-MQ's own.
+//! Statistics of a filter server: the answer to GET_FILTER_STATS, which only mini-MQ has.
 
 use super::body;
 
@@ -11,17 +11,17 @@ body! {
         class_name: String = "className";
         /// Consumer group.
         consumer_group: String = "consumerGroup";
-        /// Messages the filter did not want.
+        /// Messages that the filter dropped.
         dropped: i64 = "dropped";
-        /// Messages on which it gave no verdict.
+        /// Messages on which the filter failed.
         failed: i64 = "failed";
-        /// Failures since the last verdict.
+        /// Failures since the last success.
         failures_in_a_row: i64 = "failuresInARow";
         /// SHA-256 of the upload, hexadecimal.
         hash: String = "hash";
         /// The last failure, with the message's offset.
         last_error: Option<String> = "lastError";
-        /// Messages let through.
+        /// Messages that the filter kept.
         matched: i64 = "matched";
         /// Bytes of its instance's memory; 0 without an instance.
         memory: i64 = "memory";
@@ -31,7 +31,7 @@ body! {
         p50_nanos: i64 = "p50Nanos";
         /// 99th percentile of the time for a message, ns.
         p99_nanos: i64 = "p99Nanos";
-        /// Messages it has looked at.
+        /// Messages that the filter was called for.
         received: i64 = "received";
         /// `active`, `backing off` (timed out a moment ago) or `failing` (20 failures in a row and more).
         state: String = "state";
@@ -56,7 +56,7 @@ body! {
         instance_memory: i64 = "instanceMemory";
         /// Instances alive.
         instances: i64 = "instances";
-        /// Pulls under way.
+        /// Pulls in flight.
         pulls: i64 = "pulls";
     }
 }

@@ -11,11 +11,11 @@ body! {
         from: i64 = "from";
         /// The queue of the record, if the start of the record is undamaged.
         queue: Option<MessageQueue> = "queue";
-        /// Its number in that queue; −1 if not known.
+        /// The record's queue offset; −1 if unknown.
         queue_offset: i64 = "queueOffset";
         /// What is wrong.
         reason: String = "reason";
-        /// First byte behind it.
+        /// The offset of the first byte after the damage.
         to: i64 = "to";
     }
 }
@@ -24,7 +24,7 @@ body! {
     /// Answer to GET_DAMAGED_RECORDS (31000).
     #[derive(Eq)]
     pub struct DamagedRecordList: Standard, large {
-        /// By place in the log.
+        /// The damaged parts, sorted by log offset.
         records: Vec<DamagedRecordBody> = "records";
     }
 }
@@ -53,7 +53,7 @@ body! {
     /// Pulls that wait for messages of one queue.
     #[derive(Eq)]
     pub struct HeldPullBody: Standard {
-        /// How many.
+        /// The number of pulls.
         count: i64 = "count";
         /// The longest wait so far, ms.
         longest_ms: i64 = "longestMs";
@@ -75,9 +75,9 @@ body! {
     /// One lock.
     #[derive(Eq)]
     pub struct QueueLockBody: Standard {
-        /// Who holds it.
+        /// The client that holds the lock.
         client_id: String = "clientId";
-        /// The group it counts in.
+        /// The consumer group of the lock.
         group: String = "group";
         /// The queue.
         queue: MessageQueue = "queue";

@@ -1,4 +1,7 @@
-//! How the copies of a broker are: answer to GET_BROKER_HA_STATUS (`HARuntimeInfo` of RocketMQ 5.x).
+//! Replication state: the answers to GET_BROKER_HA_STATUS (`HARuntimeInfo` of RocketMQ 5.x) and to
+//! CONTROLLER_GET_SYNC_STATE_DATA (`BrokerReplicasInfo`).
+
+use std::collections::BTreeMap;
 
 use super::body;
 
@@ -6,15 +9,15 @@ body! {
     /// A slave that is connected to its master.
     #[derive(Eq)]
     pub struct HaConnectionRuntimeInfo: Standard {
-        /// Where its connection comes from.
+        /// The remote address of the slave's connection.
         addr: String = "addr";
-        /// Bytes of the log that it lacks.
+        /// How many bytes the slave is behind.
         diff: i64 = "diff";
-        /// Whether it lacks little enough for sends to wait for it.
+        /// Whether the slave is in sync, so that sends wait for it.
         in_sync: bool = "inSync";
-        /// It has the log up to here.
+        /// The log offset that the slave has acknowledged.
         slave_ack_offset: i64 = "slaveAckOffset";
-        /// It is sent the log from here on.
+        /// The log offset from which the master sends next.
         transfer_from_where: i64 = "transferFromWhere";
         /// Bytes sent in the last second.
         transferred_byte_in_second: i64 = "transferredByteInSecond";
@@ -22,12 +25,12 @@ body! {
 }
 
 body! {
-    /// A slave, as it sees itself.
+    /// The state that a slave reports about itself.
     #[derive(Eq)]
     pub struct HaClientRuntimeInfo: Standard {
         /// When it last received something from its master, ms; 0: never.
         last_read_timestamp: i64 = "lastReadTimestamp";
-        /// When it last told its master how much it has, ms; 0: never.
+        /// When it last reported its offset to its master, ms; 0 if never.
         last_write_timestamp: i64 = "lastWriteTimestamp";
         /// Where it copies the log from.
         master_addr: Option<String> = "masterAddr";
@@ -44,17 +47,60 @@ body! {
     /// Answer to GET_BROKER_HA_STATUS (907).
     #[derive(Eq)]
     pub struct HaRuntimeInfo: Standard {
-        /// Of a slave: the copy.
+        /// On a slave: its replication state.
         ha_client_runtime_info: HaClientRuntimeInfo = "haClientRuntimeInfo";
-        /// Of a master: its slaves.
+        /// On a master: its slaves.
         ha_connection_info: Vec<HaConnectionRuntimeInfo> = "haConnectionInfo";
-        /// How many of them lack little enough for sends to wait for them.
+        /// The number of slaves in sync.
         in_sync_slave_nums: i32 = "inSyncSlaveNums";
         /// Whether this broker is a master.
         master: bool = "master";
         /// Where a master's log ends.
         master_commit_log_max_offset: i64 = "masterCommitLogMaxOffset";
-        /// Why a slave copies nothing, or why no slave can copy a master, if so. Only our own brokers tell.
+        /// Why replication does not work, if it does not. Only mini-MQ brokers send this field.
         trouble: Option<String> = "trouble";
+    }
+}
+
+body! {
+    /// A broker of a set.
+    #[derive(Eq)]
+    pub struct ReplicaIdentity: Standard {
+        /// Whether the name server receives the broker's heartbeats.
+        alive: bool = "alive";
+        /// Where clients reach it.
+        broker_address: String = "brokerAddress";
+        /// Its `brokerId`.
+        broker_id: i64 = "brokerId";
+        /// The name of its set.
+        broker_name: String = "brokerName";
+    }
+}
+
+body! {
+    /// A broker set, as the name servers know it.
+    #[derive(Eq)]
+    pub struct ReplicasInfo: Standard {
+        /// The in-sync set: brokers that have all acknowledged messages.
+        in_sync_replicas: Vec<ReplicaIdentity> = "inSyncReplicas";
+        /// Where clients reach the master.
+        master_address: Option<String> = "masterAddress";
+        /// The `brokerId` of the master.
+        master_broker_id: Option<i64> = "masterBrokerId";
+        /// Increases with each new master.
+        master_epoch: i64 = "masterEpoch";
+        /// The other brokers of the set.
+        not_in_sync_replicas: Vec<ReplicaIdentity> = "notInSyncReplicas";
+        /// Increases with each change of the in-sync set.
+        sync_state_set_epoch: i64 = "syncStateSetEpoch";
+    }
+}
+
+body! {
+    /// Answer to CONTROLLER_GET_SYNC_STATE_DATA (1006).
+    #[derive(Eq)]
+    pub struct BrokerReplicasInfo: Standard, large {
+        /// By name of the broker set.
+        replicas_info_table: BTreeMap<String, ReplicasInfo> = "replicasInfoTable";
     }
 }

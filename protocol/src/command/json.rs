@@ -218,8 +218,9 @@ impl Reader<'_, '_> {
             return Ok(Language::UNKNOWN_NAME);
         };
         let text = self.bytes(span);
-        Ok(match parse_int(text).map(u8::try_from) {
-            Some(Ok(code)) if !quoted => Language::from_code(code),
+        let number = (!quoted).then(|| parse_int(text));
+        Ok(match number.flatten().map(u8::try_from) {
+            Some(Ok(code)) => Language::from_code(code),
             _ => Language::from_name(text),
         })
     }

@@ -9,7 +9,7 @@ pub(super) fn is_blank(byte: u8) -> bool {
 }
 
 /// Finds a member's name in the usual form at `at`: `"name":` without escapes and blanks.
-#[inline]
+#[inline(always)]
 pub(super) fn usual_name(text: &[u8], at: usize) -> Option<Range<usize>> {
     let rest = text.get(at..)?;
     // Names of one letter, which are frequent in send requests.

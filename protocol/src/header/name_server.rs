@@ -8,6 +8,10 @@ use super::header;
 /// for the complete list of the broker's topics.
 pub const TAKES_PARTS: &str = "takesParts";
 
+/// An ext field of mini-MQ in registrations (103) of masters that the name servers elected: the epoch of the election. A name
+/// server that knows a later one refuses the registration.
+pub const MASTER_EPOCH: &str = "masterEpoch";
+
 header! {
     /// Code 100.
     pub struct PutKVConfigRequest<'a> {

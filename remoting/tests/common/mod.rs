@@ -27,7 +27,7 @@ pub const BATCH: i32 = 3;
 pub const LARGE: i32 = 4;
 /// Answered from another thread, later, all of one read together.
 pub const DEFER: i32 = 5;
-/// Promised and given up.
+/// The service defers the answer and then drops it.
 pub const FORGET: i32 = 6;
 /// Answered with a body that makes the frame too long.
 pub const TOO_LONG: i32 = 7;
@@ -44,7 +44,7 @@ pub struct Probe {
     pub closed: Mutex<Vec<(u64, CloseReason)>>,
     pub reads: Mutex<Vec<usize>>,
     pub unblock: tokio::sync::Notify,
-    /// Keep nothing of what comes (commands pin their read buffers).
+    /// Do not keep the received commands, because they pin their read buffers.
     pub forgetful: std::sync::atomic::AtomicBool,
 }
 
@@ -139,7 +139,7 @@ impl Service for Probe {
     }
 }
 
-/// A served probe on a free port.
+/// Starts a server with a probe on a free port.
 pub fn serve(limits: Limits) -> (Arc<Probe>, ServerHandle) {
     serve_with(ServerConfig { limits, ..local() })
 }
@@ -161,7 +161,7 @@ pub fn request(code: i32, opaque: i32, body: &'static [u8]) -> Command {
     request
 }
 
-/// A socket that speaks frames and nothing else.
+/// A plain socket that reads and writes frames.
 pub struct Raw {
     pub stream: TcpStream,
     buffer: BytesMut,
@@ -210,7 +210,7 @@ impl Raw {
         answer
     }
 
-    /// Bytes that still come until the peer closes.
+    /// Reads the remaining bytes until the peer closes.
     pub async fn rest(&mut self) -> usize {
         let mut rest = self.buffer.len();
         loop {

@@ -1,4 +1,4 @@
-//! Reading files, taking changes over, changing them by request.
+//! Reading and reloading access control files, and changing them by request.
 
 use super::*;
 
@@ -34,11 +34,11 @@ fn files_that_are_wrong_are_refused_by_path_account_and_field_without_the_secret
         ),
         (
             account("  whiteRemoteAddress: 300.1.1.1"),
-            "account `exampleUser`: whiteRemoteAddress: `300.1.1.1` is no address",
+            "account `exampleUser`: whiteRemoteAddress: `300.1.1.1` is not an address",
         ),
         (
             "globalWhiteRemoteAddresses: [abc]".to_owned(),
-            "globalWhiteRemoteAddresses: `abc` is no address",
+            "globalWhiteRemoteAddresses: `abc` is not an address",
         ),
         ("accounts: 5".to_owned(), "expected a sequence"),
         (account("  topicPerms: {a: b}"), "expected a sequence"),
@@ -90,7 +90,7 @@ fn the_words_for_an_administrator_are_those_of_rocketmq() {
             "accounts:\n- accessKey: exampleUser\n  secretKey: exampleSecret\n  admin: {word}\n"
         ));
         assert_eq!(acl.user(17, &[]).is_ok(), admin, "{word}");
-        // A change of another account writes a word that RocketMQ takes.
+        // A change of another account writes a value that RocketMQ accepts.
         let update = AccountUpdate {
             access_key: "anotherUser".into(),
             secret_key: Some(Secret("anotherSecret".into())),
@@ -186,7 +186,7 @@ fn the_first_file_with_a_key_counts_and_white_lists_join() {
         Ok(Pass::Signed)
     );
 
-    // A file that is gone takes its accounts along, a new one brings them.
+    // Deleting a file removes its accounts, and a new file adds its own.
     fs::remove_file(more.join("a.yaml")).unwrap();
     assert_eq!(acl.control.poll(), Poll::Reloaded);
     assert_eq!(
@@ -302,7 +302,7 @@ fn why_the_old_rules_stay_is_logged_once_for_each_content() {
         2,
         "{text}"
     );
-    assert!(text.contains("`nonsense` is no address"), "{text}");
+    assert!(text.contains("`nonsense` is not an address"), "{text}");
     assert!(!text.contains("exampleSecret"));
 }
 
@@ -370,7 +370,7 @@ fn accounts_are_changed_in_the_file_and_at_once() {
     acl.control.update_account(&update).unwrap();
     assert_eq!(acl.ask("newUserKey", "87654321", 17, &[]), Ok(Pass::Signed));
 
-    // It is all in the file, with what nobody here knows, and the content before as backup.
+    // The file has all changes and keeps unknown fields. The backup has the previous content.
     let text = fs::read_to_string(acl.file()).unwrap();
     assert!(
         text.contains("extra: kept") && text.contains("secretKey: '12345678'"),
@@ -477,7 +477,7 @@ fn wrong_changes_are_refused_and_change_nothing() {
                 white_remote_address: some("1.2.3"),
                 ..good()
             },
-            "whiteRemoteAddress: `1.2.3` is no address",
+            "whiteRemoteAddress: `1.2.3` is not an address",
         ),
         (
             AccountUpdate {
@@ -520,7 +520,7 @@ fn wrong_changes_are_refused_and_change_nothing() {
         .update_white_list(&["10.0.0.1".into(), "x".into()], None)
         .unwrap_err();
     assert!(
-        wrong.to_string().starts_with("`x` is no address"),
+        wrong.to_string().starts_with("`x` is not an address"),
         "{wrong}"
     );
     for elsewhere in ["/etc/passwd", "plain_acl.yml", "../plain_acl.yml"] {
