@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_that_times_out_is_left_alone_for_a_second_doubling_to_thirty() {
+    fn a_filter_that_times_out_is_paused_for_one_to_thirty_seconds() {
         let (filter, mut now) = (filter(), Instant::now());
         assert_eq!(filter.backs_off(now), None);
         for seconds in [1, 2, 4, 8, 16, 30, 30] {
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_quick_after_quick_batches_in_a_row_until_one_is_not() {
+    fn a_filter_is_quick_after_several_quick_batches_until_a_slow_one() {
         let filter = filter();
         let quick = || {
             for _ in 0..15 {
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn its_figures_go_to_the_log_when_there_are_new_ones() {
+    fn changed_statistics_are_logged() {
         let (filter, log) = (filter(), Log::default());
         let writer = log.clone();
         let subscriber = tracing_subscriber::fmt()
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn an_instance_that_rests_is_given_back_and_made_anew() {
+    fn an_unused_instance_is_dropped_and_created_again() {
         let filter = filter();
         let memory = || filter.figures(0, Instant::now()).memory;
         assert_eq!(memory(), 0);

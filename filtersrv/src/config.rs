@@ -14,42 +14,42 @@ use minimq_remoting::{Limits, ServerTls};
 minimq_common::config! {
     /// All keys.
     pub struct FiltersrvConfig {
-        /// Name servers, host:port separated by ;. Only shown: the broker tells them of this filter server.
+        /// Name servers, host:port separated by ;. Not used: the broker registers this filter server at them.
         namesrv_addr: Option<String> = None, "namesrvAddr", important;
         /// The broker whose messages are filtered, host:port.
         connect_which_broker: String = "127.0.0.1:10911".into(), "connectWhichBroker", important;
-        /// Host that consumers are told; found out unless set.
+        /// Host name or address for consumers. Default: the address of this machine.
         filter_server_ip: Option<String> = None, "filterServerIP", important;
         /// Port to listen on; 0 takes a free one.
         listen_port: u16 = 0, "listenPort", important;
         /// Address to listen on.
         bind_address: String = "0.0.0.0".into(), "bindAddress", important;
-        /// Whether consumers upload filters; false: they name one of filterClassRepertoryUrl.
+        /// Whether consumers upload filters. false (repository mode): they name a module at filterClassRepertoryUrl.
         client_upload_filter_class_enable: bool = true, "clientUploadFilterClassEnable", important;
-        /// Where the modules of repository mode are: URL/NAME.wasm, http or https.
+        /// Address of the modules in repository mode: URL/NAME.wasm, http or https.
         filter_class_repertory_url: String = String::new(), "filterClassRepertoryUrl", important;
-        /// Whether a module of the repository is taken only if URL/NAME.wasm.sha256 has its SHA-256.
+        /// Whether a module of the repository is accepted only if the file URL/NAME.wasm.sha256 contains its SHA-256.
         filter_class_repertory_hashes: bool = false, "filterClassRepertoryHashes";
-        /// Certificates, PEM, that the repository's is checked against; without it the usual public authorities.
+        /// Certificates of the authorities that may sign the repository's certificate, PEM. Default: the public authorities.
         filter_class_repertory_trust: Option<PathBuf> = None, "filterClassRepertoryTrustCertPath";
-        /// Time between two looks at the repository, ms.
+        /// Interval at which the repository is checked for new modules, ms.
         filter_class_repertory_interval: u64 = 60_000, "filterClassRepertoryInterval", range(10..=86_400_000);
-        /// Time between two registrations with the broker, ms.
+        /// Interval of registrations at the broker, ms.
         register_interval: u64 = 10_000, "registerInterval", range(10..=25_000);
 
-        /// What becomes of a message at which the filter fails: fail (the pull ends before it), pass or drop.
+        /// What happens to a message on which the filter fails: fail (the pull ends before it), pass or drop.
         filter_error_policy: String = "fail".into(), "filterErrorPolicy", important;
-        /// Time a filter may take for one message, ms.
+        /// Time limit of a filter for one message, ms.
         filter_message_timeout: u64 = 10, "filterMessageTimeout", range(1..=10_000);
-        /// Time a filter may take for the messages of one pull, ms; what is decided then is answered.
+        /// Time limit of a filter for all messages of a pull, ms. After that, the pull returns the messages that are decided.
         filter_batch_timeout: u64 = 50, "filterBatchTimeout", range(1..=10_000);
-        /// Time start function, _initialize and init may take together, ms.
+        /// Time limit for the start of an instance (start function, _initialize and init together), ms.
         filter_start_timeout: u64 = 100, "filterStartTimeout", range(1..=10_000);
         /// Largest module in its binary form.
         max_filter_module_size: ByteSize = ByteSize::mib(4), "maxFilterModuleSize", range(ByteSize(8)..=ByteSize(64 << 20));
         /// Most functions of a module.
         max_filter_functions: usize = 10_000, "maxFilterFunctions", range(1..=1_000_000);
-        /// Longest code of one function, bytes.
+        /// Most bytes of code in one function.
         max_filter_function_size: usize = 256 * 1024, "maxFilterFunctionSize", range(16..=67_108_864);
         /// Largest memory of one instance.
         max_filter_memory: ByteSize = ByteSize::mib(16), "maxFilterMemory", range(ByteSize(65_536)..=ByteSize(4 << 30));
@@ -59,52 +59,52 @@ minimq_common::config! {
         max_filter_instances: usize = 2_000, "maxFilterInstances", range(1..=100_000);
         /// Most filters (topic, group and module) at one time.
         max_filters: usize = 10_000, "maxFilters", range(1..=1_000_000);
-        /// Largest body after decompression; a larger one is not decodable to filters.
+        /// Largest body after decompression. Filters cannot read larger ones.
         max_message_size: ByteSize = ByteSize::mib(4), "maxMessageSize";
-        /// A filter is forgotten when nobody has uploaded or used it for so long, ms.
+        /// A filter that was neither uploaded nor used for this long is removed, ms.
         filter_expiry: u64 = 600_000, "filterExpiry", range(100..=86_400_000);
-        /// Threads that run filters; 0: one a processor, at least 2.
+        /// Number of threads that run filters. 0: one per processor, but at least 2.
         filter_threads: usize = 0, "filterThreads", range(0..=1_024);
-        /// An upload that is not compiled after so long is told to come again, ms; stock clients give up after 5 s.
+        /// If compiling a module takes longer than this, the consumer has to upload it again, ms. Stock clients give up after 5 s.
         filter_compile_wait: u64 = 4_000, "filterCompileWait", range(1..=60_000);
-        /// Modules that may wait to be compiled.
+        /// Most modules that may wait to be compiled.
         max_compile_queue: usize = 64, "maxCompileQueue", range(1..=10_000);
 
-        /// Pulls of one group that may be under way.
+        /// Most simultaneous pulls of one group.
         max_pulls_per_group: usize = 1_000, "maxPullsPerGroup", range(1..=1_000_000);
-        /// Pulls of all groups that may be under way.
+        /// Most simultaneous pulls of all groups.
         max_pulls: usize = 20_000, "maxPulls", range(1..=10_000_000);
-        /// Bytes of pulled messages that one group may have under way.
+        /// Largest total size of the messages in one group's pulls.
         max_pulled_bytes_per_group: ByteSize = ByteSize::mib(64), "maxPulledBytesPerGroup";
-        /// Bytes of pulled messages of all groups under way.
+        /// Largest total size of the messages in all pulls.
         max_pulled_bytes: ByteSize = ByteSize::mib(512), "maxPulledBytes";
-        /// Pulls go to the broker as the consumer's own group; false: as FILTERSRV_CONSUMER, as the original does.
+        /// Whether pulls at the broker use the consumer's group. false: the group FILTERSRV_CONSUMER, as in RocketMQ.
         pull_as_own_group: bool = true, "pullAsOwnGroup";
 
-        /// Port metrics are served on; 0 takes a free one.
+        /// Port for metrics; 0 takes a free one.
         metrics_port: u16 = 5559, "metricsPromExporterPort", important;
 
         /// Whether uploads and pulls must be signed by an account of aclFile that may consume topic and group.
         acl_enable: bool = false, "aclEnable", important;
-        /// Accounts, in the form of plain_acl.yml; created empty if it is missing.
+        /// File with the accounts, in the format of plain_acl.yml. Created without accounts if it is missing.
         acl_file: PathBuf = "conf/plain_acl.yml".into(), "aclFile";
-        /// Account of this filter server at the broker.
+        /// Access key with which this filter server signs its requests to the broker.
         access_key: Option<String> = None, "accessKey";
-        /// Its secret.
+        /// Secret key of that account.
         secret_key: Option<String> = None, "secretKey", secret;
 
-        /// Open connections; one more is closed as it comes.
+        /// Most open connections. Further ones are closed at once.
         max_connections: usize = 10_000, "maxConnections", range(1..=1_000_000);
-        /// A connection on which nothing is sent or received for so long is closed, seconds.
+        /// A connection without traffic for this long is closed, seconds.
         server_channel_max_idle_time_seconds: u32 = 120, "serverChannelMaxIdleTimeSeconds", range(1..=86_400);
-        /// Time to go on serving at the end, after the broker was told, ms. Consumers see it within 30 s.
+        /// How long the filter server still serves consumers after it has unregistered, ms. Consumers notice that within 30 s.
         shutdown_drain_time: u32 = 10_000, "shutdownDrainTime", range(0..=600_000);
 
         /// TLS on the port: disabled, permissive or enforcing.
         tls_mode: String = "permissive".into(), "tls.server.mode";
-        /// A certificate made up at start; the files below are not used.
+        /// Whether to use a certificate that is generated at each start, instead of the files below.
         tls_test_mode: bool = true, "tls.test.mode.enable";
-        /// Whether clients show a certificate: none, optional or require.
+        /// Whether clients have to send a certificate: none, optional or require.
         tls_client_auth: String = "none".into(), "tls.server.need.client.auth";
         /// Private key, PEM.
         tls_key: Option<PathBuf> = None, "tls.server.keyPath";
@@ -114,17 +114,17 @@ minimq_common::config! {
         tls_cert: Option<PathBuf> = None, "tls.server.certPath";
         /// Whether certificates of clients are checked.
         tls_auth_client: bool = false, "tls.server.authClient";
-        /// Certificates that those of clients are checked against, PEM.
+        /// Certificates of the authorities that may sign those of clients, PEM.
         tls_trust: Option<PathBuf> = None, "tls.server.trustCertPath";
 
         /// Installation directory.
         rocketmq_home: Option<PathBuf> = None, "rocketmqHome", ignored("nothing is read from an installation directory");
-        /// Bodies of so many bytes are compressed in answers.
+        /// Size from which on bodies are compressed in answers, bytes.
         compress_msg_body_over_howmuch: i64 = 8192, "compressMsgBodyOverHowmuch", ignored("messages pass through as the broker stored them");
-        /// Level of that compression.
+        /// Compression level.
         zip_compress_level: i64 = 5, "zipCompressLevel", ignored("messages pass through as the broker stored them");
         /// Outgoing calls.
-        fs_server_async_semaphore_value: i64 = 2048, "fsServerAsyncSemaphoreValue", ignored("maxPulls bounds what is under way");
+        fs_server_async_semaphore_value: i64 = 2048, "fsServerAsyncSemaphoreValue", ignored("maxPulls limits the number of pulls");
         /// Callback threads.
         fs_server_callback_executor_threads: i64 = 64, "fsServerCallbackExecutorThreads", ignored("filterThreads is the number of threads that run filters");
         /// Request threads.
@@ -133,7 +133,7 @@ minimq_common::config! {
     with {
         /// Metrics and health.
         monitoring: MonitoringKeys,
-        /// Where log lines go.
+        /// The log.
         logging: LogConfig,
     }
 }

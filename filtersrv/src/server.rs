@@ -212,7 +212,7 @@ impl State {
     pub(crate) fn want_class(&self, key: &Key, name: &str) -> Result<(), String> {
         if !is_class_name(name) {
             return Err(format!(
-                "className {name:?} is no name of the repository: letters, digits, . _ - $"
+                "className {name:?} is not a valid name for the repository: letters, digits, . _ - $"
             ));
         }
         let registered = self

@@ -24,7 +24,7 @@ const TWO_PROPERTIES: &str = r#"(module
     (i32.and
       (i64.eqz (i64.rem_s (i64.load (i32.const 32)) (i64.const 10)))
       (f64.ge (f64.load (i32.const 40)) (f64.const 0)))))"#;
-/// Looks at nothing: what a call costs.
+/// Reads nothing, so it measures the cost of a call.
 const NOTHING: &str = r#"(module (memory (export "memory") 1)
   (func (export "minimq_filter_abi_1")) (func (export "filter") (result i32) i32.const 1))"#;
 /// Compares the tag's text.
@@ -108,11 +108,11 @@ fn tag(bencher: Bencher<'_, '_>) {
     run(bencher, TAG);
 }
 
-/// Text form to a filter that can be run.
+/// Compiles a module from its text form.
 #[divan::bench]
 fn compile(bencher: Bencher<'_, '_>) {
     let engine = Engine::new(EngineConfig::default()).unwrap();
-    // Dropped, it is forgotten: each time it is compiled anew.
+    // A dropped module leaves the cache, so each round compiles it again.
     bencher.bench_local(|| engine.compile(TWO_PROPERTIES.as_bytes()).unwrap());
 }
 

@@ -171,6 +171,9 @@ pub(crate) fn binary<'u>(
     }
     let text = std::str::from_utf8(upload).map_err(|_| CompileError::NotAModule)?;
     let trimmed = text.trim_start_matches('\u{feff}').trim();
+    if trimmed.starts_with("(component") {
+        return Err(CompileError::Component);
+    }
     let binary = if trimmed.starts_with('(') || trimmed.starts_with(";;") {
         wat::parse_str(trimmed).map_err(|error| CompileError::Text(error.to_string()))?
     } else {

@@ -92,7 +92,7 @@ mod tests {
     use std::time::Instant;
 
     #[test]
-    fn it_ticks_while_something_runs_and_rests_otherwise() {
+    fn the_clock_runs_only_while_a_filter_runs() {
         let ticks = Arc::new(AtomicU64::new(0));
         let counter = ticks.clone();
         let tick = move || {

@@ -172,7 +172,7 @@ fn the_text_forms_do_what_they_say() {
 
 #[test]
 #[ignore = "needs Rust for wasm32-unknown-unknown, clang and lld; the continuous integration runs it"]
-fn the_examples_built_from_source_do_what_they_say() {
+fn the_examples_built_from_source_work_as_described() {
     let build = Command::new(examples().join("build.sh")).output().unwrap();
     assert!(
         build.status.success(),

@@ -239,7 +239,7 @@ fn each_refusal_names_the_fault() {
             format!("(module {head} {filter} (func (export \"init\") (result i32) i32.const -7))"),
             "does not start: the filter answered its own error -7",
         ),
-        (String::from("(component)"), "component"),
+        (String::from("(component)"), "a filter is a core module"),
     ];
     for (text, expected) in cases {
         let remark = refused_text(&text);
@@ -339,7 +339,7 @@ fn constants(values: &[i64]) -> String {
 }
 
 #[test]
-fn a_guest_is_told_everything_of_a_message() {
+fn a_filter_can_read_all_data_of_a_message() {
     let m = message(
         &[
             ("colour", "green"),
@@ -598,7 +598,7 @@ fn an_abort_of_assemblyscript_is_a_failure_with_its_text() {
 }
 
 #[test]
-fn a_filter_dropped_by_all_is_forgotten() {
+fn a_filter_without_users_is_removed() {
     let engine = engine();
     let filter = engine.compile(SEQUENCE_ID.as_bytes()).unwrap();
     let hash = filter.hash();

@@ -67,7 +67,7 @@ fn traps(module: &str, with: &str) {
 }
 
 #[test]
-fn what_cannot_start_is_refused_with_its_reason() {
+fn modules_that_cannot_start_are_refused_with_the_reason() {
     for (parts, reason) in [
         (
             "(func $s (call $s)) (start $s)",
@@ -107,7 +107,7 @@ fn what_cannot_start_is_refused_with_its_reason() {
 }
 
 #[test]
-fn memory_that_was_asked_for_and_not_had_is_not_counted() {
+fn memory_that_was_refused_is_not_counted() {
     let engine = engine();
     // Beyond the module's own maximum; and beyond what any memory can be, behind one that was had.
     for (maximum, code, pages) in [
@@ -132,7 +132,7 @@ fn memory_that_was_asked_for_and_not_had_is_not_counted() {
 }
 
 #[test]
-fn a_module_that_begins_with_much_memory_goes_on_until_it_takes_more() {
+fn a_module_with_much_initial_memory_runs_until_it_needs_more() {
     for (code, spent) in [("", false), ("(drop (memory.grow (i32.const 1)))", true)] {
         let module = format!(
             "(module (memory (export \"memory\") 200) {MARKER}
@@ -146,7 +146,7 @@ fn a_module_that_begins_with_much_memory_goes_on_until_it_takes_more() {
 }
 
 #[test]
-fn what_is_of_the_wrong_kind_is_refused() {
+fn unsupported_imports_and_exports_are_refused() {
     for (module, reason) in [
         (
             with("(func (export \"filter\") (param i32) (result i32) i32.const 1)"),
@@ -276,7 +276,7 @@ fn deep_calls_by_many_functions_end_in_a_trap_as_recursion_does() {
 }
 
 #[test]
-fn names_as_long_as_the_memory_and_endless_questions_are_answered() {
+fn very_long_names_and_endless_calls_are_answered() {
     let import = "(import \"minimq\" \"property\" (func $p (param i32 i32 i32 i32) (result i32)))
         (import \"minimq\" \"log\" (func $log (param i32 i32 i32)))";
     let asks = |code: &str| {
@@ -326,7 +326,7 @@ fn modules_hold_no_files_open() {
 
 /// Small modules that would take the compiler minutes or gigabytes.
 #[test]
-fn modules_that_mean_much_effort_for_the_compiler_are_refused_before() {
+fn modules_that_are_too_expensive_to_compile_are_refused() {
     let values = |n: usize| "i32 ".repeat(n);
     let locals = |n: usize, action: &str| -> String {
         (0..n)

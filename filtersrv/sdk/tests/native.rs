@@ -18,7 +18,7 @@ fn start() -> Result<(), Error> {
 }
 
 #[test]
-fn the_function_decides_from_what_the_test_gives_it() {
+fn a_filter_function_can_be_tested_natively() {
     let message = |price: &str| {
         Message::new("T")
             .with_class_name("10")

@@ -1,11 +1,11 @@
-//! Modules that mean harm, while a second group is served, and garbage at the port.
+//! Malicious modules, while a second group is served, and garbage sent to the port.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use crate::support::*;
 
-/// Modules that are taken and do harm when they run, with what their pulls are answered.
+/// Modules that are accepted but misbehave when they run, each with the expected answer to a pull.
 fn harmful() -> Vec<(&'static str, String, &'static str)> {
     let deep = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\"))
         (func $f (export \"filter\") (result i32) (i32.add (call $f) (i32.const 1))))";

@@ -1,5 +1,4 @@
-//! Limits over real requests: bytes of pulled messages under way, a compilation that takes long, instances that have
-//! grown.
+//! Tests limits with real requests: bytes in flight, slow compilation, and the memory of instances.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 use crate::pulls::{record_of, records};
 use crate::support::*;
 
-/// A filter that thinks for a while about each message.
+/// A filter that is slow for each message.
 fn slow() -> String {
     module(
         "(local $i i32) (loop (local.set $i (i32.add (local.get $i) (i32.const 1)))
@@ -38,7 +37,7 @@ async fn second_pull_is_refused(setting: &str, groups: [&str; 2], remark: &str) 
     let members = groups.map(|group| Member::new(server.local_addr(), group, "T"));
     members[1].uploaded(module("i32.const 1")).await;
     members[0].uploaded(slow()).await;
-    // One after the other: a busy machine may look at the second only when the first is over.
+    // In this order, because a busy machine may only start the second pull after the first has finished.
     let ended = Arc::new(AtomicBool::new(false));
     let first = tokio::spawn({
         let (member, ended) = (members[0].clone(), ended.clone());
@@ -65,7 +64,7 @@ async fn second_pull_is_refused(setting: &str, groups: [&str; 2], remark: &str) 
     );
     ended.store(true, Ordering::Relaxed);
     first.await.unwrap();
-    // What was held is given back.
+    // The reserved bytes are released.
     assert_eq!(members[1].pull(1).await.sequence(), [1]);
 }
 
@@ -99,7 +98,7 @@ async fn bytes_that_a_consumer_does_not_take_count_until_it_does() {
     let server = filter_server(&broker.addr(), &["maxPulledBytesPerGroup=2M"]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     member.uploaded(module("i32.const 1")).await;
-    // It asks again and again and reads nothing.
+    // The consumer keeps pulling and never reads the answers.
     let mut lazy = tokio::net::TcpStream::connect(server.local_addr())
         .await
         .unwrap();
@@ -118,7 +117,7 @@ async fn bytes_that_a_consumer_does_not_take_count_until_it_does() {
         "{}",
         refused.remark
     );
-    // Once it reads, or goes, there is room.
+    // The bytes are released when the consumer reads them or disconnects.
     lazy.shutdown().await.unwrap();
     drop(lazy);
     until_some("the other member is served", || async {
@@ -137,7 +136,7 @@ fn large(n: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upload_that_takes_too_long_to_compile_is_told_to_come_again_and_is_taken_then() {
+async fn an_upload_that_compiles_slowly_must_be_repeated_and_is_then_accepted() {
     let broker = FakeBroker::start(|_| Some(answer(19, 0, Bytes::new())));
     let server = filter_server(&broker.addr(), &["filterCompileWait=1"]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
@@ -148,7 +147,7 @@ async fn an_upload_that_takes_too_long_to_compile_is_told_to_come_again_and_is_t
         remark.starts_with("compiling, upload again: the module "),
         "{remark}"
     );
-    // It is compiled all the same, and in use even before it is uploaded again.
+    // The compilation continues, and the filter is used even before it is uploaded again.
     until("it is in use", || server.figures().filters.len() == 1).await;
     assert_eq!(member.upload(&module).await, (0, String::new()));
     assert_eq!(member.pull(0).await.code, 19);
@@ -202,8 +201,8 @@ async fn an_instance_whose_memory_passed_half_the_limit_is_renewed_between_messa
     });
     let server = filter_server(&broker.addr(), &["maxFilterMemory=1M"]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
-    // Takes 192 KiB a message, and keeps a message only while its memory is small: after the third the instance is
-    // a new one.
+    // Allocates 192 KiB per message, and keeps a message only while its memory is small. The server replaces the
+    // instance after the third message.
     member
         .uploaded(module(
             "(drop (memory.grow (i32.const 3))) (i32.lt_u (memory.size) (i32.const 12))",
@@ -221,7 +220,7 @@ async fn an_instance_whose_memory_passed_half_the_limit_is_renewed_between_messa
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_under_way_is_told() {
+async fn work_in_flight_is_reported() {
     let broker = FakeBroker::start(|_| None);
     let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
@@ -246,7 +245,7 @@ async fn what_is_under_way_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filter_that_was_quick_for_long_and_then_loops_ends_as_any_other() {
+async fn a_quick_filter_that_starts_to_loop_ends_at_the_time_limit() {
     const PULL: i64 = 32;
     let broker = FakeBroker::start(|pull| {
         let body = records(pull.queue_offset, PULL);
@@ -256,7 +255,7 @@ async fn a_filter_that_was_quick_for_long_and_then_loops_ends_as_any_other() {
     let member = Member::new(server.local_addr(), "CG", "T");
     let at = 200 * PULL + 5;
     member.uploaded(fails_at(at as u32, "(loop (br 0))")).await;
-    // What comes before it is answered.
+    // The messages before that one are returned.
     assert_eq!(member.consume(0, at).await.len() as i64, at);
     let pulled = member.pull(at).await;
     assert_eq!((pulled.code, pulled.records.len()), (1, 0));

@@ -1,5 +1,5 @@
-//! The filter server with a real broker and name server in one process, or with a broker that answers what a test
-//! wants; spoken to with raw requests, as stock consumers send them.
+//! Tests the filter server in one process with a real broker and name server, or with a scripted broker. The tests send
+//! the same raw requests as stock consumers.
 
 mod access;
 mod hostile;

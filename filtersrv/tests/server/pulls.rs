@@ -1,5 +1,5 @@
-//! Each answer of the broker, what is passed on to the broker, the loop while nothing matches, the
-//! three policies, and the limits.
+//! Pulls: the broker's answers, the forwarded requests, the loop while nothing matches, the three error policies, and
+//! the limits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -52,10 +52,10 @@ pub(crate) fn records(from: i64, count: i64) -> Vec<u8> {
         .collect()
 }
 
-/// Of a pull: offset, flags, suspend time, group, offset to commit.
+/// The fields of a pull: offset, flags, suspend time, group, offset to commit.
 type Asked = (i64, i32, i64, String, i64);
 
-/// A broker with one queue of endless messages; remembers what it was asked.
+/// A broker with one endless queue. It records the pulls that it receives.
 fn endless() -> (FakeBroker, Arc<Mutex<Vec<Asked>>>) {
     let asked = Arc::new(Mutex::new(Vec::new()));
     let log = asked.clone();
@@ -86,7 +86,7 @@ fn endless() -> (FakeBroker, Arc<Mutex<Vec<Asked>>>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_passed_on_is_the_clients_own_pull() {
+async fn the_pull_of_the_client_is_forwarded_unchanged() {
     let (broker, asked) = endless();
     let server = filter_server(&broker.addr(), &[]).await;
     asked.lock().clear();
@@ -137,7 +137,7 @@ async fn what_is_passed_on_is_the_clients_own_pull() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn while_nothing_matches_the_server_pulls_on() {
+async fn without_a_match_the_server_continues_to_pull() {
     let (broker, asked) = endless();
     let server = filter_server(&broker.addr(), &[]).await;
     asked.lock().clear();
@@ -297,7 +297,7 @@ async fn before_the_first_registration_pulls_are_refused_and_uploads_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failing_filter_keeps_what_it_decided_before() {
+async fn messages_decided_before_a_filter_fails_are_returned() {
     let (broker, _) = endless();
     let server = filter_server(&broker.addr(), &[]).await;
     for (group, how, reason) in [
@@ -371,7 +371,7 @@ async fn by_policy_a_message_without_a_verdict_is_passed_or_dropped() {
                 .iter()
                 .all(|filter| filter.failed == 1)
         );
-        // After a time-out what is decided is answered, and the filter rests.
+        // After a timeout, the messages filtered so far are returned and the filter is paused.
         let slow = Member::new(server.local_addr(), "slow", "T");
         slow.uploaded(fails_at(10, "(loop (br 0))")).await;
         let pulled = slow.pull(0).await;
@@ -390,7 +390,7 @@ async fn by_policy_a_message_without_a_verdict_is_passed_or_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_whose_time_is_used_up_is_answered_as_far_as_it_came() {
+async fn a_batch_that_exceeds_its_time_limit_is_answered_partly() {
     let (broker, _) = endless();
     let sets = ["filterBatchTimeout=1", "filterMessageTimeout=2000"];
     let server = filter_server(&broker.addr(), &sets).await;
@@ -456,7 +456,7 @@ async fn pulls_and_their_bytes_are_bounded_by_group_and_in_all() {
         "{}",
         refused.remark
     );
-    // Those of a closed connection are given up at once.
+    // The pulls of a closed connection are cancelled at once.
     a.client.close(&a.server);
     until("the pulls are gone", || server.figures().pulls == 1).await;
     for pull in held {
@@ -488,11 +488,11 @@ async fn held_pulls_are_answered_when_the_server_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_a_broker_answers_brings_the_server_down() {
+async fn no_answer_of_a_broker_stops_the_server() {
     let counter = Arc::new(AtomicUsize::new(0));
     let count = counter.clone();
     let broker = FakeBroker::start(move |pull| {
-        // The same every run: a linear congruence over the number of the pull.
+        // Deterministic: a linear congruential generator, seeded with the number of the pull.
         let n = count.fetch_add(1, Ordering::SeqCst);
         let mut state = n as u64 + 1;
         let mut byte = || {

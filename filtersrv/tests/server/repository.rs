@@ -1,4 +1,4 @@
-//! Repository mode: modules by HTTP and HTTPS, hashes, what has not changed, and refusals.
+//! Repository mode: downloads over HTTP and HTTPS, hashes, unchanged modules, and refusals.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -76,7 +76,7 @@ fn serve<S: Read + Write>(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_repository_mode_modules_come_by_name_and_uploads_are_not_looked_at() {
+async fn in_repository_mode_modules_are_fetched_by_name_and_uploads_are_ignored() {
     let hash = minimq_filter_engine::FilterHash::of(SEQUENCE_ID.as_bytes()).to_string();
     let web = web(vec![
         ("org.example.Good.wasm", SEQUENCE_ID.as_bytes().to_vec()),
@@ -130,17 +130,20 @@ async fn in_repository_mode_modules_come_by_name_and_uploads_are_not_looked_at()
     }
     let (code, remark) = good.upload_as("../../etc/passwd", 0, b"").await;
     assert_eq!(
-        (code, remark.contains("is no name of the repository")),
+        (
+            code,
+            remark.contains("is not a valid name for the repository")
+        ),
         (1, true),
         "{remark}"
     );
-    // What has not changed is not sent again.
+    // An unchanged module is not downloaded again.
     let before = web.sent.load(Ordering::SeqCst);
     s.server.stop(Duration::ZERO).await;
     assert!(before >= 2);
 }
 
-/// Over TLS, with a certificate of its own making, which is written to the file.
+/// Serves over TLS with a self-signed certificate, and writes the certificate to the file.
 fn secure_web(files: Files, certificate: &Path) -> Web {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     std::fs::write(certificate, made.cert.pem()).unwrap();
@@ -179,7 +182,7 @@ async fn over_https_the_repository_must_show_a_certificate_that_is_trusted() {
         (member.pull(0).await.code == 19).then_some(())
     })
     .await;
-    // The usual authorities do not know it.
+    // No public authority has signed the certificate.
     let wary = filter_server(&broker.addr(), &[mode, &url]).await;
     let member = Member::new(wary.local_addr(), "CG", "T");
     assert_eq!(member.upload_as("org.example.Good", 0, b"").await.0, 0);
@@ -200,7 +203,7 @@ async fn over_https_the_repository_must_show_a_certificate_that_is_trusted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_row_of_the_upload_table_in_repository_mode() {
+async fn in_repository_mode_only_the_first_uploaded_name_counts() {
     let web = web(vec![
         ("First.wasm", modulo(1, 0).into_bytes()),
         ("Second.wasm", modulo(2, 1).into_bytes()),
@@ -213,10 +216,10 @@ async fn each_row_of_the_upload_table_in_repository_mode() {
     )
     .await;
     let member = Member::new(server.local_addr(), "CG", "T");
-    // No entry: the name is taken whatever the checksum, and the body is not looked at.
+    // Without an entry, the name is accepted with any checksum, and the body is ignored.
     assert_eq!(member.upload_as("First", 77, b"nonsense").await.0, 0);
     until("it is fetched", || server.figures().filters.len() == 1).await;
-    // An entry: nothing changes, another name is not looked at.
+    // With an entry, nothing changes, and another name is ignored.
     for (name, crc) in [("First", 0), ("First", 5), ("Second", 5)] {
         assert_eq!(member.upload_as(name, crc, b"").await.0, 0);
         let filters = server.figures().filters;

@@ -1,5 +1,4 @@
-//! What these tests and those of the program (`tests/filtersrv` of the whole) have in common: filters, and a relay whose
-//! connections can be cut.
+//! Helpers shared with `tests/filtersrv` of the root package: filters, and a relay whose connections can be cut.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -23,14 +22,14 @@ pub(crate) fn modulo(by: u32, rest: u32) -> String {
     )
 }
 
-/// Passes connections on; all of them can be cut.
+/// A TCP relay that can cut all its connections.
 pub(crate) struct Relay {
     accepting: JoinHandle<()>,
     carried: Arc<Mutex<Vec<JoinHandle<()>>>>,
 }
 
 impl Relay {
-    /// The relay and where it listens, which is `from` unless that has port 0.
+    /// Returns the relay and its address, which is `from` unless that has port 0.
     pub(crate) async fn start(from: SocketAddr, to: SocketAddr) -> (Self, SocketAddr) {
         let listener = TcpListener::bind(from).await.unwrap();
         let addr = listener.local_addr().unwrap();
@@ -38,7 +37,7 @@ impl Relay {
         let carrying = carried.clone();
         let accepting = tokio::spawn(async move {
             while let Ok((mut near, _)) = listener.accept().await {
-                // Listed before it carries anything.
+                // Registers the connection before it forwards any data.
                 let mut carrying = carrying.lock().unwrap();
                 carrying.push(tokio::spawn(async move {
                     if let Ok(mut far) = TcpStream::connect(to).await {
@@ -50,7 +49,7 @@ impl Relay {
         (Self { accepting, carried }, addr)
     }
 
-    /// Cuts every connection; how many there were.
+    /// Cuts all connections and returns their number.
     pub(crate) fn cut(&self) -> usize {
         let mut carried = self.carried.lock().unwrap();
         let open = carried.iter().filter(|carry| !carry.is_finished()).count();

@@ -1,4 +1,4 @@
-//! Stock consumers' own bytes (recorded frames), and bytes that nobody meant.
+//! Recorded frames of stock consumers, and random bytes.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -112,7 +112,7 @@ async fn uploads_and_pulls_of_stock_consumers_are_served_as_they_were_recorded()
     tokio::task::spawn_blocking(served).await.unwrap();
 }
 
-/// The same numbers every run.
+/// Random numbers that are the same in every run.
 struct Numbers(u64);
 
 impl Numbers {
@@ -131,7 +131,7 @@ impl Numbers {
 
 fn disturb(addr: SocketAddr, bytes: &[u8]) {
     let mut stream = TcpStream::connect(addr).unwrap();
-    // It may be closed while this is written.
+    // The server may close the connection during this write.
     let _ = stream.write_all(bytes);
     let _ = stream.shutdown(std::net::Shutdown::Write);
     let _ = stream.set_read_timeout(Some(Duration::from_secs(10)));

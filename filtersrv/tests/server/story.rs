@@ -1,4 +1,4 @@
-//! The story the project began with, and what happens when parts of it go away.
+//! Filtering from end to end, and what happens when a broker, filter server or connection fails.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -74,7 +74,7 @@ async fn of_a_hundred_messages_exactly_every_third_above_ten_arrives() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_of_one_group_get_each_what_their_own_filter_wants() {
+async fn each_member_of_a_group_gets_the_messages_of_its_own_filter() {
     let s = Setting::start(&[]).await;
     s.send_sequence("TopicA", 100).await;
     let (even, odd) = (s.member("CG", "TopicA"), s.member("CG", "TopicA"));
@@ -98,7 +98,7 @@ async fn members_of_one_group_get_each_what_their_own_filter_wants() {
         "uploaded again, not compiled again"
     );
 
-    // A member whose connection was cut has to say again which filter it means; nothing is lost or mixed up.
+    // A member must upload its filter again after its connection was cut. No message is lost or wrongly filtered.
     even.client.close(&even.server);
     let refused = even.pull(0).await;
     assert_eq!(refused.code, 1);
@@ -112,7 +112,7 @@ async fn members_of_one_group_get_each_what_their_own_filter_wants() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pull_waits_a_moment_for_the_upload() {
+async fn a_pull_waits_a_short_time_for_the_upload() {
     let s = Setting::start(&[]).await;
     s.send_sequence("TopicA", 20).await;
     let member = s.member("CG", "TopicA");
@@ -126,7 +126,7 @@ async fn a_pull_waits_a_moment_for_the_upload() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_held_pull_gets_a_message_as_it_comes_and_only_if_it_matches() {
+async fn a_held_pull_gets_a_new_message_at_once_if_it_matches() {
     let s = Setting::start(&[]).await;
     s.send_sequence("TopicA", 1).await;
     let member = s.member("CG", "TopicA");
@@ -147,7 +147,7 @@ async fn a_held_pull_gets_a_message_as_it_comes_and_only_if_it_matches() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_held_pull_goes_by_the_filter_that_was_uploaded_since() {
+async fn a_held_pull_uses_a_filter_that_was_uploaded_later() {
     let s = Setting::start(&[]).await;
     s.send_sequence("TopicA", 1).await;
     let member = s.member("CG", "TopicA");
@@ -196,7 +196,7 @@ async fn the_offset_of_the_group_is_stored_at_the_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filter_server_that_goes_while_pulled_from_loses_nothing() {
+async fn a_filter_server_that_stops_during_pulls_loses_nothing() {
     let s = Setting::start(&[]).await;
     let second = filter_server(&s.broker_addr.to_string(), &[]).await;
     s.send_sequence("TopicA", 1000).await;
@@ -228,7 +228,7 @@ async fn a_filter_server_that_goes_while_pulled_from_loses_nothing() {
                 offset = pulled.next();
                 got.extend(pulled.sequence());
             }
-            // Gone: the other one at once, at the same offset.
+            // This server has stopped, so the member continues on the other one at the same offset.
             _ => at = 1 - at,
         }
         round += 1;
@@ -276,7 +276,7 @@ async fn after_a_restart_of_the_broker_the_filter_server_is_listed_again_and_ser
     assert_eq!(ids, (12..50).step_by(3).collect::<Vec<_>>());
 }
 
-/// A connection stands for one filter server, and for no longer than it lives.
+/// A connection registers one filter server, and the registration ends when it closes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_address_on_the_connection_of_a_filter_server_is_ignored() {
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
@@ -320,7 +320,7 @@ async fn a_refused_registration_is_tried_again_after_growing_pauses() {
     );
 }
 
-/// The connection is lost, not the broker: there is no pause before the next attempt.
+/// If only the connection is lost, the filter server reconnects without a pause.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_connection_is_made_again_at_once() {
     let (seen, mut registrations) = tokio::sync::mpsc::unbounded_channel();
@@ -355,7 +355,7 @@ async fn route(name_server: SocketAddr, topic: &str) -> Option<TopicRouteData> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn routes_list_filter_servers_while_they_are_there() {
+async fn routes_list_running_filter_servers() {
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
     let mut sources = Sources::default();
     sources.set("listenPort=0").unwrap();
@@ -390,7 +390,7 @@ async fn routes_list_filter_servers_while_they_are_there() {
         second.advertised().to_owned(),
     ])
     .await;
-    // One that stops takes itself off the list first, and serves on for those who have not seen it yet.
+    // A stopping server unregisters first, and keeps serving the consumers that have not noticed it yet.
     let member = Member::new(second.local_addr(), "CG", "TopicA");
     member.uploaded(SEQUENCE_ID).await;
     let stopping = tokio::spawn(second.stop(Duration::from_secs(60)));

@@ -31,7 +31,7 @@ pub(crate) use crate::shared::*;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Waits for a condition; says which one never came.
+/// Waits for a condition, and panics with its description after a timeout.
 pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let begin = Instant::now();
     while !holds() {
@@ -40,7 +40,7 @@ pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Waits until a future made again and again gives something.
+/// Repeats an asynchronous attempt until it returns a value.
 pub(crate) async fn until_some<T, F: Future<Output = Option<T>>>(
     what: &str,
     mut attempt: impl FnMut() -> F,
@@ -203,7 +203,7 @@ pub(crate) async fn send(
     assert_eq!(answer.code, response::SUCCESS, "{}", answer.remark());
 }
 
-/// What a pull brought.
+/// The result of a pull.
 #[derive(Debug)]
 pub(crate) struct Pulled {
     pub(crate) code: i32,
@@ -270,7 +270,7 @@ impl Member {
         (answer.code, answer.remark().to_owned())
     }
 
-    /// As stock clients upload.
+    /// Uploads a filter like a stock client.
     pub(crate) async fn upload(&self, body: impl AsRef<[u8]>) -> (i32, String) {
         let body = body.as_ref();
         self.upload_as("org.example.Filter", body_crc(body), body)
@@ -309,7 +309,7 @@ impl Member {
             .await
     }
 
-    /// Pulls as a consumer does until nothing is left behind `end`; the records.
+    /// Pulls like a consumer up to the offset `end`, and returns the records.
     pub(crate) async fn consume(&self, mut offset: i64, end: i64) -> Vec<MessageView> {
         let mut all = Vec::new();
         while offset < end {
@@ -359,7 +359,7 @@ pub(crate) fn fails_at(at: u32, how: &str) -> String {
     )
 }
 
-/// A broker that answers pulls as a test wants.
+/// A broker whose answers to pulls are scripted by the test.
 pub(crate) struct FakeBroker {
     pub(crate) server: ServerHandle,
 }
@@ -369,7 +369,7 @@ type Script = Box<dyn Fn(&PullMessageRequest<'_>) -> Option<Command> + Send + Sy
 struct Scripted {
     script: Script,
     look: Box<dyn Fn(&Command) + Send + Sync>,
-    /// So many registrations are refused at first.
+    /// The number of registrations to refuse at first.
     refusals: AtomicUsize,
 }
 
@@ -423,7 +423,7 @@ impl FakeBroker {
         })
     }
 
-    /// Has nothing new, and shows each request as it comes.
+    /// Starts a broker without new messages that passes each request to the test.
     pub(crate) fn start_raw(look: impl Fn(&Command) + Send + Sync + 'static) -> Self {
         Self::start_refusing(0, look)
     }

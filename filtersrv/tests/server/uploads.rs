@@ -1,4 +1,4 @@
-//! What becomes of an upload: taken or not, refusals that name the fault, expiry.
+//! Uploads: which ones are accepted, the reasons in refusals, and expiry.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
@@ -11,7 +11,7 @@ fn fake() -> FakeBroker {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_row_of_the_upload_table() {
+async fn name_and_checksum_decide_whether_an_upload_replaces_a_filter() {
     let broker = fake();
     let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
@@ -51,7 +51,7 @@ async fn each_row_of_the_upload_table() {
         0
     );
     assert_eq!(hashes(), [("A".to_owned(), 0), ("B".to_owned(), 1)]);
-    // A failed one replaces nothing.
+    // A failed upload replaces nothing.
     let (code, remark) = member
         .upload_as("B", body_crc(b"nonsense"), b"nonsense")
         .await;
@@ -217,6 +217,6 @@ async fn the_number_of_filters_is_bounded() {
         .await;
     assert_eq!(code, 1);
     assert!(remark.contains("2 filters are in use"), "{remark}");
-    // By these words a client knows that the filter itself is not refused.
+    // Clients recognise by this text that the filter itself was not refused.
     assert!(remark.contains("upload again"), "{remark}");
 }
