@@ -1,5 +1,5 @@
-//! How fast messages go from the log into queues and index, and from there to readers, beside how fast they are appended
-//! in the same run. `cargo bench -p minimq-store --bench dispatch`; `MINIMQ_BENCH_MIB` bytes of log a case (default 512).
+//! Measures how fast messages are appended, written to queues and index, and read.
+//! `cargo bench -p minimq-store --bench dispatch [-- CASE]`; each case writes `MINIMQ_BENCH_MIB` MiB of log (default 512).
 
 mod support;
 
@@ -11,6 +11,7 @@ use minimq_store::{
 };
 use support::{MIB, message};
 
+/// Far longer than dispatching any case takes.
 const LONG: Duration = Duration::from_secs(600);
 const BATCH: usize = 32;
 
@@ -80,9 +81,10 @@ fn main() {
     }
 }
 
-struct Everyone;
+/// Gets every message, as if a consumer waited on each queue.
+struct AllMessages;
 
-impl DispatchListener for Everyone {
+impl DispatchListener for AllMessages {
     fn is_waiting(&self) -> bool {
         true
     }
@@ -92,13 +94,13 @@ impl DispatchListener for Everyone {
     }
 }
 
-/// Seconds the whole process was on a core.
+/// Processor time of the process, in seconds.
 fn cpu_seconds() -> f64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
-/// Seconds that the threads of this name were on a core.
+/// Processor time of the threads with this name, in seconds.
 fn thread_seconds(name: &str) -> f64 {
     let tasks = std::fs::read_dir("/proc/self/task").expect("a list of threads");
     let nanos = tasks.filter_map(|task| {
@@ -110,7 +112,7 @@ fn thread_seconds(name: &str) -> f64 {
     nanos.sum::<f64>() / 1e9
 }
 
-/// Wall clock and processor time since it was made.
+/// Measures elapsed time and processor time since its creation.
 struct Stopwatch(Instant, f64);
 
 impl Stopwatch {
@@ -126,7 +128,7 @@ impl Stopwatch {
 fn rate(name: &str, messages: usize, bytes: i64, (elapsed, cpu): (Duration, f64)) {
     let seconds = elapsed.as_secs_f64();
     println!(
-        "  {name:<44} {:>9.0} messages/s {:>6.0} MiB/s {:>6.0} ns each, {:>6.2} CPU s a million",
+        "  {name:<44} {:>9.0} messages/s {:>6.0} MiB/s {:>6.0} ns per message, {:>6.2} CPU s per million",
         messages as f64 / seconds,
         bytes as f64 / seconds / MIB as f64,
         seconds * 1e9 / messages as f64,
@@ -166,7 +168,7 @@ fn run(case: &Case, bytes: i64) {
         }
     };
 
-    // Apart: first only appended, then only dispatched and indexed.
+    // One after the other: first append all messages, then dispatch and index them.
     let store = Store::open(&config, |_| {}).expect("the store opens");
     store.log().set_dispatch_cap(Some(PhysicalOffset(0)));
     let begun = Stopwatch::start();
@@ -184,19 +186,19 @@ fn run(case: &Case, bytes: i64) {
     rate("dispatch into queues", count, end.get(), begun.elapsed());
     assert!(store.indexer().expect("an index").wait_for(end, LONG));
     rate(
-        "... and into the index, beside it",
+        "... until in the index too",
         count,
         end.get(),
         begun.elapsed(),
     );
     println!(
-        "    of the CPU seconds a million: dispatch {:.2}, index {:.2}",
+        "    CPU s per million: dispatch {:.2}, index {:.2}",
         thread_seconds("store-dispatch") * 1e6 / count as f64,
         thread_seconds("store-index") * 1e6 / count as f64
     );
 
-    // Together, and a consumer of every queue waiting for messages.
-    store.on_dispatch(Some(std::sync::Arc::new(Everyone)));
+    // All at the same time, with a consumer waiting on every queue.
+    store.on_dispatch(Some(std::sync::Arc::new(AllMessages)));
     let begun = Stopwatch::start();
     append(&store);
     let (both, appended) = (store.log().max_offset(), begun.elapsed());
@@ -205,7 +207,7 @@ fn run(case: &Case, bytes: i64) {
     assert!(store.indexer().expect("an index").wait_for(both, LONG));
     let indexed = begun.elapsed();
     rate(
-        "append while dispatched, told and indexed",
+        "append while dispatching and indexing",
         count,
         both.get() - end.get(),
         appended,
@@ -288,7 +290,7 @@ fn reads(store: &Store, case: &Case, name: &str) {
     let elapsed = begun.elapsed();
     rate(name, messages, bytes, elapsed);
     println!(
-        "    {gets} gets of {:.1} us, {would_block} of them on a thread that may wait",
+        "    {gets} gets of {:.1} us, {would_block} of them had to wait for the disk",
         elapsed.0.as_secs_f64() * 1e6 / f64::from(gets)
     );
 }

@@ -1,10 +1,9 @@
-//! Group commit: acknowledged messages a second beside raw syncs × waiters, and where the time of a round goes.
-//! `cargo bench -p minimq-store --bench group_commit [-- disk | even [WAITERS]]`.
+//! Measures group commit: the rate of messages acknowledged with `SYNC_FLUSH`, compared with the rate that the disk's syncs
+//! would allow. `cargo bench -p minimq-store --bench group_commit [-- disk | even [WAITERS]]`.
 //!
-//! Two kinds of disk. `disk` is the one `MINIMQ_BENCH_DIR` (default: the temporary folder) lies on: its syncs are as fast
-//! as whatever else uses it allows. `even` is the same with syncs that only take a fixed time, so that what the store
-//! adds to a sync can be told on a machine whose disk others use. Limit and store take turns in short slices; the median
-//! of the slices' ratios counts.
+//! `disk` uses the disk of `MINIMQ_BENCH_DIR` (default: the temporary folder); other programs that use the disk disturb the
+//! result. `even` replaces each sync by a fixed pause, which shows how much time the store itself adds. Raw syncs and the store
+//! are measured alternately in short slices; the median of the slices' ratios is reported.
 
 mod support;
 
@@ -47,7 +46,7 @@ fn main() {
     }
 }
 
-/// The real disk, but a sync writes nothing and takes this long: the thread sleeps meanwhile, as in a real one.
+/// The real disk, except that a sync writes nothing and sleeps for a fixed time.
 #[derive(Debug)]
 struct EvenDisk(Duration);
 
@@ -148,7 +147,7 @@ fn open(folder: &tempfile::TempDir, disk: &Arc<dyn Disk>) -> LogStore {
     .unwrap()
 }
 
-/// A mapped file that was written once already, so that a sync is one write.
+/// A mapped file for raw syncs. It was written before, so that a sync only writes data and no new metadata.
 struct Raw {
     file: Arc<dyn DiskFile>,
     writer: RegionWriter,
@@ -165,7 +164,7 @@ impl Raw {
         Self { file, writer }
     }
 
-    /// Writes the next bytes, from the start again at the end of the file.
+    /// Writes the next bytes; at the end of the file, continues at its beginning.
     fn write(writer: &mut RegionWriter, bytes: usize) {
         if writer.room() < bytes {
             writer.rewind(0);
@@ -174,7 +173,7 @@ impl Raw {
         writer.advance(bytes);
     }
 
-    /// Syncs a second, with `bytes` written before each by the thread that syncs.
+    /// Syncs per second, if the thread that syncs also writes `bytes` before each sync.
     fn rate(&mut self, bytes: usize) -> f64 {
         let begun = Instant::now();
         let mut syncs = 0;
@@ -186,8 +185,8 @@ impl Raw {
         f64::from(syncs) / begun.elapsed().as_secs_f64()
     }
 
-    /// The same with the bytes written by another thread, as in any store whose senders do not sync themselves: each sync
-    /// has to take the pages from the other processor. They hand over without sleeping.
+    /// Syncs per second, if another thread writes the bytes, as in the store. This is slower, because each sync has to fetch the
+    /// pages from the other processor's cache. The threads take turns without sleeping.
     fn rate_of_two_threads(&mut self, bytes: usize) -> f64 {
         let (turn, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
         let (file, writer) = (&self.file, &mut self.writer);
@@ -220,8 +219,7 @@ impl Raw {
     }
 }
 
-/// Senders, each of which waits for its message to be on disk before it sends the next. As in a broker, one thread serves
-/// them all.
+/// Producers, each of which sends its next message when the last one is on disk. One thread serves them all, as in a broker.
 struct Senders<'a> {
     log: &'a LogStore,
     message: AppendMessage<'a>,
@@ -229,14 +227,15 @@ struct Senders<'a> {
     waiters: usize,
 }
 
-/// What a slice of them gave.
+/// The result of one slice.
 #[derive(Default)]
 struct Commits {
     rate: f64,
-    /// Messages a sync.
+    /// Messages per sync.
     group: f64,
-    /// Microseconds of a sync, and from one's end to the next one's beginning.
+    /// Duration of a sync, µs.
     sync: f64,
+    /// Time from the end of a sync to the beginning of the next one, µs.
     between: f64,
 }
 
@@ -324,8 +323,8 @@ fn group_commit(name: &str, waiters: usize, disk: &Arc<dyn Disk>) {
     let (of_one, of_two) = (of(&one), of(&two));
     let mid = |of: fn(&Commits) -> f64| median(ours.iter().map(of).collect());
     println!(
-        "group commit, {name}, {waiters:>2} waiters: {:>6.0}/s, {of_one:.0} % of {:.0} raw, {of_two:.0} % of {:.0} with another \
-         thread writing; {:.1} a sync of {:.0} us, {:.0} us between",
+        "group commit, {name}, {waiters:>2} waiters: {:>6.0}/s, {of_one:.0} % of {:.0} with raw syncs, {of_two:.0} % of {:.0} if \
+         another thread writes; {:.1} messages per sync of {:.0} us, {:.0} us between syncs",
         mid(|c| c.rate),
         median(one),
         median(two),

@@ -1,8 +1,8 @@
-//! How fast the log is, each figure beside the limit measured in the same run:
+//! Measures the commit log, and compares it with what the hardware allows:
 //! `cargo bench -p minimq-store --bench log [-- FILTER]`.
 //!
-//! `MINIMQ_BENCH_DIR` names the folder (default: the temporary one). Limit and store take turns; the best round of each
-//! counts, because what else runs on the machine only ever slows down.
+//! Writes to the folder `MINIMQ_BENCH_DIR` (default: the temporary folder). The hardware limit and the store are measured
+//! alternately, and the best round of each is reported, since other programs can only make a round slower.
 
 mod support;
 
@@ -47,7 +47,7 @@ fn open(config: &StoreConfig) -> LogStore {
     .unwrap()
 }
 
-/// Appends `count` messages, `at_once` a call, waiting for room as a broker does; gives the rate a second.
+/// Appends `count` messages, `at_once` per call, and waits for new files as a broker does. Returns messages per second.
 fn append_rate(log: &LogStore, body: &[u8], count: usize, at_once: usize) -> f64 {
     let messages = vec![message(body); at_once];
     let mut outcomes = Vec::with_capacity(at_once);
@@ -60,7 +60,7 @@ fn append_rate(log: &LogStore, body: &[u8], count: usize, at_once: usize) -> f64
     count as f64 / begun.elapsed().as_secs_f64()
 }
 
-/// Copies records into a mapped file and sums their bodies.
+/// The least work that an append needs: compute the CRC of the body, and copy the record into a mapped file.
 struct Memcpy {
     file: Arc<dyn DiskFile>,
     record: Vec<u8>,
@@ -78,7 +78,8 @@ impl Memcpy {
         }
     }
 
-    /// Copies `count` records behind what was copied; gives nanoseconds each. The file is mapped anew every time.
+    /// Copies `count` records, beginning with record number `from`. Returns nanoseconds per record. Each call maps the file again, so
+    /// its pages are not mapped yet, unless `populate` maps them first.
     fn nanos(&self, from: usize, count: usize, populate: bool) -> f64 {
         let len = self.record.len();
         let region = self.file.map(from * len).unwrap();
@@ -100,7 +101,7 @@ impl Memcpy {
     }
 }
 
-/// Limit and store take turns in slices of some milliseconds; the best slice of each counts.
+/// Measures the limit and the store alternately in slices of some milliseconds, and reports the best slice of each.
 fn append(name: &str, body: usize, slice: usize) {
     const SLICES: usize = 12;
     const SETS: usize = 4;
@@ -131,17 +132,17 @@ fn append(name: &str, body: usize, slice: usize) {
         hold = log.counters().append_hold_nanos.load(Ordering::Relaxed) as f64 / timed as f64;
         log.close().unwrap();
     }
-    let told = |what: &str, nanos: f64| {
+    let report = |what: &str, nanos: f64| {
         let (rate, of_ready, of_faults) =
             (1e9 / nanos, 100.0 * ready / nanos, 100.0 * faults / nanos);
         println!(
             "{name}, {what:<40} {nanos:>6.0} ns {rate:>10.0}/s  {of_ready:>4.0} %  {of_faults:>4.0} %"
         );
     };
-    told("limit: memcpy + CRC, pages made ready", ready);
-    told("limit: memcpy + CRC into a mapped file", faults);
-    told("store, one a call", single);
-    told("store, 32 a call", many);
+    report("limit: memcpy + CRC, pages mapped before", ready);
+    report("limit: memcpy + CRC into a mapped file", faults);
+    report("store, one message per call", single);
+    report("store, 32 messages per call", many);
     println!("{name}, last set: {waits} waits for pages, the lock held {hold:.0} ns on average");
 }
 
@@ -153,7 +154,7 @@ fn append_128() {
     append("append 128 B", 128, 32_000);
 }
 
-/// Latency of appends around the change of files.
+/// Latency of appends while the log begins a new file.
 fn roll() {
     const AROUND: usize = 500;
     let folder = folder();
@@ -197,14 +198,14 @@ fn roll() {
         times[((times.len() - 1) as f64 * share) as usize]
     };
     println!(
-        "roll-over: {} files; {AROUND} appends before and after each: p50 {:?}, p99.9 {:?}, max {:?}; limit 1 ms",
+        "roll-over: {} files; {AROUND} appends before and after each change: p50 {:?}, p99.9 {:?}, max {:?}; limit 1 ms",
         rolls.len(),
         quantile(&mut near, 0.5),
         quantile(&mut near, 0.999),
         quantile(&mut near, 1.0)
     );
     println!(
-        "roll-over: the append that changes files: p50 {:?}, max {:?}",
+        "roll-over: the first append to each file: p50 {:?}, max {:?}",
         quantile(&mut at_roll, 0.5),
         quantile(&mut at_roll, 1.0)
     );
@@ -232,7 +233,7 @@ fn recovery() {
         let mut best = Duration::MAX;
         let (mut bytes, mut records) = (0, 0);
         for _ in 0..ROUNDS {
-            // Dropped, not closed: each start is one after a crash.
+            // The log is dropped without being closed, so each start recovers as after a crash.
             let log = open(&config);
             let report = log.report();
             assert_eq!(
@@ -255,7 +256,7 @@ fn recovery() {
             read = read.min(begun.elapsed());
         }
         println!(
-            "recovery, bodies of {body}: {records} records, {:.2} GB/s (goal 1); reading and CRC alone {:.2} GB/s",
+            "recovery, {body}-byte bodies: {records} records, {:.2} GB/s (goal 1); reading and CRC alone {:.2} GB/s",
             bytes as f64 / best.as_secs_f64() / 1e9,
             256.0 * MIB as f64 / read.as_secs_f64() / 1e9
         );

@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn it_reads_what_it_wrote_in_the_layout_rocketmq_reads() {
+    fn a_checkpoint_has_the_layout_of_rocketmq_and_can_be_read_again() {
         let (disk, bytes) = written();
         assert_eq!(bytes.len(), 4096);
         assert_eq!(bytes[..24], [11_i64, 10, 9].map(i64::to_be_bytes).concat());
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_entered_once_stays_so_though_its_entries_are_made_again() {
+    fn the_entered_offset_stays_when_entries_are_made_again() {
         let (disk, mut bytes) = written();
         let root = Path::new("/s");
         let content = Checkpoint::load(&disk, root).unwrap();
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn our_offsets_are_void_once_another_broker_wrote_its_times() {
+    fn our_offsets_are_ignored_after_another_broker_wrote_its_times() {
         let (disk, mut bytes) = written();
         bytes[7] = 12;
         disk.put(Path::new("/s/checkpoint"), bytes);
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_short_or_foreign_file_proves_nothing_wrong() {
+    fn a_missing_short_or_foreign_file_contains_no_offsets() {
         let disk = SimulatedDisk::new();
         assert_eq!(
             Checkpoint::load(&disk, Path::new("/s")).unwrap(),

@@ -1,5 +1,5 @@
-//! Every setting of the store with its RocketMQ key and default (`MessageStoreConfig` of RocketMQ 4.9.8). Reading files
-//! and command lines is the broker's affair; here are only values.
+//! Settings of the store, with their RocketMQ keys and defaults (`MessageStoreConfig` of RocketMQ 4.9.8). The broker
+//! reads them from files and the command line.
 
 use std::path::PathBuf;
 
@@ -17,25 +17,24 @@ pub enum FlushDiskType {
     SyncFlush,
 }
 
-/// `brokerRole`, as far as the store cares.
+/// `brokerRole`, as far as the store needs it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StoreRole {
-    /// Takes messages from producers.
+    /// Accepts messages from producers.
     #[default]
     Master,
-    /// Takes log bytes from a master; refuses messages.
+    /// Copies the log of a master. Refuses messages.
     Slave,
 }
 
-/// Settings of one store. `StoreConfig::new(root)` has the defaults.
+/// Settings of a store. `StoreConfig::new(root)` has the defaults.
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
     /// `storePathRootDir`.
     pub store_path_root_dir: PathBuf,
-    /// `storePathCommitLog`, split at its commas: folders over which the files of the log are spread. Empty: `commitlog`
-    /// under the root.
+    /// `storePathCommitLog`, split at its commas: the folders for log files. If empty, `commitlog` under the root.
     pub store_path_commit_log: Vec<PathBuf>,
-    /// `readOnlyCommitLogStorePaths`, split: folders that are read but get no new files.
+    /// `readOnlyCommitLogStorePaths`, split at its commas: these folders are read but get no new files.
     pub read_only_commit_log_store_paths: Vec<PathBuf>,
     /// `mappedFileSizeCommitLog`, bytes.
     pub mapped_file_size_commit_log: u64,
@@ -45,7 +44,7 @@ pub struct StoreConfig {
     pub enable_consume_queue_ext: bool,
     /// `mappedFileSizeConsumeQueueExt`, bytes.
     pub mapped_file_size_consume_queue_ext: u64,
-    /// `maxMessageSize`: longest body, bytes. May change at run time, see `Store::reconfigure`.
+    /// `maxMessageSize`: maximum length of a body, bytes. Can change at run time, see `Store::reconfigure`.
     pub max_message_size: usize,
     /// `flushDiskType`.
     pub flush_disk_type: FlushDiskType,
@@ -53,13 +52,15 @@ pub struct StoreConfig {
     pub role: StoreRole,
     /// `flushIntervalCommitLog`, ms.
     pub flush_interval_commit_log_ms: u64,
-    /// `flushCommitLogTimed`: flush every interval; `false`: appends may wake the flush thread earlier.
+    /// `flushCommitLogTimed`: whether to flush at regular intervals. Otherwise appends can notify the flush thread
+    /// earlier.
     pub flush_commit_log_timed: bool,
-    /// `flushCommitLogLeastPages`: fewer dirty 4 KiB pages than this wait for a later round, if
-    /// `flush_commit_log_thorough_interval_ms` leaves time for one.
+    /// `flushCommitLogLeastPages`: if fewer 4 KiB pages are unflushed, they wait for a later flush, but no longer than
+    /// `flush_commit_log_thorough_interval_ms`.
     pub flush_commit_log_least_pages: u64,
-    /// `flushCommitLogThoroughInterval`, ms: after this long everything is flushed, however little. As long as the interval
-    /// by default, unlike RocketMQ's 10 s: nothing that was acknowledged earlier is lost in a power cut.
+    /// `flushCommitLogThoroughInterval`, ms: everything is flushed after this time, even if it is little. By default
+    /// this is the same as `flushIntervalCommitLog`, and not 10 s as in RocketMQ: a power cut loses no message that was
+    /// acknowledged earlier.
     pub flush_commit_log_thorough_interval_ms: u64,
     /// `flushIntervalConsumeQueue`, ms.
     pub flush_interval_consume_queue_ms: u64,
@@ -67,9 +68,9 @@ pub struct StoreConfig {
     pub flush_consume_queue_least_pages: u64,
     /// `flushConsumeQueueThoroughInterval`, ms.
     pub flush_consume_queue_thorough_interval_ms: u64,
-    /// `syncFlushTimeout`, ms: when a waiter of a flush hears that it is still running.
+    /// `syncFlushTimeout`, ms: after this time, a waiting sender is told that the flush is still running.
     pub sync_flush_timeout_ms: u64,
-    /// How long an append may wait for the next file before it is refused, ms (RocketMQ: fixed 5000).
+    /// Time limit for creating the next log file, ms. After it, messages are refused (RocketMQ: always 5000).
     pub next_file_timeout_ms: u64,
     /// `checkCRCOnRecover`.
     pub check_crc_on_recover: bool,
@@ -79,13 +80,13 @@ pub struct StoreConfig {
     pub delete_commit_log_files_interval_ms: u64,
     /// `deleteConsumeQueueFilesInterval`, ms.
     pub delete_consume_queue_files_interval_ms: u64,
-    /// `deleteWhen`: local hours, split at their semicolons.
+    /// `deleteWhen`: local hours, split at the semicolons.
     pub delete_when: Vec<u8>,
-    /// `diskMaxUsedSpaceRatio`, percent: above, expired files are deleted at any hour.
+    /// `diskMaxUsedSpaceRatio`, percent: above it, expired files are deleted at any hour.
     pub disk_max_used_space_ratio: u8,
-    /// `rocketmq.broker.diskSpaceCleanForciblyRatio`, percent: above, age does not count.
+    /// `rocketmq.broker.diskSpaceCleanForciblyRatio`, percent: above it, files of any age are deleted.
     pub disk_space_clean_forcibly_ratio: u8,
-    /// `rocketmq.broker.diskSpaceWarningLevelRatio`, percent: above, messages are refused.
+    /// `rocketmq.broker.diskSpaceWarningLevelRatio`, percent: above it, messages are refused.
     pub disk_space_warning_level_ratio: u8,
     /// `fileReservedTime`, hours.
     pub file_reserved_time_hours: u64,
@@ -109,9 +110,9 @@ pub struct StoreConfig {
     pub max_hash_slot_num: u32,
     /// `maxIndexNum`.
     pub max_index_num: u32,
-    /// `maxMsgsNumBatch`: most results of a query by key.
+    /// `maxMsgsNumBatch`: maximum number of results of a query by key.
     pub max_msgs_num_batch: usize,
-    /// `defaultQueryMaxNum`: most results of a query by unique key.
+    /// `defaultQueryMaxNum`: maximum number of results of a query by unique key.
     pub default_query_max_num: usize,
     /// `messageDelayLevel`.
     pub message_delay_level: String,
@@ -123,17 +124,17 @@ pub struct StoreConfig {
     pub enable_lmq: bool,
     /// `maxLmqConsumeQueueNum`.
     pub max_lmq_consume_queue_num: usize,
-    /// Bytes behind the append position that are served from the mapping; older ones are read from the file, and their
-    /// pages leave the process (page cache keeps them as it sees fit).
+    /// Messages within this distance from the end of the log are read from the mapped memory. Older ones are read from
+    /// the file, and the process releases their pages (the system may keep them in its page cache).
     pub hot_window_bytes: u64,
-    /// Bytes of pages made ready ahead of the append position when there is little to do.
+    /// Number of bytes prepared after the end of the log while the load is low.
     pub populate_idle_bytes: u64,
-    /// Bytes of pages made ready ahead of the append position under load.
+    /// Number of bytes prepared after the end of the log under load.
     pub populate_load_bytes: u64,
 }
 
 impl StoreConfig {
-    /// RocketMQ's defaults but for `flushCommitLogThoroughInterval`, with everything below `root`.
+    /// RocketMQ's defaults, except for `flushCommitLogThoroughInterval`. All files are under `root`.
     pub fn new(root: impl Into<PathBuf>) -> Self {
         Self {
             store_path_root_dir: root.into(),
@@ -188,7 +189,7 @@ impl StoreConfig {
         }
     }
 
-    /// Folders that get commit-log files: `storePathCommitLog`, or `commitlog` under the root.
+    /// The folders for new commit-log files: `storePathCommitLog`, or `commitlog` under the root.
     #[must_use]
     pub fn commit_log_paths(&self) -> Vec<PathBuf> {
         if self.store_path_commit_log.is_empty() {
@@ -204,7 +205,7 @@ impl StoreConfig {
         self.mapped_file_size_consume_queue.div_ceil(20) * 20
     }
 
-    /// Refuses settings with which the store cannot work.
+    /// Refuses invalid settings.
     ///
     /// # Errors
     /// [`StoreError::Config`] with key, value and reason.

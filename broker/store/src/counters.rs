@@ -1,17 +1,17 @@
-//! What the store did, stage by stage: plain atomics that anyone may read at any time.
+//! Counters of the store. They can be read at any time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
-        /// Sums since the store was opened.
+        /// Totals since the store was opened.
         #[derive(Debug, Default)]
         pub struct Counters {
             $($(#[doc = $doc])+ pub $name: AtomicU64,)+
         }
 
         impl Counters {
-            /// All names with their values now.
+            /// All names with their present values.
             #[must_use]
             pub fn snapshot(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name.load(Ordering::Relaxed)),)+]
@@ -25,49 +25,49 @@ counters! {
     appended_messages,
     /// Append: bytes of their records.
     appended_bytes,
-    /// Append: messages refused under the lock or before it.
+    /// Append: messages refused.
     refused_messages,
-    /// Append: times the lock was taken.
+    /// Append: number of times the lock was taken.
     append_holds,
-    /// Append: nanoseconds the lock was held (of the holds that were timed, one in 64).
+    /// Append: nanoseconds for which the lock was held (only when timed, one in 64).
     append_hold_nanos,
-    /// Append: holds that were timed.
+    /// Append: number of times this was timed.
     append_holds_timed,
-    /// Append: times it had to wait for pages or the next file.
+    /// Append: number of times it had to wait for pages or the next file.
     room_waits,
-    /// Append: files begun.
+    /// Append: files started.
     rolls,
-    /// Ahead: files made.
+    /// Preallocator: files created.
     files_made,
-    /// Ahead: files that could not be made.
+    /// Preallocator: files that could not be created.
     files_not_made,
-    /// Ahead: bytes of pages made ready.
+    /// Preallocator: bytes of pages prepared.
     populated_bytes,
-    /// Ahead: bytes of cold pages given back.
+    /// Preallocator: bytes of old pages released.
     released_bytes,
-    /// Flush: rounds that synced.
+    /// Flush: number of syncs.
     flushes,
-    /// Flush: nanoseconds spent syncing.
+    /// Flush: nanoseconds spent on syncs.
     flush_nanos,
     /// Flush: the longest sync, nanoseconds.
     flush_nanos_max,
-    /// Flush: bytes made durable.
+    /// Flush: bytes synced.
     flushed_bytes,
-    /// Flush: waiters answered after a sync.
+    /// Flush: waiting senders answered after a sync.
     flush_waiters,
-    /// Flush: waiters whose time ran out while the sync was running.
+    /// Flush: waiting senders whose time limit ended during a sync.
     flush_timeouts,
     /// Flush: syncs that failed.
     flush_failures,
-    /// Checkpoint: times it was written.
+    /// Checkpoint: number of writes.
     checkpoints,
     /// Dispatch: messages whose queue entries were written.
     dispatched_messages,
     /// Dispatch: batches of records.
     dispatch_batches,
-    /// Dispatch: nanoseconds spent on them, the telling of held pulls included.
+    /// Dispatch: nanoseconds spent on batches, including the notification of held pulls.
     dispatch_nanos,
-    /// Index: records looked at.
+    /// Index: records read.
     indexed_records,
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn add(counter: &AtomicU64, by: u64) {
     counter.fetch_add(by, Ordering::Relaxed);
 }
 
-/// Adds to a counter that is only changed under one lock: cheaper than [`add`].
+/// Adds to a counter that is only changed under a lock. Cheaper than [`add`].
 pub(crate) fn add_locked(counter: &AtomicU64, by: u64) {
     counter.store(
         counter.load(Ordering::Relaxed).wrapping_add(by),

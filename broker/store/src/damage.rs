@@ -1,7 +1,7 @@
-//! Parts of the log that are known to be damaged: never served, reported, remembered over restarts.
+//! The list of damaged parts of the log. They are reported and never served, also after a restart.
 //!
-//! They are kept in the file `damaged` under the root, a line each: first offset, end offset, topic, queue id, queue offset
-//! (`-` where unknown) and reason, separated by tabs. RocketMQ ignores the file.
+//! The file `damaged` under the root has a line for each: first offset, end offset, topic, queue id, queue offset (`-`
+//! if unknown) and reason, separated by tabs. RocketMQ ignores this file.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,11 +14,12 @@ use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
 use crate::offset::{PhysicalOffset, QueueOffset};
 
-/// A sector a disk writes or loses as one: a torn text has at least this many zero bytes, or they reach its border.
+/// Disks write or lose whole sectors. So if a write was incomplete, at least this many zero bytes follow each other, or
+/// they reach the start or end of the text.
 const SECTOR: usize = 512;
 
-/// Whether a property text shows the marks of a torn write: it is not UTF-8, begins or ends with a zero byte, or holds a
-/// sector of them. A zero byte elsewhere is odd but can have been sent.
+/// Whether properties look like an incomplete write: they are not UTF-8, start or end with a zero byte, or contain a
+/// whole sector of them. Other zero bytes are unusual, but a producer may have sent them.
 #[must_use]
 pub fn is_torn(properties: &[u8]) -> bool {
     if std::str::from_utf8(properties).is_err() {
@@ -34,7 +35,7 @@ pub fn is_torn(properties: &[u8]) -> bool {
             .any(|zeros| zeros.len() >= SECTOR)
 }
 
-/// What is wrong with bytes that should be the record of the place `at`; `None` if nothing is. Reads all of them.
+/// Returns what is wrong with bytes that should be the record at `at`; `None` if they are correct. Checks all bytes.
 pub(crate) fn fault_of(bytes: &[u8], at: i64) -> Option<String> {
     match check(bytes, VerifyBody::Crc) {
         Verdict::Whole(record) if record.physical_offset() == at => None,
@@ -43,27 +44,27 @@ pub(crate) fn fault_of(bytes: &[u8], at: i64) -> Option<String> {
             damage: Damage::Properties(_),
             ..
         } if record.physical_offset() == at && !is_torn(record.properties().as_bytes()) => None,
-        Verdict::Whole(_) => Some("a record of another place".into()),
+        Verdict::Whole(_) => Some("a record of another offset".into()),
         Verdict::Blank { .. } => Some("an end mark".into()),
         Verdict::Damaged { damage, .. } => Some(damage.to_string()),
         Verdict::NotARecord(error) => Some(error.to_string()),
     }
 }
 
-/// A part of the log that is not what was stored.
+/// A damaged part of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRange {
-    /// Its first byte: that of a record.
+    /// Its first byte, which is that of a record.
     pub from: PhysicalOffset,
-    /// First byte after it: that of the next whole record.
+    /// The first byte after it, which is that of the next whole record.
     pub to: PhysicalOffset,
-    /// The record it is, where its head is whole.
+    /// The record, if its head is valid.
     pub record: Option<DamagedRecord>,
     /// What is wrong.
     pub reason: String,
 }
 
-/// What the head of a damaged record says.
+/// Data in the head of a damaged record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRecord {
     /// Its topic.
@@ -74,7 +75,7 @@ pub struct DamagedRecord {
     pub queue_offset: QueueOffset,
 }
 
-/// All damaged parts, by offset.
+/// All damaged parts, sorted by offset.
 #[derive(Debug)]
 pub struct DamageList {
     path: PathBuf,
@@ -83,7 +84,7 @@ pub struct DamageList {
 }
 
 impl DamageList {
-    /// Reads the file, if there is one. Lines that make no sense are left out.
+    /// Reads the file, if it exists. Ignores invalid lines.
     pub(crate) fn load(disk: &dyn Disk, root: &Path) -> Result<Self, StoreError> {
         let path = root.join("damaged");
         let mut ranges = Vec::new();
@@ -102,19 +103,19 @@ impl DamageList {
         })
     }
 
-    /// What a file of this kind says.
+    /// Parses the content of the file.
     pub(crate) fn parse(text: &[u8]) -> Vec<DamagedRange> {
         let text = String::from_utf8_lossy(text);
         text.lines().filter_map(parse_line).collect()
     }
 
-    /// Nothing is known any more.
+    /// Empties the list.
     pub(crate) fn forget(&self) {
         self.ranges.write().clear();
         self.any.store(false, Ordering::Release);
     }
 
-    /// Whether the record at `at` must not be served. One load as long as nothing is damaged.
+    /// Whether the record at `at` must not be served. Only one load while there is no damage.
     #[must_use]
     pub fn contains(&self, at: PhysicalOffset) -> bool {
         if !self.any.load(Ordering::Acquire) {
@@ -125,13 +126,14 @@ impl DamageList {
         ranges.get(index).is_some_and(|range| range.from <= at)
     }
 
-    /// All damaged parts, ascending.
+    /// All damaged parts, sorted.
     #[must_use]
     pub fn ranges(&self) -> Vec<DamagedRange> {
         self.ranges.read().clone()
     }
 
-    /// Adds what a scan of `scanned_from..end` found, drops what it found whole or cut, and what lies below `min`.
+    /// Adds the damage found by a scan of `scanned_from..end`. Removes old damage in that range, after the end of the
+    /// log, and below `min`.
     pub(crate) fn update(
         &self,
         disk: &dyn Disk,
@@ -144,7 +146,7 @@ impl DamageList {
             let seen_again = found.iter().any(|new| new.from == range.from);
             range.to.get() > min && range.from.get() < scanned_from.min(end) && !seen_again
         });
-        // What comes behind the log's new end is new.
+        // Data after the new end of the log will be new.
         for range in ranges.iter_mut() {
             range.to = range.to.min(PhysicalOffset(end));
         }
@@ -195,7 +197,7 @@ fn parse_line(line: &str) -> Option<DamagedRange> {
     })
 }
 
-/// All bytes of a small file.
+/// Reads a small file.
 pub(crate) fn read_all(file: &Arc<dyn DiskFile>) -> std::io::Result<Vec<u8>> {
     let mut bytes = vec![0; usize::try_from(file.len()?).unwrap_or(0)];
     let len = file.read_at(&mut bytes, 0)?;
@@ -203,7 +205,7 @@ pub(crate) fn read_all(file: &Arc<dyn DiskFile>) -> std::io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Puts a small file in the place of another one so that a crash leaves one or the other.
+/// Replaces a small file. After a crash, either the old or the new content is there.
 pub(crate) fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), StoreError> {
     let temporary = path.with_extension("tmp");
     let folder = path.parent().unwrap_or(Path::new("."));
@@ -233,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_torn_if_zeros_reach_its_border_or_fill_a_sector() {
+    fn properties_are_torn_if_zeros_are_at_an_end_or_fill_a_sector() {
         let sector = [b"a".as_slice(), &[0; 512], b"b"].concat();
         for torn in [b"\0a\x01b".as_slice(), b"a\x01b\0", b"a\x01\xff", &sector] {
             assert!(is_torn(torn), "{torn:?}");
@@ -249,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_remembered_until_it_is_cut_or_cleaned_away() {
+    fn damage_is_remembered_until_it_is_cut_or_deleted() {
         let disk = SimulatedDisk::new();
         let root = Path::new("/s");
         disk.create_folder(root).unwrap();
@@ -275,7 +277,7 @@ mod tests {
         assert_eq!(again.ranges()[0].record, Some(record));
         assert_eq!(again.ranges()[0].reason, "body CRC");
 
-        // A later scan from 400 on finds all whole; the older damage is cleaned away with its file.
+        // A later scan from 400 on finds no damage there. The older damage is removed when its log file is deleted.
         again.update(&disk, &[], (150, 400, 1000)).unwrap();
         assert_eq!(again.ranges().len(), 1);
         again.update(&disk, &[], (200, 400, 1000)).unwrap();

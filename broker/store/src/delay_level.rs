@@ -1,4 +1,4 @@
-//! Where delayed messages wait, and until when (`ScheduleMessageService` of RocketMQ 4.9.8). The levels themselves are
+//! The topic for delayed messages, and when they are due (`ScheduleMessageService` of RocketMQ 4.9.8). The levels are
 //! those of [`minimq_protocol::delay_level`].
 
 use minimq_protocol::delay_level;
@@ -6,10 +6,10 @@ use minimq_protocol::properties::{Properties, name};
 
 use crate::error::StoreError;
 
-/// Topic in which delayed messages wait; level L in queue L - 1.
+/// Topic for delayed messages. Those of level L are in queue L - 1.
 pub const SCHEDULE_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
 
-/// The levels of `messageDelayLevel`, in order; level 1 is the first.
+/// The levels of `messageDelayLevel`. The first one is level 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DelayLevels(delay_level::DelayLevels);
 
@@ -17,7 +17,7 @@ impl DelayLevels {
     /// Reads `1s 5s 10s ... 2h`.
     ///
     /// # Errors
-    /// The piece that is no number followed by `s`, `m`, `h` or `d`.
+    /// The first piece that is not a number followed by `s`, `m`, `h` or `d`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let levels = delay_level::DelayLevels::parse(text);
         levels.map(Self).map_err(|error| error.item)
@@ -28,7 +28,7 @@ impl DelayLevels {
         Self::parse(text).map_err(|piece| StoreError::Config {
             key: "messageDelayLevel",
             value: text.to_owned(),
-            reason: format!("'{piece}' is no number followed by s, m, h or d"),
+            reason: format!("'{piece}' is not a number followed by s, m, h or d"),
         })
     }
 
@@ -38,7 +38,7 @@ impl DelayLevels {
         self.0.max_level()
     }
 
-    /// How long a message of `level` waits, ms; levels that do not exist wait a second, as in RocketMQ.
+    /// Delay of a message of `level`, ms. For levels that do not exist it is one second, as in RocketMQ.
     #[must_use]
     pub fn delay_ms(&self, level: i32) -> i64 {
         let exists = level <= self.max_level();
@@ -46,8 +46,8 @@ impl DelayLevels {
         delay.unwrap_or(1_000)
     }
 
-    /// When the message of a record in the schedule topic is due: the tags code of its queue entry. `None` if the
-    /// record is not of that topic or has no level above 0.
+    /// When the message of a record in the schedule topic is due. This is the tags code of its queue entry. `None` if
+    /// the record belongs to another topic or has no level above 0.
     #[must_use]
     pub fn due_time(
         &self,
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_that_is_no_time_is_named() {
+    fn the_error_names_the_invalid_piece() {
         assert_eq!(DelayLevels::parse("1s 5x"), Err("5x".into()));
         assert_eq!(DelayLevels::parse("1s  5s"), Err(String::new()));
         assert_eq!(DelayLevels::parse("1s s"), Err("s".into()));

@@ -1,4 +1,4 @@
-//! What dispatch tells consume queues and index about one record of the log.
+//! The data of a record that consume queues and index need.
 
 use minimq_protocol::hash::tags_code;
 use minimq_protocol::message::RecordRef;
@@ -11,7 +11,7 @@ const TAGS: &[u8] = name::TAGS.as_bytes();
 const KEYS: &[u8] = name::KEYS.as_bytes();
 const UNIQ_KEY: &[u8] = name::UNIQ_KEY.as_bytes();
 
-/// The properties that queues and index look at.
+/// The properties that queues and index use.
 #[derive(Debug, Default)]
 pub(crate) struct Marks<'a> {
     pub(crate) tags: Option<&'a [u8]>,
@@ -20,7 +20,7 @@ pub(crate) struct Marks<'a> {
 }
 
 impl<'a> Marks<'a> {
-    /// Finds them in one walk; of a doubled name the last value counts.
+    /// Reads the properties once. If a name occurs twice, the last value counts.
     pub(crate) fn look_at(&mut self, properties: &'a [u8]) {
         for (name, value) in Properties::from_bytes(properties).iter_bytes() {
             match name {
@@ -33,42 +33,42 @@ impl<'a> Marks<'a> {
     }
 }
 
-/// One record of the commit log as consume queues, index and held pulls need it. Borrowed from the log's bytes: nothing
-/// here outlives the dispatch of the record.
+/// A record of the commit log as consume queues, index and held pulls need it. It borrows the bytes of the log and is
+/// only valid while the record is dispatched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DispatchRecord<'a> {
-    /// Topic as stored (of a delayed message the schedule topic).
+    /// Topic as stored. For a delayed message this is the schedule topic.
     pub topic: &'a str,
     /// Queue as stored.
     pub queue_id: i32,
     /// First byte of the record.
     pub physical_offset: PhysicalOffset,
-    /// Whole length of the record.
+    /// Length of the record.
     pub size: i32,
     /// Tag hash, or the delivery time in ms of a delayed message.
     pub tags_code: i64,
     /// When the broker stored it, ms.
     pub store_timestamp: i64,
-    /// Number of its consume-queue entry; 0 for prepared and rollback records, which get none.
+    /// Number of its entry in the queue; 0 for prepared and rollback records, which have none.
     pub queue_offset: QueueOffset,
-    /// Value of `KEYS`: index keys between single blanks; empty if there is none.
+    /// Value of `KEYS`: index keys separated by single spaces; empty if there is none.
     pub keys: &'a str,
     /// Value of `UNIQ_KEY`.
     pub uniq_key: Option<&'a str>,
-    /// `sysFlag`; its transaction bits decide about queue and index entries.
+    /// `sysFlag`. Its transaction bits decide whether the record gets queue and index entries.
     pub sys_flag: i32,
     /// Physical offset of the half message this record commits or rolls back, else 0.
     pub prepared_transaction_offset: i64,
-    /// Properties text as stored.
+    /// Properties as stored.
     pub properties: &'a [u8],
-    /// The body or the property text is known to be damaged: the record keeps its place in the queue (a filler entry)
-    /// so that later offsets stay what they were, but is never served and never indexed. `tags_code`, `keys`,
-    /// `uniq_key` and `properties` are empty.
+    /// Whether body or properties are damaged. Such a record keeps its number in the queue (as a filler entry), so that
+    /// later offsets do not change. It is never served or indexed. `tags_code`, `keys`, `uniq_key` and `properties` are
+    /// empty.
     pub damaged: bool,
 }
 
 impl<'a> DispatchRecord<'a> {
-    /// What a whole record of the log says.
+    /// Reads a whole record.
     #[must_use]
     pub fn of(record: &'a RecordRef<'_>, delay_levels: &DelayLevels) -> Self {
         let properties = record.properties();
@@ -88,7 +88,7 @@ impl<'a> DispatchRecord<'a> {
         }
     }
 
-    /// What is believed of a record whose body or property text is damaged: its head.
+    /// Reads the head of a record whose body or properties are damaged.
     #[must_use]
     pub fn damaged(record: &'a RecordRef<'_>) -> Self {
         Self {
@@ -114,7 +114,7 @@ impl<'a> DispatchRecord<'a> {
         self.physical_offset.plus(i64::from(self.size))
     }
 
-    /// Whether the record has an entry in its consume queue: all but prepared and rolled-back ones do.
+    /// Whether the record has an entry in its consume queue. Prepared and rolled-back records have none.
     #[must_use]
     pub fn is_consumable(&self) -> bool {
         matches!(self.sys_flag & 0xC, 0x0 | 0x8)

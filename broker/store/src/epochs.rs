@@ -1,21 +1,22 @@
-//! What a store knows of its part in replication: the file `epochs` under the root. A store that never took part has none;
-//! RocketMQ ignores it.
+//! The file `epochs` in the store's root folder: which masters wrote which parts of the log, and the rest of the store's
+//! replication state. A store that was never replicated has no such file; RocketMQ ignores it.
 //!
-//! An *epoch* begins with each start and each election of a master. Its random mark tells two brokers apart that both
-//! counted to the same number. Where two logs are equal is found by comparing the epochs of both ([`common_point`]), and,
-//! for logs without any, their bytes ([`common_len`]).
+//! An *epoch* begins whenever a master starts or is elected. It has a number and a random mark; the mark distinguishes the epochs
+//! of two brokers that used the same number. Comparing the epochs of two logs shows up to where the logs are equal
+//! ([`common_point`]).
 //!
-//! It is a text file, replaced as a whole. Its lines have fields divided by tabs:
+//! The file is text, and always replaced as a whole. The fields of a line are separated by tabs:
 //!
 //! | line | meaning |
 //! |---|---|
-//! | `store` ID | 32 hex digits, random, made with the file |
-//! | `boot` ID | of the system at the last start; `synced`: all that was acknowledged then was on disk |
-//! | `seen` NUMBER | the newest epoch ever heard of |
-//! | `lost` | acknowledged bytes may be missing at the log's end, since the page cache was lost |
-//! | `epoch` NUMBER OFFSET MARK | the log from OFFSET to the next epoch's, or to its end |
-//! | `member` BROKERID ID | in the in-sync set that a master with a fixed role keeps: broker and store |
-//! | `cut` OFFSET | the next start ends the log there |
+//! | `store` ID | identifies this store: 32 random hex digits |
+//! | `boot` ID | the machine's boot id when the store was last opened; `synced`: the store used `SYNC_FLUSH` |
+//! | `seen` NUMBER | the newest epoch that this store knows |
+//! | `lost` | a power cut may have removed acknowledged messages from the end of the log |
+//! | `epoch` NUMBER OFFSET MARK | the epoch of the log from OFFSET to the OFFSET of the next line, or to the end |
+//! | `member` BROKERID ID | a member of the in-sync set, by `brokerId` and store; only if no name server keeps the set |
+//! | `cut` OFFSET | the next start cuts the log at OFFSET |
+//! | `shown` OFFSET | consumers have read the log at most up to OFFSET, because slaves lacked the rest |
 //! | `sum` CRC | CRC-32 of all lines before, 8 hex digits |
 
 use std::fmt::Write;
@@ -32,53 +33,105 @@ use crate::error::StoreError;
 use crate::io::Disk;
 use crate::offset::PhysicalOffset;
 
-/// Epochs that are kept. Who was away for longer compares bytes.
+/// Most epochs that are kept. A slave that was away for longer compares the bytes of both logs instead.
 pub const MOST_EPOCHS: usize = 1024;
 
-/// In the place of a boot id: no page cache was needed.
+/// A promotion continues with the next multiple of this number. An old master that does not know of the promotion adds 1 at each
+/// start, so its epochs stay below those of the new master.
+const PER_PROMOTION: i64 = 1 << 20;
+
+/// Written instead of a boot id with `SYNC_FLUSH`: every acknowledged message was on disk, so a power cut cost none.
 const SYNCED: &str = "synced";
 
-/// A stretch of a log that one master wrote in one go.
+/// A part of the log that one master wrote between its start or election and the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Epoch {
-    /// Counts up in each broker set.
+    /// Rises from epoch to epoch among the brokers with one `brokerName`.
     pub number: i64,
-    /// Its first byte.
+    /// Offset of its first byte.
     pub start: PhysicalOffset,
-    /// Random.
+    /// Random, to distinguish epochs of two masters that used the same number.
     pub mark: u64,
 }
 
-/// A broker that has all that was acknowledged.
+/// Why a new epoch begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Beginning {
+    /// A master has started, and was the master before.
+    Start,
+    /// A slave was elected master at this time, ms since 1970. The time orders elections of brokers that do not know of each
+    /// other.
+    Promotion(i64),
+    /// The name servers elected it in the epoch with this number.
+    Elected(i64),
+}
+
+/// A member of the in-sync set: a broker that has every acknowledged message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Member {
     /// `brokerId`.
     pub broker_id: i64,
-    /// Of its store.
+    /// [`EpochsContent::store_id`] of its store.
     pub store_id: u128,
 }
 
-/// What the file says.
+/// The content of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EpochsContent {
-    /// Which store it is.
+    /// Identifies the store.
     pub store_id: u128,
-    /// The newest epoch ever heard of.
+    /// The newest epoch that this store knows.
     pub newest_seen: i64,
-    /// Whether all that was acknowledged is in the log. If the machine lost its page cache it is not, until the store has
-    /// caught up with a master.
+    /// Whether the log has every acknowledged message. `false` after a power cut with `ASYNC_FLUSH`, until the store has caught up
+    /// with a master.
     pub intact: bool,
-    /// Ascending; see [`EpochsContent::begin`].
+    /// The epochs of the log, in ascending order.
     pub epochs: Vec<Epoch>,
-    /// The in-sync set, where no name server keeps it.
+    /// The in-sync set, if no name server keeps it.
     pub in_sync: Vec<Member>,
-    /// The next start ends the log there: see [`crate::LogStore::cut`].
+    /// The next start cuts the log at this offset: see [`crate::LogStore::cut`].
     pub cut: Option<PhysicalOffset>,
+    /// Consumers have read the log at most up to this offset, although the queues contain later messages since the last start.
+    pub shown: Option<PhysicalOffset>,
     boot: String,
 }
 
 impl EpochsContent {
-    /// A master begins to write at `start`.
+    /// Begins the next epoch at the `end` of the log; if the log has no epoch yet, at its `first` byte.
+    pub fn begin_next(
+        &mut self,
+        beginning: Beginning,
+        (first, end): (PhysicalOffset, PhysicalOffset),
+    ) {
+        let number = match beginning {
+            Beginning::Start => self.newest_seen + 1,
+            Beginning::Promotion(elected_ms) => self
+                .promotion_time(elected_ms)
+                .saturating_mul(PER_PROMOTION),
+            Beginning::Elected(number) => {
+                // The others follow it, whatever it lost.
+                self.intact = true;
+                number
+            }
+        };
+        let start = if self.epochs.is_empty() { first } else { end };
+        self.begin(number, start.max(PhysicalOffset(0)));
+    }
+
+    /// The time of a promotion at `now_ms`. It is after that of every promotion which this store knows, even if the clock of an
+    /// earlier master was ahead.
+    #[must_use]
+    pub fn promotion_time(&self, now_ms: i64) -> i64 {
+        now_ms.max(self.newest_seen / PER_PROMOTION + 1)
+    }
+
+    /// Whether `epoch`, which another broker knows, shows that a slave was promoted without this store's knowledge.
+    #[must_use]
+    pub fn is_outdated_by(&self, epoch: i64) -> bool {
+        epoch / PER_PROMOTION > self.newest_seen / PER_PROMOTION
+    }
+
+    /// Begins the epoch `number` at offset `start`.
     pub fn begin(&mut self, number: i64, start: PhysicalOffset) {
         self.end_at(start.plus(1));
         let mark = random();
@@ -92,8 +145,29 @@ impl EpochsContent {
         self.newest_seen = self.newest_seen.max(number);
     }
 
-    /// The log has nothing from `end` on any more.
-    pub(crate) fn end_at(&mut self, end: PhysicalOffset) {
+    /// Notes that a start has filled the queues up to the log's `end`, while consumers have read at most up to `shown`.
+    pub fn note_shown(&mut self, shown: PhysicalOffset, end: PhysicalOffset) {
+        let shown = self.shown.map_or(shown, |before| before.min(shown));
+        self.shown = Some(shown).filter(|shown| *shown < end);
+    }
+
+    /// Replaces the epochs by those of the master whose log is copied. `newest_seen`: the newest epoch that the master knows.
+    pub fn adopt(&mut self, newest_seen: i64, epochs: &[Epoch]) {
+        self.epochs = epochs.to_vec();
+        self.newest_seen = self.newest_seen.max(newest_seen);
+    }
+
+    /// Number of the epoch that contains the last byte before `end`; 0: no epoch. Of two logs, the one with the higher number has
+    /// more of the acknowledged messages, even if it is shorter; with equal numbers, the longer one has.
+    #[must_use]
+    pub fn last_epoch(&self, end: PhysicalOffset) -> i64 {
+        let mut epochs = self.epochs.iter().rev();
+        let last = epochs.find(|epoch| epoch.start < end);
+        last.map_or(0, |epoch| epoch.number)
+    }
+
+    /// Removes the epochs that begin at `end` or later: the log is cut there.
+    pub fn end_at(&mut self, end: PhysicalOffset) {
         self.epochs.retain(|epoch| epoch.start < end);
     }
 
@@ -122,6 +196,7 @@ impl EpochsContent {
                     store_id: u128::from_str_radix(fields.next()?, 16).ok()?,
                 }),
                 "cut" => content.cut = Some(PhysicalOffset(number()?)),
+                "shown" => content.shown = Some(PhysicalOffset(number()?)),
                 _ => {}
             }
         }
@@ -134,7 +209,7 @@ impl EpochsContent {
             self.store_id, self.boot, self.newest_seen
         );
         let mut line = |line: std::fmt::Arguments<'_>| {
-            // A string takes everything.
+            // Writing to a string cannot fail.
             let _ = writeln!(text, "{line}");
         };
         if !self.intact {
@@ -153,11 +228,16 @@ impl EpochsContent {
         if let Some(cut) = self.cut {
             line(format_args!("cut\t{cut}"));
         }
+        if let Some(shown) = self.shown {
+            line(format_args!("shown\t{shown}"));
+        }
         let sum = crc32fast::hash(text.as_bytes());
         format!("{text}sum\t{sum:08x}\n")
     }
 
-    fn new(store_id: u128) -> Self {
+    /// The content for a store that is replicated for the first time.
+    #[must_use]
+    pub fn new(store_id: u128) -> Self {
         Self {
             store_id,
             newest_seen: 0,
@@ -165,28 +245,30 @@ impl EpochsContent {
             epochs: Vec::new(),
             in_sync: Vec::new(),
             cut: None,
+            shown: None,
             boot: String::new(),
         }
     }
 }
 
-/// A number that nobody else has. The standard library takes its keys from the system's source of random numbers.
+/// A random number. The standard library takes the keys of its hash tables from the system's random number generator.
 fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
-/// The file of an open store.
+/// The `epochs` file of an open store.
 #[derive(Debug)]
 pub(crate) struct Epochs {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// What the file is to say of the present start.
+    /// The `boot` line of this start.
     boot: String,
     content: Mutex<Option<EpochsContent>>,
 }
 
 impl Epochs {
-    /// Reads the file, if there is one, and notes in it what the last stop, `clean` or not, may have cost.
+    /// Reads the file, if it exists, and notes in it whether messages may have been lost since the store was last opened. `clean`:
+    /// the store was closed.
     pub(crate) fn load(
         disk: &Arc<dyn Disk>,
         root: &Path,
@@ -208,7 +290,7 @@ impl Epochs {
             let read = EpochsContent::parse(&String::from_utf8_lossy(&bytes));
             content = Some(read.ok_or_else(|| StoreError::StrayFile {
                 path: path.clone(),
-                reason: "its checksum is wrong; without it the store takes part in replication as a new one",
+                reason: "its checksum is wrong; without this file the store is replicated as a new one",
             })?);
         }
         let epochs = Self {
@@ -227,7 +309,7 @@ impl Epochs {
         };
         let same_boot = !before.boot.is_empty() && before.boot == self.disk.boot_id();
         let kept_all = clean || same_boot || before.boot == SYNCED;
-        // Another broker was at work since, which knows nothing of epochs.
+        // Another broker, which does not know epochs, has used the store since: it wrote a checkpoint without this field.
         let foreign = checkpoint.flushed_offset.is_none();
         if kept_all && !foreign && before.boot == self.boot {
             return Ok(());
@@ -241,12 +323,12 @@ impl Epochs {
         })
     }
 
-    /// What the file says.
+    /// The content of the file, if it exists.
     pub(crate) fn content(&self) -> Option<EpochsContent> {
         self.content.lock().clone()
     }
 
-    /// Changes what the file says. On disk once it returned; after an error nothing has changed.
+    /// Changes the file, or creates it. The change is on disk when this returns; after an error nothing has changed.
     pub(crate) fn update(&self, change: impl FnOnce(&mut EpochsContent)) -> Result<(), StoreError> {
         let mut content = self.content.lock();
         let mut new = content.clone().unwrap_or_else(|| {
@@ -260,8 +342,10 @@ impl Epochs {
     }
 }
 
-/// Up to where two logs are equal by their epochs, each given with its log's end: in the newest epoch that both have, at the
-/// smaller of its two ends. `None` if they have none in common.
+/// The offset up to which two logs are equal, found by comparing their epochs. Each log is given by its epochs and its end.
+///
+/// The logs are equal up to the newest epoch that both have, and in that epoch up to where the shorter of both ends. `None` if they
+/// have no common epoch.
 #[must_use]
 pub fn common_point(
     (ours, our_end): (&[Epoch], PhysicalOffset),
@@ -277,7 +361,7 @@ pub fn common_point(
     })
 }
 
-/// How many bytes two stretches of logs, which begin at the same record's place, have in common, in whole records.
+/// The length of the whole records that are equal in two parts of logs. Both parts must start at the same record.
 #[must_use]
 pub fn common_len(ours: &[u8], theirs: &[u8]) -> usize {
     let same = ours.iter().zip(theirs).take_while(|(a, b)| a == b).count();
@@ -321,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_never_took_part_has_no_file_and_one_that_did_finds_all_again() {
+    fn a_store_has_no_file_until_it_is_replicated_and_then_reads_back_what_it_wrote() {
         let disk = new_disk();
         let file = load(&disk, true, false);
         assert_eq!(file.content(), None);
@@ -335,6 +419,7 @@ mod tests {
                 store_id: 77,
             }];
             content.cut = Some(PhysicalOffset(650));
+            content.note_shown(PhysicalOffset(600), PhysicalOffset(650));
         })
         .unwrap();
         let content = file.content().unwrap();
@@ -343,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_lost_the_page_cache_is_not_intact_and_stays_so() {
+    fn only_a_power_cut_with_async_flush_makes_a_store_incomplete() {
         let intact = |disk: &SimulatedDisk, clean, sync_flush| {
             load(disk, clean, sync_flush).content().unwrap().intact
         };
@@ -351,13 +436,13 @@ mod tests {
         load(&disk, true, false).update(|_| {}).unwrap();
         assert!(
             intact(&disk, false, false),
-            "the end of a process costs nothing"
+            "a killed process loses nothing"
         );
         let disk = disk.cut(|| true);
-        assert!(intact(&disk, true, false), "nor does a clean stop");
+        assert!(intact(&disk, true, false), "neither does a clean stop");
         let disk = disk.cut(|| true);
         assert!(!intact(&disk, false, true));
-        assert!(!intact(&disk, true, true), "it is still missing");
+        assert!(!intact(&disk, true, true), "the messages are still missing");
         load(&disk, true, true)
             .update(|content| content.intact = true)
             .unwrap();
@@ -368,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn epochs_mean_nothing_after_a_broker_that_does_not_know_them() {
+    fn epochs_are_dropped_after_another_broker_has_used_the_store() {
         let disk = new_disk();
         load(&disk, true, false)
             .update(|content| content.begin(1, PhysicalOffset(0)))
@@ -395,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_epochs_are_kept_than_others_take_and_none_from_beyond_the_log() {
+    fn the_number_of_epochs_is_limited_and_none_begins_after_the_end_of_the_log() {
         let mut content = EpochsContent::new(1);
         for number in 0..2_000 {
             content.begin(number, PhysicalOffset(number * 10));
@@ -405,6 +490,27 @@ mod tests {
         let last_two: Vec<_> = content.epochs.iter().rev().take(2).collect();
         assert_eq!(last_two[0].number, 3_000);
         assert_eq!(last_two[1].number, 1_990);
+        let last = |end| content.last_epoch(PhysicalOffset(end));
+        assert_eq!([last(0), last(19_900), last(19_901)], [0, 1_989, 3_000]);
+    }
+
+    #[test]
+    fn a_promotion_is_later_than_the_last_one_whatever_the_clock_says() {
+        let mut content = EpochsContent::new(1);
+        let log = (PhysicalOffset(0), PhysicalOffset(0));
+        content.begin_next(Beginning::Promotion(5_000), log);
+        content.begin_next(Beginning::Start, log);
+        assert_eq!(content.promotion_time(1_000), 5_001);
+        assert_eq!(content.promotion_time(9_000), 9_000);
+    }
+
+    #[test]
+    fn two_logs_have_only_whole_records_in_common() {
+        let magic = minimq_protocol::message::MAGIC_V1.to_be_bytes();
+        let record = |last: u8| [[0, 0, 0, 12], magic, [0, 0, 0, last]].concat();
+        let log = |last: u8| [record(1), record(last)].concat();
+        assert_eq!(common_len(&log(2), &log(2)), 24);
+        assert_eq!(common_len(&log(2), &log(3)), 12);
     }
 
     #[test]
@@ -419,18 +525,18 @@ mod tests {
         let first = (1, 0, 7);
         assert_eq!(point(&[first], 500, &[first], 900), Some(500));
         assert_eq!(point(&[first, (2, 400, 8)], 500, &[first], 900), Some(400));
-        // Both counted to 2, each by itself.
+        // Both masters used the number 2.
         let (ours, theirs) = ([first, (2, 400, 8)], [first, (2, 300, 9), (3, 350, 1)]);
         assert_eq!(point(&ours, 500, &theirs, 900), Some(300));
         assert_eq!(point(&[(1, 0, 8)], 500, &[first], 900), None);
         assert_eq!(point(&[], 0, &[first], 900), None);
-        // It took over the list of a master, and has not come to the newest epochs yet.
+        // A slave has adopted its master's epochs, but has not copied the log up to the newest one.
         let list = [first, (2, 400, 8)];
         assert_eq!(point(&list, 100, &list, 900), Some(100));
     }
 
     proptest! {
-        /// Masters follow each other; each begins with a beginning of a log that one of the others has.
+        /// Three brokers take turns as master. Each step appends to one log, and copies it to another broker.
         #[test]
         fn logs_are_equal_up_to_their_common_point(
             steps in proptest::collection::vec((0..3_usize, 0..3_usize, 0..30_usize, 0..30_usize), 1..20),
@@ -452,7 +558,7 @@ mod tests {
                     let point = point.map_or(0, |point| point.get() as usize);
                     prop_assert_eq!(&ours.1[..point], &bytes[..point]);
                     let same = ours.1.iter().zip(&bytes).take_while(|(a, b)| a == b).count();
-                    prop_assert_eq!(point, same, "and not less");
+                    prop_assert_eq!(point, same, "the common point is the last equal byte");
                     ours.1.truncate(point);
                     let to = (point + copied).min(bytes.len());
                     ours.1.extend_from_slice(&bytes[point..to]);

@@ -1,4 +1,4 @@
-//! Why the store did not open, and why a message was refused.
+//! Errors of the store: why it did not open, and why a message was refused.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 use crate::offset::PhysicalOffset;
 
-/// A failure of the store as a whole. Each names the file and what was tried.
+/// An error of the whole store. Each names the file and the operation.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The operating system refused.
+    /// The operating system reported an error.
     #[error("{path}: {operation} failed: {source}")]
     Io {
         /// File or folder.
         path: PathBuf,
-        /// What was tried, as a verb.
+        /// The operation, as a verb.
         operation: &'static str,
-        /// The system's answer.
+        /// The system's error.
         #[source]
         source: io::Error,
     },
@@ -28,14 +28,14 @@ pub enum StoreError {
         /// The `lock` file.
         path: PathBuf,
     },
-    /// A setting that cannot work.
+    /// An invalid setting.
     #[error("{key}={value}: {reason}")]
     Config {
         /// RocketMQ key.
         key: &'static str,
         /// Its value.
         value: String,
-        /// What is wrong with it, and what would be right.
+        /// What is wrong, and which values are allowed.
         reason: String,
     },
     /// The files on disk were made with another size setting.
@@ -47,20 +47,20 @@ pub enum StoreError {
         path: PathBuf,
         /// Its length.
         len: u64,
-        /// What the setting says.
+        /// The length according to the setting.
         expected: u64,
         /// The key of the setting.
         key: &'static str,
     },
-    /// A file that has no business in a folder of the store.
+    /// A file that does not belong in a folder of the store.
     #[error("{path}: not a file of the store ({reason}); move it away")]
     StrayFile {
         /// The file or folder.
         path: PathBuf,
-        /// Why it is none.
+        /// The reason.
         reason: &'static str,
     },
-    /// The store refuses writes since an earlier failure.
+    /// The store refuses messages because of an earlier failure.
     #[error("{0}")]
     Refused(Arc<Refusal>),
     /// The store was closed.
@@ -79,19 +79,19 @@ impl StoreError {
     }
 }
 
-/// Why the store takes no more messages: said to every sender until the reason is gone.
+/// Why the store refuses messages. All senders get this error until the reason is gone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: {reason}")]
 pub struct Refusal {
-    /// File or folder it happened at.
+    /// The affected file or folder.
     pub path: PathBuf,
-    /// What happened, with the system's words.
+    /// What happened, with the system's message.
     pub reason: String,
-    /// `true`: only a restart helps (a failed write or fsync: what is on disk is no longer known).
+    /// Whether a restart is necessary, because after a failed write or fsync it is unknown what is on disk.
     pub until_restart: bool,
 }
 
-/// Why one message was not appended. Nothing of it is in the log.
+/// Why a message was not appended. The log contains nothing of it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     /// MESSAGE_ILLEGAL: the body is longer than `maxMessageSize`.
@@ -114,7 +114,7 @@ pub enum AppendError {
         /// Their length.
         len: usize,
     },
-    /// MESSAGE_ILLEGAL: the properties could not be told from torn ones after a crash.
+    /// MESSAGE_ILLEGAL: after a crash, these properties would look like incompletely written ones.
     #[error("properties are not storable: {reason}")]
     PropertiesIllegal {
         /// What is wrong.
@@ -144,37 +144,37 @@ pub enum AppendError {
     Closed,
 }
 
-/// Why bytes of a master's log were not appended. The log is as it was.
+/// Why data of a master's log was not appended. The log is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplicaError {
-    /// The log goes on elsewhere.
+    /// The log ends at another offset.
     #[error("bytes of offset {at} were offered, but the commit log goes on at {end}")]
     WrongPlace {
         /// Where the bytes belong.
         at: PhysicalOffset,
-        /// Where the log ends; of an empty one where the file begins that would have the first of them.
+        /// The end of the log. For an empty log, the start of the file that would contain the first byte.
         end: PhysicalOffset,
     },
-    /// The last record or end mark is not there to its end.
+    /// The last record or end mark is incomplete.
     #[error("the record at offset {at} is cut short")]
     CutShort {
-        /// Where it begins.
+        /// Its offset.
         at: PhysicalOffset,
     },
-    /// A record at its own place whose lengths hold, with a body or properties that are not what was stored.
+    /// A record with a correct head but a damaged body or damaged properties.
     #[error("the record of {size} bytes at offset {at} is damaged: {reason}")]
     Damaged {
-        /// Where it begins.
+        /// Its offset.
         at: PhysicalOffset,
-        /// Its whole length.
+        /// Its length.
         size: usize,
         /// What is wrong.
         reason: String,
     },
-    /// Something else, or a record of another place.
+    /// There is no record, or one that states another offset.
     #[error("no record at offset {at}: {reason}")]
     NoRecord {
-        /// Where one should begin.
+        /// The offset.
         at: PhysicalOffset,
         /// What is wrong.
         reason: String,
@@ -188,7 +188,7 @@ pub enum ReplicaError {
         /// Length of the files here.
         file_size: u64,
     },
-    /// The store takes nothing now.
+    /// The store refuses data at present.
     #[error(transparent)]
     Store(#[from] AppendError),
 }

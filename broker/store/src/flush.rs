@@ -9,8 +9,8 @@
 //! sync would serve only the quickest ones, and the others would wait for two. If only one sender was waiting, or
 //! there was no sync just before, the thread does not wait.
 //!
-//! *Time limits.* Another thread tells senders whose time is over that the sync is still running, so this also works
-//! while the sync hangs.
+//! *Time limits.* Another thread answers senders whose time limit is over, so they get an answer even if the sync
+//! hangs.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -48,15 +48,15 @@ const GATHER_MOST: Duration = Duration::from_micros(500);
 pub enum FlushOutcome {
     /// It is on disk.
     Flushed,
-    /// `syncFlushTimeout` is over and the flush still runs: it may or may not be kept.
+    /// `syncFlushTimeout` is over and the flush is still running. A crash may lose the bytes.
     TimedOut,
-    /// The flush failed: nothing is known about it.
+    /// The flush failed. It is unknown whether the bytes are on disk.
     Failed(Arc<Refusal>),
 }
 
-/// Someone who wants to know when bytes are on disk. Called once, on a thread of the store: it must be quick.
+/// Called once when bytes are on disk or the flush failed. Runs on a thread of the store, so it must be quick.
 pub trait FlushWaiter: Send {
-    /// The answer.
+    /// Receives the result.
     fn done(self: Box<Self>, outcome: FlushOutcome);
 }
 
@@ -76,19 +76,19 @@ struct Waiting {
 struct Queue {
     /// In the order of their deadlines.
     waiting: VecDeque<Waiting>,
-    /// The thread of the deadlines sleeps until it is called.
-    deadlines_rest: bool,
+    /// The thread for time limits sleeps without one, until it is notified.
+    deadlines_asleep: bool,
     stop: bool,
 }
 
-/// Memory of the flush in progress.
+/// Memory for the flush in progress, reused by the next one.
 #[derive(Default)]
 struct Round {
     done: Vec<Waiting>,
     left: VecDeque<Waiting>,
 }
 
-/// Settings that may change while it runs.
+/// Settings that can change at run time.
 #[derive(Clone, Copy)]
 struct Settings {
     timed: bool,
@@ -111,13 +111,13 @@ impl Settings {
         }
     }
 
-    /// Time from one look at the log to the next. What is appended right behind a flush is to be on disk an interval later,
-    /// so the time that the next flush takes itself, about as long as the last one, comes off.
+    /// Time between two checks of the log. Bytes that are appended just after a flush must be on disk one interval
+    /// later. The next flush takes about as long as the last one, so its time is subtracted.
     fn period(&self, sync_time: Duration) -> Duration {
         self.interval - (sync_time + self.interval / 10).min(self.interval / 2)
     }
 
-    /// Whether to flush though nobody waits for it: there is enough, or the next look would be too late.
+    /// Whether to flush although no sender waits: there are enough bytes, or the next check would be too late.
     fn is_due(&self, unflushed: i64, since_last: Duration) -> bool {
         let in_time = || since_last.saturating_add(self.interval) < self.thorough;
         unflushed > 0 && (unflushed >= self.least_bytes || !in_time())
@@ -134,15 +134,15 @@ pub(crate) struct Flusher {
     /// Counts changes of the settings.
     changes: AtomicUsize,
     queue: Mutex<Queue>,
-    /// Length of the queue, for a look without its lock.
+    /// Length of the queue, readable without its lock.
     waiting: AtomicUsize,
-    /// So many must wait for the flush thread to be called while it gathers.
+    /// While the flush thread gathers senders, it is notified when this many are waiting.
     gather: AtomicUsize,
     gathered: Signal,
     stop: AtomicBool,
-    /// For the thread of the deadlines: the first deadline changed, or the store stops.
+    /// Notifies the thread for time limits of a new first deadline, or of the stop.
     deadlines: Condvar,
-    /// One flush at a time.
+    /// Only one flush runs at a time.
     flushing: Mutex<Round>,
 }
 
@@ -183,14 +183,14 @@ impl Flusher {
         *self.settings.read()
     }
 
-    /// Takes over changed settings, at once.
+    /// Applies changed settings at once.
     pub(crate) fn reconfigure(&self, config: &StoreConfig) {
         let settings = Settings::of(config);
         *self.settings.write() = settings;
         self.log.set_flush_on_append(self.sync || !settings.timed);
         self.changes.fetch_add(1, Ordering::AcqRel);
         self.log.flush_wanted().notify();
-        // Under the lock, so that the thread is not on its way to sleep by the old settings.
+        // Under the lock, so that the thread cannot start to sleep with the old settings.
         let _queue = self.queue.lock();
         self.deadlines.notify_all();
     }
@@ -211,7 +211,7 @@ impl Flusher {
         ])
     }
 
-    /// Ends the threads. Waiters that are left hear nothing until [`Flusher::abandon`].
+    /// Ends the threads. Senders that still wait get no answer until [`Flusher::abandon`].
     pub(crate) fn stop(&self) {
         self.queue.lock().stop = true;
         self.stop.store(true, Ordering::Release);
@@ -220,7 +220,7 @@ impl Flusher {
         self.deadlines.notify_all();
     }
 
-    /// Answers those who still wait: with the failure, or as timed out.
+    /// Answers senders that still wait: with the failure, or as timed out.
     pub(crate) fn abandon(&self) {
         let waiting = std::mem::take(&mut self.queue.lock().waiting);
         let outcome = self
@@ -232,8 +232,8 @@ impl Flusher {
             .for_each(|waiting| waiting.waiter.done(outcome.clone()));
     }
 
-    /// Calls `waiter` once all below `end` is on disk, or the flush failed, or the time is up. At once, on this thread, if
-    /// the answer is known.
+    /// Calls `waiter` when everything below `end` is on disk, the flush has failed, or the time limit is over. If the
+    /// result is known already, calls it at once on this thread.
     pub(crate) fn wait_flushed(&self, end: PhysicalOffset, waiter: Box<dyn FlushWaiter>) {
         let mut queue = self.queue.lock();
         let known = if self.log.flushed_offset() >= end {
@@ -261,7 +261,7 @@ impl Flusher {
         let count = queue.waiting.len();
         self.waiting.store(count, Ordering::Release);
         let first = place == 0 && count > 1;
-        let call = std::mem::take(&mut queue.deadlines_rest) || first;
+        let call = std::mem::take(&mut queue.deadlines_asleep) || first;
         drop(queue);
         self.log.flush_wanted().notify();
         if count >= self.gather.load(Ordering::Acquire) {
@@ -272,15 +272,15 @@ impl Flusher {
         }
     }
 
-    /// Makes all that is published now durable. On the caller's thread.
+    /// Syncs everything that is published, on the caller's thread.
     ///
     /// # Errors
-    /// The failure, which is told to all who wait, and shuts the store.
+    /// If the sync fails. All waiting senders get the same error, and the store refuses messages from then on.
     pub(crate) fn flush(&self) -> Result<(), Arc<Refusal>> {
         self.flush_and_answer().map(|_| ())
     }
 
-    /// Gives how many waiters were answered.
+    /// Returns how many senders were answered.
     fn flush_and_answer(&self) -> Result<usize, Arc<Refusal>> {
         let mut round = self.flushing.lock();
         let flushed = self.flush_published();
@@ -289,7 +289,7 @@ impl Flusher {
     }
 
     fn flush_published(&self) -> Result<(), Arc<Refusal>> {
-        // After a failure nothing is known, and another sync would say that all is well.
+        // After a failure, another sync could report success although bytes were lost.
         if let Some(failure) = self.gate.failure() {
             return Err(failure);
         }
@@ -302,7 +302,12 @@ impl Flusher {
         let begun = Instant::now();
         for file in self.log.files_in(from, to) {
             file.map_for_reading(from, to);
-            if let Err(error) = file.file.sync_data() {
+            let synced = match self.sync {
+                // With `SYNC_FLUSH` the pages ahead are on disk already.
+                true => file.file.sync_data(),
+                false => file.sync_range(from, to),
+            };
+            if let Err(error) = synced {
                 add(&counters.flush_failures, 1);
                 return Err(self.gate.fail(&file.path, format!("sync failed: {error}")));
             }
@@ -320,7 +325,7 @@ impl Flusher {
         Ok(())
     }
 
-    /// Tells those who waited for what is flushed now; all of them after a failure. Gives how many.
+    /// Answers the senders whose messages are on disk, or all of them after a failure. Returns how many.
     fn answer(&self, flushed: &Result<(), Arc<Refusal>>, round: &mut Round) -> usize {
         let end = self.log.flushed_offset().get();
         {
@@ -379,7 +384,7 @@ impl Flusher {
         }
     }
 
-    /// Waits a little for as many as were answered together, after a sync that took `sync_time`.
+    /// Waits a little until as many senders are waiting as were answered after the last sync, which took `sync_time`.
     fn gather(&self, answered: usize, sync_time: Duration) {
         if answered == 0 {
             return;
@@ -400,7 +405,7 @@ impl Flusher {
         self.gather.store(usize::MAX, Ordering::Release);
     }
 
-    /// Whether to flush now: someone waits, or nothing is to stay unflushed.
+    /// Whether to flush now: a sender waits, or the settings allow no unflushed bytes.
     fn is_wanted(&self) -> bool {
         let failed = self.gate.failure().is_some();
         let settings = self.settings();
@@ -439,16 +444,17 @@ impl Flusher {
                 Some(deadline) => {
                     self.deadlines.wait_until(&mut queue, deadline);
                 }
-                // Who comes while it sleeps has a later deadline; only after a while of nothing does it need to be called.
+                // Later senders have a later deadline, so the thread need not be notified. Only if no sender comes for
+                // a while does it sleep without a time limit.
                 None => {
                     let timed_out = self
                         .deadlines
                         .wait_for(&mut queue, self.settings().timeout)
                         .timed_out();
                     if timed_out && queue.waiting.is_empty() && !queue.stop {
-                        queue.deadlines_rest = true;
+                        queue.deadlines_asleep = true;
                         self.deadlines.wait(&mut queue);
-                        queue.deadlines_rest = false;
+                        queue.deadlines_asleep = false;
                     }
                 }
             }
@@ -474,7 +480,7 @@ mod tests {
         assert!(settings.is_due(1, Duration::ZERO));
         assert!(!settings.is_due(0, 3600 * 1000 * MS));
         for sync_time in [0, 5, 40, 100, 200].map(|ms| ms * MS) {
-            // Appended as one flush begins, it is on disk when the next one ends.
+            // Bytes that are appended when one flush starts are on disk when the next one ends.
             let latest = settings.period(sync_time) + sync_time;
             assert!(latest <= 500 * MS, "{sync_time:?} {latest:?}");
         }
@@ -482,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_sets_pages_and_the_thorough_interval_has_few_bytes_wait_for_it_and_no_longer() {
+    fn fewer_bytes_than_the_least_pages_are_flushed_after_the_thorough_interval() {
         let settings = settings(|config| config.flush_commit_log_thorough_interval_ms = 10_000);
         assert!(settings.is_due(4 * PAGE, Duration::ZERO));
         assert!(!settings.is_due(4 * PAGE - 1, 9_000 * MS));

@@ -1,4 +1,4 @@
-//! Whether messages are taken at all, and why not (`RunningFlags` of RocketMQ 4.9.8).
+//! Says whether the store accepts messages, and why not (`RunningFlags` of RocketMQ 4.9.8).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use parking_lot::RwLock;
 
 use crate::error::{AppendError, Refusal};
 
-/// Open, or shut with reasons. One load while it is open.
+/// Open, or shut for one or more reasons. While it is open, a check is a single load.
 #[derive(Debug, Default)]
 pub struct Gate {
     shut: AtomicBool,
@@ -19,6 +19,7 @@ pub struct Gate {
 struct Reasons {
     closed: bool,
     slave: Option<Arc<Refusal>>,
+    few_copies: Option<Arc<Refusal>>,
     failure: Option<Arc<Refusal>>,
     disk_full: Option<Arc<Refusal>>,
     dispatch: Option<Arc<Refusal>>,
@@ -29,14 +30,15 @@ impl Reasons {
         self.failure
             .as_ref()
             .or(self.slave.as_ref())
+            .or(self.few_copies.as_ref())
             .or(self.disk_full.as_ref())
             .or(self.dispatch.as_ref())
     }
 }
 
 impl Gate {
-    /// Takes no message until a restart: after a failed write or sync, what is on disk is not known. The first reason
-    /// stays.
+    /// Refuses messages until a restart, because after a failed write or sync it is unknown what is on disk. Only the
+    /// first reason is kept.
     pub fn fail(&self, path: &Path, reason: impl Into<String>) -> Arc<Refusal> {
         let refusal = Refusal {
             path: path.to_owned(),
@@ -45,31 +47,38 @@ impl Gate {
         };
         let mut reasons = self.reasons.write();
         let kept = Arc::clone(reasons.failure.get_or_insert_with(|| {
-            tracing::error!(%refusal, "the store takes no more messages until it is restarted");
+            tracing::error!(%refusal, "the store refuses messages until it is restarted");
             Arc::new(refusal)
         }));
         self.update(&reasons);
         kept
     }
 
-    /// Shuts while a disk is too full, with path and reason; `None` opens again.
+    /// Shuts the gate while a disk is too full. `None` opens it again.
     pub fn set_disk_full(&self, refusal: Option<Refusal>) {
         let mut reasons = self.reasons.write();
         reasons.disk_full = refusal.map(Arc::new);
         self.update(&reasons);
     }
 
-    /// Shuts while messages cannot be entered into their queues, where nobody could read them; `None` opens again.
+    /// Shuts the gate while messages cannot be dispatched, because no consumer could read them. `None` opens it again.
     pub fn set_dispatch_trouble(&self, refusal: Option<Arc<Refusal>>) {
         let mut reasons = self.reasons.write();
         reasons.dispatch = refusal;
         self.update(&reasons);
     }
 
-    /// Shuts for producers, because the log comes from a master.
+    /// Shuts the gate for producers, because a slave gets its log from its master.
     pub fn set_slave(&self, refusal: Option<Refusal>) {
         let mut reasons = self.reasons.write();
         reasons.slave = refusal.map(Arc::new);
+        self.update(&reasons);
+    }
+
+    /// Shuts while too few slaves would get a message; `None` opens again.
+    pub fn set_few_copies(&self, refusal: Option<Refusal>) {
+        let mut reasons = self.reasons.write();
+        reasons.few_copies = refusal.map(Arc::new);
         self.update(&reasons);
     }
 
@@ -86,19 +95,19 @@ impl Gate {
         self.reasons.read().closed
     }
 
-    /// Why messages are refused, if they are and the store is not just closed.
+    /// Why messages are refused, if there is a reason other than closing.
     #[must_use]
     pub fn refusal(&self) -> Option<Arc<Refusal>> {
         self.reasons.read().first().cloned()
     }
 
-    /// The failure after which only a restart helps.
+    /// The failure that requires a restart.
     #[must_use]
     pub fn failure(&self) -> Option<Arc<Refusal>> {
         self.reasons.read().failure.clone()
     }
 
-    /// Whether the disk-full state is on.
+    /// Whether messages are refused because of a full disk.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         self.reasons.read().disk_full.is_some()
@@ -121,7 +130,7 @@ impl Gate {
         })
     }
 
-    /// Whether a master's bytes may be appended: a slave's gate is shut for producers only.
+    /// Whether data of a master may be appended. The gate of a slave is shut for producers only.
     ///
     /// # Errors
     /// [`AppendError::Closed`] or [`AppendError::Refused`].
@@ -156,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_shuts_until_there_is_room_and_a_failure_for_good() {
+    fn a_full_disk_shuts_the_gate_until_there_is_room_and_a_failure_until_restart() {
         let gate = Gate::default();
         assert_eq!(gate.check(), Ok(()));
         gate.set_disk_full(Some(full()));
@@ -173,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slave_takes_log_bytes_but_no_messages() {
+    fn a_slave_accepts_data_of_its_master_but_no_messages() {
         let gate = Gate::default();
         gate.set_slave(Some(Refusal {
             path: "/s".into(),

@@ -1,4 +1,4 @@
-//! For tests: the stores recorded from RocketMQ 4.9.8 (tests/golden/store), unpacked, and what Java read in them.
+//! For tests: the stores recorded from RocketMQ 4.9.8 (tests/golden/store), and what Java read from them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::config::StoreConfig;
 
-/// A recorded store, unpacked into a folder of its own.
+/// A recorded store, unpacked into its own folder.
 pub(crate) struct GoldenStore {
     folder: tempfile::TempDir,
     pub(crate) manifest: Value,
@@ -22,7 +22,7 @@ fn golden_file(name: &str) -> PathBuf {
     .join(name)
 }
 
-/// What Java read in a store.
+/// What Java read from a store.
 pub(crate) fn manifest(name: &str) -> Value {
     let path = golden_file(&format!("{name}.manifest.json"));
     let text = std::fs::read(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
@@ -52,12 +52,12 @@ impl GoldenStore {
         self.folder.path().join("store")
     }
 
-    /// Settings with the sizes the store was written with.
+    /// Settings with the file sizes of the recorded store.
     pub(crate) fn config(&self) -> StoreConfig {
         let used = &self.manifest["configUsed"];
         let number = |key: &str| used[key].as_u64();
         let mut config = StoreConfig::new(self.root());
-        // Whatever this machine's disk says.
+        // The test must not depend on how full this machine's disk is.
         config.disk_space_clean_forcibly_ratio = 100;
         config.disk_space_warning_level_ratio = 100;
         config.mapped_file_size_commit_log = number("mappedFileSizeCommitLog").expect("a size");
@@ -107,7 +107,7 @@ impl GoldenStore {
     }
 }
 
-/// The elements of a JSON list that must be there and hold something.
+/// The elements of a JSON list. Fails if it is missing or empty.
 pub(crate) fn rows(list: &Value) -> impl Iterator<Item = &Value> {
     let rows = list.as_array().expect("a list in the manifest");
     assert!(!rows.is_empty());

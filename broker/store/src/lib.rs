@@ -1,35 +1,39 @@
-//! The message store: RocketMQ 4.9's file formats, appended to near the speed of memory, and honest about what is on
-//! disk. Sync API, own threads, no network, no async runtime.
+//! The message store: it reads and writes the file formats of RocketMQ 4.9 and appends almost at the speed of memory. A
+//! message is only acknowledged as being on disk when it is. The API is synchronous. The store has its own threads and
+//! uses neither the network nor an async runtime.
 //!
-//! Where to start reading: [`log_store`] (what is opened and closed), [`append`] (how a message gets in), [`commit_log`] (where it lies),
-//! [`recovery`] (what is believed after a crash). `README.md` of this crate has every file's layout byte by byte.
+//! Start reading with [`log_store`] (opening and closing), [`append`] (how a message gets into the log), [`commit_log`]
+//! (the files of the log) and [`recovery`] (what is valid after a crash). `README.md` of this crate has the layout of
+//! every file.
 //!
 //! | module | what |
 //! |---|---|
+//! | [`store`] | the whole store: log, queues, index and their threads |
 //! | [`log_store`] | the log of an open store: opening, appending, flushing, closing |
-//! | [`append`] | how a message gets into the log |
-//! | [`commit_log`] | the log's files; reading them |
-//! | [`flush`], [`checkpoint`] | making the log durable; what a restart may rely on |
-//! | [`gate`] | whether messages are taken at all |
-//! | [`damage`] | parts of the log that are never served |
-//! | [`epochs`] | what a store knows of its part in replication |
-//! | [`config`] | every limit and path, named after its RocketMQ key |
-//! | [`error`] | why the store did not open, why a message was refused |
+//! | [`append`] | appends messages to the log |
+//! | [`commit_log`] | the files of the log, and reading them |
+//! | [`flush`], [`checkpoint`] | writes the log to disk, and records what is there |
+//! | [`gate`] | whether messages are accepted |
+//! | [`damage`] | damaged parts of the log, which are never served |
+//! | [`epochs`] | the replication state of a store |
+//! | [`config`] | all limits and paths, with their RocketMQ keys |
+//! | [`error`] | why the store did not open, and why a message was refused |
 //! | [`offset`] | [`PhysicalOffset`], [`QueueOffset`] |
-//! | [`delay_level`] | how long delayed messages wait |
-//! | [`dispatch_record`] | what consume queues and index get to know of a record |
+//! | [`delay_level`] | when delayed messages are due |
+//! | [`dispatch_record`] | the data of a record that consume queues and index need |
 //! | [`dispatch`] | the threads that fill queues and index from the log |
-//! | [`read`] | messages by queue offset, by place, by key, by time |
-//! | [`retention`] | what is deleted when; full disks |
-//! | [`io`] | the disk as the store sees it: the real one, and a simulated one whose power can be cut |
-//! | [`consume_queue`] | queues: entries that point into the log, their extensions |
-//! | [`index`] | hash files from which messages are found by key |
-//! | [`region`] | memory that is a file; all `unsafe` code |
-//! | [`signal`], [`clock`], [`counters`] | waking threads, time, figures |
-//! | [`recovery`] | what a stopped store still proves, and what is cut |
-//! | [`verify`] | a store read without changing it, for tools |
+//! | [`read`] | reads messages by queue offset, by offset in the log, by key, by time |
+//! | [`retention`] | deletes old files; full disks |
+//! | [`io`] | the disk: the real one, and a simulated one whose power can be cut |
+//! | [`consume_queue`] | queues: entries that refer to records in the log, and their extensions |
+//! | [`index`] | hash files that find messages by key |
+//! | [`region`] | files mapped into memory; contains all `unsafe` code |
+//! | [`signal`], [`clock`], [`counters`] | waking threads, time, statistics |
+//! | [`recovery`] | finds the valid part of the log after a stop, and cuts the rest |
+//! | [`verify`] | reads a store without changing it, for tools |
 //!
-//! Not here: the wire, topics' permissions, delay and transaction services (the broker crate).
+//! Not here: the network protocol, permissions of topics, and the services for delayed messages and transactions (the
+//! broker crate).
 
 #![deny(unsafe_code)]
 
@@ -54,6 +58,7 @@ pub mod index;
 pub mod io;
 pub mod log_store;
 pub mod offset;
+mod prefetch;
 pub mod read;
 mod recent_records;
 pub mod recovery;
@@ -74,7 +79,7 @@ pub use consume_queue::{Blocking, ReadError};
 pub use delay_level::DelayLevels;
 pub use dispatch::{DispatchListener, Dispatched, FilterBits};
 pub use dispatch_record::DispatchRecord;
-pub use epochs::{Epoch, EpochsContent, Member, common_len, common_point};
+pub use epochs::{Beginning, Epoch, EpochsContent, MOST_EPOCHS, Member, common_len, common_point};
 pub use error::{AppendError, Refusal, ReplicaError, StoreError};
 pub use flush::{FlushOutcome, FlushWaiter};
 pub use log_store::LogStore;

@@ -1,12 +1,13 @@
-//! The log of an open store: opening it, appending, flushing, closing. [`crate`]'s facade puts queues, index and reads
-//! beside it.
+//! The log of an open store: opening it, appending, flushing, closing. [`crate::Store`] adds queues, index and reading.
 //!
-//! Closing: gate shut → spare file removed → flush → threads → checkpoint → `abort` removed → lock.
+//! Steps of closing: the gate is shut, the spare file is removed, the log is flushed, threads end, the checkpoint is
+//! written, `abort` is removed, the lock is released.
 
 mod cut;
 mod open;
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::Waker;
@@ -16,15 +17,15 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::append::message::{AppendMessage, AppendOutcome};
-use crate::append::{Appended, Appender, ReplicaAppended, Tell};
+use crate::append::{Appended, Appender, Notify, ReplicaAppended};
 use crate::checkpoint::Checkpoint;
 use crate::clock::StoreClock;
 use crate::commit_log::CommitLog;
 use crate::commit_log::preallocator::{Preallocator, RoomTicket};
-use crate::config::StoreConfig;
+use crate::config::{StoreConfig, StoreRole};
 use crate::counters::Counters;
 use crate::damage::DamageList;
-use crate::epochs::{Epochs, EpochsContent};
+use crate::epochs::{Beginning, Epoch, Epochs, EpochsContent};
 use crate::error::{AppendError, Refusal, ReplicaError, StoreError};
 use crate::flush::{FlushWaiter, Flusher};
 use crate::gate::Gate;
@@ -32,7 +33,7 @@ use crate::io::Disk;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::{Derived, RecoveryProgress, RecoveryReport};
 
-/// The log of a store, open. Dropped without [`LogStore::close`] it leaves what a crash would leave.
+/// The log of an open store. If it is dropped without [`LogStore::close`], the next start finds it as after a crash.
 #[derive(Debug)]
 pub struct LogStore {
     disk: Arc<dyn Disk>,
@@ -54,10 +55,10 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    /// Opens, recovering first. `derived` is loaded, it is given the records it lacks, and cut where the log ends.
+    /// Opens the log after recovery. `derived` is loaded, gets the records that it lacks, and is cut at the log's end.
     ///
     /// # Errors
-    /// Nothing was changed if the store is locked, or the configuration does not fit the files.
+    /// Nothing was changed if the store is locked, or if the configuration does not fit the files.
     pub fn open(
         config: &StoreConfig,
         disk: Arc<dyn Disk>,
@@ -68,33 +69,36 @@ impl LogStore {
         open::open(config, disk, clock, derived, &mut progress)
     }
 
-    /// Appends messages in order and pushes an outcome for each. Never waits for a disk: with [`Appended::Waiting`] the
-    /// rest has no outcome yet, wait with [`LogStore::poll_room`] or [`LogStore::wait_room`] and append it again.
+    /// Appends messages in order and adds an outcome for each. Never waits for a disk. After [`Appended::Waiting`] the
+    /// remaining messages have no outcome yet: wait with [`LogStore::poll_room`] or [`LogStore::wait_room`], then
+    /// append them again.
     pub fn append(
         &self,
         messages: &[AppendMessage<'_>],
         outcomes: &mut Vec<AppendOutcome>,
     ) -> Appended {
-        self.appender.append(messages, outcomes, Tell::Now)
+        self.appender.append(messages, outcomes, Notify::Now)
     }
 
-    /// As [`LogStore::append`], without a system call to wake those that follow the log: the caller must call
-    /// [`LogStore::tell_followers`] soon, whatever happens. What is there with [`Appended::Waiting`] they were told of.
+    /// As [`LogStore::append`], but does not notify the threads that follow the log, which may take a system call. The
+    /// caller must call [`LogStore::tell_followers`] soon, even after an error. If the result is [`Appended::Waiting`],
+    /// they were already notified of the messages that have outcomes.
     pub fn append_untold(
         &self,
         messages: &[AppendMessage<'_>],
         outcomes: &mut Vec<AppendOutcome>,
     ) -> Appended {
-        self.appender.append(messages, outcomes, Tell::Caller)
+        self.appender.append(messages, outcomes, Notify::ByCaller)
     }
 
-    /// Wakes who follows the log (dispatch, flush) after [`LogStore::append_untold`]. Costs next to nothing if they are
-    /// awake.
+    /// Notifies the threads that follow the log (dispatch, flush) after [`LogStore::append_untold`]. Costs almost
+    /// nothing if they are awake.
     pub fn tell_followers(&self) {
         self.log.appended();
     }
 
-    /// As [`LogStore::append`], waiting on this thread where there is no room, for as long as the next file may take.
+    /// As [`LogStore::append`], but waits on this thread while there is no room, for at most the time limit for a new
+    /// file.
     pub fn append_blocking(
         &self,
         messages: &[AppendMessage<'_>],
@@ -126,23 +130,23 @@ impl LogStore {
         }
     }
 
-    /// `true` if there may be room since the ticket was given; else `waker` is woken when there is.
+    /// Returns true if there may be room since the ticket was issued. Otherwise `waker` is woken when there is.
     pub fn poll_room(&self, ticket: RoomTicket, waker: &Waker) -> bool {
         self.preallocator.changed_since(ticket, waker)
     }
 
-    /// Waits on this thread until there may be room, or until `deadline`; gives which.
+    /// Waits on this thread until there may be room. Returns false if there is none until `deadline`.
     pub fn wait_room(&self, ticket: RoomTicket, deadline: Instant) -> bool {
         self.preallocator.wait(ticket, deadline)
     }
 
-    /// Appends a stretch of a master's log at `at`, where this log must end: whole records and end marks (each with all that
-    /// its file has behind it), across as many files as it likes. An empty log begins with whatever file `at` is the start
-    /// of. Never waits for a disk: with [`Appended::Waiting`] the log ends before the first file that had no room yet; wait
-    /// with [`LogStore::poll_room`] or [`LogStore::wait_room`] and append the rest.
+    /// Appends a part of a master's log at `at`, which must be the end of this log. The part must consist of whole
+    /// records and end marks, each with the rest of its file, and may span several files. An empty log can start at the
+    /// start of any file. Never waits for a disk. After [`Appended::Waiting`] the log ends before the first file
+    /// without room: wait with [`LogStore::poll_room`] or [`LogStore::wait_room`], then append the rest.
     ///
     /// # Errors
-    /// When the bytes do not belong there, which changes nothing; when the store takes nothing now.
+    /// If the bytes do not belong at `at`; nothing is changed then. If the store accepts no messages at present.
     pub fn append_records(
         &self,
         at: PhysicalOffset,
@@ -151,11 +155,12 @@ impl LogStore {
         self.appender.append_records(at, bytes)
     }
 
-    /// Appends bytes of a master's log at `at`, cut anywhere but within one file: all of them or none. They are not looked
-    /// at, so their queues' numbers are known only after the next start. [`LogStore::append_records`] does better.
+    /// Appends bytes of a master's log at `at`: all of them or none. They may end anywhere in a record but must belong
+    /// to one file. They are not parsed, so the next offsets of their queues are unknown until the next start. Prefer
+    /// [`LogStore::append_records`].
     ///
     /// # Errors
-    /// When the store takes nothing any more, or has no place for a next file.
+    /// If the store accepts no messages any more, or cannot create the next file.
     pub fn append_replica(
         &self,
         at: PhysicalOffset,
@@ -164,65 +169,146 @@ impl LogStore {
         self.appender.append_replica(at, bytes)
     }
 
-    /// Has `waiter` called once when all below `end` is on disk, or the flush failed, or `syncFlushTimeout` is over.
+    /// Calls `waiter` once when everything below `end` is on disk, the flush has failed, or `syncFlushTimeout` is over.
     pub fn wait_flushed(&self, end: PhysicalOffset, waiter: Box<dyn FlushWaiter>) {
         self.flusher.wait_flushed(end, waiter);
     }
 
-    /// Makes all that was appended durable, on this thread.
+    /// Syncs everything that was appended, on this thread.
     ///
     /// # Errors
-    /// When the sync fails, or one failed before: the store takes no messages then.
+    /// If this sync or an earlier one failed. The store accepts no messages then.
     pub fn flush(&self) -> Result<(), StoreError> {
         self.flusher.flush().map_err(StoreError::Refused)
     }
 
-    /// The log, to read from.
+    /// The log, for reading.
     #[must_use]
     pub fn log(&self) -> &Arc<CommitLog> {
         &self.log
     }
 
-    /// Whether messages are taken, and why not.
+    /// Says whether messages are accepted, and why not.
     #[must_use]
     pub fn gate(&self) -> &Arc<Gate> {
         &self.gate
     }
 
-    /// After the gate was shut: where the log ends, since no producer's message can follow any more.
+    /// The final end of the log. Call it after the gate was shut: no message of a producer can follow any more.
     #[must_use]
     pub fn settled_end(&self) -> PhysicalOffset {
         self.appender.settled_end()
     }
 
-    /// What a restart will be told.
+    /// What the next start will know about the data on disk.
     #[must_use]
     pub fn checkpoint(&self) -> &Arc<Checkpoint> {
         &self.checkpoint
     }
 
-    /// Parts of the log that must not be served.
+    /// Damaged parts of the log, which must not be served.
     #[must_use]
     pub fn damage(&self) -> &Arc<DamageList> {
         &self.damage
     }
 
-    /// What the store knows of its part in replication; `None` if it never took part.
+    /// The replication state of the store; `None` if it never took part in replication.
     #[must_use]
     pub fn epochs(&self) -> Option<EpochsContent> {
         self.epochs.content()
     }
 
-    /// Changes what the store knows of its part in replication. On disk once it returned.
+    /// Changes the replication state of the store. It is on disk when the call returns.
     ///
     /// # Errors
     /// When it cannot be written; then nothing has changed.
     pub fn update_epochs(&self, change: impl FnOnce(&mut EpochsContent)) -> Result<(), StoreError> {
         if self.epochs.content().is_none() {
-            // Without one, another broker may have been at work, and the next start would not believe the epochs.
+            // Without a checkpoint, the next start assumes that another broker used the store, and ignores the epochs.
             self.checkpoint.write()?;
         }
         self.epochs.update(change)
+    }
+
+    /// What comes behind the log's end from now on belongs to a new epoch: this store's broker has become master. To be
+    /// called before it takes messages; each start of a master does it by itself.
+    ///
+    /// # Errors
+    /// When it cannot be noted; then nothing has changed.
+    pub fn begin_epoch(&self, beginning: Beginning) -> Result<(), StoreError> {
+        let log = (self.log.min_offset(), self.log.max_offset());
+        self.update_epochs(|content| content.begin_next(beginning, log))
+    }
+
+    /// Notes that there is an epoch with this number, so that this store never takes part in an older one as if it were new.
+    ///
+    /// # Errors
+    /// When that cannot be written.
+    pub fn hear_of_epoch(&self, number: i64) -> Result<(), StoreError> {
+        if self
+            .epochs()
+            .is_some_and(|content| content.newest_seen >= number)
+        {
+            return Ok(());
+        }
+        self.update_epochs(|content| content.newest_seen = content.newest_seen.max(number))
+    }
+
+    /// What this store tells others in replication. The first call makes the file, and the log of a master one epoch.
+    ///
+    /// # Errors
+    /// When that cannot be written.
+    pub fn take_part(&self, role: StoreRole) -> Result<EpochsContent, StoreError> {
+        let lacks_epoch =
+            |content: &EpochsContent| role == StoreRole::Master && content.epochs.is_empty();
+        if let Some(content) = self.epochs().filter(|content| !lacks_epoch(content)) {
+            return Ok(content);
+        }
+        let log = (self.log.min_offset(), self.log.max_offset());
+        self.update_epochs(|content| {
+            // Two may ask at one time.
+            if lacks_epoch(content) {
+                content.begin_next(Beginning::Start, log);
+            }
+        })?;
+        self.epochs().ok_or(StoreError::Closed)
+    }
+
+    /// Consumers see all that is in the queues now: the next start has nothing to hide from them.
+    ///
+    /// # Errors
+    /// When that cannot be noted.
+    pub fn forget_shown(&self) -> Result<(), StoreError> {
+        match self.epochs().and_then(|content| content.shown) {
+            Some(_) => self.update_epochs(|content| content.shown = None),
+            None => Ok(()),
+        }
+    }
+
+    /// The log has all that a master has: nothing is missing any more that the loss of the page cache may have cost.
+    ///
+    /// # Errors
+    /// When that cannot be noted.
+    pub fn note_intact(&self) -> Result<(), StoreError> {
+        match self.epochs() {
+            Some(content) if !content.intact => self.update_epochs(|content| content.intact = true),
+            _ => Ok(()),
+        }
+    }
+
+    /// Notes the epochs of the master whose log this one is, before any more of it is appended. None: it has none.
+    ///
+    /// # Errors
+    /// When they cannot be written.
+    pub fn adopt_epochs(&self, newest_seen: i64, epochs: &[Epoch]) -> Result<(), StoreError> {
+        let known = match self.epochs() {
+            Some(known) => known.epochs == epochs && known.newest_seen >= newest_seen,
+            None => epochs.is_empty(),
+        };
+        if known {
+            return Ok(());
+        }
+        self.update_epochs(|content| content.adopt(newest_seen, epochs))
     }
 
     /// What the store did so far.
@@ -237,7 +323,7 @@ impl LogStore {
         &self.report
     }
 
-    /// The disk it lies on.
+    /// The disk of the store.
     #[must_use]
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.disk
@@ -249,19 +335,19 @@ impl LogStore {
         self.flusher.reconfigure(config);
     }
 
-    /// Whether messages are to be acknowledged only once they are on disk (`flushDiskType=SYNC_FLUSH`).
+    /// Whether messages are acknowledged only after they are on disk (`flushDiskType=SYNC_FLUSH`).
     #[must_use]
     pub fn is_sync_flush(&self) -> bool {
         self.log.is_sync_flush()
     }
 
-    /// How long the append lock has been held by who has it now, ms.
+    /// How long the append lock has been held, ms; 0 while it is free.
     #[must_use]
     pub fn append_lock_held_ms(&self) -> i64 {
         self.appender.held_ms()
     }
 
-    /// The offset the next message of a queue will get; 0 for one never seen.
+    /// The offset of the next message of a queue; 0 for a new queue.
     #[must_use]
     pub fn next_queue_offset(&self, topic: &str, queue_id: i32) -> QueueOffset {
         QueueOffset(
@@ -270,7 +356,21 @@ impl LogStore {
         )
     }
 
-    /// A topic's queues start at 0 again. Gives the log's end at that moment: all its messages from there on count anew.
+    /// How many queues each topic with messages in the log has, also if these are not dispatched yet.
+    #[must_use]
+    pub fn queue_counts(&self) -> BTreeMap<String, i32> {
+        self.appender.with_queues(|queues| {
+            let mut counts = BTreeMap::new();
+            for (topic, queue_id, _) in queues.iter() {
+                let count: &mut i32 = counts.entry(topic.to_owned()).or_default();
+                *count = (*count).max(queue_id.saturating_add(1));
+            }
+            counts
+        })
+    }
+
+    /// Resets the queues of a topic to 0. Returns the end of the log at that moment: later messages have the new
+    /// offsets.
     pub fn forget_topic(&self, topic: &str) -> PhysicalOffset {
         self.appender.with_queues(|queues| {
             queues.forget_topic(topic);
@@ -278,8 +378,8 @@ impl LogStore {
         })
     }
 
-    /// A queue starts at 0 again, if its next message would get the number `next`. Gives the log's end at that moment;
-    /// `None` if it would get another.
+    /// Resets a queue to 0 if its next offset is `next`, and returns the end of the log at that moment. Otherwise
+    /// returns `None`.
     pub fn forget_queue(
         &self,
         topic: &str,
@@ -294,11 +394,11 @@ impl LogStore {
         })
     }
 
-    /// Takes no more messages. The first step of closing: what is appended stays readable. The file that was made ahead
-    /// goes: on a full disk, what is still to be written can use the room.
+    /// Stops accepting messages, as the first step of closing. Messages stay readable. Removes the spare file, so that
+    /// on a full disk its space can be used for the remaining writes.
     ///
     /// # Errors
-    /// When the file cannot be removed; that may be tried again.
+    /// When the file cannot be removed. The call may be repeated.
     pub fn stop_appends(&self) -> Result<(), StoreError> {
         self.gate.close();
         self.appender.close();
@@ -308,10 +408,10 @@ impl LogStore {
         self.preallocator.remove_spare()
     }
 
-    /// Flushes, stops, and leaves a store that the next start need not repair.
+    /// Flushes the log, stops the threads and marks the stop as clean.
     ///
     /// # Errors
-    /// When something could not be made durable: then the `abort` file stays, and the next start looks closer.
+    /// If something could not be synced. Then the `abort` file stays, and the next start recovers as after a crash.
     pub fn close(&self) -> Result<(), StoreError> {
         let stopped = self.stop_appends();
         let flushed = self.flush();

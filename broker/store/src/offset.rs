@@ -1,10 +1,10 @@
-//! The two address spaces of the store, as types so that they cannot be mixed up.
+//! Types for the two kinds of offsets, so that they cannot be confused.
 
-/// A byte position in the commit log, counted from the first byte ever written.
+/// A position in the commit log, in bytes from its original start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PhysicalOffset(pub i64);
 
-/// The number of an entry in one consume queue: what clients call the queue offset.
+/// The number of an entry in a consume queue. Clients call it the queue offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueOffset(pub i64);
 
@@ -17,7 +17,7 @@ macro_rules! offset {
                 self.0
             }
 
-            /// This offset moved forward by `by`; stays at the largest number instead of wrapping.
+            /// This offset plus `by`, or the largest number if that overflows.
             #[must_use]
             pub const fn plus(self, by: i64) -> Self {
                 Self(self.0.saturating_add(by))

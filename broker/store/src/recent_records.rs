@@ -1,12 +1,13 @@
-//! The records appended last, as the append knew them: dispatch and index find here what they would have to read out of the
-//! log again, length by length and property by property.
+//! Remembers what was appended last, so that dispatch and index need not parse these records again.
 //!
-//! It is a memory only. A record that is not here — an older one, a slave's, one of the schedule topic — is read from the
-//! log, with the same result.
+//! This is only a cache. Other records (older ones, those of the schedule topic) are read from the log, with the same
+//! result.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use minimq_protocol::hash::tags_code;
+use minimq_protocol::message::RecordRef;
 use minimq_protocol::properties::joined_len;
 use parking_lot::Mutex;
 
@@ -15,12 +16,15 @@ use crate::delay_level::SCHEDULE_TOPIC;
 use crate::dispatch_record::{DispatchRecord, Marks};
 use crate::offset::{PhysicalOffset, QueueOffset};
 
-/// So many are kept: those that follow the log are rarely further behind under load. One takes 72 bytes.
+/// Number of records kept. Under load, the threads that follow the log are rarely further behind. A record takes 72
+/// bytes.
 const KEPT: usize = 16 * 1024;
-/// So many are taken out at a time.
+/// Number of records copied at a time.
 const TAKEN: usize = 256;
+/// Number of records whose bytes are loaded into the processor's cache together.
+const PREFETCHED: usize = 16;
 
-/// Where a value lies in a property text.
+/// Position of a value in a record's properties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Span {
     at: u16,
@@ -35,7 +39,7 @@ impl Span {
     }
 }
 
-/// What a message's properties say to queues and index.
+/// What queues and index need from the properties of a message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Digest {
     tags_code: i64,
@@ -44,12 +48,19 @@ pub(crate) struct Digest {
 }
 
 impl Digest {
-    /// Of a message whose property text is UTF-8. `None` if what the queues are told depends on more than that.
+    /// Reads the properties of a message, which must be UTF-8. `None` if queues also need other data (schedule topic).
     pub(crate) fn of(message: &AppendMessage<'_>) -> Option<Self> {
-        if message.topic == SCHEDULE_TOPIC {
+        Self::of_parts(
+            message.topic,
+            message.properties,
+            message.appended_properties,
+        )
+    }
+
+    fn of_parts(topic: &str, own: &[u8], appended: &[u8]) -> Option<Self> {
+        if topic == SCHEDULE_TOPIC {
             return None;
         }
-        let (own, appended) = (message.properties, message.appended_properties);
         let mut marks = Marks::default();
         marks.look_at(own);
         marks.look_at(appended);
@@ -78,7 +89,7 @@ impl Digest {
     }
 }
 
-/// One record.
+/// What is remembered of a record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RecentRecord {
     physical_offset: i64,
@@ -94,8 +105,8 @@ pub(crate) struct RecentRecord {
 }
 
 impl RecentRecord {
-    /// Of a message whose record of `size` bytes was written at `physical_offset`. `None` if its lengths are not those of
-    /// a record.
+    /// For a message whose record of `size` bytes was written at `physical_offset`. `None` if it is too long for a
+    /// record.
     pub(crate) fn of(
         message: &AppendMessage<'_>,
         digest: Digest,
@@ -118,17 +129,40 @@ impl RecentRecord {
         })
     }
 
+    /// For a record that a slave has received from its master.
+    pub(crate) fn of_copy(record: &RecordRef<'_>) -> Option<Self> {
+        let (topic, properties) = (record.topic(), record.properties().as_bytes());
+        Some(Self {
+            physical_offset: record.physical_offset(),
+            store_timestamp: record.store_timestamp(),
+            queue_offset: record.queue_offset(),
+            prepared_transaction_offset: record.prepared_transaction_offset(),
+            digest: Digest::of_parts(topic, properties, &[])?,
+            size: i32::try_from(record.size()).ok()?,
+            queue_id: record.queue_id(),
+            sys_flag: record.sys_flag(),
+            topic_len: u16::try_from(topic.len()).ok()?,
+            properties_len: u16::try_from(properties.len()).ok()?,
+        })
+    }
+
+    /// Where topic and properties are in the log: the only bytes that [`RecentRecord::read`] needs.
+    pub(crate) fn tail(&self) -> Range<i64> {
+        let len = i64::from(self.topic_len) + 2 + i64::from(self.properties_len);
+        self.end() - len..self.end()
+    }
+
     /// Length of the record in bytes.
     pub(crate) fn size(&self) -> usize {
         usize::try_from(self.size).unwrap_or(0)
     }
 
-    /// First byte after it.
+    /// The first byte after the record.
     pub(crate) fn end(&self) -> i64 {
         self.physical_offset + i64::from(self.size)
     }
 
-    /// What dispatch is told, from the record's own `bytes`. `None` if there are not as many as it has.
+    /// Returns what dispatch needs. `bytes` must be the whole record; otherwise returns `None`.
     pub(crate) fn read<'a>(&self, bytes: &'a [u8]) -> Option<DispatchRecord<'a>> {
         if bytes.len() != self.size() {
             return None;
@@ -156,14 +190,14 @@ impl RecentRecord {
     }
 }
 
-/// The records appended last, in the order of the log; some may be left out.
+/// The records that were appended last, in log order. Some may be missing.
 #[derive(Debug)]
 pub(crate) struct RecentRecords {
     records: Mutex<VecDeque<RecentRecord>>,
 }
 
 impl Default for RecentRecords {
-    /// None yet. Memory for all of them, which is used as they come.
+    /// Allocates address space for all records at once. The memory is used when they are added.
     fn default() -> Self {
         Self {
             records: Mutex::new(VecDeque::with_capacity(KEPT)),
@@ -172,8 +206,8 @@ impl Default for RecentRecords {
 }
 
 impl RecentRecords {
-    /// Takes over what was just written, behind all that is here. Before it is published, so that whoever sees the bytes
-    /// finds it here.
+    /// Adds records, which must be newer than all present ones. Must be called before they are published, so that all
+    /// readers of the log can find them here.
     pub(crate) fn add(&self, written: &mut Vec<RecentRecord>) {
         let mut records = self.records.lock();
         let excess = (records.len() + written.len()).saturating_sub(KEPT);
@@ -182,27 +216,32 @@ impl RecentRecords {
         records.extend(written.drain(..));
     }
 
-    /// Copies out those from the place `at` on. Gives the first place that is still known here.
+    /// Copies records from the offset `at` on into `into`. Returns the first offset that is known here.
     fn copy(&self, at: i64, into: &mut Vec<RecentRecord>) -> i64 {
         let records = self.records.lock();
-        let from = records.partition_point(|record| record.physical_offset < at);
-        into.extend(records.iter().skip(from).take(TAKEN));
+        let is_before = |record: &RecentRecord| record.physical_offset < at;
+        // Readers are usually near the end. A binary search would miss the processor's cache at most of its steps.
+        let from = match records.iter().rev().take(TAKEN).position(is_before) {
+            Some(newer) => records.len() - newer,
+            None => records.partition_point(is_before),
+        };
+        into.extend(records.range(from..records.len().min(from + TAKEN)));
         records.front().map_or(at, |first| first.physical_offset)
     }
 }
 
-/// Someone's way along the recent records.
+/// The position of a reader in the recent records.
 #[derive(Debug, Default)]
 pub(crate) struct RecentCursor {
     taken: Vec<RecentRecord>,
-    /// The next of them.
+    /// Index of the next record in `taken`.
     next: usize,
-    /// Below this nothing was known when it was last looked for.
+    /// Records below this offset were not known at the last copy.
     known_from: i64,
 }
 
 impl RecentCursor {
-    /// Goes on at the place `at`, which may lie before.
+    /// Moves to the offset `at`, forwards or backwards.
     pub(crate) fn seek(&mut self, at: i64) {
         self.next = self
             .taken
@@ -216,7 +255,17 @@ impl RecentCursor {
         }
     }
 
-    /// The record that begins at `at`, if it is known. Places come in the order of the log.
+    /// The next records, once for each [`PREFETCHED`] records that were returned; otherwise none.
+    pub(crate) fn upcoming(&self) -> impl Iterator<Item = &RecentRecord> {
+        let count = if self.next % PREFETCHED == 1 {
+            PREFETCHED
+        } else {
+            0
+        };
+        self.taken.iter().skip(self.next).take(count)
+    }
+
+    /// Returns the record at `at`, if it is known. Offsets must be passed in ascending order.
     pub(crate) fn at(&mut self, records: &RecentRecords, at: i64) -> Option<RecentRecord> {
         let passed = |record: &RecentRecord| record.physical_offset < at;
         while self.taken.get(self.next).is_some_and(passed) {
@@ -240,7 +289,6 @@ impl RecentCursor {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::message::RecordRef;
     use proptest::prelude::*;
 
     use super::*;
@@ -264,7 +312,7 @@ mod tests {
         }
     }
 
-    /// A message's record at log offset `at`, and what is remembered of it.
+    /// Returns a message's record at log offset `at`, and what is remembered of it.
     fn written(message: &AppendMessage<'_>, at: i64) -> (Vec<u8>, Option<RecentRecord>) {
         let mut fields = message.fields(0);
         (
@@ -296,33 +344,32 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_remembered_is_what_the_record_says(own in text(), appended in text()) {
+        fn a_recent_record_equals_the_parsed_record(own in text(), appended in text()) {
             let message = message("Töpic", &own, &appended);
             let (bytes, recent) = written(&message, 4096);
             let levels = DelayLevels::default();
             let record = RecordRef::parse_slice(&bytes).unwrap();
-            prop_assert_eq!(
-                recent.unwrap().read(&bytes),
-                Some(DispatchRecord::of(&record, &levels))
-            );
+            let parsed = Some(DispatchRecord::of(&record, &levels));
+            prop_assert_eq!(recent.unwrap().read(&bytes), parsed);
+            prop_assert_eq!(RecentRecord::of_copy(&record).unwrap().read(&bytes), parsed);
         }
     }
 
     #[test]
-    fn a_delayed_message_is_left_to_its_record_which_knows_when_it_is_due() {
+    fn a_delayed_message_is_not_remembered() {
         let message = message(SCHEDULE_TOPIC, "DELAY\u{1}3", "");
         assert!(written(&message, 0).1.is_none());
     }
 
     #[test]
-    fn a_record_cut_short_is_not_read() {
+    fn an_incomplete_record_is_not_read() {
         let (mut bytes, recent) = written(&message("T", "KEYS\u{1}a", ""), 0);
         bytes.pop();
         assert_eq!(recent.unwrap().read(&bytes), None);
     }
 
     #[test]
-    fn a_way_along_the_records_goes_over_gaps_and_back() {
+    fn a_cursor_passes_gaps_and_can_go_back() {
         let all = RecentRecords::default();
         let mut cursor = RecentCursor::default();
         let mut at = |all: &RecentRecords, place| {
@@ -341,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_are_forgotten_and_who_is_that_far_behind_finds_the_newer_ones_later() {
+    fn the_oldest_records_are_dropped_and_a_slow_cursor_finds_the_newer_ones() {
         let all = RecentRecords::default();
         let (kept, more) = (KEPT as i64, 1_000);
         all.add(&mut records((0..kept).map(|number| number * 100)));

@@ -1,16 +1,16 @@
-//! Memory that is a file: the append region, and the only `unsafe` code of this crate.
+//! A file that is mapped into memory, to which the log is appended. Contains the only `unsafe` code of this crate.
 //!
-//! A [`Region`] is a file's bytes mapped at a fixed address and divided by one number, `published`. Below it bytes never
-//! change any more and any thread may read them; at and above it only the one [`RegionWriter`] reads or writes. The
-//! writer moves `published` forward after it wrote, with `Release`; readers load it with `Acquire`. So no `&mut` to a
-//! published byte and no `&` to an unpublished one ever exists, and the rest of the crate needs no `unsafe`.
+//! A [`Region`] is divided by one number, `published`. Bytes below it never change again, and any thread may read them.
+//! Only the single [`RegionWriter`] reads or writes the bytes above it. After writing, it increases `published` with
+//! `Release`; readers load it with `Acquire`. So there is never a `&mut` to a published byte or a `&` to an unpublished
+//! one, and the rest of the crate needs no `unsafe`.
 //!
-//! What the compiler cannot know: that nobody else changes the file. Another process is kept out by the `lock` file; in
-//! this process only the commit log maps files, each once; and a file that is cut short under a mapping (by hand) kills
-//! the process with SIGBUS, as it would any program that maps files. Blocks are allocated before a region is written.
-//! Some file systems (btrfs, ZFS) need new blocks for each write all the same, and a full disk would end the process in the
-//! same way. There a region is a private copy of its file, and its writer also writes to the file by system calls, before it
-//! publishes ([`RegionWriter::save`]).
+//! The compiler cannot check that nothing else changes the file. The `lock` file keeps other processes out. In this
+//! process only the commit log maps files, and each file once. If somebody truncates a mapped file by hand, the process
+//! dies with SIGBUS, like any program that maps files. Blocks are allocated before a region is written. Some file
+//! systems (btrfs, ZFS) need new blocks for each write all the same, and a full disk would end the process in the same
+//! way. There a region is a private copy of its file, and its writer also writes to the file with system calls before
+//! it publishes ([`RegionWriter::save`]).
 //!
 //! Not here: which file is mapped when (`commit_log`), and what is written (`append`).
 #![allow(unsafe_code)]
@@ -26,46 +26,50 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use bytes::Bytes;
 use memmap2::{Advice, MmapOptions, MmapRaw, UncheckedAdvice};
 
-/// Where a region's bytes come from.
+/// The memory of a region.
 ///
 /// # Safety
-/// `base` must point to `len` readable and writable bytes that stay there, and change only through it or through the
-/// rules of this module, as long as the value lives.
+/// `base` must point to `len` readable and writable bytes. As long as the value lives they must stay there, and change
+/// only through it or according to the rules of this module.
 pub(crate) unsafe trait RegionMemory: Send + Sync {
     /// Address of the first byte.
     fn base(&self) -> *mut u8;
-    /// Bytes there are.
+    /// Number of bytes.
     fn len(&self) -> usize;
-    /// Makes pages ready so that writing to them waits for no disk. Changes no byte.
+    /// Prepares pages, so that writing to them does not wait for a disk. Changes no byte.
     fn populate(&self, range: Range<usize>, how: Populate) -> io::Result<()>;
-    /// Takes pages out of the process; the file keeps their content.
+    /// Removes pages from the memory of the process. The file keeps their content.
     fn release(&self, range: Range<usize>);
+    /// Syncs a range of the file. `None` if this memory cannot do that.
+    fn sync(&self, _range: Range<usize>) -> Option<io::Result<()>> {
+        None
+    }
 }
 
-/// How pages are made ready.
+/// How pages are prepared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Populate {
-    /// A write to them costs nothing more; they count as changed, so the next sync writes them.
+    /// Writing to them causes no page fault. They count as changed, so the next sync writes them.
     ForWriting,
-    /// They are in memory, unchanged; the first write to each has to say so to the system.
+    /// They are in memory and count as unchanged. The first write to each causes a page fault.
     Clean,
 }
 
-/// Writes bytes to the file that a region is a copy of, at an offset.
+/// Writes bytes at an offset of the file of which a region is a copy.
 pub(crate) type Save = Box<dyn Fn(&[u8], usize) -> io::Result<()> + Send + Sync>;
 
-/// A file's bytes in memory: readable below [`Region::published`].
+/// A file in memory. Bytes below [`Region::published`] can be read.
 pub struct Region {
     memory: Box<dyn RegionMemory>,
     base: *mut u8,
     len: usize,
     published: AtomicUsize,
     has_writer: AtomicBool,
-    /// `None` if the memory is the file's own.
+    /// `None` if the memory is the file itself and not a copy.
     save: Option<Save>,
 }
 
-// SAFETY: `base` points into `memory`, which is Send and Sync; access through it is ruled by `published` (module text).
+// SAFETY: `base` points into `memory`, which is Send and Sync. `published` decides who may access it (see the module).
 unsafe impl Send for Region {}
 // SAFETY: as above.
 unsafe impl Sync for Region {}
@@ -75,7 +79,7 @@ impl Region {
         Self::with(memory, published, None)
     }
 
-    /// Of memory that is a copy of a file, which `save` writes.
+    /// Creates a region whose memory is a copy of a file. `save` writes to the file.
     pub(crate) fn of_copy(
         memory: Box<dyn RegionMemory>,
         published: usize,
@@ -96,7 +100,7 @@ impl Region {
         })
     }
 
-    /// Bytes of the region, published or not.
+    /// Length of the region, published or not.
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
@@ -108,13 +112,13 @@ impl Region {
         self.len == 0
     }
 
-    /// Bytes that will not change any more.
+    /// Number of bytes that will not change any more.
     #[must_use]
     pub fn published(&self) -> usize {
         self.published.load(Ordering::Acquire)
     }
 
-    /// Published bytes; `None` if the range is not wholly published.
+    /// Returns published bytes; `None` if a part of the range is not published.
     #[must_use]
     pub fn bytes(&self, range: Range<usize>) -> Option<&[u8]> {
         if range.start > range.end || range.end > self.published() {
@@ -125,7 +129,7 @@ impl Region {
         Some(unsafe { std::slice::from_raw_parts(self.base.add(range.start), range.len()) })
     }
 
-    /// Published bytes that stay readable as long as the value is held, whatever happens to the file's name.
+    /// Returns published bytes that stay readable while the value lives, even if the file is deleted.
     #[must_use]
     pub fn slice(self: &Arc<Self>, range: Range<usize>) -> Option<Bytes> {
         self.span(range).map(Bytes::from_owner)
@@ -140,10 +144,10 @@ impl Region {
         })
     }
 
-    /// Makes pages ready.
+    /// Prepares pages.
     ///
     /// # Errors
-    /// The system's: no space or a broken disk is an error here, where a write would be a signal.
+    /// The system's. A full or broken disk is an error here; a write to the memory would end the process with a signal.
     pub fn populate(&self, range: Range<usize>, how: Populate) -> io::Result<()> {
         let end = range.end.min(self.len);
         if range.start >= end {
@@ -153,7 +157,7 @@ impl Region {
         }
     }
 
-    /// Lets the pages of a range leave the process. They come back, slower, when they are read.
+    /// Removes the pages of a range from the memory of the process. Reading them loads them again, which takes longer.
     pub fn release(&self, range: Range<usize>) {
         let end = range.end.min(self.len);
         if range.start < end {
@@ -161,22 +165,31 @@ impl Region {
         }
     }
 
-    /// Maps the pages inside a range again, for reading. A sync takes the right to write away from every changed page on
-    /// its own, and tells all processors each time; here that happens once for all of them. Whoever reads meanwhile
-    /// finds the page in memory, a little later.
+    /// Maps the pages of a range again as read-only. Otherwise a sync write-protects each changed page separately and
+    /// interrupts all processors each time; here that happens once for all pages. A concurrent reader only has to wait
+    /// a little longer.
     ///
     /// # Errors
-    /// The system's, where pages could not be mapped at once; they are when they are read.
+    /// The system's, if pages could not be mapped now. They are mapped when they are read.
     pub fn map_for_reading(&self, range: Range<usize>) -> io::Result<()> {
         if range.len() < rustix::param::page_size() {
-            // No whole page, as with each flush of a lone small message.
+            // There is no whole page, for example after a single small message.
             return Ok(());
         }
         self.release(range.clone());
         self.populate(range, Populate::Clean)
     }
 
-    /// The one writer of this region; `None` if it is taken. It goes on at `published`.
+    /// Syncs a range of the file, and the metadata that is needed to read it. `None` if the region is not the file
+    /// itself; then the caller must sync the file.
+    pub(crate) fn sync(&self, range: Range<usize>) -> Option<io::Result<()>> {
+        match self.save {
+            Some(_) => None,
+            None => self.memory.sync(range),
+        }
+    }
+
+    /// Returns the only writer of this region, which continues at `published`. `None` if there is one already.
     #[must_use]
     pub fn writer(self: &Arc<Self>) -> Option<RegionWriter> {
         if self.has_writer.swap(true, Ordering::AcqRel) {
@@ -199,7 +212,7 @@ impl fmt::Debug for Region {
     }
 }
 
-/// Published bytes of a region, which lives as long as they do; the owner behind a [`Bytes`] of them.
+/// Published bytes of a region. They keep the region alive. [`Bytes`] can be created from them.
 #[derive(Debug)]
 pub(crate) struct Published {
     region: Arc<Region>,
@@ -212,78 +225,79 @@ impl AsRef<[u8]> for Published {
     }
 }
 
-/// Writes behind the published bytes of a region. There is one a region.
+/// Writes after the published bytes of a region. Each region has only one.
 #[derive(Debug)]
 pub struct RegionWriter {
     region: Arc<Region>,
-    /// Bytes written, published or not.
+    /// Number of written bytes, published or not.
     written: usize,
 }
 
 impl RegionWriter {
-    /// The region it writes.
+    /// The region to which it writes.
     #[must_use]
     pub fn region(&self) -> &Arc<Region> {
         &self.region
     }
 
-    /// Where the next byte goes.
+    /// Position of the next byte.
     #[must_use]
     pub fn position(&self) -> usize {
         self.written
     }
 
-    /// Bytes left behind the position.
+    /// Number of bytes left after the position.
     #[must_use]
     pub fn room(&self) -> usize {
         self.region.len - self.written
     }
 
-    /// Memory for the next `len` bytes; `None` if they do not fit. It holds whatever the file holds there.
+    /// Returns the memory for the next `len` bytes, with the present content of the file; `None` if they do not fit.
     pub fn next(&mut self, len: usize) -> Option<&mut [u8]> {
         if len > self.room() {
             return None;
         }
         debug_assert!(self.written >= self.region.published());
-        // SAFETY: the range lies in the region at or above `published`, where only the one writer reads or writes; the
-        // borrow of `self` keeps it from moving `published` or giving out the range again while the slice lives.
+        // SAFETY: the range is in the region at or above `published`, where only this writer reads or writes. `self` is
+        // borrowed while the slice lives, so it can neither move `published` nor return the range again.
         Some(unsafe { std::slice::from_raw_parts_mut(self.region.base.add(self.written), len) })
     }
 
-    /// Counts `len` bytes as written; at most to the end of the region.
+    /// Counts `len` bytes as written, at most up to the end of the region.
     pub fn advance(&mut self, len: usize) {
         debug_assert!(len <= self.room());
         self.written += len.min(self.room());
     }
 
-    /// Forgets what was written since `position`, which was read from [`RegionWriter::position`] and not published since.
+    /// Discards what was written after `position`, a value of [`RegionWriter::position`] since which nothing was
+    /// published.
     pub fn rewind(&mut self, position: usize) {
         debug_assert!(position >= self.region.published() && position <= self.written);
         self.written = position.clamp(self.region.published(), self.written);
     }
 
-    /// Writes what is not published yet to the file, if the region is a copy of it. To be called before
+    /// If the region is a copy of its file, writes the unpublished bytes to the file. Call it before
     /// [`RegionWriter::publish`].
     ///
     /// # Errors
-    /// The system's, as of a full disk.
+    /// The system's, for example if the disk is full.
     pub fn save(&self) -> io::Result<()> {
         let Some(save) = &self.region.save else {
             return Ok(());
         };
         let from = self.region.published();
-        // SAFETY: the range lies in the region above `published`, where only the one writer writes, and it does not while
-        // it is borrowed.
+        // SAFETY: the range is in the region above `published`, where only this writer writes, and it cannot write
+        // while it is borrowed.
         let written =
             unsafe { std::slice::from_raw_parts(self.region.base.add(from), self.written - from) };
         save(written, from).inspect_err(|_| {
-            // What was written of it could pass for messages at the next start. On a full disk this may fail too: then a refused
-            // message may be there, as after a send that timed out.
+            // The next start could take the partly written bytes for messages, so they are overwritten. On a full disk
+            // this may fail too. Then a refused message may exist, as after a send that timed out.
             let _ = save(&vec![0; written.len()], from);
         })
     }
 
-    /// Lets readers see what was written.
+    /// Makes the written bytes visible to readers.
     pub fn publish(&mut self) {
         self.region.published.store(self.written, Ordering::Release);
     }
@@ -295,12 +309,13 @@ impl Drop for RegionWriter {
     }
 }
 
-/// A file mapped shared.
+/// A file that is mapped shared.
 struct Mapped {
     map: MmapRaw,
 }
 
-// SAFETY: the mapping lives as long as the value, at one address; who else changes the file is ruled in the module text.
+// SAFETY: the mapping stays at one address as long as the value lives. The module explains what else may change the
+// file.
 unsafe impl RegionMemory for Mapped {
     fn base(&self) -> *mut u8 {
         self.map.as_mut_ptr()
@@ -316,7 +331,7 @@ unsafe impl RegionMemory for Mapped {
             Populate::Clean => Advice::PopulateRead,
         };
         match self.map.advise_range(advice, range.start, range.len()) {
-            // Kernels before 5.14 do not know it: pages are then made ready by the write itself.
+            // Kernels before 5.14 do not support this. Pages are then loaded by the first write.
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::INVAL.raw_os_error()) => {
                 Ok(())
             }
@@ -324,13 +339,16 @@ unsafe impl RegionMemory for Mapped {
         }
     }
 
+    fn sync(&self, range: Range<usize>) -> Option<io::Result<()>> {
+        Some(self.map.flush_range(range.start, range.len()))
+    }
+
     fn release(&self, range: Range<usize>) {
-        // Whole pages inside the range only: those at its borders are in use.
+        // Only whole pages inside the range, because the pages at its borders are in use.
         let page = rustix::param::page_size();
         let (start, end) = (range.start.next_multiple_of(page), range.end / page * page);
         if start < end {
-            // SAFETY: the mapping is backed by a file that has its published bytes, so dropped pages are read again from it,
-            // with the bytes they had; nothing is lost or zeroed.
+            // SAFETY: the file has the published bytes, so released pages are read from it again with the same content.
             let _ = unsafe {
                 self.map
                     .unchecked_advise_range(UncheckedAdvice::DontNeed, start, end - start)
@@ -339,30 +357,30 @@ unsafe impl RegionMemory for Mapped {
     }
 }
 
-/// Maps `len` bytes of a file from its beginning. The file must be that long.
+/// Maps the first `len` bytes of a file. The file must be that long.
 pub(crate) fn map_file(file: &File, len: usize) -> io::Result<Box<dyn RegionMemory>> {
     Ok(Box::new(Mapped {
         map: MmapOptions::new().len(len).map_raw(file)?,
     }))
 }
 
-/// As [`map_file`], but the file does not get what is written to the memory.
+/// As [`map_file`], but writes to the memory do not reach the file.
 pub(crate) fn map_copy(file: &File, len: usize) -> io::Result<Box<dyn RegionMemory>> {
     let mut options = MmapOptions::new();
-    // SAFETY: who else changes the file is ruled in the module text.
+    // SAFETY: the module explains what else may change the file.
     let map = unsafe { options.len(len).no_reserve_swap().map_copy(file)? };
     Ok(Box::new(Mapped { map: map.into() }))
 }
 
-/// The live bytes of a simulated file.
+/// The content of a simulated file.
 ///
-/// Readers and writers through [`HeapBytes::read`] and [`HeapBytes::write`] follow the rule of this module: below a
-/// region's `published` nothing is written, above it only its writer reads or writes.
+/// [`HeapBytes::read`] and [`HeapBytes::write`] follow the rule of this module: nothing is written below a region's
+/// `published`, and only its writer reads or writes above it.
 pub(crate) struct HeapBytes {
     bytes: Box<[UnsafeCell<u8>]>,
 }
 
-// SAFETY: plain bytes; access is ruled by the text of the type.
+// SAFETY: these are plain bytes, and the rule above decides who may access them.
 unsafe impl Sync for HeapBytes {}
 
 impl HeapBytes {
@@ -376,23 +394,23 @@ impl HeapBytes {
         self.bytes.len()
     }
 
-    /// Copies out as much of `buffer` as there is from `offset` on.
+    /// Copies the bytes from `offset` on into `buffer`, as many as there are.
     pub(crate) fn read(&self, buffer: &mut [u8], offset: usize) -> usize {
         let from = self.bytes.get(offset..).unwrap_or_default();
         let len = from.len().min(buffer.len());
-        // SAFETY: both sides have `len` bytes, and nobody writes to the source (text of the type).
+        // SAFETY: both sides have `len` bytes, and nobody writes to the source (see the type).
         unsafe {
             std::ptr::copy_nonoverlapping(from.as_ptr().cast::<u8>(), buffer.as_mut_ptr(), len)
         };
         len
     }
 
-    /// Copies in as much of `bytes` as there is room from `offset` on.
+    /// Writes `bytes` from `offset` on, as many as fit.
     pub(crate) fn write(&self, bytes: &[u8], offset: usize) -> usize {
         let to = self.bytes.get(offset..).unwrap_or_default();
         let len = to.len().min(bytes.len());
-        // SAFETY: both sides have `len` bytes; the cells may be written through a shared reference, and nobody else
-        // touches these (text of the type).
+        // SAFETY: both sides have `len` bytes. Cells may be written through a shared reference, and nobody else
+        // accesses them (see the type).
         unsafe {
             std::ptr::copy_nonoverlapping(bytes.as_ptr(), to.as_ptr().cast::<u8>().cast_mut(), len)
         };
@@ -421,7 +439,7 @@ unsafe impl RegionMemory for Heap {
     fn release(&self, _range: Range<usize>) {}
 }
 
-/// A region over the live bytes of a simulated file.
+/// A region on the content of a simulated file.
 pub(crate) fn map_heap(bytes: Arc<HeapBytes>) -> Box<dyn RegionMemory> {
     Box::new(Heap { bytes })
 }
@@ -447,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_region_has_one_writer_and_it_goes_on_where_the_last_one_stopped() {
+    fn a_region_has_one_writer_which_continues_where_the_last_one_stopped() {
         let region = region(16, 4);
         let mut writer = region.writer().unwrap();
         assert!(region.writer().is_none());
@@ -462,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_mapped_for_reading_hold_what_was_written_and_the_writer_goes_on_behind_them() {
+    fn pages_mapped_for_reading_keep_their_content_and_more_can_be_written_after_them() {
         let file = tempfile::tempfile().unwrap();
         let len = 16 * rustix::param::page_size();
         file.set_len(len as u64).unwrap();
@@ -481,6 +499,17 @@ mod tests {
         assert!(held.iter().all(|byte| *byte == 7));
         let (first, second) = region.bytes(0..len - 2).unwrap().split_at(len / 2 - 1);
         assert!(first.iter().all(|byte| *byte == 7) && second.iter().all(|byte| *byte == 8));
+    }
+
+    #[test]
+    fn only_a_shared_mapping_syncs_its_file() {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(8192).unwrap();
+        let shared = Region::new(map_file(&file, 8192).unwrap(), 0);
+        assert!(matches!(shared.sync(100..5000), Some(Ok(()))));
+        // msync would report success for a private mapping, and write nothing.
+        let copy = Region::of_copy(map_copy(&file, 8192).unwrap(), 0, Box::new(|_, _| Ok(())));
+        assert!(copy.sync(100..5000).is_none());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Waking threads and tasks that wait for something to grow, for next to nothing when nobody waits.
+//! Wakes threads and tasks that wait for a change. Costs almost nothing while none waits.
 
 use std::sync::atomic::{AtomicUsize, Ordering, fence};
 use std::task::Waker;
@@ -6,24 +6,24 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-/// Threads and tasks wait until a condition over atomics holds; whoever changes those calls [`Signal::notify`] after.
+/// Threads and tasks wait until a condition on atomics is true. After changing these atomics, call [`Signal::notify`].
 #[derive(Debug, Default)]
 pub struct Signal {
-    /// Threads and tasks that wait.
+    /// Number of threads and tasks that wait.
     sleepers: AtomicUsize,
     tasks: Mutex<Vec<Waker>>,
     condvar: Condvar,
 }
 
 impl Signal {
-    /// Wakes all that wait. One load if nobody does.
+    /// Wakes all waiting threads and tasks. Only one load if there are none.
     pub fn notify(&self) {
-        // The change must be visible before the look at `sleepers`; its counterpart is the fence of who waits.
+        // The change must be visible before `sleepers` is read. Waiting threads have a matching fence.
         fence(Ordering::SeqCst);
         self.notify_after_fence();
     }
 
-    /// As [`Signal::notify`], for a caller that went through a `SeqCst` fence since the change.
+    /// As [`Signal::notify`], for a caller that has executed a `SeqCst` fence since the change.
     pub(crate) fn notify_after_fence(&self) {
         if self.sleepers.load(Ordering::Relaxed) == 0 {
             return;
@@ -34,7 +34,7 @@ impl Signal {
         tasks.into_iter().for_each(Waker::wake);
     }
 
-    /// Waits until `condition` holds, at most `limit`. Gives whether it held.
+    /// Waits until `condition` is true, for at most `limit`. Returns its last value.
     pub fn wait(&self, limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
         if condition() {
             return true;
@@ -55,7 +55,7 @@ impl Signal {
         held
     }
 
-    /// For a task: whether `condition` holds. If not, `waker` is woken when it may.
+    /// For tasks: returns whether `condition` is true. If not, `waker` is woken when it may have become true.
     pub fn poll(&self, waker: &Waker, condition: impl Fn() -> bool) -> bool {
         if condition() {
             return true;
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_waiter_wakes_when_the_condition_comes_true_and_gives_up_when_it_does_not() {
+    fn a_thread_waits_until_the_condition_is_true_or_the_time_limit_is_over() {
         let shared = Arc::new((Signal::default(), AtomicBool::new(false)));
         let other = Arc::clone(&shared);
         let thread = std::thread::spawn(move || {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_woken_once_for_each_time_it_looked_in_vain() {
+    fn a_task_is_woken_once_after_each_failed_poll() {
         struct Woken(AtomicUsize);
         impl std::task::Wake for Woken {
             fn wake(self: Arc<Self>) {

@@ -1,5 +1,5 @@
-//! The sizes that the files of a store have. They were settled when its first files were made: where the configuration says
-//! something else later, the files count, and a warning says so.
+//! Determines the sizes of a store's files. They are fixed when the first files are created. If the configuration later
+//! contains other sizes, the files keep theirs, and a warning is logged.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::error::StoreError;
 use crate::index::{find_index_sizes, index_len};
 use crate::io::{Disk, FolderEntry};
 
-/// The configuration with the sizes of the files that are there.
+/// Returns the configuration with the sizes of the existing files.
 pub(crate) fn with_sizes_of_files(
     config: &StoreConfig,
     disk: &dyn Disk,
@@ -66,13 +66,13 @@ pub(crate) fn with_sizes_of_files(
     Ok(fitting)
 }
 
-/// Entries of a folder, by name; none if there is no such folder.
+/// Entries of a folder, sorted by name; none if the folder does not exist.
 pub(crate) fn list(disk: &dyn Disk, folder: &Path) -> Result<Vec<FolderEntry>, StoreError> {
     disk.list(folder)
         .map_err(|error| StoreError::io(folder, "list", error))
 }
 
-/// A crash can leave a shorter file, so a size counts as long as each file can have it.
+/// A crash can leave a file that is too short, so a size is accepted if every file can have it.
 fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreError> {
     let mut folders = config.commit_log_paths();
     folders.extend_from_slice(&config.read_only_commit_log_store_paths);
@@ -95,7 +95,7 @@ fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreErro
     })
 }
 
-/// The configured size if a file has it, else that of the longest.
+/// The configured size if any file has it, otherwise that of the longest file.
 fn queue_file_size(disk: &dyn Disk, folder: &Path, configured: u64) -> Result<u64, StoreError> {
     let folders = |path: &Path| -> Result<_, StoreError> {
         let entries = list(disk, path)?.into_iter();
@@ -116,7 +116,8 @@ fn queue_file_size(disk: &dyn Disk, folder: &Path, configured: u64) -> Result<u6
     Ok(if longest == 0 { configured } else { longest })
 }
 
-/// Numbers of slots and entries: the configured ones if a file has their length, else what is found out.
+/// Numbers of slots and entries: the configured ones if any file has the matching length, otherwise those determined
+/// from a file.
 fn index_sizes(config: &StoreConfig, disk: &dyn Disk) -> Result<(u32, u32), StoreError> {
     let folder = config.store_path_root_dir.join("index");
     let configured = (config.max_hash_slot_num, config.max_index_num);

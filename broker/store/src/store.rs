@@ -1,9 +1,10 @@
-//! The store as the broker sees it: log, queues, index, their threads, and reads.
+//! The whole store: log, queues, index, their threads, and reading.
 //!
-//! Opening: [`LogStore::open`] (which recovers the log, and queues and index with it) → threads. Closing, in reverse: no
-//! more appends → log flushed → dispatcher and indexer caught up and ended → queues and index flushed → log closed.
+//! Steps of opening: [`LogStore::open`] recovers log, queues and index; then the threads start. Steps of closing: no
+//! more messages are accepted, the log is flushed, dispatcher and indexer catch up and end, queues and index are
+//! flushed, the log is closed.
 //!
-//! Threads: `store-dispatch` (log → queues), `store-index` (log → index), `store-keeper` (queues and index → disk),
+//! Threads: `store-dispatch` (log → queues), `store-index` (log → index), `store-ckpt` (queues and index → disk),
 //! `store-cleaner` (old files), and those of [`LogStore`].
 
 use std::collections::HashSet;
@@ -35,20 +36,20 @@ use crate::recovery::RecoveryProgress;
 use crate::retention::Cleaner;
 use crate::sizes::with_sizes_of_files;
 
-/// How long closing waits for queues, and then for the index, to catch up with the log. What is missing then is made up
-/// at the next start.
+/// When closing, the store waits this long for the queues, and then for the index, to catch up with the log. The next
+/// start adds what is missing.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
-/// How long a query by key waits for the index to have what was dispatched before it.
+/// A query by key waits this long until the index has all messages that were dispatched before it.
 const INDEX_LAG: Duration = Duration::from_millis(500);
 
-/// Topics whose queues stay although no topic table has them.
+/// Topics whose queues are never deleted as unused, although no topic table contains them.
 const KEPT_TOPICS: [&str; 2] = ["SCHEDULE_TOPIC_XXXX", "RMQ_SYS_TRANS_OP_HALF_TOPIC"];
 
-/// Topics of light queues begin so; they stay too.
+/// Names of light queues start with this. They are never deleted as unused either.
 const LIGHT_QUEUE: &str = "%LMQ%";
 
-/// An open store. Dropped without [`Store::close`] it leaves what a crash would leave.
+/// An open store. If it is dropped without [`Store::close`], the next start finds it as after a crash.
 #[derive(Debug)]
 pub struct Store {
     log_store: LogStore,
@@ -58,7 +59,7 @@ pub struct Store {
     checkpointer: Arc<Checkpointer>,
     cleaner: Arc<Cleaner>,
     reader: Arc<Reader>,
-    /// Topics are deleted by one at a time.
+    /// Only one deletion of topics runs at a time.
     deletion: Mutex<()>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -92,14 +93,14 @@ impl Store {
         let mut derived = DerivedData::new(&queues, &index);
         let log_store = LogStore::open(config, disk, clock.clone(), &mut derived, progress)?;
         let log = Arc::clone(log_store.log());
-        // Without any file the log begins where it ends.
+        // A log without files starts where it ends.
         let log_min = match log.min_offset().get() {
             min @ 0.. => min,
             _ => log.max_offset().get(),
         };
         queues.raise_min(log_min)?;
         let (damage, gate) = (Arc::clone(log_store.damage()), Arc::clone(log_store.gate()));
-        // Checked when the log was opened.
+        // The setting was checked when the log was opened.
         let delay_levels =
             Arc::new(DelayLevels::parse(&config.message_delay_level).unwrap_or_default());
         let dispatcher = Arc::new(Dispatcher::new(
@@ -119,12 +120,20 @@ impl Store {
                 delay_levels,
             ))
         });
+        let reader = Arc::new(Reader::new(
+            config,
+            Arc::clone(&log),
+            Arc::clone(&queues),
+            Arc::clone(&index),
+            damage,
+        ));
         let checkpointer = Checkpointer::new(
             config,
             Arc::clone(&queues),
             Arc::clone(&index),
             Arc::clone(&dispatcher),
             Arc::clone(log_store.checkpoint()),
+            Arc::clone(&reader),
         );
         let cleaner = Cleaner::new(
             config,
@@ -134,7 +143,6 @@ impl Store {
             gate,
             clock,
         );
-        let reader = Reader::new(config, log, Arc::clone(&queues), index, damage);
         let store = Self {
             log_store,
             queues,
@@ -142,7 +150,7 @@ impl Store {
             indexer,
             checkpointer: Arc::new(checkpointer),
             cleaner: Arc::new(cleaner),
-            reader: Arc::new(reader),
+            reader,
             deletion: Mutex::default(),
             threads: Mutex::default(),
         };
@@ -158,7 +166,7 @@ impl Store {
             threads.push(self.spawn("store-index", move || indexer.run())?);
         }
         let checkpointer = Arc::clone(&self.checkpointer);
-        threads.push(self.spawn("store-keeper", move || checkpointer.run())?);
+        threads.push(self.spawn("store-ckpt", move || checkpointer.run())?);
         let cleaner = Arc::clone(&self.cleaner);
         threads.push(self.spawn("store-cleaner", move || cleaner.run())?);
         Ok(())
@@ -173,51 +181,51 @@ impl Store {
         spawned.map_err(|e| StoreError::io(self.queues.folder(), "start a thread", e))
     }
 
-    /// The log: appending, flushing, what recovery found.
+    /// The log: appending, flushing, and the result of recovery.
     #[must_use]
     pub fn log_store(&self) -> &LogStore {
         &self.log_store
     }
 
-    /// The log's bytes.
+    /// The log, for reading.
     #[must_use]
     pub fn log(&self) -> &Arc<CommitLog> {
         self.log_store.log()
     }
 
-    /// All queues.
+    /// All consume queues.
     #[must_use]
     pub fn queues(&self) -> &Arc<ConsumeQueues> {
         &self.queues
     }
 
-    /// Reads. May be kept as long as the store.
+    /// Reads messages. May be kept as long as the store.
     #[must_use]
     pub fn reader(&self) -> &Arc<Reader> {
         &self.reader
     }
 
-    /// How far queues are, and whether they can go on.
+    /// Fills the queues. Says how far it is, and whether it can continue.
     #[must_use]
     pub fn dispatcher(&self) -> &Arc<Dispatcher> {
         &self.dispatcher
     }
 
-    /// How far the index is; `None` with `messageIndexEnable=false`.
+    /// Fills the index; `None` with `messageIndexEnable=false`.
     #[must_use]
     pub fn indexer(&self) -> Option<&Arc<Indexer>> {
         self.indexer.as_ref()
     }
 
-    /// Deletion of old files.
+    /// Deletes old files.
     #[must_use]
     pub fn cleaner(&self) -> &Arc<Cleaner> {
         &self.cleaner
     }
 
-    /// Takes over, at once, those settings that may change while the store is open: the longest message, the limits of
-    /// reads, how often and from what on is flushed, how long a flush is waited for, what is deleted when, the marks of a
-    /// full disk. All others stay as they were at the start.
+    /// Applies those settings at once that can change while the store is open: the maximum message size, limits for
+    /// reading, when and how often is flushed, the time limit for flushes, when files are deleted, and the thresholds
+    /// for full disks. Others keep their value until the next start.
     pub fn reconfigure(&self, config: &StoreConfig) {
         self.log_store.reconfigure(config);
         self.checkpointer.reconfigure(config);
@@ -234,12 +242,12 @@ impl Store {
         self.log_store.append(messages, outcomes)
     }
 
-    /// After [`LogStore::append_untold`]: dispatches what was appended on this thread if it is little
-    /// ([`Dispatcher::dispatch_here`]), and wakes who has to do the rest.
+    /// Call it after [`LogStore::append_untold`]. Dispatches what was appended on this thread if it is little
+    /// ([`Dispatcher::dispatch_here`]). Otherwise notifies the threads that do it.
     pub fn dispatch_appended(&self) {
         self.log().appended_to_flush();
         self.dispatcher.dispatch_here();
-        // `dispatch_here` begins with a fence, and a second one would cost each send some nanoseconds.
+        // `dispatch_here` starts with a fence. A second one would cost each send some nanoseconds.
         self.log().extended().notify_after_fence();
     }
 
@@ -257,17 +265,18 @@ impl Store {
         self.log_store.wait_flushed(end, waiter);
     }
 
-    /// Who is told of messages that became readable.
+    /// Sets the listener for messages that became readable.
     pub fn on_dispatch(&self, listener: Option<Arc<dyn DispatchListener>>) {
         self.dispatcher.set_listener(listener);
     }
 
-    /// Who computes the bits of extension units.
+    /// Sets what computes the bloom filters of extension units.
     pub fn set_filter_bits(&self, bits: Option<Arc<dyn FilterBits>>) {
         self.dispatcher.set_filter_bits(bits);
     }
 
-    /// Messages by key: see [`Reader::query`]. Waits a little for the index to have what could be consumed before.
+    /// Finds messages by key: see [`Reader::query`]. Waits a short time until the index has all messages that can be
+    /// consumed now.
     ///
     /// # Errors
     /// When the disk fails.
@@ -285,14 +294,20 @@ impl Store {
         self.reader.query(topic, key, max, begin, end)
     }
 
+    /// Whether queues have messages that are not to be read yet: see [`CommitLog::dispatch_limit`].
+    #[must_use]
+    pub fn hides_messages(&self) -> bool {
+        self.dispatcher.position() > self.log().dispatch_limit()
+    }
+
     /// Bytes of the log that are not in the queues yet.
     #[must_use]
     pub fn dispatch_behind_bytes(&self) -> i64 {
         (self.log().max_offset().get() - self.dispatcher.position().get()).max(0)
     }
 
-    /// Deletes a topic's queues; its numbers start at 0 again. Gives how many queues there were. Once it returned they do
-    /// not come back, not even after a power cut.
+    /// Deletes the queues of a topic, whose offsets start at 0 again. Returns the number of queues. When the call has
+    /// returned, they cannot come back, even after a power cut.
     ///
     /// # Errors
     /// When the disk fails.
@@ -300,16 +315,19 @@ impl Store {
         self.delete_topics(&[topic])
     }
 
-    /// In this order: note that it begins → numbers from 0 → note where the new messages begin → files.
+    /// Records that the deletion begins, resets the offsets to 0, records where new messages start, and deletes the
+    /// files.
     fn delete_topics(&self, topics: &[&str]) -> Result<usize, StoreError> {
         let _one_at_a_time = self.deletion.lock();
         self.begin_deletion(topics)?;
-        // Messages that come from here on are not meant: they have numbers from 0 and lie above.
+        // Messages that arrive from now on are not deleted. Their queue offsets start at 0, and they are behind this
+        // point of the log.
         let forget = |topic: &&str| self.log_store.forget_topic(topic);
         let below: Vec<_> = topics.iter().map(forget).collect();
-        // Nothing may say that messages below are deleted while a power cut could still put others there.
+        // The deletion may only be recorded when the old messages are on disk. Otherwise new messages could take their
+        // place after a power cut.
         self.log_store.flush()?;
-        // What is still on its way to a queue would make it again.
+        // Otherwise, messages that are still to be dispatched would create the queue again.
         let all = below.iter().max().copied().unwrap_or(PhysicalOffset(0));
         self.dispatcher
             .wait_for(all.min(self.log().dispatch_limit()), CATCH_UP);
@@ -318,23 +336,25 @@ impl Store {
         self.queues.delete_topics(&topics)
     }
 
-    /// Has it on disk that the topics are being deleted, before the first message can begin their numbers anew: if a power
-    /// cut takes that one and leaves the next, nothing in the log tells it from the old ones.
+    /// Records on disk that the topics are being deleted, before the first message with a new offset can arrive. If a
+    /// power cut removed that message but not the next one, the log would not show that the next one is new.
     fn begin_deletion(&self, topics: &[&str]) -> Result<(), StoreError> {
         self.log_store.flush()?;
         let from = self.log().flushed_offset();
-        // So that a topic all of whose messages are on their way has queues.
+        // Otherwise a topic whose messages are not dispatched yet would have no queues.
         self.dispatcher
             .wait_for(from.min(self.log().dispatch_limit()), CATCH_UP);
         if !self.queues.begin_deletion(topics, from.get()) {
             return Ok(());
         }
-        // A start believes the list of queues if the checkpoint says that queues were flushed since it was begun.
+        // At a start, the list of queues is only valid if the checkpoint says that queues were flushed since it was
+        // created.
         let noted = self.checkpointer.flush_all();
         noted.inspect_err(|_| self.queues.call_off_deletion(topics))
     }
 
-    /// Deletes the queues of all topics but those `in_use` (and those a store needs itself). Gives the topics.
+    /// Deletes the queues of all topics except those in `in_use` and those that the store itself needs. Returns the
+    /// deleted topics.
     ///
     /// # Errors
     /// When the disk fails.
@@ -358,8 +378,8 @@ impl Store {
         Ok(unused)
     }
 
-    /// Deletes the queues all of whose messages are gone from the log; their numbers start at 0 again (the
-    /// administrator's command; never done by itself). Gives topic and queue id of each.
+    /// Deletes queues whose messages are all deleted from the log. Their offsets start at 0 again. Only done at the
+    /// command of an administrator. Returns topic and queue id of each.
     ///
     /// # Errors
     /// When the disk fails.
@@ -372,7 +392,7 @@ impl Store {
             if topic == KEPT_TOPICS[0] || max == 0 || queue.physical_end() > log_min {
                 continue;
             }
-            // A message that is in the log but not in the queue yet keeps the queue.
+            // A queue is kept if the log has a message of it that is not dispatched yet.
             let Some(below) = self
                 .log_store
                 .forget_queue(topic, queue_id, QueueOffset(max))
@@ -385,8 +405,7 @@ impl Store {
         Ok(deleted)
     }
 
-    /// Brings queues and index to disk as far as they are, and notes it in the checkpoint; a thread does so from time to
-    /// time.
+    /// Writes queues and index to disk, and then the checkpoint. A thread also does this regularly.
     ///
     /// # Errors
     /// When the disk fails.
@@ -394,12 +413,12 @@ impl Store {
         self.checkpointer.flush_all()
     }
 
-    /// Takes no more messages, makes all durable and leaves a store that the next start need not repair.
+    /// Stops accepting messages, writes everything to disk and marks the stop as clean.
     ///
     /// # Errors
-    /// When something could not be made durable: then the next start looks closer.
+    /// If something could not be written. Then the next start recovers as after a crash.
     pub fn close(&self) -> Result<(), StoreError> {
-        // What that could not do is tried again at the end.
+        // If this fails, closing the log tries it again.
         let _ = self.log_store.stop_appends();
         let flushed = self.log_store.flush();
         self.dispatcher

@@ -1,4 +1,4 @@
-//! Deleted topics stay so, whatever the next starts have to make again, and topics of their names begin at 0.
+//! Deleted topics stay deleted even if a start builds queues again, and new topics with their names start at offset 0.
 
 mod support;
 
@@ -10,7 +10,7 @@ use minimq_store::{AppendResult, Appended, QueueOffset, Store, StoreConfig, Stor
 use support::store::{append, bodies, dispatched, open, simulated, until};
 use support::{message, small_config};
 
-/// As after a power cut that left nothing of a topic's queues.
+/// Removes all files of a topic's queues, as a power cut can.
 fn remove_queues(disk: &SimulatedDisk, topic: &str) {
     let topic = Path::new("/s/consumequeue").join(topic);
     for path in disk.paths() {
@@ -29,7 +29,7 @@ fn catalogue(disk: &SimulatedDisk) -> String {
 }
 
 #[test]
-fn a_deleted_topic_starts_again_at_zero_also_after_a_crash() {
+fn offsets_of_a_deleted_topic_start_at_zero_also_after_a_crash() {
     let (_, disk) = simulated();
     let config = small_config("/s");
     let store = open(&config, &disk);
@@ -46,7 +46,7 @@ fn a_deleted_topic_starts_again_at_zero_also_after_a_crash() {
     dispatched(&store);
     assert_eq!(bodies(&store, "t", 0), ["new", "newer"]);
     drop(store);
-    // Nothing was flushed: the queues are made from the log, which still has the old messages.
+    // Nothing was flushed, so the queues are built from the log, which still has the old messages.
     let store = open(&config, &disk);
     assert_eq!(bodies(&store, "t", 0), ["new", "newer"]);
     assert_eq!(
@@ -58,7 +58,7 @@ fn a_deleted_topic_starts_again_at_zero_also_after_a_crash() {
 }
 
 #[test]
-fn a_topic_deleted_before_its_messages_reached_its_queues_keeps_those_sent_after() {
+fn a_topic_deleted_before_its_messages_were_dispatched_keeps_later_ones() {
     let (_, disk) = simulated();
     let config = small_config("/s");
     let store = open(&config, &disk);
@@ -72,7 +72,7 @@ fn a_topic_deleted_before_its_messages_reached_its_queues_keeps_those_sent_after
     store.log().set_dispatch_cap(None);
     dispatched(&store);
     assert_eq!(bodies(&store, "t", 0), ["new"]);
-    // Deleted once more while nothing of it is on its way.
+    // Deletes the topic again when all its messages are dispatched.
     store.delete_topic("t").unwrap();
     append(&store, message("t", 0, b"newest", ""));
     dispatched(&store);
@@ -83,7 +83,7 @@ fn a_topic_deleted_before_its_messages_reached_its_queues_keeps_those_sent_after
 }
 
 #[test]
-fn a_deleted_topic_stays_deleted_and_costs_no_start_a_look_at_the_whole_log() {
+fn a_deleted_topic_stays_deleted_without_scans_of_the_whole_log() {
     let (_, disk) = simulated();
     let config = small_config("/s");
     let store = open(&config, &disk);
@@ -115,7 +115,7 @@ fn a_deleted_topic_stays_deleted_and_costs_no_start_a_look_at_the_whole_log() {
         assert_eq!(store.log_store().next_queue_offset("gone", 1).get(), 0);
         let report = store.log_store().report();
         assert!(report.scanned_from.get() > 0, "round {round}: {report:?}");
-        // After a crash, after clean stops, and after a crash again.
+        // The stops are a crash, clean stops, and a crash again.
         if round != 2 {
             store.close().unwrap();
         }
@@ -132,7 +132,7 @@ fn a_deleted_topic_stays_deleted_and_costs_no_start_a_look_at_the_whole_log() {
 }
 
 #[test]
-fn a_deleted_topic_stays_deleted_when_a_crash_follows_a_start_that_made_queues_again() {
+fn a_deleted_topic_stays_deleted_after_a_crash_that_follows_a_rebuild_of_queues() {
     let (simulated, disk) = simulated();
     let config = small_config("/s");
     let store = open(&config, &disk);
@@ -143,19 +143,19 @@ fn a_deleted_topic_stays_deleted_when_a_crash_follows_a_start_that_made_queues_a
     store.delete_topic("gone").unwrap();
     drop(store);
     for _ in 0..3 {
-        // The queue is made again from the whole log, in which the deleted messages are.
+        // The queue is built from the whole log, which still has the deleted messages.
         remove_queues(&simulated, "kept");
         let store = open(&config, &disk);
         let reader = store.reader();
         assert_eq!(reader.max_offset("gone", 0), QueueOffset(0));
         assert_eq!(reader.max_offset("kept", 0), QueueOffset(5));
-        // And a crash comes after the checkpoint says that its entries are not on disk, before they are.
+        // The crash happens after the checkpoint was changed, but before the new entries are on disk.
         store.log_store().checkpoint().write().unwrap();
     }
 }
 
 #[test]
-fn of_a_deleted_topic_not_even_the_number_of_a_damaged_record_stays() {
+fn damaged_records_of_a_deleted_topic_use_no_queue_offset() {
     let (simulated, disk) = simulated();
     let config = small_config("/s");
     let store = open(&config, &disk);
@@ -173,7 +173,7 @@ fn of_a_deleted_topic_not_even_the_number_of_a_damaged_record_stays() {
     store.delete_topic("gone").unwrap();
     drop(store);
     remove_queues(&simulated, "kept");
-    // The whole log is looked at.
+    // This start scans the whole log.
     let store = open(&config, &disk);
     assert_eq!(store.reader().max_offset("kept", 0), QueueOffset(1));
     assert_eq!(store.reader().max_offset("gone", 0), QueueOffset(0));
@@ -182,7 +182,7 @@ fn of_a_deleted_topic_not_even_the_number_of_a_damaged_record_stays() {
 }
 
 #[test]
-fn a_queue_that_cannot_be_deleted_holds_up_neither_dispatch_nor_the_end() {
+fn a_queue_that_cannot_be_deleted_blocks_neither_dispatch_nor_closing() {
     const EIO: i32 = 5;
     let (simulated, disk) = simulated();
     let config = small_config("/s");
@@ -207,7 +207,7 @@ fn a_queue_that_cannot_be_deleted_holds_up_neither_dispatch_nor_the_end() {
 }
 
 #[test]
-fn a_topic_that_began_again_stays_without_its_old_messages_though_the_first_new_one_is_lost() {
+fn old_messages_of_a_deleted_topic_stay_deleted_if_the_first_new_one_is_lost() {
     let (simulated, disk) = simulated();
     let config = small_config("/s");
     let store = open(&config, &disk);
@@ -216,14 +216,14 @@ fn a_topic_that_began_again_stays_without_its_old_messages_though_the_first_new_
     }
     assert_eq!(store.delete_topic("t").unwrap(), 1);
     let lost = append(&store, message("t", 0, b"lost", ""));
-    // Its queue tells where the log goes on.
+    // The entry of this message shows where the log continues.
     append(&store, message("kept", 0, b"kept", ""));
     append(&store, message("t", 0, b"new", ""));
     dispatched(&store);
     store.log_store().flush().unwrap();
     store.flush_queues().unwrap();
     drop(store);
-    // Not even its head is left, and the queue has to be made again from the log.
+    // The head of the record is lost too, and the queue has to be built again from the log.
     let log = Path::new("/s/commitlog/00000000000000000000");
     let mut bytes = simulated.content(log).unwrap();
     let (from, to) = (lost.physical_offset.get(), lost.end().get());
@@ -239,7 +239,7 @@ fn a_topic_that_began_again_stays_without_its_old_messages_though_the_first_new_
 }
 
 #[test]
-fn new_messages_at_places_of_deleted_ones_that_were_lost_count() {
+fn new_messages_count_at_offsets_of_lost_deleted_ones() {
     let (simulated, disk) = simulated();
     let config = small_config("/s");
     let store = open(&config, &disk);
@@ -266,9 +266,10 @@ fn new_messages_at_places_of_deleted_ones_that_were_lost_count() {
 }
 
 #[test]
-fn a_deletion_that_a_stop_came_into_is_ended_by_the_next_start() {
+fn the_next_start_completes_an_interrupted_deletion() {
     const EIO: i32 = 5;
-    // The second queue's files are still there, or the list of queues is not written after they went.
+    // Either the files of the second queue still exist, or they are deleted but the list of queues was not written
+    // after that.
     for files_are_left in [true, false] {
         let (simulated, disk) = simulated();
         let config = small_config("/s");
@@ -300,7 +301,7 @@ fn a_deletion_that_a_stop_came_into_is_ended_by_the_next_start() {
 }
 
 #[test]
-fn a_topic_that_began_again_with_a_damaged_message_keeps_its_number() {
+fn a_damaged_first_message_of_a_new_topic_keeps_its_offset() {
     let (simulated, disk) = simulated();
     let config = small_config("/s");
     let store = open(&config, &disk);
@@ -323,12 +324,12 @@ fn a_topic_that_began_again_with_a_damaged_message_keeps_its_number() {
 }
 
 #[test]
-fn a_topic_that_another_broker_deleted_stays_so_when_queues_are_made_again_later() {
+fn a_topic_deleted_by_another_broker_stays_deleted_when_queues_are_rebuilt() {
     let (simulated, disk) = simulated();
     let config = small_config("/s");
     let store = open(&config, &disk);
     append(&store, message("gone", 0, b"gone", ""));
-    // What lies in the last three files is looked at by each start.
+    // Each start scans the last three files, so the deleted message must be in an earlier one.
     while store.log().file_list().len() < 5 {
         append(&store, message("kept", 0, &[b'k'; 2_000], ""));
     }
@@ -336,7 +337,7 @@ fn a_topic_that_another_broker_deleted_stays_so_when_queues_are_made_again_later
     let kept = store.reader().max_offset("kept", 0);
     store.close().unwrap();
     drop(store);
-    // 4.9.8 knows nothing of our part of the checkpoint.
+    // 4.9.8 does not change our part of the checkpoint.
     remove_queues(&simulated, "gone");
     let path = Path::new("/s/checkpoint");
     let mut checkpoint = simulated.content(path).unwrap();
@@ -353,7 +354,7 @@ fn a_topic_that_another_broker_deleted_stays_so_when_queues_are_made_again_later
 }
 
 #[test]
-fn a_deletion_is_remembered_as_long_as_the_log_has_messages_from_before() {
+fn a_deletion_is_remembered_while_the_log_has_messages_from_before_it() {
     let (simulated, disk) = simulated();
     let config = StoreConfig {
         delete_commit_log_files_interval_ms: 0,
@@ -373,7 +374,7 @@ fn a_deletion_is_remembered_as_long_as_the_log_has_messages_from_before() {
     dispatched(&store);
     store.close().unwrap();
     drop(store);
-    // A start does not forget it, nor does what it writes.
+    // A start keeps this information, also when it writes the file.
     let store = open(&config, &disk);
     store.flush_queues().unwrap();
     assert!(catalogue(&simulated).contains(&said));
@@ -389,7 +390,7 @@ fn a_deletion_is_remembered_as_long_as_the_log_has_messages_from_before() {
         !left.contains(&said) && left.contains("u\tdeleted\t"),
         "{left}"
     );
-    // Nor does it outlast a start.
+    // It is also removed after a start.
     while store.log().file_list().len() < 5 {
         append(&store, message("kept", 0, &[1; 2_000], ""));
     }
@@ -404,7 +405,7 @@ fn a_deletion_is_remembered_as_long_as_the_log_has_messages_from_before() {
     );
 }
 
-/// Nothing happens by itself.
+/// Nothing is cleaned or flushed in the background.
 fn quiet_config() -> StoreConfig {
     StoreConfig {
         flush_interval_commit_log_ms: 3_600_000,
@@ -415,9 +416,9 @@ fn quiet_config() -> StoreConfig {
     }
 }
 
-/// What a power cut left that came while `work` was done, before the change that `changes` others came before. Before the
-/// one that `sent` others came before, messages were sent: two to `t`, the first of which is lost, and between them one to
-/// `kept`, whose queue was flushed. Gives the second one's number too; `None` if the work was done before.
+/// Cuts the power during `work`, after `changes` changes of the disk. After `sent` changes, messages are sent: two to
+/// `t`, of which the first is lost, and between them one to `kept`, whose queue was flushed. Returns the disk after the
+/// cut and the queue offset of the second message; `None` if `work` ended before.
 fn cut_while(
     store: Store,
     simulated: &SimulatedDisk,
@@ -471,8 +472,8 @@ fn cut_while(
     Some((left, second.queue_offset))
 }
 
-/// Every power cut that can come while `work` is done to a store that `prepare` filled, with messages sent at every second
-/// moment before.
+/// Tries every possible power cut during `work` on a store that was filled by `prepare`. Messages are sent at every
+/// second moment before the cut.
 fn every_cut(
     prepare: impl Fn(&Store),
     work: impl Fn(&Store) -> Result<(), StoreError>,
@@ -497,7 +498,7 @@ fn every_cut(
 }
 
 #[test]
-fn a_power_cut_in_a_deletion_leaves_a_topic_whole_or_none_of_it_and_what_was_sent_meanwhile() {
+fn after_a_power_cut_a_topic_is_deleted_completely_or_not_at_all_and_new_messages_are_kept() {
     let prepare = |store: &Store| {
         for number in 0..10 {
             append(store, message("t", number % 2, b"old", ""));
@@ -509,7 +510,7 @@ fn a_power_cut_in_a_deletion_leaves_a_topic_whole_or_none_of_it_and_what_was_sen
     let work = |store: &Store| store.delete_topic("t").map(drop);
     every_cut(prepare, work, |store, number, when| {
         let (mut first, second) = (bodies(store, "t", 0), bodies(store, "t", 1));
-        // With a number of the old ones it was sent before the deletion took hold, and may be deleted too.
+        // If it has an old queue offset, it was sent before the deletion took effect, so it may be deleted too.
         if !first.is_empty() || number == QueueOffset(1) {
             assert_eq!(first.pop().as_deref(), Some("second"), "{when:?}");
         } else {
@@ -524,7 +525,7 @@ fn a_power_cut_in_a_deletion_leaves_a_topic_whole_or_none_of_it_and_what_was_sen
 }
 
 #[test]
-fn a_power_cut_while_expired_queues_are_deleted_costs_none_of_what_was_sent_meanwhile() {
+fn a_power_cut_during_the_deletion_of_expired_queues_loses_no_new_message() {
     let prepare = |store: &Store| {
         for _ in 0..10 {
             append(store, message("t", 0, b"old", ""));
@@ -549,7 +550,7 @@ fn a_power_cut_while_expired_queues_are_deleted_costs_none_of_what_was_sent_mean
 }
 
 #[test]
-fn a_power_cut_in_the_deletion_of_a_topic_of_damaged_messages_leaves_no_number_taken() {
+fn after_a_power_cut_damaged_messages_of_a_deleted_topic_use_no_offset() {
     let config = quiet_config();
     let mut was_deleted = [false; 2];
     for changes in 0.. {
@@ -586,8 +587,7 @@ fn a_power_cut_in_the_deletion_of_a_topic_of_damaged_messages_leaves_no_number_t
 }
 
 #[test]
-fn a_topic_that_another_broker_deleted_does_not_come_back_from_the_last_files_after_its_clean_stop()
-{
+fn a_topic_deleted_by_another_broker_that_stopped_cleanly_does_not_come_back() {
     let (simulated, disk) = simulated();
     let config = small_config("/s");
     let store = open(&config, &disk);
@@ -598,7 +598,7 @@ fn a_topic_that_another_broker_deleted_does_not_come_back_from_the_last_files_af
     dispatched(&store);
     store.close().unwrap();
     drop(store);
-    // It removes the folders of queues and leaves that of the topic, and knows nothing of our part of the checkpoint.
+    // 4.9.8 removes the folders of queues but not that of the topic, and does not change our part of the checkpoint.
     let topic = Path::new("/s/consumequeue/gone");
     for path in simulated.paths().iter().filter(|p| p.starts_with(topic)) {
         disk.remove_file(path).unwrap();

@@ -1,4 +1,4 @@
-//! Dispatch: from the log into queues and index, held back where it must be, going on where it was held up.
+//! Dispatch from the log into queues and index: its limits, and how it continues after errors.
 
 mod support;
 
@@ -47,7 +47,7 @@ fn get(store: &Store, offset: i64) -> (GetResult, Vec<String>) {
 }
 
 #[test]
-fn the_statuses_of_a_get_are_those_of_the_spec() {
+fn a_get_returns_the_status_that_rocketmq_returns() {
     let (_, disk) = simulated();
     let store = open(&small_config("/s"), &disk);
     let status = |offset| {
@@ -119,7 +119,7 @@ fn the_statuses_of_a_get_are_those_of_the_spec() {
 }
 
 #[test]
-fn budgets_of_count_and_bytes_hold_but_for_the_first_message() {
+fn limits_of_count_and_bytes_apply_to_all_but_the_first_message() {
     let (_, disk) = simulated();
     let mut config = small_config("/s");
     config.max_transfer_count_on_message_in_memory = 3;
@@ -172,11 +172,11 @@ fn budgets_of_count_and_bytes_hold_but_for_the_first_message() {
     }
 }
 
-/// Notes what it is told.
+/// Records the calls.
 #[derive(Default)]
 struct Listener {
     waiting: AtomicBool,
-    told: Mutex<Vec<String>>,
+    received: Mutex<Vec<String>>,
 }
 
 impl DispatchListener for Listener {
@@ -186,44 +186,45 @@ impl DispatchListener for Listener {
 
     fn dispatched(&self, m: &Dispatched<'_>) {
         let properties = String::from_utf8_lossy(m.properties).replace('\u{1}', "=");
-        self.told.lock().push(format!(
+        self.received.lock().push(format!(
             "{}/{} {} {} {properties}",
             m.topic, m.queue_id, m.new_max_offset, m.tags_code
         ));
     }
 
     fn batch_end(&self) {
-        self.told.lock().push("end".into());
+        self.received.lock().push("end".into());
     }
 }
 
 #[test]
-fn who_waits_is_told_of_each_message_once_it_is_readable() {
+fn the_listener_gets_each_message_when_it_is_readable() {
     let (_, disk) = simulated();
     let store = open(&small_config("/s"), &disk);
     let listener = Arc::new(Listener::default());
     store.on_dispatch(Some(Arc::clone(&listener) as _));
     append(&store, message("t", 0, b"nobody waits", ""));
     dispatched(&store);
-    // Once the second is readable, the thread is past telling of the first; of the second it may still tell.
+    // When the second message is readable, the thread has finished with the first one. It may still pass on the second
+    // one.
     append(&store, message("t", 1, b"nor now", ""));
     dispatched(&store);
     listener.waiting.store(true, Ordering::Release);
-    let told = || -> Vec<String> {
-        let told = listener.told.lock();
+    let received = || -> Vec<String> {
+        let received = listener.received.lock();
         let apart = |t: &&String| *t != "end" && !t.starts_with("t/1 ");
-        told.iter().filter(apart).cloned().collect()
+        received.iter().filter(apart).cloned().collect()
     };
     append(&store, message("t", 0, b"x", "TAGS\u{1}a"));
-    until(|| told().len() == 1);
+    until(|| received().len() == 1);
     let half = AppendMessage {
         sys_flag: 0x4,
         ..message("t", 0, b"half", "")
     };
     append(&store, half);
     append(&store, message("u", 7, b"y", ""));
-    until(|| told().len() >= 2 && listener.told.lock().last().is_some_and(|t| t == "end"));
-    assert_eq!(told(), ["t/0 2 97 TAGS=a", "u/7 1 0 "]);
+    until(|| received().len() >= 2 && listener.received.lock().last().is_some_and(|t| t == "end"));
+    assert_eq!(received(), ["t/0 2 97 TAGS=a", "u/7 1 0 "]);
     assert_eq!(
         get(&store, 0).1,
         ["nobody waits", "x"],
@@ -231,7 +232,7 @@ fn who_waits_is_told_of_each_message_once_it_is_readable() {
     );
 }
 
-/// Appends as a connection does: without waking anyone, then dispatching.
+/// Appends as a connection does: without notifying other threads, and then dispatches.
 fn append_here(store: &Store, message: AppendMessage<'_>) {
     let mut outcomes = Vec::new();
     if let Appended::Waiting(_) = store.log_store().append_untold(&[message], &mut outcomes) {
@@ -242,7 +243,7 @@ fn append_here(store: &Store, message: AppendMessage<'_>) {
 }
 
 #[test]
-fn who_appends_little_dispatches_it_itself() {
+fn a_thread_dispatches_the_few_messages_that_it_appends() {
     #[derive(Default)]
     struct Threads(Mutex<Vec<Option<String>>>);
     impl DispatchListener for Threads {
@@ -259,18 +260,18 @@ fn who_appends_little_dispatches_it_itself() {
     let threads = Arc::new(Threads::default());
     store.on_dispatch(Some(Arc::clone(&threads) as _));
     let own = std::thread::current().name().map(str::to_owned);
-    // The dispatch thread may be awake at first, and then it does it.
+    // At first the dispatch thread may be awake and do it.
     until(|| {
         append_here(&store, message("t", 0, b"m", ""));
         threads.0.lock().last() == Some(&own)
     });
     dispatched(&store);
-    let told = threads.0.lock().len();
-    assert_eq!(get(&store, told as i64 - 1).1.len(), 1, "readable");
+    let received = threads.0.lock().len();
+    assert_eq!(get(&store, received as i64 - 1).1.len(), 1, "readable");
 }
 
 #[test]
-fn whoever_dispatches_of_many_each_message_is_told_once_and_in_order() {
+fn with_many_dispatching_threads_the_listener_gets_each_message_once_and_in_order() {
     let (_, disk) = simulated();
     let store = open(&small_config("/s"), &disk);
     let listener = Arc::new(Listener::default());
@@ -283,7 +284,7 @@ fn whoever_dispatches_of_many_each_message_is_told_once_and_in_order() {
             scope.spawn(move || {
                 for n in 0..each {
                     let queue = sender % 2;
-                    // Some wake the dispatch thread, as the broker's own messages do.
+                    // Some appends notify the dispatch thread, as those of the broker's own messages do.
                     if n % 7 == 0 {
                         append(store, message("t", queue, b"m", ""));
                     } else {
@@ -294,21 +295,21 @@ fn whoever_dispatches_of_many_each_message_is_told_once_and_in_order() {
         }
     });
     dispatched(&store);
-    let told = || -> Vec<String> {
-        let told = listener.told.lock();
-        told.iter().filter(|t| *t != "end").cloned().collect()
+    let received = || -> Vec<String> {
+        let received = listener.received.lock();
+        received.iter().filter(|t| *t != "end").cloned().collect()
     };
-    until(|| told().len() >= (senders * each) as usize);
+    until(|| received().len() >= (senders * each) as usize);
     for queue in 0..2 {
         let prefix = format!("t/{queue} ");
-        let of_queue = told().into_iter().filter(|t| t.starts_with(&prefix));
+        let of_queue = received().into_iter().filter(|t| t.starts_with(&prefix));
         let expected = (1..=senders * each / 2).map(|n| format!("{prefix}{n} 0 "));
         assert!(of_queue.eq(expected), "queue {queue}");
     }
 }
 
 #[test]
-fn under_sync_flush_nobody_reads_what_a_crash_can_take_back() {
+fn with_sync_flush_only_flushed_messages_can_be_read() {
     let (simulated, disk) = simulated();
     let mut config = small_config("/s");
     config.flush_disk_type = FlushDiskType::SyncFlush;
@@ -331,7 +332,7 @@ fn under_sync_flush_nobody_reads_what_a_crash_can_take_back() {
 }
 
 #[test]
-fn dispatch_stops_where_the_slave_in_sync_is_and_goes_on_when_there_is_none() {
+fn dispatch_waits_for_the_slave_in_sync_and_continues_without_one() {
     let (_, disk) = simulated();
     let store = open(&small_config("/s"), &disk);
     store.log().set_dispatch_cap(Some(PhysicalOffset(0)));
@@ -351,7 +352,7 @@ fn dispatch_stops_where_the_slave_in_sync_is_and_goes_on_when_there_is_none() {
 }
 
 #[test]
-fn a_disk_without_room_for_queues_refuses_messages_by_name_until_there_is_room() {
+fn without_room_for_queues_messages_are_refused_with_the_path_until_there_is_room() {
     const ENOSPC: i32 = 28;
     let (simulated, disk) = simulated();
     let store = open(&small_config("/s"), &disk);
@@ -381,7 +382,7 @@ fn a_disk_without_room_for_queues_refuses_messages_by_name_until_there_is_room()
 }
 
 #[test]
-fn an_index_that_cannot_be_written_delays_no_queue_and_catches_up() {
+fn an_index_that_cannot_be_written_does_not_delay_queues_and_catches_up() {
     const EIO: i32 = 5;
     let (simulated, disk) = simulated();
     let store = open(&small_config("/s"), &disk);
@@ -401,7 +402,7 @@ fn an_index_that_cannot_be_written_delays_no_queue_and_catches_up() {
 }
 
 #[test]
-fn a_store_whose_disk_is_full_closes_with_the_room_of_the_file_made_ahead() {
+fn a_store_on_a_full_disk_uses_the_space_of_the_spare_file_to_close() {
     let (simulated, disk) = simulated();
     let config = small_config("/s");
     let store = open(&config, &disk);
@@ -432,7 +433,7 @@ fn a_store_whose_disk_is_full_closes_with_the_room_of_the_file_made_ahead() {
 }
 
 #[test]
-fn numbers_of_a_lost_queue_go_on_even_if_the_log_has_none_of_its_messages() {
+fn offsets_of_a_lost_queue_continue_even_without_messages_in_the_log() {
     let (simulated, disk) = simulated();
     let config = small_config("/s");
     let store = open(&config, &disk);
@@ -553,7 +554,7 @@ fn replicate(slave: &Store, mut at: i64, bytes: &[u8], chunk: usize) {
 }
 
 #[test]
-fn a_slave_dispatches_records_that_come_in_pieces_and_a_new_one_may_begin_in_the_middle() {
+fn a_slave_dispatches_records_that_arrive_in_parts_and_can_start_in_the_middle() {
     let (_, disk) = simulated();
     let master = open(&small_config("/m"), &disk);
     for n in 0..60 {
@@ -570,7 +571,7 @@ fn a_slave_dispatches_records_that_come_in_pieces_and_a_new_one_may_begin_in_the
         config.role = minimq_store::StoreRole::Slave;
         let slave = open(&config, &disk);
         let bytes = log_bytes(&master, from);
-        // A file's border is a piece's border, as a master sends it.
+        // A part ends at the end of a file, as a master sends it.
         let rest = (files[0].2.get() as usize) - (from as usize % files[0].2.get() as usize);
         let (first, later) = bytes.split_at(rest.min(bytes.len()));
         replicate(&slave, from, first, chunk);
@@ -616,7 +617,7 @@ fn a_slave_dispatches_records_that_come_in_pieces_and_a_new_one_may_begin_in_the
     }
 }
 
-/// Notes the tags codes of entries, those in extension units too.
+/// Records the tags codes of entries, including those in extension units.
 #[derive(Default)]
 struct TagsCodes(Vec<Option<i64>>);
 
@@ -628,7 +629,7 @@ impl MessageFilter for TagsCodes {
 }
 
 #[test]
-fn an_entry_that_a_start_made_again_counts_as_on_disk_only_once_it_was_flushed() {
+fn an_entry_that_was_made_again_counts_as_on_disk_only_after_a_flush() {
     let (simulated, disk) = simulated();
     let config = StoreConfig {
         enable_consume_queue_ext: true,
@@ -652,11 +653,11 @@ fn an_entry_that_a_start_made_again_counts_as_on_disk_only_once_it_was_flushed()
     fill(&store, 4);
     store.flush_queues().unwrap();
     drop(store);
-    // It looks at the last three files, and gives both messages new units.
+    // The start scans the last three files and writes new extension units for both messages.
     let store = open(&config, &disk);
     fill(&store, 7);
     drop(store);
-    // The power cut keeps the entries, and takes the units.
+    // The power cut keeps the entries but not the units.
     let (left, synced) = (simulated.cut(|| true), simulated.cut(|| false));
     let units = Path::new("/s/consumequeue_ext/t/0/00000000000000000000");
     left.put(units, synced.content(units).unwrap());

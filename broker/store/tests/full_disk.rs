@@ -1,7 +1,8 @@
-//! A file system of 64 MiB filled to its end: refused with path and reason, nothing acknowledged lost, no signal, and
-//! messages are taken again once there is room.
+//! Fills a file system of 64 MiB. Messages are refused with path and reason, no acknowledged one is lost, the process
+//! gets no signal, and messages are accepted again when there is space.
 //!
-//! As root on a real one (tmpfs, and ext4 and btrfs in a file where the tools are there), else on the simulated disk.
+//! As root, this uses real file systems: tmpfs, and ext4 and btrfs in a file if their tools are installed. Otherwise it
+//! uses the simulated disk.
 
 mod support;
 
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use minimq_protocol::message::MessageView;
 use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
-use minimq_store::{AppendError, AppendResult, LogRead, Store, StoreClock, StoreConfig};
+use minimq_store::{AppendError, AppendResult, LogRead, Refusal, Store, StoreClock, StoreConfig};
 use support::{message, small_config};
 
 const MIB: u64 = 1 << 20;
@@ -41,7 +42,7 @@ impl Mount {
         Self::new(&["-t", "tmpfs", "-o", "size=64m", "tmpfs"])
     }
 
-    /// A file system that `make` makes in the file `image`, which must outlive the mount.
+    /// Creates a file system with the command `make` in the file `image`, which must outlive the mount.
     fn image(image: &Path, make: &[&str]) -> Option<Self> {
         std::fs::File::create(image)
             .unwrap()
@@ -64,9 +65,9 @@ fn config(root: &Path) -> StoreConfig {
         mapped_file_size_commit_log: 8 * MIB,
         mapped_file_size_consume_queue: 600_000,
         max_message_size: 1 << 20,
-        // Nothing is deleted behind the test's back, and the disk is really filled.
+        // Old files are not deleted in the background, so the disk really fills.
         clean_resource_interval_ms: 3_600_000,
-        // The watermark of 90 % would keep the test from ever reaching the end.
+        // With the default of 90 %, messages would be refused before the disk is full.
         disk_space_warning_level_ratio: 100,
         max_hash_slot_num: 1000,
         max_index_num: 50_000,
@@ -112,16 +113,34 @@ fn check(store: &Store, stored: &[AppendResult], body: &[u8]) {
     }
 }
 
-/// Whether a store can be opened on a disk without any room.
+/// `Err`: the file system has failed a sync, after which the store refuses messages until a restart.
+type Synced = Result<(), Arc<Refusal>>;
+
+/// Waits until messages are accepted again, and appends until one is refused.
+fn fill_again(store: &Store, stored: &mut Vec<AppendResult>, body: &[u8]) -> Synced {
+    let (before, gate) = (stored.len(), store.log_store().gate());
+    eventually("messages are taken again", || {
+        let _ = fill(store, stored, body);
+        stored.len() > before || gate.failure().is_some()
+    });
+    gate.failure().map_or(Ok(()), Err)
+}
+
+/// Whether a store can be opened on a disk without free space.
 #[derive(Clone, Copy, PartialEq)]
 enum OpensFull {
     Yes,
-    /// Each write needs new blocks.
+    /// No, because each write needs new blocks.
     No,
 }
 
-/// `root`: on the file system of 64 MiB. `ballast`: takes and gives back space there.
-fn fill_it(disk: &Arc<dyn Disk>, root: &Path, opens: OpensFull, mut ballast: impl FnMut(bool)) {
+/// `root` is on the file system of 64 MiB. `ballast` fills its free space or frees it again.
+fn fill_it(
+    disk: &Arc<dyn Disk>,
+    root: &Path,
+    opens: OpensFull,
+    mut ballast: impl FnMut(bool),
+) -> Synced {
     let body = vec![0x5A; 5000];
     let mut stored = Vec::new();
     ballast(true);
@@ -132,28 +151,22 @@ fn fill_it(disk: &Arc<dyn Disk>, root: &Path, opens: OpensFull, mut ballast: imp
         other => panic!("{other:?}"),
     };
     assert!(refusal.path.starts_with(root), "{refusal}");
-    assert!(!refusal.until_restart, "{refusal}");
     assert!(stored.len() > 3000, "{} messages in 64 MiB", stored.len());
-    store.log_store().flush().unwrap();
+    if store.log_store().flush().is_err() {
+        return Err(store.log_store().gate().failure().unwrap());
+    }
+    assert!(!refusal.until_restart, "{refusal}");
     check(&store, &stored, &body);
 
-    // Room from outside: messages are taken again by themselves.
+    // If others free space, messages are accepted again.
     ballast(false);
-    let before = stored.len();
-    eventually("messages are taken again", || {
-        let _ = fill(&store, &mut stored, &body);
-        stored.len() > before
-    });
+    fill_again(&store, &mut stored, &body)?;
     check(&store, &stored, &body);
 
-    // Room by deleting the oldest file.
-    let before = stored.len();
+    // Deleting the oldest log file also frees space.
     let (deleted, _) = store.log().delete_oldest_file().unwrap().unwrap();
     assert!(!disk.exists(&deleted));
-    eventually("messages are taken again", || {
-        let _ = fill(&store, &mut stored, &body);
-        stored.len() > before
-    });
+    fill_again(&store, &mut stored, &body)?;
     assert!(
         store
             .dispatcher()
@@ -162,11 +175,13 @@ fn fill_it(disk: &Arc<dyn Disk>, root: &Path, opens: OpensFull, mut ballast: imp
     check(&store, &stored, &body);
     drop(store);
 
-    // What a crash of the full store leaves is opened, and is all there.
+    // After a crash, the full store can be opened and has all messages.
     if opens == OpensFull::No {
         let files = disk.list(&root.join("commitlog")).unwrap();
         disk.remove_file(&root.join("commitlog").join(&files[0].name))
             .unwrap();
+        // btrfs frees the blocks when it commits.
+        disk.sync_all(root).unwrap();
     }
     let store =
         Store::open_on(&config(root), Arc::clone(disk), StoreClock::System, |_| {}).unwrap();
@@ -179,9 +194,10 @@ fn fill_it(disk: &Arc<dyn Disk>, root: &Path, opens: OpensFull, mut ballast: imp
         outcomes.remove(0).is_ok()
     });
     store.close().unwrap();
+    Ok(())
 }
 
-fn fill_mount(mount: &Mount, opens: OpensFull) {
+fn fill_mount(mount: &Mount, opens: OpensFull) -> Synced {
     let ballast = mount.0.path().join("ballast");
     fill_it(
         &(Arc::new(RealDisk) as Arc<dyn Disk>),
@@ -194,13 +210,13 @@ fn fill_mount(mount: &Mount, opens: OpensFull) {
                 std::fs::remove_file(&ballast).unwrap();
             }
         },
-    );
+    )
 }
 
 #[test]
-fn a_full_file_system_refuses_loses_nothing_and_recovers() {
+fn a_store_on_a_full_file_system_refuses_messages_and_loses_none() {
     if let Some(mount) = Mount::tmpfs() {
-        return fill_mount(&mount, OpensFull::Yes);
+        return fill_mount(&mount, OpensFull::Yes).unwrap();
     }
     let disk = SimulatedDisk::new();
     let handle = disk.clone();
@@ -209,31 +225,70 @@ fn a_full_file_system_refuses_loses_nothing_and_recovers() {
         Path::new("/s"),
         OpensFull::Yes,
         move |take| handle.set_capacity(Some(if take { 54 } else { 64 } * MIB)),
-    );
+    )
+    .unwrap();
 }
 
-fn fill_image(make: &[&str], opens: OpensFull) {
+fn fill_image(make: &[&str], opens: OpensFull) -> Synced {
     let folder = tempfile::tempdir().unwrap();
     match Mount::image(&folder.path().join("image"), make) {
         Some(mount) => fill_mount(&mount, opens),
-        None => println!("not root, or no {}: not tried", make[0]),
+        None => {
+            println!("not root, or no {}: not tried", make[0]);
+            Ok(())
+        }
     }
 }
 
 #[test]
-fn so_does_a_full_ext4() {
-    fill_image(&["mkfs.ext4", "-q", "-F"], OpensFull::Yes);
+fn a_store_on_a_full_ext4_refuses_messages_and_loses_none() {
+    fill_image(&["mkfs.ext4", "-q", "-F"], OpensFull::Yes).unwrap();
 }
 
-/// It needs new blocks for each write, also to a mapped page, which would end the process here.
+/// The simulated disk cannot show this, because only a real mapping is synced by range.
 #[test]
-fn so_does_a_full_btrfs() {
-    fill_image(&["mkfs.btrfs", "-q", "--mixed"], OpensFull::No);
+fn a_flush_brings_all_messages_to_the_device() {
+    let folder = tempfile::tempdir().unwrap();
+    let image = folder.path().join("image");
+    let Some(mount) = Mount::image(&image, &["mkfs.ext4", "-q", "-F"]) else {
+        return println!("not root, or no mkfs.ext4: not tried");
+    };
+    let store = Store::open(&config(&mount.0.path().join("store")), |_| {}).unwrap();
+    // Some of them begin in the middle of a page, and one begins a new file.
+    for number in 0..10 {
+        let end = format!("the end of message {number}");
+        let body = [&vec![0x5A; 1_000_000], end.as_bytes()].concat();
+        store.append_blocking(&[message("T", 0, &body, "")], &mut Vec::new());
+        store.log_store().flush().unwrap();
+        let device = std::fs::read(&image).unwrap();
+        assert!(
+            memchr::memmem::find(&device, end.as_bytes()).is_some(),
+            "{end}"
+        );
+    }
+    store.close().unwrap();
 }
 
-/// The disk is full for messages whose pages were ready, as on btrfs.
+/// btrfs needs new blocks for each write. Writing to a mapped page would end the process here.
 #[test]
-fn messages_that_the_disk_has_no_room_for_leave_no_gap() {
+fn a_store_on_a_full_btrfs_refuses_messages_and_loses_none() {
+    // Now and then a full btrfs accepts a write and fails its sync. The store must stop then, so the rest of the test needs a
+    // new file system.
+    for _ in 0..5 {
+        let Err(failure) = fill_image(&["mkfs.btrfs", "-q", "--mixed"], OpensFull::No) else {
+            return;
+        };
+        assert!(
+            failure.until_restart && failure.reason.contains("sync failed: No space"),
+            "{failure}"
+        );
+    }
+    panic!("a sync failed each time");
+}
+
+/// The disk is too full for messages whose pages were already prepared, as can happen on btrfs.
+#[test]
+fn messages_refused_for_lack_of_space_leave_no_gap() {
     const NO_SPACE: i32 = 28;
     let disk = SimulatedDisk::new();
     disk.map_copies();

@@ -1,6 +1,6 @@
-//! Runs what the fuzz target `recovery` runs over its seeds and findings (fuzz/corpus/recovery).
+//! Runs the fuzz target `recovery` on its seeds and on inputs that failed once (fuzz/corpus/recovery).
 //!
-//! `MINIMQ_SOAK_S` adds so many seconds of random damage.
+//! `MINIMQ_SOAK_S` adds random damage for this number of seconds.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 mod recovery;
 
 #[test]
-fn damaged_stores_are_opened_or_refused_and_nothing_is_invented() {
+fn damaged_stores_are_opened_or_refused_and_have_no_messages_that_were_never_stored() {
     let folder = Path::new(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../fuzz/corpus/recovery"
@@ -43,7 +43,7 @@ fn damaged_stores_are_opened_or_refused_and_nothing_is_invented() {
     while begun.elapsed() < Duration::from_secs(soak) {
         let len = 1 + 7 * usize::from(next() % 10);
         let program: Vec<u8> = (0..len).map(|_| next()).collect();
-        // A run that fails is found again by its bytes.
+        // The bytes of a failed run are printed, to repeat it.
         let hex: String = program.iter().map(|byte| format!("{byte:02x}")).collect();
         let run = std::panic::catch_unwind(|| recovery::run(&program));
         assert!(run.is_ok(), "fails with {hex}");

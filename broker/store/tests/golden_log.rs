@@ -1,4 +1,5 @@
-//! Commit logs written by the 4.9.8 broker, whole and damaged: what is kept, what is reported, and that the log goes on.
+//! Commit logs written by 4.9.8, intact and damaged: which records are kept, what is reported, and whether the log
+//! continues.
 
 mod support;
 
@@ -9,7 +10,7 @@ use support::{
     NotedQueues, append_one, golden, golden_config, manifest, message, open, open_with, real,
 };
 
-/// Offsets of all records a manifest lists, `[offset, size, topic, queue, queue offset]`.
+/// All records in a manifest: `[offset, size, topic, queue, queue offset]`.
 fn rows(manifest: &serde_json::Value) -> Vec<(i64, i64, String, i64, i64)> {
     let whole = |row: &serde_json::Value| {
         let field = |name: &str, at: usize| row.get(name).or_else(|| row.get(at)).cloned();
@@ -52,14 +53,14 @@ fn found(queues: &NotedQueues) -> Vec<(i64, i64, String, i64, i64)> {
         .collect()
 }
 
-/// Opens a damaged golden store; gives it with what queues were given.
+/// Opens a damaged recorded store. Also returns the records that the queues received.
 fn open_golden(name: &str, folder: &Path) -> (minimq_store::LogStore, NotedQueues) {
     let root = golden(name, folder);
     open(&golden_config(&root), &real())
 }
 
-/// After recovery: append, close, open again, all is there.
-fn goes_on(log: minimq_store::LogStore, folder: &Path, records: usize) {
+/// After recovery, a message can be appended, and everything is still there after closing and opening.
+fn assert_continues(log: minimq_store::LogStore, folder: &Path, records: usize) {
     let end = log.log().max_offset();
     let result = append_one(
         &log,
@@ -92,7 +93,7 @@ fn goes_on(log: minimq_store::LogStore, folder: &Path, records: usize) {
 }
 
 #[test]
-fn every_record_of_a_clean_store_is_found_and_its_end_is_javas() {
+fn every_record_of_a_clean_store_is_found_and_the_log_ends_as_in_java() {
     for name in ["clean", "cqext"] {
         let folder = tempfile::tempdir().unwrap();
         let manifest = manifest(name);
@@ -104,7 +105,7 @@ fn every_record_of_a_clean_store_is_found_and_its_end_is_javas() {
         );
         assert_eq!(log.log().min_offset(), PhysicalOffset(0));
         assert_eq!((log.report().damaged.len(), &log.report().cut), (0, &None));
-        goes_on(log, folder.path(), rows(&manifest).len());
+        assert_continues(log, folder.path(), rows(&manifest).len());
     }
 }
 
@@ -119,11 +120,11 @@ fn every_record_of_a_killed_store_is_found() {
         log.log().max_offset().get(),
         manifest["maxPhyOffset"].as_i64().unwrap()
     );
-    goes_on(log, folder.path(), 666);
+    assert_continues(log, folder.path(), 666);
 }
 
 #[test]
-fn stored_bytes_are_the_recorded_ones() {
+fn stored_bytes_equal_the_recorded_ones() {
     let folder = tempfile::tempdir().unwrap();
     let (log, _) = open_golden("clean", folder.path());
     for row in manifest("clean")["commitLog"]
@@ -158,7 +159,7 @@ fn stored_bytes_are_the_recorded_ones() {
 }
 
 #[test]
-fn a_record_torn_at_the_end_is_cut_and_reported_and_its_number_is_given_again() {
+fn a_torn_last_record_is_cut_and_reported_and_its_offset_is_reused() {
     for (name, lost) in [("torn-cut", 321_662), ("torn-props", 321_662)] {
         let folder = tempfile::tempdir().unwrap();
         let (log, queues) = open_golden(name, folder.path());
@@ -171,12 +172,12 @@ fn a_record_torn_at_the_end_is_cut_and_reported_and_its_number_is_given_again() 
         let cut = log.report().cut.clone().unwrap();
         assert_eq!(cut.at.get(), lost, "{cut:?}");
         assert_eq!(log.next_queue_offset("StoreA", 1).get(), 100);
-        goes_on(log, folder.path(), 665);
+        assert_continues(log, folder.path(), 665);
     }
 }
 
 #[test]
-fn a_flipped_bit_costs_one_record_and_it_keeps_its_number() {
+fn a_flipped_bit_loses_one_record_which_keeps_its_offset() {
     for name in ["torn-bitflip", "torn-bitflip-early"] {
         let damage = &manifest(name)["damage"];
         let at = damage["physicalOffset"].as_i64().unwrap();
@@ -208,25 +209,25 @@ fn a_flipped_bit_costs_one_record_and_it_keeps_its_number() {
             .map(|noted| noted.queue_offset)
             .collect();
         assert_eq!(noted, [record.queue_offset.get()]);
-        goes_on(log, folder.path(), 665);
+        assert_continues(log, folder.path(), 665);
         assert!(folder.path().join("store/damaged").exists());
     }
 }
 
 #[test]
-fn a_log_file_cut_short_is_extended_and_nothing_is_lost() {
+fn a_truncated_log_file_is_extended_and_nothing_is_lost() {
     let folder = tempfile::tempdir().unwrap();
     let (log, queues) = open_golden("torn-short", folder.path());
     assert_eq!(found(&queues), rows(&manifest("killed")));
     assert_eq!(log.report().extended.len(), 1);
-    goes_on(log, folder.path(), 666);
+    assert_continues(log, folder.path(), 666);
 }
 
 #[test]
-fn a_broken_head_in_the_middle_costs_what_lies_before_the_next_record_a_queue_knows() {
+fn after_a_damaged_head_the_log_continues_at_the_next_record_with_a_queue_entry() {
     let folder = tempfile::tempdir().unwrap();
     let root = golden("killed", folder.path());
-    // The head of a record in the middle of a file: nothing says any more where the next one begins, but a queue.
+    // Without the head of a record in the middle of a file, only a queue entry shows where the next record starts.
     let rows = rows(&manifest("killed"));
     let (index, victim) = rows
         .iter()
@@ -263,7 +264,7 @@ fn a_broken_head_in_the_middle_costs_what_lies_before_the_next_record_a_queue_kn
     log.close().unwrap();
     drop(log);
 
-    // What was found once is remembered, also without queues.
+    // The damage is remembered, also without queues.
     let mut queues = NotedQueues::default();
     std::fs::write(root.join("abort"), b"").unwrap();
     let log = open_with(&golden_config(&root), &real(), &mut queues);
@@ -271,7 +272,7 @@ fn a_broken_head_in_the_middle_costs_what_lies_before_the_next_record_a_queue_kn
     assert_eq!(log.report().damaged[0].to.get(), rows[index + 1].0);
     drop(log);
 
-    // Without both the next place where a record is known to begin is the next file.
+    // Without both, the next known start of a record is the start of the next file.
     std::fs::remove_file(root.join("damaged")).unwrap();
     let mut queues = NotedQueues::default();
     std::fs::write(root.join("abort"), b"").unwrap();
@@ -284,14 +285,14 @@ fn a_broken_head_in_the_middle_costs_what_lies_before_the_next_record_a_queue_kn
     assert_eq!(log.report().damaged[0].to.get(), 131_072);
 }
 
-/// A recorded message, to be appended again.
+/// A recorded message, which will be appended again.
 struct Again {
     fields: minimq_protocol::message::RecordFields<'static>,
     at: i64,
 }
 
 #[test]
-fn the_recorded_messages_appended_again_at_their_times_give_the_recorded_bytes() {
+fn appending_the_recorded_messages_again_gives_the_recorded_bytes() {
     for name in ["clean", "cqext", "killed"] {
         let folder = tempfile::tempdir().unwrap();
         let root = golden(name, folder.path());

@@ -1,4 +1,4 @@
-//! Stores recorded from RocketMQ 4.9.8, opened whole: every message, offset, query and time look-up answers as Java's.
+//! Opens stores recorded from RocketMQ 4.9.8. Every message, offset, query and search by time gives the answer of Java.
 
 mod support;
 
@@ -36,7 +36,7 @@ fn open(config: &StoreConfig) -> Store {
     Store::open(config, |_| {}).unwrap()
 }
 
-/// All messages of a queue, got in pieces: queue offset, place, size.
+/// Gets all messages of a queue in several calls. Returns queue offset, log offset and size of each.
 fn consume(store: &Store, topic: &str, queue_id: i32) -> Vec<(i64, i64, i64)> {
     let mut messages = Vec::new();
     let mut offset = store.reader().min_offset(topic, queue_id);
@@ -74,7 +74,7 @@ fn consume(store: &Store, topic: &str, queue_id: i32) -> Vec<(i64, i64, i64)> {
     messages
 }
 
-/// Queues, and messages got through them, are those of the manifest; delayed messages have their delivery time.
+/// Checks that the queues and their messages equal those of the manifest. Delayed messages have their delivery time.
 fn check_queues(store: &Store, manifest: &Value) {
     let mut messages = 0;
     for row in rows(&manifest["queues"]) {
@@ -135,7 +135,7 @@ fn check_queues(store: &Store, manifest: &Value) {
 }
 
 fn check_queries(store: &Store, manifest: &Value) {
-    // It may have to be made again; a query by itself waits a little only.
+    // The index may have to be built again, and a query only waits for a short time.
     let indexed = store.indexer().unwrap();
     let minute = std::time::Duration::from_secs(60);
     assert!(indexed.wait_for(store.dispatcher().position(), minute));
@@ -154,7 +154,7 @@ fn check_queries(store: &Store, manifest: &Value) {
             .iter()
             .map(number)
             .collect();
-        // What 4.9.8 put into the index again after a crash it finds twice.
+        // 4.9.8 finds records twice that it added to the index again after a crash.
         expected.dedup();
         assert_eq!(result.physical_offsets, expected, "{topic}#{key}");
         assert_eq!(result.records.len(), expected.len());
@@ -233,7 +233,7 @@ fn check_all(name: &str) {
         check_records(&store, &manifest);
         store.close().unwrap();
     }
-    // It goes on where Java stopped.
+    // The store continues where Java stopped.
     let store = open(&config);
     let mut outcomes = Vec::new();
     store.append_blocking(
@@ -260,21 +260,21 @@ fn check_all(name: &str) {
 }
 
 #[test]
-fn a_clean_store_answers_as_java() {
+fn a_clean_store_gives_the_answers_of_java() {
     check_all("clean");
 }
 
 #[test]
-fn a_store_with_queue_extensions_answers_as_java() {
+fn a_store_with_queue_extensions_gives_the_answers_of_java() {
     check_all("cqext");
 }
 
 #[test]
-fn a_killed_store_answers_as_java() {
+fn a_killed_store_gives_the_answers_of_java() {
     check_all("killed");
 }
 
-/// Queues and index removed, as the archive of `killed-nocq` would be.
+/// Removes queues and index.
 fn without_queues(folder: &Path) -> StoreConfig {
     let root = golden("killed", folder);
     std::fs::remove_dir_all(root.join("consumequeue")).unwrap();
@@ -311,7 +311,7 @@ fn lost_queues_and_index_are_built_again_with_the_delivery_times_java_loses() {
 }
 
 #[test]
-fn a_checkpoint_that_is_missing_or_nonsense_loses_nothing() {
+fn a_missing_or_invalid_checkpoint_loses_nothing() {
     let contents: [Option<Vec<u8>>; 3] = [
         None,
         Some(vec![0; 4096]),
@@ -335,7 +335,7 @@ fn a_checkpoint_that_is_missing_or_nonsense_loses_nothing() {
 }
 
 #[test]
-fn one_lost_queue_is_built_again_and_its_numbers_go_on() {
+fn a_lost_queue_is_built_again_and_its_offsets_continue() {
     let folder = tempfile::tempdir().unwrap();
     let manifest = manifest("clean");
     let config = golden_config(&golden("clean", folder.path()));
@@ -350,7 +350,7 @@ fn one_lost_queue_is_built_again_and_its_numbers_go_on() {
 }
 
 #[test]
-fn a_store_keeps_the_file_sizes_it_was_made_with_whatever_the_configuration_says() {
+fn files_of_a_store_keep_their_sizes_if_the_configuration_changes() {
     let folder = tempfile::tempdir().unwrap();
     let golden = golden_config(&golden("clean", folder.path()));
     let config = StoreConfig {
@@ -363,12 +363,12 @@ fn a_store_keeps_the_file_sizes_it_was_made_with_whatever_the_configuration_says
     let store = open(&config);
     check_queues(&store, &manifest("clean"));
     store.close().unwrap();
-    // The files are still whole for the settings they were made with.
+    // The files are still valid for the original settings.
     check_queues(&open(&golden), &manifest("clean"));
 }
 
 #[test]
-fn queue_folders_hold_what_they_held_when_a_recorded_store_was_only_opened() {
+fn opening_a_recorded_store_does_not_change_its_queue_folders() {
     let folder = tempfile::tempdir().unwrap();
     let config = golden_config(&golden("clean", folder.path()));
     let contents = || -> HashMap<_, _> {
@@ -397,7 +397,7 @@ fn queue_folders_hold_what_they_held_when_a_recorded_store_was_only_opened() {
 }
 
 #[test]
-fn a_get_stops_at_the_end_of_a_queue_file_and_says_where_to_go_on() {
+fn a_get_stops_at_the_end_of_a_queue_file_and_returns_the_next_offset() {
     let folder = tempfile::tempdir().unwrap();
     let mut config = support::small_config(folder.path());
     config.mapped_file_size_consume_queue = 600;

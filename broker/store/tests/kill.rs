@@ -1,4 +1,4 @@
-//! A process that dies at any moment: 200 times under load, by SIGKILL. What it had said was stored is stored.
+//! Kills a process under load 200 times with SIGKILL. All messages that it has acknowledged must be in the store.
 
 mod support;
 
@@ -14,7 +14,7 @@ use minimq_store::{FlushDiskType, FlushOutcome, LogRead, PhysicalOffset, Store, 
 use support::{message, small_config};
 
 const KILLS: u32 = 200;
-/// Kills before a new store is begun, so that looking at all of it stays quick.
+/// After this many kills, a new store is created, so that checking it does not take too long.
 const KILLS_A_STORE: u32 = 10;
 const CHILD: &str = "MINIMQ_STORE_KILL_CHILD";
 const TOPICS: [&str; 2] = ["TopicA", "TopicB"];
@@ -34,7 +34,7 @@ fn config(root: &Path, round: u32) -> StoreConfig {
     }
 }
 
-/// The process that is killed: appends from two threads and prints what was acknowledged, a line a message.
+/// The process that is killed. It appends from two threads and prints a line for each acknowledged message.
 #[test]
 #[ignore = "run by the test below, as a process of its own"]
 fn child() {
@@ -86,7 +86,7 @@ struct Acknowledged {
 }
 
 fn parse(line: &str) -> Option<(i64, Acknowledged)> {
-    // A test harness prints to the same pipe; and the last line may be cut.
+    // The test harness also prints to this pipe, and the last line may be incomplete.
     let line = line.split('\u{1}').nth(1)?.strip_suffix('\n')?;
     let mut words = line.split(' ').map(|word| word.parse::<i64>().ok());
     let mut next = || words.next().flatten();
@@ -103,7 +103,7 @@ fn parse(line: &str) -> Option<(i64, Acknowledged)> {
     ))
 }
 
-/// Lets a process append until it is killed, and gives what it acknowledged.
+/// Starts a process that appends, kills it, and returns what it acknowledged.
 fn run_and_kill(root: &Path, round: u32, after: Duration) -> Vec<(i64, Acknowledged)> {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "child", "--ignored", "--nocapture"])
@@ -127,7 +127,7 @@ fn run_and_kill(root: &Path, round: u32, after: Duration) -> Vec<(i64, Acknowled
     });
     let (sender, begun) = std::sync::mpsc::channel();
     *FIRST.lock().unwrap() = Some(sender);
-    // Killed at a random moment of its work; if it did not begin at all there is nothing to see.
+    // It is killed at a random moment after it has started to append.
     let _ = begun.recv_timeout(Duration::from_secs(60));
     std::thread::sleep(after);
     child.kill().unwrap();
@@ -138,7 +138,7 @@ fn run_and_kill(root: &Path, round: u32, after: Duration) -> Vec<(i64, Acknowled
 static FIRST: Mutex<Option<std::sync::mpsc::Sender<()>>> = Mutex::new(None);
 
 #[test]
-fn what_was_acknowledged_survives_two_hundred_kills_under_load() {
+fn acknowledged_messages_survive_two_hundred_kills_under_load() {
     let mut random = 0x9E37_79B9_7F4A_7C15_u64;
     let mut total = 0;
     for first in (0..KILLS).step_by(KILLS_A_STORE as usize) {
@@ -161,18 +161,18 @@ fn what_was_acknowledged_survives_two_hundred_kills_under_load() {
     println!("{total} messages acknowledged");
 }
 
-/// What a killed process wrote is in the page cache, whatever the disk: one in memory makes 200 starts quick.
+/// The data of a killed process is in the page cache on any disk. A disk in memory makes 200 starts fast.
 fn folder() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm")
         .or_else(|_| tempfile::tempdir())
         .unwrap()
 }
 
-/// Opens what the killed process left.
+/// Opens the store of the killed process and checks it.
 fn check(root: &Path, round: u32, all: &BTreeMap<i64, Acknowledged>) {
     let store = Store::open(&config(root, round), |_| {}).unwrap();
     let report = store.log_store().report();
-    // A record that was being copied may be cut; nothing before it is touched.
+    // A record that was being copied may be cut, but nothing before it.
     assert!(
         !report.clean && report.damaged.is_empty(),
         "round {round}: {report:?}"
@@ -212,7 +212,7 @@ fn check(root: &Path, round: u32, all: &BTreeMap<i64, Acknowledged>) {
             TOPICS[topic]
         );
     }
-    // Now and then what is killed next was stopped cleanly before.
+    // Sometimes the store is stopped cleanly before the next kill.
     if round.is_multiple_of(5) {
         store.close().unwrap();
     }

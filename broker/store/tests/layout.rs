@@ -1,4 +1,4 @@
-//! README.md says which byte of each file means what. Here a store is written, and each file read at just those offsets.
+//! README.md documents the layout of each file. These tests write a store and read its files at the documented offsets.
 
 mod support;
 
@@ -56,7 +56,7 @@ fn open(root: &Path) -> Store {
     Store::open_on(&config(root), Arc::new(RealDisk), clock, |_| {}).unwrap()
 }
 
-/// Appends at the times `STORED`, `STORED` + 1000, and so on, brings all to disk and stops without a clean end.
+/// Appends messages at the times `STORED`, `STORED` + 1000 and so on, flushes everything and stops without closing.
 fn written(root: &Path, messages: &[AppendMessage<'_>]) {
     let (clock, time) = StoreClock::manual(STORED);
     let store = Store::open_on(&config(root), Arc::new(RealDisk), clock, |_| {}).unwrap();
@@ -78,7 +78,7 @@ fn read(root: &Path, name: &str) -> Vec<u8> {
     std::fs::read(root.join(name)).unwrap()
 }
 
-/// A record with a value of its own in every field.
+/// A record with a different value in every field.
 fn full_record(body: &[u8]) -> AppendMessage<'_> {
     AppendMessage {
         flag: 0x0102_0304,
@@ -90,7 +90,7 @@ fn full_record(body: &[u8]) -> AppendMessage<'_> {
     }
 }
 
-/// Two whole records, IPv4 and IPv6, then two that do not fit into what is left of the first file together.
+/// Two whole records, IPv4 and IPv6, and two that together do not fit into the rest of the first file.
 fn messages() -> Vec<AppendMessage<'static>> {
     let large = message("Large", 0, &[7; 1024], "");
     let over_ipv6 = AppendMessage {
@@ -285,7 +285,7 @@ fn the_list_of_damaged_parts() {
     written(folder.path(), &messages());
     let path = folder.path().join("commitlog/00000000000000000000");
     let mut file = std::fs::read(&path).unwrap();
-    // Of the first record the body changes; of the third not even a head is left.
+    // Damages the body of the first record and the head of the third one.
     file[88] ^= 1;
     file[FIRST + SECOND..][..88].fill(0);
     std::fs::write(&path, file).unwrap();

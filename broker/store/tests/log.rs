@@ -1,4 +1,4 @@
-//! The log of a store: what goes in, where it ends up, what is refused, and that it is told truthfully.
+//! The log of a store: how messages are stored, which ones are refused, and what is reported when a disk fails.
 
 mod support;
 
@@ -34,7 +34,7 @@ fn record(log: &LogStore, at: PhysicalOffset, size: i32) -> MessageView {
     }
 }
 
-/// Waits for a condition that a thread of the store brings about.
+/// Waits for a condition that a thread of the store will fulfil.
 fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + LONG;
     while !condition() {
@@ -43,7 +43,7 @@ fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// The first file and its pages are there: from here on no append needs the disk.
+/// Makes sure that the first file and its pages are ready. Later appends do not need the disk.
 fn warm(log: &LogStore) -> PhysicalOffset {
     let end = append_one(log, message("W", 0, b"", "")).unwrap().end();
     assert_eq!(wait_flushed(log, end), FlushOutcome::Flushed);
@@ -51,7 +51,7 @@ fn warm(log: &LogStore) -> PhysicalOffset {
 }
 
 #[test]
-fn a_record_on_disk_is_the_golden_one_byte_for_byte() {
+fn a_record_on_disk_equals_the_recorded_one() {
     let folder = tempfile::tempdir().unwrap();
     let config = StoreConfig {
         mapped_file_size_commit_log: 8192,
@@ -99,14 +99,14 @@ fn a_record_on_disk_is_the_golden_one_byte_for_byte() {
 }
 
 #[test]
-fn records_follow_each_other_and_a_file_ends_with_a_mark_where_the_next_does_not_fit() {
+fn records_are_adjacent_and_an_end_mark_follows_the_last_one_that_fits() {
     let folder = tempfile::tempdir().unwrap();
     let (log, _) = open(&small_config(folder.path()), &real());
     let body = vec![b'x'; 5000];
     let results: Vec<_> = (0..10)
         .map(|_| append_one(&log, message("T", 0, &body, "")).unwrap())
         .collect();
-    // 5092 bytes each: three in a file of 16384.
+    // 5092 bytes each: three of them fit into a file of 16384 bytes.
     let size = 91 + 5000 + 1;
     for (index, result) in results.iter().enumerate() {
         let expected = (index / 3 * 16_384 + index % 3 * size) as i64;
@@ -142,7 +142,7 @@ fn records_follow_each_other_and_a_file_ends_with_a_mark_where_the_next_does_not
 }
 
 #[test]
-fn a_record_may_leave_exactly_the_mark_and_one_byte_more_goes_to_the_next_file() {
+fn a_record_fits_if_exactly_the_end_mark_is_left() {
     let (_, disk) = simulated();
     let (log, _) = open(&small_config("/s"), &disk);
     let body_len = |record: usize| record - 92;
@@ -162,7 +162,7 @@ fn a_record_may_leave_exactly_the_mark_and_one_byte_more_goes_to_the_next_file()
 }
 
 #[test]
-fn what_cannot_be_stored_is_refused_by_name_and_burns_nothing() {
+fn invalid_messages_are_refused_with_the_reason_and_use_no_offset() {
     let (_, disk) = simulated();
     let (log, _) = open(&small_config("/s"), &disk);
     log.reconfigure(&StoreConfig {
@@ -245,7 +245,7 @@ fn a_batch_is_stored_whole_in_one_file_or_not_at_all() {
     );
     assert_eq!(single.queue_offset.get(), 0);
 
-    // One that is too long for its own sake takes the others with it; one after the batch is unaffected.
+    // If one message is too long, the whole batch is refused. The message after the batch is accepted.
     let long = vec![0; 13_000];
     let bad = [
         message("T", 0, &body, ""),
@@ -266,7 +266,7 @@ fn a_batch_is_stored_whole_in_one_file_or_not_at_all() {
     );
     assert_eq!(outcomes[2].as_ref().unwrap().queue_offset.get(), 5);
 
-    // Together longer than a file.
+    // All messages together are longer than a file.
     outcomes.clear();
     let mut batch: Vec<_> = (0..6).map(|_| message("T", 0, &body, "")).collect();
     batch[1..]
@@ -280,7 +280,7 @@ fn a_batch_is_stored_whole_in_one_file_or_not_at_all() {
 }
 
 #[test]
-fn half_messages_and_rollbacks_take_no_number_of_the_queue() {
+fn half_messages_and_rollbacks_use_no_queue_offset() {
     let (_, disk) = simulated();
     let (log, _) = open(&small_config("/s"), &disk);
     let offset = |sys_flag, prepared| {
@@ -309,7 +309,7 @@ fn half_messages_and_rollbacks_take_no_number_of_the_queue() {
 }
 
 #[test]
-fn queue_offsets_go_on_after_a_clean_stop_and_after_a_crash() {
+fn queue_offsets_continue_after_a_clean_stop_and_after_a_crash() {
     let folder = tempfile::tempdir().unwrap();
     let config = small_config(folder.path());
     for round in 0..4 {
@@ -326,7 +326,7 @@ fn queue_offsets_go_on_after_a_clean_stop_and_after_a_crash() {
 }
 
 #[test]
-fn a_store_is_opened_by_one_at_a_time() {
+fn a_store_can_only_be_opened_once_at_a_time() {
     let folder = tempfile::tempdir().unwrap();
     let config = small_config(folder.path());
     let (log, _) = open(&config, &real());
@@ -379,7 +379,7 @@ fn files_are_spread_over_several_folders_and_found_again() {
 }
 
 #[test]
-fn group_commit_answers_when_it_is_durable_and_many_with_one_sync() {
+fn one_sync_answers_many_senders_whose_messages_are_durable() {
     let (raw, disk) = simulated();
     let (log, _) = open(&sync_config(), &disk);
     let begin = warm(&log);
@@ -419,17 +419,17 @@ fn group_commit_answers_when_it_is_durable_and_many_with_one_sync() {
     );
     assert!(log.counters().flushes.load(Ordering::Relaxed) - before <= 2);
     assert!(log.log().flushed_offset() >= *ends.last().unwrap());
-    // What is durable already is answered at once.
+    // If the message is already on disk, the answer comes at once.
     assert_eq!(wait_flushed(&log, ends[3]), FlushOutcome::Flushed);
 }
 
 #[test]
-fn a_failed_sync_is_told_to_all_and_nothing_is_taken_any_more() {
+fn after_a_failed_sync_all_senders_get_the_error_and_messages_are_refused() {
     let (raw, disk) = simulated();
     let (log, _) = open(&sync_config(), &disk);
     let kept = append_one(&log, message("T", 0, b"kept", "")).unwrap();
     assert_eq!(wait_flushed(&log, kept.end()), FlushOutcome::Flushed);
-    // The next file is made meanwhile, and may be synced first.
+    // The next file is created at the same time and could be synced first.
     raw.fail(Operation::Sync, "commitlog/00000000000000000000", EIO);
     let lost = append_one(&log, message("T", 0, b"lost", "")).unwrap();
     let FlushOutcome::Failed(refusal) = wait_flushed(&log, lost.end()) else {
@@ -443,7 +443,7 @@ fn a_failed_sync_is_told_to_all_and_nothing_is_taken_any_more() {
     );
     assert!(refusal.until_restart);
 
-    // Not even when the disk seems well again: nobody knows what it lost.
+    // Messages are still refused when the disk works again, because it is unknown what was lost.
     raw.heal();
     assert_eq!(
         append_one(&log, message("T", 0, b"more", "")),
@@ -465,7 +465,7 @@ fn a_failed_sync_is_told_to_all_and_nothing_is_taken_any_more() {
 }
 
 #[test]
-fn a_failed_sync_of_the_next_file_shuts_the_store_as_one_of_the_current_does() {
+fn a_failed_sync_of_the_next_file_also_shuts_the_store() {
     let (raw, disk) = simulated();
     let config = StoreConfig {
         mapped_file_size_commit_log: 5 << 20,
@@ -479,7 +479,8 @@ fn a_failed_sync_of_the_next_file_shuts_the_store_as_one_of_the_current_does() {
     eventually("the next file is made", || {
         log.counters().files_made.load(Ordering::Relaxed) == 2
     });
-    // The system tells of a failed write once, to whoever syncs first: here to the thread that makes files ready.
+    // The system reports a failed write only once, to the first sync. Here this is the sync of the thread that prepares
+    // files.
     raw.fail(Operation::Sync, "00000000000005242880", EIO);
     let body = vec![7; 900 << 10];
     for _ in 0..5 {
@@ -498,7 +499,7 @@ fn a_failed_sync_of_the_next_file_shuts_the_store_as_one_of_the_current_does() {
 }
 
 #[test]
-fn pages_are_made_ready_while_making_the_next_file_hangs() {
+fn pages_are_prepared_while_the_creation_of_the_next_file_hangs() {
     let (raw, disk) = simulated();
     let config = StoreConfig {
         mapped_file_size_commit_log: 4 << 20,
@@ -514,7 +515,7 @@ fn pages_are_made_ready_while_making_the_next_file_hangs() {
     });
     raw.hold_syncs(true);
     let body = vec![7; 200 << 10];
-    // The first file and most of the second, while the third is being made.
+    // Fills the first file and most of the second one while the third one is being created.
     let mut end = 0;
     while end < 7 << 20 {
         end = append_one(&log, message("T", 0, &body, ""))
@@ -530,7 +531,7 @@ fn pages_are_made_ready_while_making_the_next_file_hangs() {
 }
 
 #[test]
-fn a_sync_that_hangs_is_told_as_running_when_the_time_is_up() {
+fn a_sender_is_told_at_its_time_limit_that_the_sync_is_still_running() {
     let (raw, disk) = simulated();
     let config = StoreConfig {
         sync_flush_timeout_ms: 20,
@@ -548,7 +549,7 @@ fn a_sync_that_hangs_is_told_as_running_when_the_time_is_up() {
 }
 
 #[test]
-fn dispatch_sees_only_what_is_flushed_where_that_is_promised() {
+fn with_sync_flush_dispatch_stops_at_the_flushed_offset() {
     let (raw, disk) = simulated();
     let (log, _) = open(&sync_config(), &disk);
     let begin = warm(&log);
@@ -589,7 +590,7 @@ fn background_flush_and_checkpoint_advance_by_themselves() {
 }
 
 #[test]
-fn a_full_disk_refuses_with_path_and_reason_and_takes_messages_again_when_there_is_room() {
+fn on_a_full_disk_messages_are_refused_with_path_and_reason_until_there_is_room() {
     let (raw, disk) = simulated();
     let config = small_config("/s");
     let (log, _) = open(&config, &disk);
@@ -619,7 +620,7 @@ fn a_full_disk_refuses_with_path_and_reason_and_takes_messages_again_when_there_
         !raw.exists(Path::new("/s/commitlog/00000000000000032768")),
         "a file half made keeps no space"
     );
-    // A message that still fits into the last file is taken.
+    // A message that still fits into the last file is accepted.
     append_one(&log, message("T", 0, b"small", "")).unwrap();
     raw.set_capacity(None);
     eventually("messages are taken again", || {
@@ -632,7 +633,7 @@ fn a_full_disk_refuses_with_path_and_reason_and_takes_messages_again_when_there_
 }
 
 #[test]
-fn bytes_in_hand_survive_the_deletion_of_their_file() {
+fn bytes_in_use_stay_valid_after_the_deletion_of_their_file() {
     let folder = tempfile::tempdir().unwrap();
     let (log, _) = open(&small_config(folder.path()), &real());
     let results: Vec<_> = (0..6)
@@ -670,7 +671,7 @@ fn bytes_in_hand_survive_the_deletion_of_their_file() {
 }
 
 #[test]
-fn cold_bytes_are_read_from_the_file_and_are_the_same() {
+fn old_bytes_are_read_from_the_file_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let config = StoreConfig {
         hot_window_bytes: 20_000,
@@ -697,7 +698,7 @@ fn cold_bytes_are_read_from_the_file_and_are_the_same() {
 }
 
 #[test]
-fn a_slave_takes_its_masters_bytes_and_no_messages() {
+fn a_slave_accepts_the_log_of_its_master_but_no_messages() {
     let (_, master_disk) = simulated();
     let (master, _) = open(&small_config("/s"), &master_disk);
     let results: Vec<_> = (0..8)
@@ -714,7 +715,7 @@ fn a_slave_takes_its_masters_bytes_and_no_messages() {
         Err(AppendError::Refused(_))
     ));
 
-    // From the second file on, in pieces that cut records anywhere.
+    // Starts with the second file. The parts end anywhere in a record.
     let (mut at, end) = (PhysicalOffset(16_384), master.log().max_offset());
     while at < end {
         let left = (end.get() - at.get())

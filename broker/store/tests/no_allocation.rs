@@ -1,5 +1,5 @@
-//! Appending allocates nothing, whatever the number of messages: only scratch memory that is kept. Reading allocates no more
-//! than records can need, whatever a damaged entry says.
+//! Appending allocates nothing, except for scratch memory that is kept. Reading allocates no more than a record can
+//! need, even if an entry is damaged.
 
 mod support;
 
@@ -10,7 +10,7 @@ use minimq_store::{Store, StoreConfig};
 use support::store::{bodies, dispatched};
 use support::{message, open, real, small_config};
 
-/// Counts what the current thread allocates, and notes the longest piece.
+/// Counts the allocations of the current thread and records the largest one.
 struct Counting;
 
 thread_local! {
@@ -18,17 +18,17 @@ thread_local! {
     static LONGEST: Cell<usize> = const { Cell::new(0) };
 }
 
-// SAFETY: every call goes to the system's allocator unchanged.
+// SAFETY: every call is passed to the system's allocator unchanged.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let _ = ALLOCATIONS.try_with(|count| count.set(count.get() + 1));
         let _ = LONGEST.try_with(|longest| longest.set(longest.get().max(layout.size())));
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: the caller fulfils the conditions.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: the caller fulfils the conditions.
         unsafe { System.dealloc(memory, layout) }
     }
 }
@@ -37,7 +37,7 @@ unsafe impl GlobalAlloc for Counting {
 static ALLOCATOR: Counting = Counting;
 
 #[test]
-fn appending_allocates_nothing_once_its_scratch_memory_is_there() {
+fn appending_allocates_nothing_after_its_scratch_memory_has_grown() {
     let folder = tempfile::tempdir().unwrap();
     let mut config = small_config(folder.path());
     config.mapped_file_size_commit_log = 16 << 20;
@@ -48,7 +48,7 @@ fn appending_allocates_nothing_once_its_scratch_memory_is_there() {
         .map(|index| message(["A", "B"][index % 2], (index % 4) as i32, &body, properties))
         .collect();
     let mut outcomes = Vec::with_capacity(64);
-    // Queues that are new, and the scratch memory.
+    // Creates the queues and the scratch memory.
     for at_once in [1, 32] {
         log.append_blocking(&messages[..at_once], &mut outcomes);
         outcomes.clear();
@@ -67,7 +67,7 @@ fn appending_allocates_nothing_once_its_scratch_memory_is_there() {
 }
 
 #[test]
-fn an_entry_that_says_a_wrong_length_is_passed_over_and_asks_for_no_memory() {
+fn an_entry_with_a_wrong_length_is_skipped_without_a_large_allocation() {
     let folder = tempfile::tempdir().unwrap();
     let config = StoreConfig {
         hot_window_bytes: 1,
@@ -81,7 +81,7 @@ fn an_entry_that_says_a_wrong_length_is_passed_over_and_asks_for_no_memory() {
     }
     dispatched(&store);
     store.flush_queues().unwrap();
-    // The place of the length in entries of the first file.
+    // The position of the length in the entries of the first file.
     let path = folder.path().join(format!("consumequeue/t/0/{:020}", 0));
     let mut bytes = std::fs::read(&path).unwrap();
     let wrong = [(3, i32::MAX), (5, i32::MAX / 2), (7, 16 * 1024), (9, -7)];

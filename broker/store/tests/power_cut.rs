@@ -1,9 +1,11 @@
-//! Power cuts: whatever was going on, and whichever sectors the disk kept, what was acknowledged as durable is there, nothing
-//! is invented, queues and index agree with the log, a topic that was deleted stays so, and the store goes on.
+//! Random histories with power cuts. After each cut, any subset of the unsynced sectors is kept. Then all messages that
+//! were acknowledged as durable must be there, and none that was never sent. Queues and index must agree with the log,
+//! deleted topics stay deleted, and the store continues.
 //!
-//! A cut comes between two events, or into one: before any change that it makes to the disk, with messages sent meanwhile.
+//! The power is cut between two events or during one: before any of its changes to the disk, while messages are being
+//! sent.
 //!
-//! `MINIMQ_POWER_CUTS` sets how many histories are tried (48 by default).
+//! `MINIMQ_POWER_CUTS` sets the number of histories (48 by default).
 
 mod support;
 
@@ -30,59 +32,60 @@ const QUEUES: i32 = 2;
 /// Topic, queue and body length of each.
 type Messages = Vec<(usize, i32, usize)>;
 
-/// One thing that happens to a store.
+/// An event in the history of a store.
 #[derive(Clone, Debug)]
 enum Event {
     /// Messages are appended.
     Append(Messages),
-    /// All appended so far is waited for.
+    /// Waits until everything that was appended is flushed.
     WaitFlushed,
-    /// Queues catch up.
+    /// Waits until everything is dispatched.
     Dispatched,
-    /// Something of several steps is done.
+    /// Does something that takes several steps.
     Do(Work),
     /// A clean stop and a start.
     Reopen,
-    /// The process dies; the machine goes on.
+    /// The process is killed, but the machine continues to run.
     Kill,
-    /// The power fails.
+    /// The power is cut.
     Cut(Kept),
-    /// The power fails while something of several steps is done.
+    /// The power is cut during something that takes several steps.
     Interrupted(Work, Interruption),
 }
 
-/// What takes several changes of the disk.
+/// Something that changes the disk several times.
 #[derive(Clone, Debug)]
 enum Work {
-    /// Queues and index are brought to disk, and the checkpoint says so.
+    /// Writes queues and index to disk, and then the checkpoint.
     FlushQueues,
     /// A topic is deleted.
     DeleteTopic(usize),
-    /// The oldest file of the log goes, and what spoke of it only.
+    /// Deletes the oldest file of the log, and the files that only refer to it.
     Clean,
-    /// The queues go all of whose messages are gone.
+    /// Deletes the queues whose messages are all deleted.
     CleanExpired,
-    /// Messages are appended, and files are made for them.
+    /// Appends messages, for which new files may be needed.
     Append(Messages),
     /// A clean stop.
     Close,
-    /// A start after the process died.
+    /// A start after the process was killed.
     Start,
-    /// The log is cut so many messages before its end, as that of a copy that went apart from its master's; a clean stop.
+    /// Cuts this many messages off the end of the log, as a slave does if its log differs from its master's, and stops
+    /// cleanly.
     CutLog(usize),
 }
 
-/// A power cut in the middle of something.
+/// A power cut during a [`Work`].
 #[derive(Clone, Debug)]
 struct Interruption {
-    /// So many changes of the disk come before.
+    /// Number of changes to the disk before the cut.
     changes: u64,
-    /// Messages that are sent before so many changes.
+    /// Messages that are sent, and the number of changes before that.
     sent: (u64, Messages),
     kept: Kept,
 }
 
-/// Which sectors and names a cut leaves: answers from a seed, so many of four of them yes.
+/// Decides which sectors and names a cut keeps: a seed for random answers, and how many of four are yes.
 #[derive(Clone, Copy, Debug)]
 struct Kept(u64, u8);
 
@@ -136,8 +139,8 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Length of a queue file: a few entries, so that a cut may take some files of a queue and leave later ones; or some
-/// sectors, so that it may take a part of a file, and of an entry.
+/// Length of a queue file. It is either a few entries, so that a cut can lose some files of a queue and keep later
+/// ones, or some sectors, so that it can lose a part of a file or of an entry.
 fn queue_file() -> impl Strategy<Value = u64> {
     prop_oneof![Just(60), Just(400), Just(2_000)]
 }
@@ -149,24 +152,24 @@ struct Stored {
     queue_id: i32,
     result: AppendResult,
     body: Vec<u8>,
-    /// `SYNC_FLUSH` said it is on disk.
+    /// Whether `SYNC_FLUSH` reported that it is on disk.
     acknowledged: bool,
-    /// Whether it may be of a topic that was deleted.
+    /// Whether it may belong to a deleted topic.
     doubt: Doubt,
 }
 
-/// What is known of a message when the power failed while its topic was being deleted.
+/// What is known about a message if the power was cut while its topic was being deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Doubt {
-    /// It is of no deleted topic.
+    /// It does not belong to a deleted topic.
     None,
-    /// It was there before. Either all these count for nothing now, or none.
+    /// It was sent before the deletion. Either all such messages are deleted now, or none.
     Before,
-    /// It came meanwhile, before or after the deletion took hold.
+    /// It was sent during the deletion, before or after it took effect.
     Meanwhile,
 }
 
-/// Bits long enough for extensions to have several files.
+/// Bloom filters that are long enough for several extension files.
 struct LongBits;
 
 impl FilterBits for LongBits {
@@ -177,24 +180,24 @@ impl FilterBits for LongBits {
 
 struct World {
     config: StoreConfig,
-    /// Appends write to the disk, as on a file system that does not keep what was allocated.
+    /// Whether appends write to the disk, as on file systems that need new blocks for each write.
     copies: bool,
     disk: SimulatedDisk,
     store: Option<Arc<Store>>,
-    /// What is in the log as far as anyone knows, by physical offset.
+    /// All messages that should be in the log, by offset.
     stored: BTreeMap<i64, Stored>,
-    /// What is in the log of topics that were deleted since; nobody may get it any more.
+    /// Messages of deleted topics that are still in the log. No consumer may get them.
     dead: BTreeMap<i64, Stored>,
-    /// What was below the log's beginning. A cut may bring it back.
+    /// Messages below the start of the log. A cut can bring their files back.
     cleaned: BTreeMap<i64, Stored>,
-    /// Topics that were deleted and got no message since.
+    /// Topics that have no message since they were deleted.
     fresh: BTreeSet<usize>,
     /// Where the log was to be cut when the power failed.
     cutting: Option<i64>,
     number: u64,
 }
 
-/// Appends without waiting longer than a moment; what there is no room for, or is refused, is left out.
+/// Appends messages and waits for room for at most `patience`. Leaves out messages that are refused or have no room.
 fn append_some(store: &Store, number: u64, messages: &Messages, patience: Duration) -> Vec<Stored> {
     let bodies: Vec<Vec<u8>> = (number..)
         .zip(messages)
@@ -291,9 +294,9 @@ impl World {
         self.store = Some(self.try_open().unwrap());
     }
 
-    /// The process dies.
+    /// Kills the process.
     fn kill(&mut self) {
-        // Who sends in the middle of something is done first: the last who has the store ends its threads.
+        // Waits for threads that are still sending, because the last owner of the store ends the store's threads.
         let store = self.store.take().unwrap();
         support::store::until(|| Arc::strong_count(&store) == 1);
     }
@@ -327,13 +330,14 @@ impl World {
         assert!(self.store().dispatcher().wait_for(limit, LONG));
     }
 
-    /// Does something of several steps; after an error it may have been done in part.
+    /// Does something that takes several steps. After an error, only some of them may be done.
     fn work(&mut self, work: &Work) -> Result<(), StoreError> {
         match work {
             Work::FlushQueues => self.store().flush_queues(),
             Work::DeleteTopic(topic) => self.store().delete_topic(TOPICS[*topic]).map(drop),
             Work::Clean => {
-                // A file that goes before it is on disk may come back by its name alone, and is marked damaged then.
+                // If a file is deleted before it is on disk, a power cut can bring back its name without the data. It
+                // is then marked as damaged.
                 self.store().log_store().flush()?;
                 self.store().log().delete_oldest_file()?;
                 self.store().cleaner().round();
@@ -356,14 +360,20 @@ impl World {
                 let Some((point, _)) = self.stored.iter().nth_back(*messages) else {
                     return Ok(());
                 };
-                self.cutting = Some(*point);
-                self.store().log_store().cut(PhysicalOffset(*point))?;
+                let (point, min) = (*point, log_min(self.store()));
+                self.cutting = Some(point);
+                if point <= min {
+                    // The whole log is cut, and the messages before it were deleted with their files.
+                    let deleted = self.stored.range_mut(..min);
+                    deleted.for_each(|(_, stored)| stored.acknowledged = false);
+                }
+                self.store().log_store().cut(PhysicalOffset(point))?;
                 self.store().close()
             }
         }
     }
 
-    /// The power fails while `work` is done.
+    /// Cuts the power during `work`.
     fn interrupt(&mut self, work: &Work, when: &Interruption) {
         match work {
             Work::Start => self.kill(),
@@ -381,7 +391,7 @@ impl World {
         let queues = (0..TOPICS.len()).flat_map(|topic| (0..QUEUES).map(move |id| (topic, id)));
         let next: BTreeMap<_, _> = queues.map(|queue| (queue, next(&queue))).collect();
         let sent = Arc::new(Mutex::new(Vec::new()));
-        // Who appends cannot be interrupted by another append where appends write.
+        // If appends write to the disk, an append cannot be interrupted by another append on the same thread.
         let alone = self.copies && matches!(work, Work::Append(_));
         if let Some(store) = self.store.as_ref().filter(|_| !alone) {
             let (store, sent, number) = (Arc::downgrade(store), Arc::clone(&sent), self.number);
@@ -389,7 +399,7 @@ impl World {
             self.number += messages.len() as u64;
             self.disk.before_change(changes, move || {
                 if let Some(store) = store.upgrade() {
-                    // Not a moment's wait: it may be the thread that makes room.
+                    // Does not wait for room, because this may be the thread that makes room.
                     *sent.lock() = append_some(&store, number, &messages, Duration::ZERO);
                 }
             });
@@ -397,13 +407,13 @@ impl World {
         self.disk.fail_power_before(when.changes);
         let result = self.work(work);
         let failed = self.disk.has_power_failed();
-        // What a start or a stop does not notice is noticed by nobody.
+        // If the power was not cut, there must be no error.
         assert!(failed || result.is_ok(), "{result:?}");
         if let Work::DeleteTopic(topic) = work {
             self.deleted(*topic, result.is_ok());
         }
         if self.store.is_some() {
-            // The background goes on until the cut.
+            // Threads of the store continue until the cut.
             self.disk.fail_power_before(0);
             self.kill();
         }
@@ -424,7 +434,7 @@ impl World {
         self.cut(when.kept);
     }
 
-    /// A topic was deleted, or perhaps.
+    /// Called after a topic was deleted. `surely` is false if the deletion may have failed.
     fn deleted(&mut self, topic: usize, surely: bool) {
         if !surely {
             let all = self
@@ -445,7 +455,7 @@ impl World {
     fn cut(&mut self, Kept(seed, kept): Kept) {
         let mut random = seed | 1;
         self.disk = self.disk.cut(|| {
-            // xorshift64: any fixed sequence does.
+            // xorshift64. Any fixed sequence is good enough.
             random ^= random << 13;
             random ^= random >> 7;
             random ^= random << 17;
@@ -494,7 +504,7 @@ impl World {
         assert_eq!(self.stored.len(), all, "{why}");
     }
 
-    /// Compares log, queues and index with what was stored; forgets what the log has lost.
+    /// Compares log, queues and index with the messages that were stored. Forgets messages that the log has lost.
     fn check(&mut self) {
         let store = self.store.as_ref().unwrap();
         if self.config.flush_disk_type == FlushDiskType::SyncFlush {
@@ -523,7 +533,7 @@ impl World {
         stored_all.append(&mut below.split_off(&min));
         (self.stored, self.cleaned) = (stored_all, below);
 
-        // The log: every record is one that was stored, at its place, byte for byte.
+        // Every record in the log must be one that was stored there, with the same bytes.
         let (mut found, mut found_dead) = (BTreeMap::new(), BTreeMap::new());
         let mut scanner = LogScanner::over(Arc::clone(store.log()), min);
         loop {
@@ -573,7 +583,7 @@ impl World {
             }
         }
 
-        // The queues: exactly the records of the log, under their numbers.
+        // The queues must contain exactly the records of the log, with their offsets.
         for (topic, name) in TOPICS.iter().enumerate() {
             for queue_id in 0..QUEUES {
                 let expected: Vec<_> = found
@@ -605,7 +615,7 @@ impl World {
             }
         }
 
-        // The index: every record under its key. It may have to be made again from the log's beginning.
+        // The index must have every record under its key. It may have to be built again from the start of the log.
         let indexed = store.indexer().unwrap();
         assert!(indexed.wait_for(store.dispatcher().position(), LONG));
         for stored in found.values() {
@@ -644,7 +654,7 @@ impl World {
         self.stored = found;
     }
 
-    /// Finds out by the queues what became of topics that were perhaps deleted.
+    /// If it is unknown whether a topic was deleted, finds out from its queues.
     fn resolve(
         store: &Store,
         found: &mut BTreeMap<i64, Stored>,
@@ -682,7 +692,7 @@ impl World {
     }
 }
 
-/// Notes the tags codes of entries. One whose unit cannot be read is none.
+/// Records the tags codes of entries. If a unit cannot be read, there is none.
 #[derive(Default)]
 struct TagsCodes(Vec<i64>);
 
@@ -697,7 +707,7 @@ impl MessageFilter for TagsCodes {
     }
 }
 
-/// Where the log begins; without any file where it ends.
+/// The start of the log; without any file, its end.
 fn log_min(store: &Store) -> i64 {
     match store.log().min_offset().get() {
         min @ 0.. => min,
@@ -705,7 +715,7 @@ fn log_min(store: &Store) -> i64 {
     }
 }
 
-/// Number and place of every message a consumer of the queue gets.
+/// Queue offset and log offset of every message that a consumer of the queue gets.
 fn queue_of(store: &Store, topic: &str, queue_id: i32) -> Vec<(i64, i64)> {
     let mut codes = TagsCodes::default();
     let messages = messages_of(store, topic, queue_id, &mut codes);
@@ -743,7 +753,7 @@ proptest! {
     }
 
     #[test]
-    fn async_flush_keeps_a_beginning_of_the_log_and_tells_of_the_rest(
+    fn async_flush_keeps_the_start_of_the_log_and_reports_what_is_lost(
         copies in any::<bool>(),
         queue_file in queue_file(),
         ext in any::<bool>(),
@@ -752,4 +762,25 @@ proptest! {
         let mut world = World::new(FlushDiskType::AsyncFlush, copies, queue_file, ext);
         events.iter().for_each(|event| world.happen(event));
     }
+}
+
+#[test]
+fn a_log_can_be_cut_at_a_message_whose_file_was_deleted() {
+    let mut world = World::new(FlushDiskType::SyncFlush, false, 400, false);
+    let big: Messages = (0..6).map(|_| (0, 0, 9_000)).collect();
+    let events = [
+        Event::Append(big),
+        Event::WaitFlushed,
+        Event::Dispatched,
+        Event::Do(Work::Clean),
+        Event::Interrupted(
+            Work::CutLog(5),
+            Interruption {
+                changes: 1_000,
+                sent: (1_000, vec![]),
+                kept: Kept(1, 4),
+            },
+        ),
+    ];
+    events.iter().for_each(|event| world.happen(event));
 }

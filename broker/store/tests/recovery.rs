@@ -1,5 +1,5 @@
-//! What is believed after a stop, clean or not: records torn at the end, queues or checkpoint gone, old bytes behind the
-//! end, parts that cannot be read.
+//! What is kept after a stop, clean or not: damaged records at the end, missing queues or checkpoint, old bytes after
+//! the end, unreadable parts.
 
 mod support;
 
@@ -39,7 +39,8 @@ fn append(store: &Store, topic: &str, queue_id: i32, body: &[u8]) -> AppendResul
     outcomes.remove(0).unwrap()
 }
 
-/// 25 messages each in two queues of ST1, then 5 in ST2; stopped cleanly. Gives where those of ST2 lie.
+/// Creates a store with 25 messages in each of two queues of ST1 and 5 in ST2, and closes it. Returns where those of
+/// ST2 are.
 fn cases_store(root: &Path) -> (StoreConfig, Vec<AppendResult>) {
     let config = small_config(root);
     let store = open(&config);
@@ -91,7 +92,7 @@ fn set_abort(root: &Path, abort: bool) {
 }
 
 #[test]
-fn a_record_torn_in_body_or_properties_at_the_end_is_cut_and_its_place_given_again() {
+fn a_last_record_with_a_torn_body_or_properties_is_cut_and_its_offsets_are_reused() {
     for abort in [false, true] {
         for torn_at in [88 + 10, 88 + 17 + 1 + 3 + 2 + PROPERTIES.len() as i64 - 20] {
             let folder = tempfile::tempdir().unwrap();
@@ -129,7 +130,7 @@ fn a_record_torn_in_body_or_properties_at_the_end_is_cut_and_its_place_given_aga
 }
 
 #[test]
-fn consume_queues_that_are_gone_are_made_again_before_the_store_is_open() {
+fn missing_consume_queues_are_built_again_before_the_store_is_open() {
     for abort in [false, true] {
         for gone in [
             "consumequeue",
@@ -173,11 +174,11 @@ fn consume_queues_that_are_gone_are_made_again_before_the_store_is_open() {
 }
 
 #[test]
-fn a_queue_of_which_one_file_is_gone_is_made_again() {
+fn a_queue_with_a_missing_file_is_built_again() {
     for abort in [false, true] {
         let folder = tempfile::tempdir().unwrap();
         let (mut config, _) = cases_store(folder.path());
-        // Files of five entries.
+        // Each queue file has five entries.
         std::fs::remove_dir_all(folder.path().join("consumequeue")).unwrap();
         config.mapped_file_size_consume_queue = 100;
         open(&config).close().unwrap();
@@ -202,7 +203,7 @@ fn a_queue_of_which_one_file_is_gone_is_made_again() {
 }
 
 #[test]
-fn a_queue_entry_that_points_beyond_the_log_costs_no_message() {
+fn a_queue_entry_beyond_the_end_of_the_log_loses_no_message() {
     for abort in [false, true] {
         let folder = tempfile::tempdir().unwrap();
         let (config, _) = cases_store(folder.path());
@@ -224,10 +225,10 @@ fn a_queue_entry_that_points_beyond_the_log_costs_no_message() {
 }
 
 #[test]
-fn queues_made_again_after_a_stop_survive_a_power_cut_before_they_are_flushed() {
+fn rebuilt_queues_survive_a_power_cut_before_their_flush() {
     let disk = SimulatedDisk::new();
     let config = StoreConfig {
-        // Only the log's checkpoint is written meanwhile.
+        // Only the log's checkpoint is written during the test.
         flush_interval_consume_queue_ms: 3_600_000,
         ..small_config("/s")
     };
@@ -246,14 +247,14 @@ fn queues_made_again_after_a_stop_survive_a_power_cut_before_they_are_flushed() 
         disk.paths().into_iter().filter(of_old)
     };
     queue_files().for_each(|path| shared.remove_file(&path).unwrap());
-    // The queue is made again; then the log's flush writes the checkpoint.
+    // The queue is built again. Then the flush of the log writes the checkpoint.
     let store = open_on(&config, &shared);
     assert_eq!(bodies(&store, "old", 0), expected("a", 100));
     append(&store, "new", 0, b"one more");
     store.log_store().flush().unwrap();
     store.log_store().checkpoint().write().unwrap();
     drop(store);
-    // Of what was made again the cut leaves the first file, and the names of the others.
+    // The cut keeps the first of the new files, and only the names of the others.
     let files = queue_files().skip(1);
     assert_eq!(files.map(|path| disk.put(&path, vec![0; 400])).count(), 4);
     let store = open_on(&config, &shared);
@@ -262,7 +263,7 @@ fn queues_made_again_after_a_stop_survive_a_power_cut_before_they_are_flushed() 
 }
 
 #[test]
-fn an_entry_of_which_a_power_cut_took_a_part_does_not_hide_others_it_took() {
+fn a_partly_lost_entry_does_not_hide_completely_lost_ones() {
     let disk = SimulatedDisk::new();
     let config = StoreConfig {
         mapped_file_size_consume_queue: 2_080,
@@ -284,14 +285,14 @@ fn an_entry_of_which_a_power_cut_took_a_part_does_not_hide_others_it_took() {
     assert!(store.dispatcher().wait_for(store.log().max_offset(), LONG));
     store.queues().get("T", 0).unwrap().write_out().unwrap();
     drop(store);
-    // A sector of the first of four files: entries 77 to 101, and of entry 102 where its record is, but not its length.
+    // Loses a sector of the first of four files: entries 77 to 101, and of entry 102 the offset but not the length.
     let path = Path::new("/s/consumequeue/T/0/00000000000000000000");
     let mut entries = disk.content(path).unwrap();
     entries[1_536..2_048].fill(0);
     assert!(entries[102 * 20 + 8..][..4].iter().any(|byte| *byte != 0));
     disk.put(path, entries);
     let store = open_on(&config, &shared);
-    // Entries are made again from the second file of the log on.
+    // Entries are written again for all records from the second file of the log on.
     assert_eq!(store.log_store().report().scanned_from.get(), 16_384);
     assert_eq!(
         bodies(&store, "T", 0),
@@ -300,8 +301,8 @@ fn an_entry_of_which_a_power_cut_took_a_part_does_not_hide_others_it_took() {
 }
 
 #[test]
-fn the_index_goes_on_in_the_next_file_behind_what_is_no_record_and_no_start_looked_at() {
-    // A length beyond the end of the log, and a wrong magic.
+fn after_damage_that_no_start_has_scanned_the_index_continues_in_the_next_file() {
+    // Either the length is beyond the end of the log, or the magic number is wrong.
     for (at, value) in [(0, 0x7F), (4, 0)] {
         let disk = SimulatedDisk::new();
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
@@ -329,7 +330,7 @@ fn the_index_goes_on_in_the_next_file_behind_what_is_no_record_and_no_start_look
 }
 
 #[test]
-fn a_checkpoint_that_is_missing_zero_or_from_the_future_loses_nothing() {
+fn a_missing_empty_or_future_checkpoint_loses_nothing() {
     let future = [(1_i64 << 60).to_be_bytes(); 3].concat();
     let contents: [Option<Vec<u8>>; 5] = [
         None,
@@ -360,7 +361,7 @@ fn a_checkpoint_that_is_missing_zero_or_from_the_future_loses_nothing() {
 }
 
 #[test]
-fn a_damaged_record_in_the_middle_is_never_served_not_even_after_clean_restarts() {
+fn a_damaged_record_in_the_middle_is_never_served_also_after_clean_restarts() {
     let folder = tempfile::tempdir().unwrap();
     let (config, last) = cases_store(folder.path());
     let victim = last[2];
@@ -396,7 +397,7 @@ fn a_damaged_record_in_the_middle_is_never_served_not_even_after_clean_restarts(
 }
 
 #[test]
-fn old_records_behind_an_end_that_was_moved_back_are_not_taken_for_new_ones() {
+fn old_records_after_an_end_that_was_moved_back_are_ignored() {
     let folder = tempfile::tempdir().unwrap();
     let config = small_config(folder.path());
     let store = open(&config);
@@ -406,8 +407,8 @@ fn old_records_behind_an_end_that_was_moved_back_are_not_taken_for_new_ones() {
         .to_vec();
     store.close().unwrap();
     drop(store);
-    // As 4.9.8 does after a crash: the end moves back to after the first record, later bytes stay, and a new record of
-    // exactly the old length goes over the second one.
+    // Does what 4.9.8 does after a crash: the end moves back to the end of the first record, later bytes stay, and a
+    // new record of the same length replaces the second one.
     let path = log_file(folder.path(), 0);
     let stale = std::fs::read(&path).unwrap();
     damage(folder.path(), first.end().get(), |bytes| bytes.fill(0));
@@ -431,7 +432,7 @@ fn old_records_behind_an_end_that_was_moved_back_are_not_taken_for_new_ones() {
     drop(store);
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[end.get() as usize..].copy_from_slice(&stale[end.get() as usize..]);
-    // The last new record ends where an old one begins: made so by moving the old ones.
+    // The last new record must end where an old one starts, so the old records are moved.
     let moved = end.get();
     let mut record =
         stale[old[1].physical_offset.get() as usize..old[1].end().get() as usize].to_vec();
@@ -443,7 +444,7 @@ fn old_records_behind_an_end_that_was_moved_back_are_not_taken_for_new_ones() {
     let cut = store.log_store().report().cut.clone().unwrap();
     assert_eq!(cut.at, end, "{cut:?}");
     store.close().unwrap();
-    // Nothing stale is left for anyone who opens the store later.
+    // No old record is left for later starts.
     assert!(
         std::fs::read(&path).unwrap()[end.get() as usize..]
             .iter()
@@ -452,7 +453,7 @@ fn old_records_behind_an_end_that_was_moved_back_are_not_taken_for_new_ones() {
 }
 
 #[test]
-fn after_a_crash_only_what_the_checkpoint_does_not_vouch_for_is_looked_at_again() {
+fn after_a_crash_only_files_that_the_checkpoint_does_not_cover_are_scanned() {
     let folder = tempfile::tempdir().unwrap();
     let config = StoreConfig {
         flush_interval_consume_queue_ms: 1,
@@ -480,13 +481,13 @@ fn after_a_crash_only_what_the_checkpoint_does_not_vouch_for_is_looked_at_again(
 }
 
 #[test]
-fn a_file_that_is_missing_or_cannot_be_read_costs_only_its_own_messages() {
+fn a_missing_or_unreadable_file_loses_only_its_own_messages() {
     for missing in [true, false] {
         let disk = SimulatedDisk::new();
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let config = small_config("/s");
         let store = open_on(&config, &shared);
-        // One that cannot be read is noticed when it is looked at, as the last three files are.
+        // An unreadable file is only noticed when it is read, as the last three files are.
         let number = if missing { 18 } else { 12 };
         let results: Vec<_> = (0..number)
             .map(|number| append(&store, "T", 0, format!("{number:05000}").as_bytes()))
@@ -500,7 +501,7 @@ fn a_file_that_is_missing_or_cannot_be_read_costs_only_its_own_messages() {
             disk.fail(Operation::Read, "00000000000000032768", 5);
         }
         disk.put(Path::new("/s/abort"), Vec::new());
-        // The index is made again too, past what is missing.
+        // The index is built again too, and skips the missing part.
         for path in disk
             .paths()
             .iter()
@@ -547,12 +548,12 @@ fn a_file_that_is_missing_or_cannot_be_read_costs_only_its_own_messages() {
 }
 
 #[test]
-fn a_part_that_was_given_up_stays_so_when_a_later_start_comes_upon_whole_records_in_it() {
+fn a_part_marked_as_damaged_stays_so_if_a_later_scan_finds_whole_records_in_it() {
     let folder = tempfile::tempdir().unwrap();
     let config = small_config(folder.path());
     let body = |text: &str| format!("{text:>05000}").into_bytes();
     let store = open(&config);
-    // Three a file.
+    // Three records in each file.
     let old: Vec<_> = (0..6)
         .map(|number| append(&store, "T", 0, &body(&format!("old{number}"))))
         .collect();
@@ -562,7 +563,7 @@ fn a_part_that_was_given_up_stays_so_when_a_later_start_comes_upon_whole_records
     store.log_store().flush().unwrap();
     store.flush_queues().unwrap();
     drop(store);
-    // A head is lost in the first file and a body at the start of the second, and no queue tells where records begin.
+    // Damages a head in the first file and a body at the start of the second one. No queue shows where records start.
     let damage = |name: &str, at: usize, len: usize| {
         let path = folder.path().join("commitlog").join(name);
         let mut bytes = std::fs::read(&path).unwrap();
@@ -584,7 +585,7 @@ fn a_part_that_was_given_up_stays_so_when_a_later_start_comes_upon_whole_records
         (range.from, range.to.get()),
         (old[1].physical_offset, 32_768)
     );
-    // The numbers of its records are given again.
+    // The offsets of the lost records are given to new messages.
     store.flush_queues().unwrap();
     let new = append(&store, "T", 0, b"new");
     assert_eq!(new.queue_offset, QueueOffset(1));
@@ -593,7 +594,8 @@ fn a_part_that_was_given_up_stays_so_when_a_later_start_comes_upon_whole_records
     }
     store.log_store().flush().unwrap();
     drop(store);
-    // The next scan begins in its middle, with a record that is only damaged, and whole ones behind it.
+    // The next scan starts in the middle of the damaged part, at a record with a damaged body that is followed by whole
+    // ones.
     let store = open(&config);
     assert_eq!(store.log_store().report().scanned_from.get(), 16_384);
     assert_eq!(bodies(&store, "T", 0).last().unwrap(), "new");
@@ -602,8 +604,7 @@ fn a_part_that_was_given_up_stays_so_when_a_later_start_comes_upon_whole_records
 }
 
 #[test]
-fn a_part_that_was_given_up_stays_so_though_no_checkpoint_was_written_after_the_start_that_gave_it_up()
- {
+fn a_part_marked_as_damaged_stays_so_without_a_later_checkpoint() {
     let folder = tempfile::tempdir().unwrap();
     let config = StoreConfig {
         flush_interval_commit_log_ms: 3_600_000,
@@ -612,7 +613,7 @@ fn a_part_that_was_given_up_stays_so_though_no_checkpoint_was_written_after_the_
     };
     let body = |text: &str| format!("{text:>05000}").into_bytes();
     let store = open(&config);
-    // Three a file.
+    // Three records in each file.
     let old: Vec<_> = (0..6)
         .map(|number| append(&store, "T", 0, &body(&format!("old{number}"))))
         .collect();
@@ -620,7 +621,7 @@ fn a_part_that_was_given_up_stays_so_though_no_checkpoint_was_written_after_the_
         append(&store, "Other", 0, &body("other"));
     }
     drop(store);
-    // All but the first message of the first file is lost, and a body at the start of the second.
+    // Only the first message of the first file is left, and the first body of the second file is damaged.
     let log = folder.path().join("commitlog");
     let (first, second) = (
         log.join(format!("{:020}", 0)),
@@ -641,10 +642,10 @@ fn a_part_that_was_given_up_stays_so_though_no_checkpoint_was_written_after_the_
         panic!("{:?}", store.log_store().report())
     };
     assert_eq!((range.from, range.to.get()), (old[0].end(), 32_768));
-    // The numbers of its records are given again.
+    // The offsets of the lost records are given to new messages.
     assert_eq!(append(&store, "T", 0, b"new").queue_offset, QueueOffset(1));
     drop(store);
-    // A power cut takes what was written of the checkpoint since, and the first file was cleaned away.
+    // A power cut loses the later checkpoint, and the first file is deleted.
     std::fs::write(&checkpoint, known).unwrap();
     std::fs::remove_file(first).unwrap();
     let store = open(&config);
@@ -653,7 +654,7 @@ fn a_part_that_was_given_up_stays_so_though_no_checkpoint_was_written_after_the_
 }
 
 #[test]
-fn an_entry_beyond_the_log_that_a_start_dropped_does_not_come_back_after_a_clean_stop() {
+fn an_entry_that_a_start_has_removed_does_not_come_back_after_a_clean_stop() {
     let disk = SimulatedDisk::new();
     let config = StoreConfig {
         flush_interval_commit_log_ms: 3_600_000,
@@ -663,7 +664,7 @@ fn an_entry_beyond_the_log_that_a_start_dropped_does_not_come_back_after_a_clean
     let opened =
         |disk: &SimulatedDisk| open_on(&config, &(Arc::new(disk.clone()) as Arc<dyn Disk>));
     let store = opened(&disk);
-    // One queue keeps the file of the entry, another loses a whole one.
+    // The file with the entry beyond the log is kept in one queue. The other queue loses a whole file.
     append(&store, "t", 0, b"lost");
     for _ in 0..30 {
         append(&store, "u", 0, b"lost");
@@ -672,7 +673,7 @@ fn an_entry_beyond_the_log_that_a_start_dropped_does_not_come_back_after_a_clean
     assert!(store.dispatcher().wait_for(end, LONG));
     store.flush_queues().unwrap();
     drop(store);
-    // The cut takes the log, which was not flushed.
+    // The cut loses the log, which was not flushed.
     let disk = disk.cut(|| false);
     let store = opened(&disk);
     assert_eq!(store.log().max_offset(), PhysicalOffset(0));
@@ -691,7 +692,7 @@ fn an_entry_beyond_the_log_that_a_start_dropped_does_not_come_back_after_a_clean
 }
 
 #[test]
-fn a_queue_whose_first_messages_are_lost_keeps_no_file_of_their_entries() {
+fn files_for_entries_of_lost_first_messages_are_removed() {
     let disk = SimulatedDisk::new();
     let config = StoreConfig {
         mapped_file_size_consume_queue: 60,
@@ -721,7 +722,7 @@ fn a_queue_whose_first_messages_are_lost_keeps_no_file_of_their_entries() {
 }
 
 #[test]
-fn a_record_that_the_disk_forgot_is_not_served_though_no_start_looked_at_it() {
+fn a_record_that_the_disk_has_lost_is_not_served_although_no_start_scanned_it() {
     let folder = tempfile::tempdir().unwrap();
     let config = small_config(folder.path());
     let store = open(&config);
@@ -748,7 +749,7 @@ fn a_record_that_the_disk_forgot_is_not_served_though_no_start_looked_at_it() {
 }
 
 #[test]
-fn progress_is_told_and_ends_at_the_whole() {
+fn progress_is_reported_up_to_100_percent() {
     let folder = tempfile::tempdir().unwrap();
     let config = StoreConfig {
         mapped_file_size_commit_log: 32 << 20,
@@ -778,7 +779,7 @@ fn progress_is_told_and_ends_at_the_whole() {
 }
 
 #[test]
-fn a_store_opens_whatever_file_sizes_the_configuration_says_and_its_files_keep_theirs() {
+fn a_store_opens_with_any_configured_file_sizes_and_its_files_keep_theirs() {
     let folder = tempfile::tempdir().unwrap();
     let made_with = small_config(folder.path());
     let store = open(&made_with);

@@ -1,4 +1,4 @@
-//! A store that gets its log from a master: the same bytes, the same messages, the same numbers.
+//! A store that copies the log of a master has the same bytes, the same messages and the same queue offsets.
 
 mod support;
 
@@ -17,14 +17,14 @@ use support::{message, small_config};
 
 const TOPICS: [&str; 2] = ["A", "B"];
 
-/// A master whose messages were stored at another time than any copy's clock says.
+/// A master whose messages have other store times than the clock of a copy.
 fn master() -> Store {
     let (clock, _) = StoreClock::manual(1_234_567);
     let store = Store::open_on(&small_config("/m"), simulated().1, clock, |_| {}).unwrap();
     for n in 0..40_usize {
         let body = vec![b'a' + (n % 26) as u8; n * 37 % 3_000];
         let mut message = message(TOPICS[n % 2], n as i32 % 3, &body, "KEYS\u{1}k");
-        // Some are prepared ones, which have no number.
+        // Some messages are prepared ones, which have no queue offset.
         message.sys_flag = if n % 7 == 0 { 0x4 } else { 0 };
         append(&store, message);
     }
@@ -55,7 +55,7 @@ fn assert_same(copy: &Store, master: &Store) {
     for topic in TOPICS {
         for queue_id in 0..4 {
             let next = |store: &Store| store.log_store().next_queue_offset(topic, queue_id).get();
-            // A copy that begins in the middle knows nothing of a queue all of whose messages lie before.
+            // A copy that starts in the middle does not know queues whose messages are all before its start.
             let unknown = from > 0 && next(copy) == 0;
             assert!(unknown || next(copy) == next(master), "{topic}/{queue_id}");
             if from == 0 {
@@ -69,7 +69,7 @@ fn assert_same(copy: &Store, master: &Store) {
 }
 
 #[test]
-fn a_copy_has_its_masters_log_and_can_go_on_with_its_numbers() {
+fn a_copy_has_its_masters_log_and_can_continue_its_queue_offsets() {
     let master = master();
     let second_file = master.log().file_list()[1].1.get();
     for (from, most) in [(0, usize::MAX), (0, 5_000), (second_file, 40_000)] {
@@ -90,13 +90,34 @@ fn a_copy_has_its_masters_log_and_can_go_on_with_its_numbers() {
         drop(copy);
         let copy = open(&copy_config(), &disk);
         assert_same(&copy, &master);
-        // It becomes a master.
+        // The copy becomes a master.
         copy.log_store().gate().set_slave(None);
         let next = master.log_store().next_queue_offset("B", 1);
         let added = append(&copy, message("B", 1, b"new", ""));
         assert_eq!(added.queue_offset, next);
         dispatched(&copy);
         assert_eq!(bodies(&copy, "B", 1).last().unwrap(), "new");
+    }
+}
+
+#[test]
+fn a_log_that_ends_with_a_whole_file_is_as_long_after_a_restart() {
+    let master = master();
+    let bytes = log_bytes(&master, 0);
+    let second_file = master.log().file_list()[1].1;
+    let (first, rest) = bytes.split_at(second_file.get() as usize);
+    for clean in [true, false] {
+        let (disk, copy) = copy();
+        copy_log(&copy, PhysicalOffset(0), first);
+        assert_eq!(copy.log().max_offset(), second_file);
+        if clean {
+            copy.close().unwrap();
+        }
+        drop(copy);
+        let copy = open(&copy_config(), &disk);
+        assert_eq!(copy.log().max_offset(), second_file, "clean: {clean}");
+        copy_log(&copy, second_file, rest);
+        assert_same(&copy, &master);
     }
 }
 
@@ -109,7 +130,7 @@ fn an_empty_copy_can_become_a_master() {
 }
 
 #[test]
-fn bytes_that_do_not_belong_at_the_logs_end_are_refused_by_name_and_change_nothing() {
+fn bytes_that_do_not_belong_at_the_end_of_the_log_are_refused_and_change_nothing() {
     let master = master();
     let (_, copy) = copy();
     let bytes = log_bytes(&master, 0);
@@ -141,7 +162,7 @@ fn bytes_that_do_not_belong_at_the_logs_end_are_refused_by_name_and_change_nothi
         refused(at, &bytes[first..second + 1]),
         ReplicaError::CutShort { at: next }
     );
-    // A fault in a later record keeps the earlier ones out too.
+    // If a later record is invalid, the earlier ones are refused too.
     let later = changed(second - first + BODY_CRC_AT);
     assert!(
         matches!(&later, ReplicaError::Damaged { at, .. } if *at == next),
@@ -232,7 +253,7 @@ fn apart() -> (SimulatedDisk, Store, PhysicalOffset) {
     (disk, master, point)
 }
 
-/// Opens the store of a disk after a power cut that kept some of what was not synced.
+/// Opens a store after a power cut that kept some of the unsynced data.
 fn after_cut(disk: &SimulatedDisk, seed: u64) -> (SimulatedDisk, Store) {
     let mut random = seed;
     let disk = disk.cut(|| {
@@ -246,7 +267,8 @@ fn after_cut(disk: &SimulatedDisk, seed: u64) -> (SimulatedDisk, Store) {
     (disk, store)
 }
 
-/// Has the power fail before each change of the disk that `note`, a stop and a start make, and `finish` the store then.
+/// Cuts the power before each change to the disk during `note`, a stop and a start. Then lets `finish` complete the
+/// work.
 fn at_every_power_cut(
     disk: &SimulatedDisk,
     note: impl Fn(&Store) -> Result<(), StoreError>,
@@ -277,7 +299,7 @@ fn at_every_power_cut(
 }
 
 #[test]
-fn a_log_that_went_apart_is_cut_and_follows_its_master_whenever_the_power_fails() {
+fn a_log_that_differs_from_its_masters_is_cut_and_follows_it_after_any_power_cut() {
     let (disk, master, point) = apart();
     let lost = log_bytes(&after_cut(&disk, 0).1, point.get());
     let cut = |copy: &Store| copy.log_store().cut(point).map(drop);
@@ -305,7 +327,7 @@ fn a_log_that_went_apart_is_cut_and_follows_its_master_whenever_the_power_fails(
 }
 
 #[test]
-fn a_copy_whose_master_has_deleted_all_it_has_begins_anew_whenever_the_power_fails() {
+fn a_copy_whose_messages_its_master_has_deleted_starts_empty_after_any_power_cut() {
     let (disk, master, _) = apart();
     let begin_anew = |copy: &Store| copy.log_store().begin_anew();
     let from = master.log().file_list()[3].1;
@@ -327,11 +349,11 @@ fn a_copy_whose_master_has_deleted_all_it_has_begins_anew_whenever_the_power_fai
 }
 
 #[test]
-fn nothing_is_cut_if_there_is_no_room_to_keep_it() {
+fn without_room_for_a_copy_the_log_is_not_cut() {
     let (disk, _, point) = apart();
     let (disk, copy) = after_cut(&disk, 0);
     let end = copy.log().max_offset();
-    // Less than is taken: files that the store gives back meanwhile make no room.
+    // The disk must be too small even if the store deletes files meanwhile.
     disk.set_capacity(Some(1_000));
     let error = copy.log_store().cut(point).unwrap_err().to_string();
     assert!(

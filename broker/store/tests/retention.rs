@@ -1,4 +1,4 @@
-//! Retention: what is deleted when, and when messages are refused.
+//! Which files are deleted when, and when messages are refused.
 
 mod support;
 
@@ -15,8 +15,8 @@ use support::{message, small_config};
 
 const HOUR: i64 = 3_600_000;
 
-/// A store with log files 0, 1, 2 and the beginning of a fourth, under a clock that stands at the next `hour` (UTC) that
-/// is at least `age` after they were written.
+/// Creates a store with three full log files and a fourth one. Its clock shows the next `hour` (UTC) that is at least
+/// `age` after they were written.
 fn store(config: &StoreConfig) -> (Store, Arc<AtomicI64>) {
     store_on(config, Arc::new(RealDisk))
 }
@@ -46,7 +46,7 @@ fn config(root: &std::path::Path) -> StoreConfig {
     let mut config = small_config(root);
     config.delete_commit_log_files_interval_ms = 0;
     config.delete_consume_queue_files_interval_ms = 0;
-    // Whatever this machine's disk says, it is neither short of space nor full.
+    // The test must not depend on how full this machine's disk is.
     (
         config.disk_max_used_space_ratio,
         config.disk_space_clean_forcibly_ratio,
@@ -55,9 +55,9 @@ fn config(root: &std::path::Path) -> StoreConfig {
     config
 }
 
-/// Moves the clock to the given hour at least `age_hours` from now; hours are those of the machine's zone.
+/// Moves the clock to the given hour, at least `age_hours` from now, in the time zone of the machine.
 fn move_to(time: &AtomicI64, age_hours: i64, hour: i8) {
-    // A minute more: files may be written to after the time was taken.
+    // One minute more, because files may have been written after the time was read.
     let mut now = time.load(Ordering::Acquire) + age_hours * HOUR + 60_000;
     let hour_of = |ms| {
         jiff::Timestamp::from_millisecond(ms)
@@ -72,8 +72,8 @@ fn move_to(time: &AtomicI64, age_hours: i64, hour: i8) {
 }
 
 #[test]
-fn expired_files_go_at_the_hour_for_it_and_queues_and_index_follow() {
-    // This machine's disk may be so full that the hour does not count.
+fn expired_files_are_deleted_at_the_set_hour_with_their_queues_and_index() {
+    // This machine's disk may be so full that files are deleted at any hour.
     let disk = Arc::new(SimulatedDisk::new());
     let config = config("/s".as_ref());
     let (store, time) = store_on(&config, Arc::clone(&disk) as Arc<dyn Disk>);
@@ -153,7 +153,7 @@ fn an_administrator_may_have_expired_files_deleted_at_once() {
 }
 
 #[test]
-fn a_queue_all_of_whose_messages_are_gone_keeps_its_numbers_unless_it_is_cleaned_by_command() {
+fn an_expired_queue_keeps_its_offsets_until_an_administrator_deletes_it() {
     let folder = tempfile::tempdir().unwrap();
     let config = config(folder.path());
     let now = SystemTime::now()
@@ -187,7 +187,7 @@ fn a_queue_all_of_whose_messages_are_gone_keeps_its_numbers_unless_it_is_cleaned
 }
 
 #[test]
-fn a_queue_with_a_message_on_its_way_is_not_expired() {
+fn a_queue_with_an_undispatched_message_is_not_expired() {
     let folder = tempfile::tempdir().unwrap();
     let config = config(folder.path());
     let (store, _) = store(&config);
@@ -202,7 +202,7 @@ fn a_queue_with_a_message_on_its_way_is_not_expired() {
     outcomes.clear();
     let end = store.log().max_offset();
     let last = store.reader().max_offset("t", 0);
-    // All that the queue has is gone; one more message was acknowledged, and has not reached it yet.
+    // All messages with entries in the queue are deleted. One more message was acknowledged but is not dispatched yet.
     store.log().set_dispatch_cap(Some(end));
     store.append_blocking(
         &[message("rare", 0, b"r", ""), message("t", 0, b"t", "")],
@@ -234,12 +234,12 @@ fn a_queue_with_a_message_on_its_way_is_not_expired() {
 }
 
 #[test]
-fn a_disk_above_the_mark_refuses_with_path_and_reason_and_takes_messages_again_by_itself() {
+fn above_the_threshold_messages_are_refused_with_path_and_reason_until_there_is_room() {
     let disk = SimulatedDisk::new();
     let mut config = small_config("/s");
     config.clean_file_forcibly_enable = true;
     config.delete_commit_log_files_interval_ms = 0;
-    // This disk is the test's own.
+    // This simulated disk is only used by this test.
     config.disk_space_clean_forcibly_ratio = 85;
     config.disk_space_warning_level_ratio = 90;
     let store =
@@ -260,7 +260,7 @@ fn a_disk_above_the_mark_refuses_with_path_and_reason_and_takes_messages_again_b
         refusal.contains("/s/commitlog") && refusal.contains("diskSpaceWarningLevelRatio"),
         "{refusal}"
     );
-    // Above the mark age does not count.
+    // Above the threshold, files of any age are deleted.
     assert!(store.cleaner().round().log_files > 0);
     store.cleaner().check_disks();
     outcomes.clear();
@@ -276,7 +276,7 @@ fn used_bytes(disk: &SimulatedDisk) -> u64 {
 }
 
 #[test]
-fn queues_begin_where_the_log_does_though_a_power_cut_left_nothing_of_it() {
+fn queues_start_where_the_log_starts_even_if_a_power_cut_has_emptied_it() {
     let disk = SimulatedDisk::new();
     let config = config(std::path::Path::new("/s"));
     let (store, _) = store_on(&config, Arc::new(disk.clone()));

@@ -1,4 +1,4 @@
-//! Settings that may change while a store is open act at once.
+//! Settings that can change while a store is open take effect at once.
 
 mod support;
 
@@ -38,7 +38,7 @@ fn until(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 #[test]
-fn the_budgets_of_a_read_and_the_longest_message() {
+fn limits_for_reading_and_the_maximum_message_size_change_at_run_time() {
     let mut config = small_config("/s");
     let (_disk, store) = open(&config);
     for _ in 0..6 {
@@ -66,7 +66,7 @@ fn the_budgets_of_a_read_and_the_longest_message() {
     config.max_transfer_bytes_on_message_in_memory = 4_000;
     store.reconfigure(&config);
     assert_eq!(count(), 3);
-    // Nothing counts as in memory: the budgets of the disk.
+    // No message counts as in memory, so the limits for reading from disk apply.
     config.access_message_in_memory_max_ratio = 0;
     config.max_transfer_count_on_message_in_disk = 1;
     store.reconfigure(&config);
@@ -79,7 +79,7 @@ fn the_budgets_of_a_read_and_the_longest_message() {
 }
 
 #[test]
-fn how_often_log_and_queues_are_flushed() {
+fn flush_intervals_change_at_run_time() {
     let mut config = StoreConfig {
         flush_interval_commit_log_ms: HOUR_MS,
         flush_interval_consume_queue_ms: HOUR_MS,
@@ -103,7 +103,7 @@ fn how_often_log_and_queues_are_flushed() {
     store.reconfigure(&config);
     until("queues are flushed", || dispatched() == Some(end.get()));
 
-    // Not by time, but with each append.
+    // Flushes after each append and not at regular intervals.
     config.flush_interval_commit_log_ms = HOUR_MS;
     config.flush_commit_log_timed = false;
     config.flush_commit_log_least_pages = 0;
@@ -116,7 +116,7 @@ fn how_often_log_and_queues_are_flushed() {
 }
 
 #[test]
-fn how_long_a_flush_is_waited_for() {
+fn the_time_limit_for_flushes_changes_at_run_time() {
     let mut config = StoreConfig {
         flush_disk_type: FlushDiskType::SyncFlush,
         sync_flush_timeout_ms: HOUR_MS,
@@ -151,7 +151,7 @@ fn how_long_a_flush_is_waited_for() {
 }
 
 #[test]
-fn when_a_disk_is_too_full_and_what_is_expired() {
+fn thresholds_for_full_disks_and_expiry_change_at_run_time() {
     let mut config = StoreConfig {
         clean_resource_interval_ms: HOUR_MS,
         delete_commit_log_files_interval_ms: 0,
@@ -171,7 +171,7 @@ fn when_a_disk_is_too_full_and_what_is_expired() {
     disk.set_capacity(Some(used as u64 * 2));
     config.disk_space_warning_level_ratio = 20;
     store.reconfigure(&config);
-    // Not by appending until then: that could fill the disk.
+    // Does not append until the disk counts as full, because that could really fill it.
     let gate = store.log_store().gate();
     until("the disk counts as full", || gate.is_disk_full());
     append(&store).unwrap_err();

@@ -1,5 +1,5 @@
-//! Tools read a store without changing it: sizes are found out, every record is given, queues and index are compared with
-//! the log, and what is torn or damaged is told as a start of a broker would find it.
+//! Tools read a store without changing it. Sizes are determined from the files, every record is returned, queues and
+//! index are compared with the log, and damage is reported as the next start of a broker would find it.
 
 mod support;
 
@@ -24,7 +24,7 @@ const STORES: [&str; 8] = [
     "torn-bitflip-early",
 ];
 
-/// Content and time of every file.
+/// Content and modification time of every file.
 fn snapshot(root: &Path) -> BTreeMap<PathBuf, (Vec<u8>, SystemTime)> {
     let mut files = BTreeMap::new();
     let mut folders = vec![root.to_owned()];
@@ -51,7 +51,7 @@ fn verify(root: &Path) -> VerifyReport {
 }
 
 #[test]
-fn recorded_stores_are_read_as_a_start_finds_them_and_no_byte_changes() {
+fn recorded_stores_are_read_without_changing_a_byte() {
     for name in STORES {
         let folder = tempfile::tempdir().unwrap();
         let root = golden(name, folder.path());
@@ -133,7 +133,7 @@ fn recorded_stores_are_read_as_a_start_finds_them_and_no_byte_changes() {
     }
 }
 
-/// A store of ours with two topics, stopped cleanly.
+/// A store written by this crate, with two topics, closed cleanly.
 fn our_store(root: &Path) -> StoreConfig {
     let config = small_config(root);
     let store = Store::open(&config, |_| {}).unwrap();
@@ -156,7 +156,7 @@ fn change(path: &Path, at: usize, to: u8) {
 }
 
 #[test]
-fn a_store_of_ours_is_sound_and_one_wrong_byte_anywhere_is_found() {
+fn a_new_store_has_no_findings_and_every_wrong_byte_is_found() {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path();
     our_store(root);
@@ -182,7 +182,7 @@ fn a_store_of_ours_is_sound_and_one_wrong_byte_anywhere_is_found() {
         paths.remove(1)
     };
     let log = root.join(format!("commitlog/{:020}", 16_384));
-    // The place in the queue's third entry of that file; the hash of an index entry; a body.
+    // The log offset in the third entry of a queue file, the hash of an index entry, and a body.
     for (path, at, what) in [
         (&queue, 2 * 20 + 7, "queue"),
         (&queue, 2 * 20 + 19, "queue"),
@@ -206,7 +206,7 @@ fn a_store_of_ours_is_sound_and_one_wrong_byte_anywhere_is_found() {
     }
     assert!(verify(root).is_sound());
 
-    // A file of a queue is gone; all of another's are.
+    // One queue loses a file, the other one all of its files.
     let bytes = std::fs::read(&queue).unwrap();
     std::fs::remove_file(&queue).unwrap();
     std::fs::rename(root.join("consumequeue/two"), root.join("aside")).unwrap();
@@ -235,7 +235,7 @@ fn a_store_of_ours_is_sound_and_one_wrong_byte_anywhere_is_found() {
 }
 
 #[test]
-fn a_store_that_is_open_is_refused_unless_asked_and_a_walk_can_be_broken_off() {
+fn an_open_store_is_refused_unless_allowed_and_reading_can_be_stopped() {
     let folder = tempfile::tempdir().unwrap();
     let config = our_store(folder.path());
     let store = Store::open(&config, |_| {}).unwrap();
@@ -263,7 +263,7 @@ fn a_store_that_is_open_is_refused_unless_asked_and_a_walk_can_be_broken_off() {
     assert!(report.is_none());
     assert_eq!(seen, 10);
     assert_eq!(reader.verify(&mut |_| {}).unwrap().log.records, 120);
-    // The lock of the open store is still held.
+    // The open store still has its lock.
     assert!(matches!(
         Store::open(&config, |_| {}),
         Err(StoreError::Locked { .. })
@@ -273,7 +273,7 @@ fn a_store_that_is_open_is_refused_unless_asked_and_a_walk_can_be_broken_off() {
 }
 
 #[test]
-fn what_is_no_store_is_refused_and_an_empty_one_is_sound() {
+fn a_missing_store_is_refused_and_an_empty_one_has_no_findings() {
     let folder = tempfile::tempdir().unwrap();
     let missing = StoreReader::open(&folder.path().join("none"), &ReaderOptions::default());
     assert!(missing.is_err());
@@ -288,7 +288,7 @@ fn what_is_no_store_is_refused_and_an_empty_one_is_sound() {
 }
 
 #[test]
-fn a_deleted_topic_is_no_finding_and_what_a_deletion_left_of_it_is_one() {
+fn a_deleted_topic_is_no_finding_but_its_remaining_entries_are() {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path();
     let config = our_store(root);
@@ -310,14 +310,14 @@ fn a_deleted_topic_is_no_finding_and_what_a_deletion_left_of_it_is_one() {
     assert_eq!((report.queues.matched, report.queues.superseded), (61, 60));
     assert_eq!(report.index.matched, 240);
 
-    // As if a stop had come before the files went.
+    // As if the broker was stopped before the files were deleted.
     std::fs::rename(aside.join("0"), queue.join("0")).unwrap();
     let left = Finding::DeletedTopic {
         queue: ("two".into(), 0),
         entries: 60,
     };
     assert_eq!(verify(root).findings.list, std::slice::from_ref(&left));
-    // Or before it was known where the new messages begin.
+    // As if the broker was stopped before it recorded where new messages start.
     let list = root.join("queues");
     let text = std::fs::read_to_string(&list).unwrap();
     std::fs::write(&list, text.replace("deleted", "deleting")).unwrap();
@@ -327,7 +327,7 @@ fn a_deleted_topic_is_no_finding_and_what_a_deletion_left_of_it_is_one() {
     drop(store);
     assert_eq!(verify(root).findings.list, []);
 
-    // The list counts for nothing after another broker was at work: then the queue was lost.
+    // After another broker used the store, the list is ignored. Then the queue counts as lost.
     std::fs::remove_dir_all(&queue).unwrap();
     let checkpoint = root.join("checkpoint");
     let was = std::fs::read(&checkpoint).unwrap();
@@ -337,7 +337,7 @@ fn a_deleted_topic_is_no_finding_and_what_a_deletion_left_of_it_is_one() {
         records,
     };
     assert_eq!(verify(root).findings.list, [lost(0, 60), lost(1, 1)]);
-    // Unless it left an empty folder, and all had reached their queues.
+    // If the other broker left an empty folder and all messages had been dispatched, the topic counts as deleted.
     std::fs::create_dir(&queue).unwrap();
     let list = verify(root).findings.list;
     let behind = [lost(0, 1), lost(1, 1)];
@@ -345,7 +345,7 @@ fn a_deleted_topic_is_no_finding_and_what_a_deletion_left_of_it_is_one() {
 }
 
 #[test]
-fn findings_about_many_queues_come_in_the_order_of_their_names() {
+fn findings_about_queues_are_sorted_by_name() {
     let folder = tempfile::tempdir().unwrap();
     let root = golden("clean", folder.path());
     let (last, ..) = reader(&root).log_files().pop().unwrap();

@@ -1,4 +1,4 @@
-//! What the store's benches share: where they lie, what they send, queues that take everything.
+//! Shared by the store's benches: folder, configuration, a message, and queues that only count.
 #![allow(dead_code, unreachable_pub, reason = "each bench uses its part")]
 
 use std::ops::Range;
@@ -25,7 +25,7 @@ pub fn folder() -> tempfile::TempDir {
 pub fn config(folder: &tempfile::TempDir, file_size: u64) -> StoreConfig {
     let mut config = StoreConfig::new(folder.path());
     config.mapped_file_size_commit_log = file_size;
-    // Whatever this machine's disk says.
+    // The benches run on a full disk too.
     config.disk_space_clean_forcibly_ratio = 100;
     config.disk_space_warning_level_ratio = 100;
     config
@@ -49,12 +49,12 @@ pub fn message(body: &[u8]) -> AppendMessage<'_> {
     }
 }
 
-/// Bytes of the record of a [`message`].
+/// Length of a [`message`]'s record.
 pub const fn record_len(body: usize) -> usize {
     91 + TOPIC.len() + PROPERTIES.len() + body
 }
 
-/// Queues that only count the records they are given.
+/// Takes the place of the queues, and only counts the records.
 #[derive(Default)]
 pub struct Counting(u64);
 

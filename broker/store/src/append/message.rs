@@ -75,7 +75,7 @@ pub(crate) struct Prepared {
     /// Length of the record; 0 if the message was refused.
     pub(crate) len: usize,
     pub(crate) body_crc: i32,
-    /// `None` of a refused one, and if it cannot be told from the message alone.
+    /// `None` if the message was refused, or if dispatch has to read the record itself (delayed messages).
     pub(crate) digest: Option<Digest>,
     pub(crate) refused: Option<AppendError>,
 }

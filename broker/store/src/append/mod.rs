@@ -1,12 +1,14 @@
-//! How a message gets into the log (`CommitLog` of RocketMQ 4.9.8).
+//! Appends messages to the log (`CommitLog` of RocketMQ 4.9.8).
 //!
-//! Before the lock: limits, lengths, body checksum ([`message`]). Under it, for at most 64 messages or 256 KiB: take the
-//! next queue offset, write the record where it will stay, move the published end once. Nothing there waits for a disk:
-//! files and pages are made ready by another thread (`commit_log::preallocator`), and where they are not ready yet the caller
-//! gets a [`RoomTicket`] to wait with. No allocation per message or batch once the scratch memory has grown.
+//! Limits, lengths and body checksums are computed before the lock is taken ([`message`]). Under the lock, for at most
+//! 64 messages or 256 KiB, each message gets its queue offset, its record is written to its final place, and then the
+//! published end is moved once. Nothing there waits for a disk: another thread prepares files and pages
+//! (`commit_log::preallocator`). If they are not ready, the caller gets a [`RoomTicket`] to wait with. There is no
+//! allocation per message or batch once the scratch memory has grown.
 //!
-//! Lock order: the append lock, then the preallocator's state, then the log's file list; none of them is held during I/O, but for
-//! the append lock where the file system has messages written by system calls (`io::real`).
+//! Lock order: the append lock, then the preallocator's state, then the log's file list. None of them is held during
+//! I/O, with one exception: on file systems where messages are written by system calls (`io::real`), the append lock
+//! is.
 
 mod current;
 pub mod message;
@@ -36,34 +38,34 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recent_records::RecentRecord;
 use crate::region::RegionWriter;
 
-/// Most messages of one hold of the lock.
+/// Maximum number of messages for which the lock is held.
 const HOLD_MESSAGES: usize = 64;
-/// Most bytes of one hold of the lock; a single message or batch may be longer.
+/// Maximum number of bytes for which the lock is held. A single message or batch may be longer.
 const HOLD_BYTES: usize = 256 * 1024;
-/// One hold in so many is timed.
+/// One in this many holds of the lock is timed.
 const TIME_ONE_IN: u64 = 64;
 
-/// How far an append came.
+/// Result of an append.
 #[derive(Debug)]
 #[must_use = "messages may be left over"]
 pub enum Appended {
     /// Every message has its outcome.
     All,
-    /// There is no room for the next message yet; those before it have their outcomes. Wait with the ticket, then append
-    /// the rest.
+    /// There is no room yet for the next message. Those before it have their outcomes. Wait with the ticket, then
+    /// append the rest.
     Waiting(RoomTicket),
 }
 
-/// Who tells those that follow the log that it grew.
+/// Who notifies the threads that follow the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tell {
-    /// The append.
+pub(crate) enum Notify {
+    /// The append itself.
     Now,
-    /// Its caller, soon.
-    Caller,
+    /// The caller, soon after the append.
+    ByCaller,
 }
 
-/// The writing end of the log.
+/// Appends to the log.
 #[derive(Debug)]
 pub(crate) struct Appender {
     log: Arc<CommitLog>,
@@ -73,7 +75,7 @@ pub(crate) struct Appender {
     clock: StoreClock,
     max_message_size: AtomicUsize,
     state: Mutex<State>,
-    /// When the lock was taken by who has it, ms; 0 while nobody has.
+    /// When the lock was taken, ms; 0 while it is free.
     held_since: AtomicI64,
 }
 
@@ -82,7 +84,7 @@ struct State {
     current: Option<Current>,
     queues: QueueOffsets,
     holds: u64,
-    /// Records of this hold, for those that follow the log.
+    /// The records written under the present lock, for dispatch and index.
     written: Vec<RecentRecord>,
 }
 
@@ -92,7 +94,7 @@ impl State {
         (self.current.as_ref()).is_some_and(|current| current.writer.room() >= len + BLANK_LEN)
     }
 
-    /// Refuses after all what this hold has stored; the next messages get its numbers.
+    /// Refuses all messages that were written under this lock. The next messages get their queue offsets.
     fn take_back(
         &mut self,
         messages: &[AppendMessage<'_>],
@@ -110,21 +112,21 @@ impl State {
     }
 }
 
-/// What ends a hold.
+/// Why the lock was released.
 enum Hold {
-    /// So many messages have their outcome.
+    /// This many messages have their outcomes.
     Done(usize),
-    /// As `Done`, and the next one needs room.
+    /// As `Done`, but there is no room for the next message.
     NoRoom(usize),
 }
 
 thread_local! {
-    /// What was computed about the messages of one append, kept for its memory.
+    /// Prepared messages of the last append. Kept to reuse the memory.
     static SCRATCH: RefCell<Vec<Prepared>> = const { RefCell::new(Vec::new()) };
 }
 
 impl Appender {
-    /// Appends at the end of `log`, whose last file is `current`.
+    /// Appends to the end of `log`, whose last file is `current`.
     pub(crate) fn new(
         log: Arc<CommitLog>,
         preallocator: Arc<Preallocator>,
@@ -156,7 +158,7 @@ impl Appender {
         &self,
         messages: &[AppendMessage<'_>],
         outcomes: &mut Vec<AppendOutcome>,
-        tell: Tell,
+        notify: Notify,
     ) -> Appended {
         let mut scratch = SCRATCH.with(RefCell::take);
         let limits = Limits {
@@ -165,7 +167,7 @@ impl Appender {
         };
         scratch.clear();
         scratch.extend(messages.iter().map(|message| message.prepare(limits)));
-        let appended = self.append_prepared(messages, &mut scratch, outcomes, tell);
+        let appended = self.append_prepared(messages, &mut scratch, outcomes, notify);
         scratch.clear();
         SCRATCH.with(|place| place.replace(scratch));
         appended
@@ -176,7 +178,7 @@ impl Appender {
         messages: &[AppendMessage<'_>],
         prepared: &mut [Prepared],
         outcomes: &mut Vec<AppendOutcome>,
-        tell: Tell,
+        notify: Notify,
     ) -> Appended {
         let (mut messages, mut prepared) = (messages, prepared);
         while !messages.is_empty() {
@@ -190,8 +192,8 @@ impl Appender {
                 Hold::Done(done) => (done, true),
                 Hold::NoRoom(done) => (done, false),
             };
-            // Whoever waits for room does not keep what is stored from its readers meanwhile.
-            if done > 0 && (tell == Tell::Now || !room) {
+            // While the caller waits for room, readers can already get what was stored.
+            if done > 0 && (notify == Notify::Now || !room) {
                 self.log.appended();
             }
             messages = messages.get(done..).unwrap_or_default();
@@ -204,7 +206,7 @@ impl Appender {
         Appended::All
     }
 
-    /// Appends as many messages as one hold of the lock may take.
+    /// Appends as many messages as may be appended while the lock is held once.
     fn hold(
         &self,
         messages: &[AppendMessage<'_>],
@@ -213,7 +215,7 @@ impl Appender {
     ) -> Hold {
         let mut guard = self.state.lock();
         if self.gate.check().is_err() {
-            // Shut while this hold waited for the lock. See `Appender::settled_end`.
+            // The gate was shut while this thread waited for the lock. See `Appender::settled_end`.
             return Hold::Done(0);
         }
         let state = &mut *guard;
@@ -234,7 +236,7 @@ impl Appender {
             };
             let len: usize = unit_prepared.iter().map(|prepared| prepared.len).sum();
             let full = stored + unit > HOLD_MESSAGES || bytes + len > HOLD_BYTES;
-            // What a hold has stored lies in one file.
+            // All messages stored under one lock must be in the same file.
             if stored > 0 && (full || !state.fits(len)) {
                 break;
             }
@@ -291,7 +293,7 @@ impl Appender {
         }
     }
 
-    /// Stores one message, or one batch, or refuses it whole.
+    /// Stores or refuses one message, or one whole batch.
     fn place(
         &self,
         state: &mut State,
@@ -344,7 +346,7 @@ impl Appender {
                 .writer
                 .next(prepared.len)
                 .map(|memory| fields.encode_into(memory));
-            // Lengths were checked outside the lock and room was checked just now.
+            // Lengths were checked before the lock was taken, and room was checked just now.
             debug_assert!(
                 matches!(written, Some(Ok(written)) if written == prepared.len),
                 "{written:?}"
@@ -365,8 +367,8 @@ impl Appender {
         Placed::Stored
     }
 
-    /// Sees to it that `len` bytes and an end mark fit into ready pages of the current file, going on to the next file if
-    /// they do not fit into this one. If they cannot now: why not, or nothing if they soon can.
+    /// Makes sure that `len` bytes and an end mark fit into ready pages of the current file. Starts the next file if
+    /// this one is too full. Otherwise returns the reason, or `None` if there will be room soon.
     fn room(&self, state: &mut State, len: usize) -> Result<(), Option<Arc<Refusal>>> {
         if !state.fits(len) {
             self.roll(state)?;
@@ -375,18 +377,19 @@ impl Appender {
         self.ready(current, len + BLANK_LEN)
     }
 
-    /// Whether the next `len` bytes of a file, or all that it has left, are in ready pages; errors as of
+    /// Checks that the pages for the next `len` bytes, or for the rest of the file, are ready. Errors are those of
     /// [`Appender::room`].
     fn ready(&self, current: &Current, len: usize) -> Result<(), Option<Arc<Refusal>>> {
         let end = (current.at() + len as i64).min(current.file.end());
         self.preallocator.ready(end)
     }
 
-    /// Ends the current file and goes on to the next one; errors as of [`Appender::room`].
+    /// Ends the current file and starts the next one. Errors are those of [`Appender::room`].
     fn roll(&self, state: &mut State) -> Result<(), Option<Arc<Refusal>>> {
         let base = match &mut state.current {
             Some(current) => {
-                // Right after a start nothing is ready: zeros are still to be written there, and would go over the mark.
+                // Right after a start, no pages are ready: zeros are still to be written there and would overwrite the
+                // mark.
                 self.ready(current, BLANK_LEN)?;
                 self.preallocator.has_spare(current.file.end())?;
                 current.end_file()?;
@@ -394,7 +397,7 @@ impl Appender {
             }
             None => {
                 let end = self.log.max_offset().get();
-                // A slave's log without any byte may have begun anywhere; from now on it begins here.
+                // The log of a slave without any byte could have started at any file. From now on it starts here.
                 self.preallocator.begin_at(end);
                 end
             }
@@ -407,12 +410,12 @@ impl Appender {
         Ok(())
     }
 
-    /// Longest body from now on.
+    /// Sets the maximum length of a body.
     pub(crate) fn set_max_message_size(&self, bytes: usize) {
         self.max_message_size.store(bytes, Ordering::Relaxed);
     }
 
-    /// How long the lock has been held by who has it, ms; 0 while nobody has.
+    /// How long the lock has been held, ms; 0 while it is free.
     pub(crate) fn held_ms(&self) -> i64 {
         match self.held_since.load(Ordering::Relaxed) {
             0 => 0,
@@ -420,18 +423,18 @@ impl Appender {
         }
     }
 
-    /// Works on the table of queue offsets.
+    /// Calls `work` with the table of queue offsets.
     pub(crate) fn with_queues<R>(&self, work: impl FnOnce(&mut QueueOffsets) -> R) -> R {
         work(&mut self.state.lock().queues)
     }
 
-    /// The log's end, behind which comes no message while the gate stays shut.
+    /// The end of the log. No message can follow it while the gate stays shut.
     pub(crate) fn settled_end(&self) -> PhysicalOffset {
         let _no_append = self.state.lock();
         self.log.max_offset()
     }
 
-    /// Drops the writer, so that nothing is appended any more.
+    /// Drops the writer, so that nothing can be appended any more.
     pub(crate) fn close(&self) {
         self.state.lock().current = None;
     }
@@ -443,7 +446,7 @@ enum Placed {
     NoRoom,
 }
 
-/// Messages at the front that are stored together: one, or a whole batch.
+/// Number of messages at the front that must be stored together: one, or a whole batch.
 fn unit_len(messages: &[AppendMessage<'_>]) -> Option<usize> {
     let (_, rest) = messages.split_first()?;
     Some(

@@ -118,7 +118,7 @@ impl QueueOffsets {
         }
     }
 
-    /// Forgets one queue.
+    /// Removes one queue.
     pub(crate) fn forget_queue(&mut self, topic: &str, queue_id: i32) {
         if self.get(topic, queue_id).is_some() {
             *self.next(topic, queue_id) = 0;
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queues_count_from_zero_by_themselves_and_start_again_when_forgotten() {
+    fn each_queue_counts_from_zero_and_starts_again_after_its_removal() {
         let mut offsets = QueueOffsets::default();
         *offsets.next("A", 3) += 2;
         *offsets.next("B", 3) += 1;

@@ -19,6 +19,7 @@ use crate::commit_log::scanner::{Step, judge, read_i32};
 use crate::counters::add_locked;
 use crate::error::{AppendError, Refusal, ReplicaError};
 use crate::offset::PhysicalOffset;
+use crate::recent_records::RecentRecord;
 
 /// Result of appending bytes that may end anywhere in a record.
 #[derive(Debug)]
@@ -143,7 +144,16 @@ impl Appender {
         }
         for piece in pieces {
             let at = PhysicalOffset(piece.at);
-            match self.append_bytes(at, piece.bytes, |queues, last| piece.count(queues, last))? {
+            let mut recent = piece
+                .records
+                .iter()
+                .filter_map(RecentRecord::of_copy)
+                .collect();
+            let count = |queues: &mut QueueOffsets, last| {
+                self.log.recent_records.add(&mut recent);
+                piece.count(queues, last)
+            };
+            match self.append_bytes(at, piece.bytes, count)? {
                 ReplicaAppended::All { .. } => {}
                 ReplicaAppended::Waiting(ticket) => return Ok(Appended::Waiting(ticket)),
                 ReplicaAppended::WrongPlace { expected: end }

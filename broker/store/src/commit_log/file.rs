@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -75,10 +76,24 @@ impl LogFile {
     /// sync cheaper.
     pub(crate) fn map_for_reading(&self, from: i64, to: i64) {
         if let Some(region) = self.region() {
-            let within = |at: i64| usize::try_from(at.min(self.end()) - self.base).unwrap_or(0);
             // An error has no consequences: pages are mapped again when they are read.
-            let _ = region.map_for_reading(within(from)..within(to));
+            let _ = region.map_for_reading(self.part(from, to));
         }
+    }
+
+    /// Syncs at least the range `[from, to)` of log offsets. A sync of the whole file would also write the pages that
+    /// the preallocator has filled with zeros, and make them read-only, so that appends cause page faults there.
+    pub(crate) fn sync_range(&self, from: i64, to: i64) -> io::Result<()> {
+        let synced = self
+            .region()
+            .and_then(|region| region.sync(self.part(from, to)));
+        synced.unwrap_or_else(|| self.file.sync_data())
+    }
+
+    /// The part of this file that lies in the range `[from, to)` of log offsets.
+    fn part(&self, from: i64, to: i64) -> Range<usize> {
+        let within = |at: i64| usize::try_from(at.min(self.end()) - self.base).unwrap_or(0);
+        within(from)..within(to)
     }
 
     /// Reads from log offset `at`. Returns fewer bytes only at the end of the file.

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn files_go_round_the_writable_folders_in_the_order_of_their_names() {
+    fn files_are_spread_over_the_writable_folders_in_turn() {
         let disk = SimulatedDisk::new();
         let folders = folders(&["/c", "/a", "/b"], &["/b"]);
         let place = |base| folders.for_new(&disk, base, 100).unwrap();
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn no_file_is_tried_for_which_the_disk_has_no_room() {
+    fn no_file_is_created_if_the_disk_has_no_room_for_it() {
         let disk = SimulatedDisk::new();
         let path = Path::new("/a/00000000000000000000");
         disk.create_folder(Path::new("/a")).unwrap();

@@ -1,17 +1,18 @@
-//! Files and pages made ready before they are needed, by threads of their own, so that an append never makes a file,
-//! touches a page that is not there, or waits for a disk. One makes pages ready, the other the next file: making that
-//! durable may take a second on a disk that is busy writing, and pages are needed meanwhile.
+//! Prepares files and memory pages before they are needed, so that an append never creates a file, causes a page fault
+//! or waits for a disk. One thread prepares pages, another one the next file: syncing a new file may take a second on a
+//! busy disk, and pages are needed meanwhile.
 //!
-//! One number, `ready`, says up to which offset an append may go. It reaches into the next file, the *spare*, which is
-//! allocated, durable under its name and mapped before the current one is full. How far it runs ahead follows the load:
-//! a little while little comes in, doubling while appends use it up quickly.
+//! An append may write up to the offset `ready`. This offset can be in the next file, the *spare*, which is allocated,
+//! synced and mapped before the current file is full. The distance between the last append and `ready` depends on the
+//! load: it is short while few messages arrive, and doubles while appends use it up quickly.
 //!
-//! Under `ASYNC_FLUSH` pages are written with zeros and populated for writing. Under `SYNC_FLUSH` they are written with zeros and synced first:
-//! blocks written once need no change of the file system's own records later, so that one flush is one write. That is
-//! done to the spare, little by little while the current file is filled, so that no flush of the current one waits for it;
-//! only of the first file after a start, or if messages come too quickly, is it done just ahead of them.
+//! With `ASYNC_FLUSH`, pages are filled with zeros and populated for writing. With `SYNC_FLUSH` they are filled with
+//! zeros and synced first: the file system need not change its metadata for blocks that were written once, so a flush
+//! is a single write. This is done to the spare, little by little while the current file is filled, so that no flush of
+//! the current file has to wait for it. Only in the first file after a start, or if messages arrive too quickly, is it
+//! done just before they are appended.
 //!
-//! The thread of the pages gives cold ones back, see [`CommitLog::cool`].
+//! The thread for pages also releases old ones, see [`CommitLog::cool`].
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,21 +34,21 @@ use crate::io;
 use crate::region::{Populate, Region, RegionWriter};
 use crate::signal::Signal;
 
-/// Pages are made ready in steps of this many bytes.
+/// Pages are prepared in steps of this many bytes.
 const STEP: i64 = 1 << 20;
-/// Every step ends at a multiple of this: the system then takes memory for it in pieces as large as one write of zeros
-/// ([`io::write_zeros`]), and writes back and maps a piece as a whole.
+/// Every step ends at a multiple of this, which is the size of one write of zeros ([`io::write_zeros`]). The system
+/// then allocates, writes back and maps the memory in pieces of that size.
 const PIECE: i64 = io::ZEROS_LEN as i64;
-/// The same as [`STEP`] under `SYNC_FLUSH`, where each step is synced.
+/// As [`STEP`], but for `SYNC_FLUSH`, where each step is synced.
 const SYNCED_STEP: i64 = 4 << 20;
-/// A file or page that could not be had is tried again after this long.
+/// A failed attempt to get a file or pages is repeated after this time.
 const RETRY: Duration = Duration::from_millis(200);
-/// Refills closer together than this mean load.
+/// If pages are needed again within this time, the load is high.
 const BUSY: Duration = Duration::from_millis(20);
-/// Without a refill for this long there is no load.
+/// If no pages are needed for this time, there is no load.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// Says which state of readiness an append saw: waiting with it misses nothing that happened since.
+/// The state of the preallocator that an append saw. Waiting with it cannot miss a later change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoomTicket(u64);
 
@@ -58,7 +59,7 @@ pub(crate) struct Spare {
     pub(crate) writer: RegionWriter,
 }
 
-/// See the module.
+/// Prepares pages and the next file. See the module.
 #[derive(Debug)]
 pub(crate) struct Preallocator {
     log: Arc<CommitLog>,
@@ -67,14 +68,14 @@ pub(crate) struct Preallocator {
     load: i64,
     zero_first: bool,
     ready: AtomicI64,
-    /// An append needs pages up to here.
+    /// An append needs pages up to this offset.
     wanted: AtomicI64,
-    /// Once appends reach this offset there is work.
+    /// When appends reach this offset, more pages must be prepared.
     wake_at: AtomicI64,
     generation: AtomicU64,
     work: Signal,
     nudged: AtomicBool,
-    /// The next file is missing.
+    /// Notified when there is no spare file.
     spare_wanted: Signal,
     stop: AtomicBool,
     state: Mutex<State>,
@@ -84,34 +85,35 @@ pub(crate) struct Preallocator {
 #[derive(Debug, Default)]
 struct State {
     spare: Option<Spare>,
-    /// Where the next spare begins; `None` until a slave knows where its log begins.
+    /// Offset of the next spare file. `None` until a slave knows where its log starts.
     next_base: Option<i64>,
-    /// Why pages cannot be had now.
-    page_trouble: Option<Arc<Refusal>>,
-    /// Why the next file cannot be had now.
-    spare_trouble: Option<Arc<Refusal>>,
+    /// Why no pages can be prepared at present.
+    page_refusal: Option<Arc<Refusal>>,
+    /// Why the next file cannot be created at present.
+    spare_refusal: Option<Arc<Refusal>>,
     wakers: Vec<Waker>,
 }
 
 impl State {
-    /// Where the missing spare begins.
+    /// Offset of the spare file, if it has to be created.
     fn missing(&self) -> Option<i64> {
         self.next_base.filter(|_| self.spare.is_none())
     }
 
-    /// Whether the next file is there and begins at `base`. Else why it cannot be had, or nothing if it is coming.
+    /// Checks that the next file exists and starts at `base`. Otherwise returns the reason, or `None` if it is being
+    /// created.
     fn has_spare(&self, base: i64) -> Result<(), Option<Arc<Refusal>>> {
         let there = |spare: &Spare| spare.file.base == base;
         if self.spare.as_ref().is_some_and(there) {
             Ok(())
         } else {
-            Err(self.spare_trouble.clone())
+            Err(self.spare_refusal.clone())
         }
     }
 }
 
 impl Preallocator {
-    /// For a log that ends at its published end; the next file begins at `next_base`.
+    /// For a log that ends at its published end. The next file will start at `next_base`.
     pub(crate) fn new(
         log: Arc<CommitLog>,
         gate: Arc<Gate>,
@@ -152,12 +154,12 @@ impl Preallocator {
                 .map_err(|error| StoreError::io(name, "start thread", error))
         };
         Ok(vec![
-            start("store-ahead", Self::run_pages)?,
+            start("store-pages", Self::run_pages)?,
             start("store-spare", Self::run_spares)?,
         ])
     }
 
-    /// Ends the threads soon.
+    /// Tells the threads to end.
     pub(crate) fn stop(&self) {
         self.stop.store(true, Ordering::Release);
         self.work.notify();
@@ -165,7 +167,7 @@ impl Preallocator {
         self.announce(|_| {});
     }
 
-    /// Removes the spare file, which holds nothing. After the threads ended.
+    /// Removes the empty spare file. The threads must have ended.
     pub(crate) fn remove_spare(&self) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         let Some(spare) = &state.spare else {
@@ -180,29 +182,29 @@ impl Preallocator {
         Ok(())
     }
 
-    /// Whether pages up to `end` are ready. Else why they cannot be had, or nothing if they are coming.
+    /// Checks that pages up to `end` are ready. Otherwise returns the reason, or `None` if they are being prepared.
     pub(crate) fn ready(&self, end: i64) -> Result<(), Option<Arc<Refusal>>> {
         if end <= self.ready.load(Ordering::Acquire) {
             return Ok(());
         }
         self.wanted.fetch_max(end, Ordering::AcqRel);
         self.nudge();
-        Err(self.state.lock().page_trouble.clone())
+        Err(self.state.lock().page_refusal.clone())
     }
 
-    /// Appends have reached `end`.
+    /// Called after an append that ended at `end`.
     pub(crate) fn consumed(&self, end: i64) {
         if end >= self.wake_at.load(Ordering::Relaxed) {
             self.nudge();
         }
     }
 
-    /// Whether the next file is there and begins at `base`. Else why it cannot be had, or nothing if it is coming.
+    /// See [`State::has_spare`].
     pub(crate) fn has_spare(&self, base: i64) -> Result<(), Option<Arc<Refusal>>> {
         self.state.lock().has_spare(base)
     }
 
-    /// The next file; errors as of [`Preallocator::has_spare`].
+    /// Takes the next file. Errors are those of [`Preallocator::has_spare`].
     pub(crate) fn take_spare(&self, base: i64) -> Result<Spare, Option<Arc<Refusal>>> {
         let mut state = self.state.lock();
         state.has_spare(base)?;
@@ -214,7 +216,7 @@ impl Preallocator {
         Ok(spare)
     }
 
-    /// Has an empty log begin with the file that begins at `at`. Gives whether that was not settled before.
+    /// Lets an empty log start with the file at offset `at`. Returns false if its start is already known.
     pub(crate) fn begin_at(&self, at: i64) -> bool {
         {
             let mut state = self.state.lock();
@@ -229,12 +231,13 @@ impl Preallocator {
         true
     }
 
-    /// A ticket for the state now; taken before looking whether there is room.
+    /// A ticket for the present state. Get it before checking for room.
     pub(crate) fn ticket(&self) -> RoomTicket {
         RoomTicket(self.generation.load(Ordering::Acquire))
     }
 
-    /// Has `waker` woken at the next change; `true` if there was one since the ticket.
+    /// Returns true if the state has changed since the ticket was issued. Otherwise `waker` is woken at the next
+    /// change.
     pub(crate) fn changed_since(&self, ticket: RoomTicket, waker: &Waker) -> bool {
         let mut state = self.state.lock();
         let changed = self.ticket() != ticket;
@@ -244,7 +247,7 @@ impl Preallocator {
         changed
     }
 
-    /// Waits for a change since the ticket, until `deadline`.
+    /// Waits until the state has changed since the ticket was issued. Returns false if it has not until `deadline`.
     pub(crate) fn wait(&self, ticket: RoomTicket, deadline: Instant) -> bool {
         let mut state = self.state.lock();
         while self.ticket() == ticket {
@@ -260,7 +263,7 @@ impl Preallocator {
         self.work.notify();
     }
 
-    /// Changes the state and tells all who wait.
+    /// Changes the state and wakes all who wait for a change.
     fn announce<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let mut state = self.state.lock();
         let result = change(&mut state);
@@ -278,7 +281,7 @@ impl Preallocator {
             match missing.map(|base| self.make_spare(base)) {
                 Some(Ok(())) => self.nudge(),
                 Some(Err(refusal)) => {
-                    self.announce(|state| state.spare_trouble = Some(Arc::new(refusal)));
+                    self.announce(|state| state.spare_refusal = Some(Arc::new(refusal)));
                     self.spare_wanted
                         .wait(RETRY, || self.stop.load(Ordering::Acquire));
                 }
@@ -299,14 +302,14 @@ impl Preallocator {
             self.log.cool();
             let pause = match self.work_once(ahead) {
                 Ok(true) => {
-                    if self.state.lock().page_trouble.is_some() {
-                        self.announce(|state| state.page_trouble = None);
+                    if self.state.lock().page_refusal.is_some() {
+                        self.announce(|state| state.page_refusal = None);
                     }
                     continue;
                 }
                 Ok(false) => QUIET,
                 Err(refusal) => {
-                    self.announce(|state| state.page_trouble = Some(Arc::new(refusal)));
+                    self.announce(|state| state.page_refusal = Some(Arc::new(refusal)));
                     RETRY
                 }
             };
@@ -323,14 +326,14 @@ impl Preallocator {
         }
     }
 
-    /// Makes pages ready, one step; `false` if there is nothing to do. Those of the current file come first: appends wait
-    /// for the nearer ones.
+    /// Prepares one step of pages. Returns false if there is nothing to do. Pages of the current file come first,
+    /// because appends need them sooner.
     fn work_once(&self, ahead: i64) -> Result<bool, Refusal> {
         Ok(self.populate(ahead)? || self.zero_spare()?)
     }
 
-    /// Under `SYNC_FLUSH`: writes the next part of the spare, in step with how much of the current file is used; `false`
-    /// if there is nothing to do.
+    /// With `SYNC_FLUSH`, fills the next part of the spare with zeros, at the rate at which the current file is filled.
+    /// Returns false if there is nothing to do.
     fn zero_spare(&self) -> Result<bool, Refusal> {
         let spare = self
             .state
@@ -350,7 +353,7 @@ impl Preallocator {
         Ok(true)
     }
 
-    /// Writes zeros to a file up to `to`, where that was not done yet, and syncs it.
+    /// Fills a file with zeros up to `to`, except where this was already done, and syncs it.
     fn zero(&self, file: &LogFile, to: i64) -> Result<(), Refusal> {
         let from = file
             .zeroed_to()
@@ -360,8 +363,8 @@ impl Preallocator {
         }
         write_zeros(file, from, to)?;
         if let Err(error) = file.file.sync_data() {
-            // The system tells of a failed write once. It may have been one of appended bytes, and whoever waits for
-            // those would hear that all is well.
+            // The system reports a failed write only once. It may have concerned appended messages, whose senders would
+            // then be told that they are on disk.
             return Err((*self.gate.fail(&file.path, format!("sync failed: {error}"))).clone());
         }
         file.set_zeroed_to(to);
@@ -392,7 +395,7 @@ impl Preallocator {
                 add(&self.log.counters.files_made, 1);
                 self.announce(|state| {
                     state.spare = spare;
-                    state.spare_trouble = None;
+                    state.spare_refusal = None;
                 });
                 Ok(())
             }
@@ -403,7 +406,7 @@ impl Preallocator {
         }
     }
 
-    /// Makes the next step of pages ready; `false` if enough are.
+    /// Prepares the next step of pages. Returns false if enough are ready.
     fn populate(&self, ahead: i64) -> Result<bool, Refusal> {
         let from = self.ready.load(Ordering::Acquire);
         let position = self.log.max_offset().get();
@@ -429,8 +432,9 @@ impl Preallocator {
         let how = if self.zero_first {
             Populate::Clean
         } else {
-            // The kernel takes memory for a write in large pieces, for a fault page by page, which costs ten times as much
-            // where a virtual machine first has to get it. Nobody appends from the mark on.
+            // For a write, the kernel allocates memory in large pieces; for a page fault, page by page. On a virtual
+            // machine that has to get the memory from its host first, this costs ten times as much. No append writes
+            // beyond `ready`.
             write_zeros(&file, from, to)?;
             Populate::ForWriting
         };
@@ -450,7 +454,7 @@ impl Preallocator {
         Ok(true)
     }
 
-    /// The file whose pages at `from` are to be made ready: the current one or the spare.
+    /// The file that contains the page at `from`: the current one or the spare.
     fn file_for(&self, from: i64) -> Option<(Arc<LogFile>, Arc<Region>)> {
         if let Some(file) = self.log.file_at(from) {
             let region = file.region()?;
@@ -465,7 +469,7 @@ impl Preallocator {
     }
 }
 
-/// The next multiple of [`PIECE`].
+/// Rounds up to a multiple of [`PIECE`].
 fn whole_pieces(at: i64) -> i64 {
     at.saturating_add(PIECE - 1) / PIECE * PIECE
 }
@@ -484,7 +488,7 @@ fn not_ready(file: &LogFile, error: &std::io::Error) -> Refusal {
     }
 }
 
-/// What senders hear of an error that may pass.
+/// The refusal that senders get for a temporary error.
 pub(crate) fn refusal_of(error: StoreError) -> Refusal {
     match error {
         StoreError::Io {

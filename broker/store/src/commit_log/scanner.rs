@@ -1,7 +1,7 @@
-//! Records one after the other: what dispatch and recovery walk the log with.
+//! Reads the records of the log one after the other, for dispatch and recovery.
 //!
-//! Hot bytes are looked at where they lie; others are read in large pieces. Not here: what to do about damage
-//! (`recovery`), and how a torn property text is told from an odd one (`damage`).
+//! Recent records are read from the mapped memory, others from the file in large pieces. Not here: what to do about
+//! damage (`recovery`), and how incompletely written properties are recognised (`damage`).
 
 use std::sync::Arc;
 
@@ -17,62 +17,62 @@ use crate::damage::is_torn;
 use crate::error::StoreError;
 use crate::region::Published;
 
-/// Bytes read from a file at a time: large enough for the disk, small enough to stay in a core's cache.
+/// Bytes read from a file at a time: large enough for the disk, small enough for a processor's cache.
 const READ_LEN: usize = 1 << 20;
 
-/// What the scanner met.
+/// What the scanner found.
 #[derive(Debug)]
 pub enum Step<'a> {
-    /// A whole record at its own place; the scanner stands behind it.
+    /// A whole record at its own offset. The scanner moves behind it.
     Record(RecordRef<'a>),
-    /// The end mark of a file; the scanner stands at the start of the next one.
+    /// The end mark of a file. The scanner moves to the start of the next file.
     EndOfFile,
-    /// No more bytes below the limit; the scanner stays.
+    /// There are no more bytes below the limit. The scanner does not move.
     CaughtUp,
-    /// A record whose lengths hold and that lies at its own place, with a bad body or property text. The scanner stays;
-    /// [`LogScanner::seek`] goes on.
+    /// A record with correct lengths and the correct offset, but with a damaged body or damaged properties. The scanner
+    /// does not move; continue with [`LogScanner::seek`].
     Damaged {
-        /// Its whole length.
+        /// Length of the record.
         size: usize,
-        /// Its fields as far as they can be read.
+        /// The fields that can be read.
         record: Option<RecordRef<'a>>,
         /// What is wrong.
         reason: String,
     },
-    /// What stands here is no record of this place. The scanner stays.
+    /// There is no record of this offset here. The scanner does not move.
     Nothing {
         /// What is wrong.
         reason: String,
-        /// The length it claims, if it lies at its own place and its magic is right.
+        /// The length in its head, if its offset and magic number are correct.
         size: Option<usize>,
     },
 }
 
-/// Walks records from a place on.
+/// Reads records from an offset on.
 #[derive(Debug)]
 pub struct LogScanner {
     source: Source,
     at: i64,
     verify: VerifyBody,
-    /// Records are looked at a second time: only their lengths are read.
+    /// These records were checked before, so only their lengths are read.
     again: bool,
     window: Window,
 }
 
 #[derive(Debug)]
 enum Source {
-    /// The living log: bounded by what is published, hot bytes from memory.
+    /// The open log, up to its published end. Recent bytes come from memory.
     Log(Arc<CommitLog>),
-    /// Files before the log is opened; what cannot be read is zeros.
+    /// Files of a log that is not open yet. Bytes that cannot be read count as zeros.
     Files(Arc<Vec<Arc<LogFile>>>),
 }
 
-/// Bytes at hand: those of `bytes` from log offset `at` on.
+/// Bytes in memory. `bytes` starts at log offset `at`.
 #[derive(Debug, Default)]
 struct Window {
     at: i64,
     bytes: WindowBytes,
-    /// End of the file they are from.
+    /// End of the file that contains them.
     file_end: i64,
 }
 
@@ -111,7 +111,7 @@ impl Window {
 }
 
 impl LogScanner {
-    /// Over the living log from `at` on. Bodies are not verified: they were when they came in.
+    /// Reads the open log from `at` on. Does not check bodies, because they were checked when they were appended.
     #[must_use]
     pub fn over(log: Arc<CommitLog>, at: i64) -> Self {
         Self {
@@ -123,7 +123,7 @@ impl LogScanner {
         }
     }
 
-    /// Over files that nobody has opened yet.
+    /// Reads the files of a log that is not open yet.
     pub(crate) fn over_files(files: Arc<Vec<Arc<LogFile>>>, at: i64, verify: VerifyBody) -> Self {
         Self {
             source: Source::Files(files),
@@ -134,26 +134,26 @@ impl LogScanner {
         }
     }
 
-    /// Where it stands.
+    /// The present offset.
     #[must_use]
     pub fn position(&self) -> i64 {
         self.at
     }
 
-    /// Goes on at `at`.
+    /// Moves to `at`.
     pub fn seek(&mut self, at: i64) {
         self.at = at;
     }
 
-    /// From now on, whether what lies ahead was walked before, so that whole records need no second judgement.
+    /// Sets whether the following records were read before, so that they need no second check.
     pub(crate) fn set_again(&mut self, again: bool) {
         self.again = again;
     }
 
-    /// Looks at what stands at the position, up to `limit`.
+    /// Reads what is at the present offset, up to `limit`.
     ///
     /// # Errors
-    /// When the living log's disk cannot read.
+    /// When the disk of the open log cannot be read.
     pub fn step(&mut self, limit: i64) -> Result<Step<'_>, StoreError> {
         if self.at >= limit || !self.load(limit, BLANK_LEN)? {
             return Ok(Step::CaughtUp);
@@ -183,7 +183,7 @@ impl LogScanner {
         Ok(step)
     }
 
-    /// Bytes at log offset `at` without moving: fewer than asked for at the end of the file.
+    /// Returns `len` bytes at log offset `at` without moving, or fewer at the end of the file.
     pub(crate) fn peek(&mut self, at: i64, len: usize) -> Result<&[u8], StoreError> {
         let old = std::mem::replace(&mut self.at, at);
         let loaded = self.load(i64::MAX, len);
@@ -193,8 +193,13 @@ impl LogScanner {
         Ok(bytes.get(..len).unwrap_or(bytes))
     }
 
-    /// Brings at least `want` bytes at the position into the window, or all there are to the end of the file or `limit`.
-    /// `false` if there is no byte at all.
+    /// The bytes of a range of the log, as far as the scanner has them in memory.
+    pub(crate) fn loaded(&self, range: std::ops::Range<i64>) -> &[u8] {
+        self.window.from(range.start, range.end)
+    }
+
+    /// Loads at least `want` bytes from the present offset on, or all up to `limit` or the end of the file. Returns
+    /// false if there are none.
     fn load(&mut self, limit: i64, want: usize) -> Result<bool, StoreError> {
         let at = self.at;
         let enough = |window: &Window| {
@@ -257,13 +262,13 @@ impl Window {
     }
 }
 
-/// What `bytes` are, which begin at log offset `at` in a file that ends at `file_end`.
+/// Checks `bytes`, which start at log offset `at`, in a file that ends at `file_end`.
 pub(crate) fn judge(bytes: &[u8], at: i64, file_end: i64, verify: VerifyBody) -> Step<'_> {
     match check(bytes, verify) {
         Verdict::Blank { size } if i64::from(size) == file_end - at => Step::EndOfFile,
         Verdict::Blank { size } => {
             let reason = format!(
-                "an end mark of {size} bytes where the file has {}",
+                "an end mark for {size} bytes, but the file has {} left",
                 file_end - at
             );
             Step::Nothing { reason, size: None }
@@ -303,7 +308,7 @@ pub(crate) fn judge(bytes: &[u8], at: i64, file_end: i64, verify: VerifyBody) ->
     }
 }
 
-/// A whole record is one only at its own place.
+/// Accepts a whole record only if `at` is the offset that it states.
 fn place(record: RecordRef<'_>, at: i64) -> Step<'_> {
     if record.physical_offset() != at {
         return Step::Nothing {
@@ -316,7 +321,7 @@ fn place(record: RecordRef<'_>, at: i64) -> Step<'_> {
 
 fn misplaced(own: Option<i64>) -> String {
     match own {
-        Some(own) => format!("a record of another place: it says physical offset {own}"),
+        Some(own) => format!("a record of another offset: it states physical offset {own}"),
         None => "a record cut short".into(),
     }
 }

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_from_before_there_were_deleted_topics_tells_of_lost_queues() {
+    fn a_file_without_deleted_topics_shows_lost_queues() {
         let catalogue = read("Gone\t-1\t7\nHere\t0\t5\nNothing\t0\t0\nno line\nT\tx\t1\n\n");
         let lost = Lost {
             topic: "Gone".into(),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn the_later_deletion_of_a_topic_counts_as_far_as_the_log_reaches() {
+    fn the_last_deletion_of_a_topic_counts_up_to_the_end_of_the_log() {
         let mut catalogue = read("A\tdeleted\t700\nB\tdeleted\t400\nA\t0\t3\n");
         let deleted = |catalogue: &Catalogue| {
             let deleted = catalogue.deleted().iter();

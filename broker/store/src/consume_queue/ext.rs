@@ -228,7 +228,7 @@ mod tests {
     use crate::io::RealDisk;
 
     #[test]
-    fn units_fill_files_up_to_an_end_mark_and_read_back() {
+    fn units_fill_files_up_to_an_end_mark_and_can_be_read_again() {
         let folder = tempfile::tempdir().unwrap();
         let shared = Shared {
             disk: Arc::new(RealDisk),

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_set_never_grows_past_its_capacity_and_keeps_what_is_used() {
+    fn the_number_of_open_files_is_limited_and_used_ones_are_kept() {
         let files = OpenFiles::new(4);
         let hot = FileId {
             owner: files.new_owner(),
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forgotten_file_is_gone_and_the_others_stay() {
+    fn a_deleted_file_is_closed_and_the_others_stay_open() {
         let files = OpenFiles::new(3);
         for start in 0..3 {
             files.insert(FileId { owner: 1, start }, file());

@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_cross_files_and_read_back_and_reads_stop_at_the_end_of_a_file() {
+    fn writes_continue_in_the_next_file_and_reads_stop_at_the_end_of_a_file() {
         let folder = tempfile::tempdir().unwrap();
         let s = segments(folder.path());
         let bytes: Vec<u8> = (0..250).collect();
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_must_not_block_says_so_when_the_file_is_not_open() {
+    fn without_waiting_a_read_from_a_closed_file_returns_would_block() {
         let folder = tempfile::tempdir().unwrap();
         segments(folder.path()).write(0, b"abc").unwrap();
         let s = segments(folder.path());
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_ends_early_is_an_error_where_waiting_is_allowed_and_only_there() {
+    fn a_file_that_is_too_short_is_an_error_only_if_waiting_is_allowed() {
         let folder = tempfile::tempdir().unwrap();
         let s = segments(folder.path());
         s.write(0, &[7; 100]).unwrap();
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_another_length_is_refused_by_name_and_an_empty_one_is_completed() {
+    fn a_file_with_a_wrong_length_is_refused_and_an_empty_one_is_extended() {
         let folder = tempfile::tempdir().unwrap();
         let s = segments(folder.path());
         std::fs::create_dir_all(s.folder()).unwrap();

@@ -1,4 +1,4 @@
-//! Consume queues as a whole: what 4.9.8 left on disk reads as it read it, and equal dispatch gives equal bytes.
+//! Consume queues as a whole. Files of 4.9.8 are read as 4.9.8 read them, and the same messages give the same bytes.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ fn number(value: &Value) -> i64 {
     value.as_i64().expect("a number")
 }
 
-/// The queue of a row; one Java was asked for but that never had a message is empty.
+/// The queue of a row. If Java was asked for a queue without messages, it is empty.
 fn queue_of(queues: &ConsumeQueues, row: &Value) -> Arc<ConsumeQueue> {
     let topic = row["topic"].as_str().expect("a topic");
     queues.get_or_create(topic, number(&row["queueId"]) as i32)
@@ -91,17 +91,17 @@ fn check_unit(expected: &Value, unit: &ExtUnit) {
 }
 
 #[test]
-fn every_entry_of_a_recorded_store_reads_as_java_read_it() {
+fn entries_of_recorded_stores_are_read_as_java_read_them() {
     check_queues("clean");
 }
 
 #[test]
-fn every_extension_unit_of_a_recorded_store_reads_as_java_read_it() {
+fn extension_units_of_recorded_stores_are_read_as_java_read_them() {
     check_queues("cqext");
 }
 
 #[test]
-fn search_by_time_answers_as_java() {
+fn search_by_time_gives_the_recorded_answers() {
     let mut asked = 0;
     for name in ["clean", "cqext", "killed"] {
         let golden = GoldenStore::unpack(name);
@@ -126,7 +126,7 @@ fn search_by_time_answers_as_java() {
     assert!(asked > 1000, "{asked}");
 }
 
-/// Gives every entry of a store to new queues, in the order of the log, and compares the files.
+/// Adds every entry of a store to new queues, in log order, and compares the files.
 fn rebuild_and_compare(name: &str) {
     let golden = GoldenStore::unpack(name);
     let config = golden.config();
@@ -169,7 +169,7 @@ fn rebuild_and_compare(name: &str) {
         assert_eq!(
             target.push(&record, &bit_map).unwrap(),
             Pushed::Present,
-            "a second time changes nothing"
+            "adding the messages again changes nothing"
         );
         if i % 7 == 0 {
             target.write_out().unwrap();
@@ -210,7 +210,7 @@ fn files_below(folder: &std::path::Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn the_same_entries_give_the_recorded_bytes() {
+fn the_same_messages_give_the_recorded_bytes() {
     rebuild_and_compare("clean");
     rebuild_and_compare("cqext");
 }
@@ -236,13 +236,13 @@ fn record(topic: &str, queue_id: i32, number: i64, at: i64, size: i32) -> Dispat
 fn small_config(root: &std::path::Path) -> StoreConfig {
     let mut config = StoreConfig::new(root);
     config.mapped_file_size_consume_queue = 200; // 10 entries
-    // Whatever this machine's disk says.
+    // The test must not depend on how full this machine's disk is.
     config.disk_space_clean_forcibly_ratio = 100;
     config.disk_space_warning_level_ratio = 100;
     config
 }
 
-/// Entries `numbers` of queue t/0, each record 100 bytes long at 100 times its number.
+/// Adds the entries `numbers` to queue t/0. Each record has 100 bytes and starts at 100 times its number.
 fn fill(queues: &ConsumeQueues, numbers: Range<i64>) {
     let queue = queues.get_or_create("t", 0);
     for n in numbers {
@@ -255,7 +255,7 @@ fn fill(queues: &ConsumeQueues, numbers: Range<i64>) {
 }
 
 #[test]
-fn entries_are_readable_before_they_are_written_and_across_the_border() {
+fn entries_are_readable_before_they_are_written_and_across_files() {
     let folder = tempfile::tempdir().unwrap();
     let mut config = small_config(folder.path());
     config.mapped_file_size_consume_queue = 20_000;
@@ -279,12 +279,12 @@ fn entries_are_readable_before_they_are_written_and_across_the_border() {
     assert_eq!(
         all_entries(&queue).len(),
         500,
-        "also when nothing is in memory"
+        "also if nothing is in memory"
     );
 }
 
 #[test]
-fn a_queue_that_begins_in_the_middle_starts_with_filler() {
+fn a_queue_whose_first_offset_is_above_0_starts_with_filler() {
     let folder = tempfile::tempdir().unwrap();
     let queues = loaded(&small_config(folder.path()));
     fill(&queues, 23..25);
@@ -294,14 +294,14 @@ fn a_queue_that_begins_in_the_middle_starts_with_filler() {
         assert_eq!(queue.entry(23).unwrap().unwrap().physical_offset, 2300);
     };
     check(&queues.get("t", 0).unwrap());
-    // 4.9.8 would take the filler for the first message when the log begins at 0.
+    // 4.9.8 would take the filler for the first message if the log starts at 0.
     let again = loaded(&small_config(folder.path()));
     again.raise_min(0).unwrap();
     check(&again.get("t", 0).unwrap());
 }
 
 #[test]
-fn missing_entries_are_padded_so_that_numbers_stay_true() {
+fn missing_entries_become_filler_so_that_offsets_do_not_change() {
     let folder = tempfile::tempdir().unwrap();
     let queues = loaded(&small_config(folder.path()));
     fill(&queues, 0..3);
@@ -324,7 +324,7 @@ fn missing_entries_are_padded_so_that_numbers_stay_true() {
 }
 
 #[test]
-fn truncation_drops_what_the_log_lost_and_leaves_no_stale_bytes() {
+fn truncation_removes_entries_beyond_the_end_of_the_log_and_their_bytes() {
     let folder = tempfile::tempdir().unwrap();
     let config = small_config(folder.path());
     fill(&loaded(&config), 0..35);
@@ -335,7 +335,7 @@ fn truncation_drops_what_the_log_lost_and_leaves_no_stale_bytes() {
         let queue = queues.get("t", 0).unwrap();
         assert_eq!(queue.max_offset(), left, "log ends at {end}");
         assert_eq!(queue.physical_end(), left * 100);
-        // What a later start would find without any truncation.
+        // What a later start would find if nothing were truncated.
         assert_eq!(loaded(&config).get("t", 0).unwrap().max_offset(), left);
     }
     let queues = loaded(&config);
@@ -344,7 +344,7 @@ fn truncation_drops_what_the_log_lost_and_leaves_no_stale_bytes() {
 }
 
 #[test]
-fn after_a_rewind_records_can_be_entered_again_and_the_old_entries_still_tell_where_they_begin() {
+fn after_a_rewind_records_can_be_added_again_and_old_entries_still_show_their_starts() {
     let folder = tempfile::tempdir().unwrap();
     let config = small_config(folder.path());
     fill(&loaded(&config), 0..35);
@@ -369,7 +369,7 @@ fn after_a_rewind_records_can_be_entered_again_and_the_old_entries_still_tell_wh
 }
 
 #[test]
-fn a_hole_left_by_a_power_cut_ends_the_queue() {
+fn a_queue_ends_at_a_gap_left_by_a_power_cut() {
     let folder = tempfile::tempdir().unwrap();
     let config = small_config(folder.path());
     fill(&loaded(&config), 0..29);
@@ -386,12 +386,12 @@ fn a_hole_left_by_a_power_cut_ends_the_queue() {
     assert_eq!(
         loaded(&config).get("t", 0).unwrap().max_offset(),
         15,
-        "nothing stale joins the new entries"
+        "old bytes are not added to the new entries"
     );
 }
 
 #[test]
-fn cleaning_deletes_files_below_the_first_live_message_and_numbers_go_on() {
+fn cleaning_deletes_files_below_the_first_message_in_the_log_and_offsets_continue() {
     let folder = tempfile::tempdir().unwrap();
     let config = small_config(folder.path());
     let queues = loaded(&config);
@@ -412,7 +412,7 @@ fn cleaning_deletes_files_below_the_first_live_message_and_numbers_go_on() {
 }
 
 #[test]
-fn a_deleted_topic_is_gone_from_disk_and_its_old_handle_writes_no_more() {
+fn a_deleted_topic_is_removed_from_disk_and_its_old_handle_writes_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let queues = loaded(&small_config(folder.path()));
     fill(&queues, 0..3);
@@ -427,12 +427,12 @@ fn a_deleted_topic_is_gone_from_disk_and_its_old_handle_writes_no_more() {
 }
 
 #[test]
-fn what_was_found_out_about_entries_is_void_once_the_queue_begins_again() {
+fn results_about_old_entries_are_invalid_after_the_queue_starts_again() {
     let folder = tempfile::tempdir().unwrap();
     let queues = loaded(&small_config(folder.path()));
     fill(&queues, 0..30);
     let queue = queues.get("t", 0).unwrap();
-    // A flush is at work while the topic's first new message comes.
+    // The topic's first new message arrives during a flush.
     let written = queue.write_for_flush().unwrap();
     queue.push(&record("t", 0, 0, 9_000, 100), &[]).unwrap();
     queue.set_flushed(written);
@@ -449,7 +449,7 @@ fn what_was_found_out_about_entries_is_void_once_the_queue_begins_again() {
 }
 
 #[test]
-fn a_queue_that_begins_again_while_it_is_read_cleaned_and_flushed_has_all_its_entries_on_disk() {
+fn a_queue_that_starts_again_during_reads_cleaning_and_flushes_has_all_entries_on_disk() {
     let folder = tempfile::tempdir().unwrap();
     let config = small_config(folder.path());
     let queues = loaded(&config);
@@ -500,7 +500,7 @@ fn a_queue_that_begins_again_while_it_is_read_cleaned_and_flushed_has_all_its_en
 }
 
 #[test]
-fn only_the_queue_that_was_deleted_leaves_the_table() {
+fn only_the_deleted_queue_is_removed_from_the_table() {
     let folder = tempfile::tempdir().unwrap();
     let queues = loaded(&small_config(folder.path()));
     fill(&queues, 0..3);
@@ -510,13 +510,13 @@ fn only_the_queue_that_was_deleted_leaves_the_table() {
     let new = queues.get("t", 0).unwrap();
     queues.leave_out(&old);
     assert!(Arc::ptr_eq(&new, &queues.get("t", 0).unwrap()));
-    // It has a record from after the deletion.
+    // The queue has a record that was appended after the deletion.
     queues.delete_queue("t", 0, 150).unwrap();
     assert_eq!(queues.get("t", 0).unwrap().max_offset(), 2);
 }
 
 #[test]
-fn thousands_of_queues_keep_a_bounded_number_of_descriptors() {
+fn thousands_of_queues_use_a_limited_number_of_descriptors() {
     let folder = tempfile::tempdir().unwrap();
     let queues = loaded(&small_config(folder.path()));
     let descriptors = || {
@@ -555,8 +555,8 @@ fn thousands_of_queues_keep_a_bounded_number_of_descriptors() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever the order of batches, restarts and truncations, a queue holds exactly the messages that were entered
-    /// and not cut, at their numbers.
+    /// After any sequence of batches, restarts and truncations, a queue contains exactly the messages that were added
+    /// and not cut, at their offsets.
     #[test]
     fn a_queue_holds_what_was_entered(steps in prop::collection::vec((0..4u8, 1..40i64), 1..20)) {
         let folder = tempfile::tempdir().unwrap();

@@ -1,7 +1,7 @@
-//! The thread that brings queues and index to disk and notes in the checkpoint how far (`DefaultMessageStore` of
-//! RocketMQ 4.9.8).
+//! The thread that writes queues and index to disk and then records in the checkpoint what is there
+//! (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
-//! Not here: the log's own flush (`flush`).
+//! Not here: flushing the log (`flush`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,15 +15,17 @@ use crate::config::StoreConfig;
 use crate::consume_queue::ConsumeQueues;
 use crate::error::StoreError;
 use crate::index::Index;
+use crate::read::Reader;
 use crate::signal::Signal;
 
-/// Flushes queues and index of one store.
+/// Flushes queues and index of a store.
 #[derive(Debug)]
 pub(crate) struct Checkpointer {
     queues: Arc<ConsumeQueues>,
     index: Arc<Index>,
     dispatcher: Arc<Dispatcher>,
     checkpoint: Arc<Checkpoint>,
+    reader: Arc<Reader>,
     settings: RwLock<Settings>,
     /// Counts changes of the settings.
     changes: AtomicUsize,
@@ -31,7 +33,7 @@ pub(crate) struct Checkpointer {
     woken: Signal,
 }
 
-/// Settings that may change while it runs.
+/// Settings that can change at run time.
 #[derive(Clone, Copy, Debug)]
 struct Settings {
     interval: Duration,
@@ -58,12 +60,14 @@ impl Checkpointer {
         index: Arc<Index>,
         dispatcher: Arc<Dispatcher>,
         checkpoint: Arc<Checkpoint>,
+        reader: Arc<Reader>,
     ) -> Self {
         Self {
             queues,
             index,
             dispatcher,
             checkpoint,
+            reader,
             settings: RwLock::new(Settings::of(config)),
             changes: AtomicUsize::new(0),
             stop: AtomicBool::new(false),
@@ -71,7 +75,7 @@ impl Checkpointer {
         }
     }
 
-    /// Takes over changed settings, at once.
+    /// Applies changed settings at once.
     pub(crate) fn reconfigure(&self, config: &StoreConfig) {
         *self.settings.write() = Settings::of(config);
         self.changes.fetch_add(1, Ordering::AcqRel);
@@ -83,7 +87,7 @@ impl Checkpointer {
         self.woken.notify();
     }
 
-    /// The thread's work.
+    /// The loop of the thread.
     pub(crate) fn run(&self) {
         let mut thorough = Instant::now();
         loop {
@@ -98,6 +102,7 @@ impl Checkpointer {
             let due = thorough.elapsed() >= settings.thorough_interval;
             if due {
                 thorough = Instant::now();
+                self.reader.rest();
             }
             let flushed = if due {
                 self.flush_all()
@@ -105,15 +110,15 @@ impl Checkpointer {
                 self.queues.flush(settings.least_pages)
             };
             if let Err(error) = flushed {
-                // What is not flushed is not in the checkpoint: the next start makes it again from the log.
+                // What is not flushed is not in the checkpoint either, so the next start makes it again from the log.
                 tracing::error!(%error, "consume queues or index cannot be flushed");
             }
         }
     }
 
-    /// Brings everything that is dispatched to disk, then the checkpoint that says so.
+    /// Writes everything that is dispatched to disk, and then the checkpoint.
     pub(crate) fn flush_all(&self) -> Result<(), StoreError> {
-        // Noted before, true after.
+        // Read before the flush: later entries may not be on disk after it.
         let (position, timestamp) = (
             self.dispatcher.position().get(),
             self.dispatcher.store_timestamp(),

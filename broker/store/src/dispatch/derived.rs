@@ -1,6 +1,6 @@
-//! Queues and index during recovery: how the scan of the log brings them in line with it.
+//! Corrects queues and index during recovery, so that they agree with the log.
 //!
-//! Not here: the scan (`recovery`), and the index, which finds by itself what it lacks once the store is open.
+//! Not here: the scan of the log (`recovery`). The index adds missing records by itself after the store is open.
 
 use std::ops::Range;
 
@@ -15,20 +15,20 @@ use crate::index::Index;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::{Derived, RecordPlace};
 
-/// What recovery works on.
+/// Queues and index during recovery.
 #[derive(Debug)]
 pub struct DerivedData<'a> {
     queues: &'a ConsumeQueues,
     index: &'a Index,
     recent: RecentQueues,
     deletions: Deletions,
-    /// After a clean stop: all records below have their entries, nothing there is to be entered again.
+    /// After a clean stop: all records below this offset have their entries.
     complete_below: i64,
     log_min: i64,
 }
 
 impl<'a> DerivedData<'a> {
-    /// Both still empty.
+    /// `queues` and `index` must not be loaded yet.
     pub fn new(queues: &'a ConsumeQueues, index: &'a Index) -> Self {
         Self {
             queues,
@@ -43,7 +43,7 @@ impl<'a> DerivedData<'a> {
 
 impl Derived for DerivedData<'_> {
     fn load(&mut self, clean: bool, checkpoint: &CheckpointContent) -> Result<(), StoreError> {
-        // A 4.9.8 broker that was at work since may have deleted queues for good.
+        // If a 4.9.8 broker used the store since, it may have deleted queues.
         let ours = checkpoint.flushed_offset.zip(checkpoint.dispatched_offset);
         let dispatched = ours.map(|(flushed, dispatched)| flushed.min(dispatched));
         let trusted = dispatched.filter(|_| !clean).unwrap_or(i64::MAX);
@@ -71,7 +71,7 @@ impl Derived for DerivedData<'_> {
         if self.queues.lacks_any() {
             return log_min;
         }
-        // The last records may have been of a topic that was deleted.
+        // The last records may belong to a deleted topic, so they have no entries.
         let complete = PhysicalOffset(self.complete_below);
         self.largest_end().max(complete)
     }
@@ -93,13 +93,13 @@ impl Derived for DerivedData<'_> {
             return Ok(());
         }
         let (deletions, log_min) = (&self.deletions, self.log_min);
-        // Nothing is lost of a queue that has no message of the log; and one that is made again of a topic that was being
-        // deleted may have begun with messages from before.
-        let anew_below = |topic: &str| match deletions.is_remade(topic) {
+        // If the log has no message of a queue, the queue can start again without a loss. If the deletion of a topic
+        // was interrupted, its new queue may have started with messages from before the deletion.
+        let restart_below = |topic: &str| match deletions.is_remade(topic) {
             true => i64::MAX,
             false => log_min,
         };
-        enter(self.queues, &mut self.recent, record, &[], anew_below)
+        enter(self.queues, &mut self.recent, record, &[], restart_below)
     }
 
     fn truncate(&mut self, end: PhysicalOffset) -> Result<(), StoreError> {

@@ -1,10 +1,11 @@
 //! The thread that fills consume queues (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
-//! It sleeps until the log grew, takes a batch of records, adds their entries to their queues, and then tells the
-//! listener, message by message, if anyone waits. Whoever appended little may do the same on its own thread
-//! ([`Dispatcher::dispatch_here`]): a lone message then reaches who waits for it without the wake of another thread.
+//! It sleeps until the log has grown, reads a batch of records and adds their entries to their queues. If consumers are
+//! waiting, it then passes each message to the listener. A thread that has appended only a few messages may dispatch
+//! them itself ([`Dispatcher::dispatch_here`]). Then a single message reaches a waiting consumer without waking another
+//! thread.
 //!
-//! Not here: what a queue does with an entry (`consume_queue`).
+//! Not here: how a queue stores an entry (`consume_queue`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering, fence};
@@ -24,44 +25,45 @@ use crate::gate::Gate;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::signal::Signal;
 
-/// Pause before something that failed is tried again.
+/// Pause before a failed batch is repeated.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Waits are ended by signals; this only bounds what a lost one could cost.
+/// Signals end all waits. This limit only matters if a signal is lost.
 const LONG: Duration = Duration::from_secs(3600);
 
-/// More bytes of the log than this are for the dispatch thread.
+/// If more bytes of the log than this are new, the dispatch thread handles them.
 const HERE_BYTES: i64 = 128 * 1024;
-/// Batches one after the other that are dispatched on a thread with other things to do.
+/// Number of batches that a sender's thread dispatches at most.
 const HERE_BATCHES: usize = 4;
 
-/// A message that consumers can read now.
+/// A message that consumers can read from now on.
 #[derive(Clone, Copy, Debug)]
 pub struct Dispatched<'a> {
     /// Its topic.
     pub topic: &'a str,
     /// Its queue.
     pub queue_id: i32,
-    /// The queue's maximum as this message made it: its own number plus one.
+    /// The new maximum offset of the queue: the offset of this message plus one.
     pub new_max_offset: QueueOffset,
     /// Hash of its tags, or its delivery time.
     pub tags_code: i64,
     /// When it was stored, ms.
     pub store_timestamp: i64,
-    /// Its property text as stored.
+    /// Its properties as stored.
     pub properties: &'a [u8],
 }
 
-/// Who wants to know of new messages: held pulls.
+/// Gets new messages, to answer held pulls.
 pub trait DispatchListener: Send + Sync {
-    /// Whether anyone waits at all; asked once a batch, after its entries are readable. Who begins to wait must look at
-    /// the queue's maximum after that, or may miss a message.
+    /// Whether any consumer is waiting. Called once per batch, after its entries are readable. A consumer that starts
+    /// to wait must check the maximum of its queue afterwards, or it may miss a message.
     fn is_waiting(&self) -> bool;
 
-    /// A message became readable. Called on the dispatch thread or a sender's: it must be quick.
+    /// Called for each message that became readable, on the dispatch thread or on a sender's thread, so it must be
+    /// quick.
     fn dispatched(&self, message: &Dispatched<'_>);
 
-    /// All messages of a batch were told: the point to wake who was found.
+    /// Called after all messages of a batch. Consumers that were found can be notified now.
     fn batch_end(&self) {}
 }
 
@@ -71,7 +73,7 @@ pub trait FilterBits: Send + Sync {
     fn bits_of(&self, record: &DispatchRecord<'_>, out: &mut Vec<u8>);
 }
 
-/// What is shared between the dispatch thread and everyone else.
+/// Fills the consume queues. Shared by the dispatch thread and senders' threads.
 pub struct Dispatcher {
     log: Arc<CommitLog>,
     queues: Arc<ConsumeQueues>,
@@ -83,7 +85,7 @@ pub struct Dispatcher {
     store_timestamp: AtomicI64,
     progress: Signal,
     stop: AtomicBool,
-    /// Whoever holds it dispatches; `position` changes under it only.
+    /// A thread must hold this lock to dispatch and to change `position`.
     pass: Mutex<Pass>,
     trouble: Mutex<Option<Arc<Refusal>>>,
 }
@@ -98,7 +100,7 @@ impl std::fmt::Debug for Dispatcher {
 }
 
 impl Dispatcher {
-    /// Goes on at the log's end: what recovery found is in the queues.
+    /// Starts at the end of the log, because recovery has already filled the queues up to there.
     pub(crate) fn new(
         log: Arc<CommitLog>,
         queues: Arc<ConsumeQueues>,
@@ -132,17 +134,17 @@ impl Dispatcher {
         }
     }
 
-    /// Who is told of new messages from now on.
+    /// Sets the listener for new messages.
     pub fn set_listener(&self, listener: Option<Arc<dyn DispatchListener>>) {
         *self.listener.write() = listener;
     }
 
-    /// Who computes the bits of extension units from now on.
+    /// Sets what computes the bloom filters of extension units.
     pub fn set_filter_bits(&self, bits: Option<Arc<dyn FilterBits>>) {
         *self.filter_bits.write() = bits;
     }
 
-    /// Records below are in their queues.
+    /// Records below this offset are in their queues.
     #[must_use]
     pub fn position(&self) -> PhysicalOffset {
         PhysicalOffset(self.position.load(Ordering::Acquire))
@@ -154,19 +156,19 @@ impl Dispatcher {
         self.store_timestamp.load(Ordering::Acquire)
     }
 
-    /// Told whenever [`Dispatcher::position`] grew.
+    /// Notified whenever [`Dispatcher::position`] has increased.
     #[must_use]
     pub fn progress(&self) -> &Signal {
         &self.progress
     }
 
-    /// Why it cannot go on right now, if it cannot. It tries again by itself.
+    /// Why no messages can be dispatched at present, if so. Dispatch is retried automatically.
     #[must_use]
     pub fn trouble(&self) -> Option<Arc<Refusal>> {
         self.trouble.lock().clone()
     }
 
-    /// Waits until all below `end` is in the queues, at most `limit`. Gives whether it is.
+    /// Waits until everything below `end` is in the queues. Returns false if it is not within `limit`.
     pub fn wait_for(&self, end: PhysicalOffset, limit: Duration) -> bool {
         self.progress
             .wait(limit, || self.position() >= end || self.is_stopped())
@@ -177,21 +179,21 @@ impl Dispatcher {
         self.stop.load(Ordering::Acquire)
     }
 
-    /// Ends the thread after the batch it is at.
+    /// Ends the thread after its present batch.
     pub(crate) fn stop(&self) {
         self.stop.store(true, Ordering::Release);
         self.log.grown().notify();
         self.progress.notify();
-        // Who dispatches here has ended too.
+        // Waits for a sender's thread that is dispatching.
         drop(self.pass.lock());
     }
 
-    /// Dispatches on this thread what was just appended, if it is little, and leaves it to the dispatch thread if it
-    /// is more or cannot be done. Whoever dispatches already does it too: this never waits for another thread.
+    /// Dispatches what was just appended on this thread, if it is little. Otherwise, or after an error, leaves it to
+    /// the dispatch thread. If another thread is dispatching, that thread does it: this call never waits.
     pub fn dispatch_here(&self) {
         for _ in 0..HERE_BATCHES {
-            // What was appended must be visible before the lock is looked at: who holds it looks at the log again
-            // after it has let go of it.
+            // The appended messages must be visible before this thread tries to lock. A thread that holds the lock
+            // checks the log again after releasing it.
             fence(Ordering::SeqCst);
             let Some(mut pass) = self.pass.try_lock() else {
                 return;
@@ -221,7 +223,7 @@ impl Dispatcher {
         self.log.dispatch_limit().get() > self.position.load(Ordering::Relaxed)
     }
 
-    /// The thread's work.
+    /// The loop of the thread.
     pub(crate) fn run(&self) {
         loop {
             self.log
@@ -242,7 +244,7 @@ impl Dispatcher {
             };
             match batch {
                 Ok(Batch::Until(end)) if end > before => self.set_trouble(None),
-                // The rest of a record is still to come.
+                // The rest of a record is still missing.
                 Ok(Batch::Until(_)) => {
                     let grown = || self.log.dispatch_limit() > limit || self.is_stopped();
                     self.log.grown().wait(LONG, grown);
@@ -265,14 +267,14 @@ impl Dispatcher {
         self.log.grown().wait(RETRY, || self.is_stopped());
     }
 
-    /// While messages cannot be dispatched no more are taken: nobody could read them.
+    /// While messages cannot be dispatched, the store refuses new ones, because no consumer could read them.
     fn set_trouble(&self, reason: Option<String>) {
         let mut trouble = self.trouble.lock();
         if trouble.as_ref().map(|t| &t.reason) == reason.as_ref() {
             return;
         }
         *trouble = reason.map(|reason| {
-            tracing::error!(reason, "messages cannot be dispatched; trying on");
+            tracing::error!(reason, "messages cannot be dispatched; retrying");
             let path = self.queues.folder().to_path_buf();
             Arc::new(Refusal {
                 path,
@@ -286,7 +288,7 @@ impl Dispatcher {
         self.gate.set_dispatch_trouble(trouble.clone());
     }
 
-    /// Dispatches one batch. After an error the batch is done again from its start: queues know what they have.
+    /// Dispatches one batch. After an error the same batch is repeated: queues ignore entries that they already have.
     fn batch(&self, pass: &mut Pass, from: i64, limit: i64) -> Result<Batch, StoreError> {
         let begun = Instant::now();
         let (mut timestamp, mut messages) = (0, 0);
@@ -311,9 +313,9 @@ impl Dispatcher {
         if let Ok(Batch::Until(to) | Batch::Stuck { at: to, .. }) = batch {
             self.advance(from, to, timestamp, messages);
             if messages > 0 {
-                self.tell(follower, from, to);
+                self.notify_listener(follower, from, to);
             }
-            // Those who wait for a message come first, the index behind them.
+            // Waiting consumers are notified before the index thread.
             self.progress.notify();
         }
         add(&self.log.counters.dispatch_batches, 1);
@@ -334,8 +336,8 @@ impl Dispatcher {
         self.position.store(to, Ordering::Release);
     }
 
-    /// Tells the listener of the messages in `[from, to)`.
-    fn tell(&self, follower: &mut Follower, from: i64, to: i64) {
+    /// Passes the messages in `[from, to)` to the listener.
+    fn notify_listener(&self, follower: &mut Follower, from: i64, to: i64) {
         let Some(listener) = self.listener.read().clone() else {
             return;
         };
@@ -343,7 +345,7 @@ impl Dispatcher {
             return;
         }
         follower.set_again(true);
-        let told = follower.batch(from, to, |record| {
+        let passed = follower.batch(from, to, |record| {
             if record.is_consumable() && !record.damaged {
                 listener.dispatched(&Dispatched {
                     topic: record.topic,
@@ -357,35 +359,35 @@ impl Dispatcher {
             Ok(())
         });
         follower.set_again(false);
-        if let Err(error) = told {
-            tracing::warn!(%error, "held pulls were not told of new messages; they find them when their time is over");
+        if let Err(error) = passed {
+            tracing::warn!(%error, "held pulls were not notified of new messages; they are answered when their time limit is over");
         }
         listener.batch_end();
     }
 }
 
-/// What is kept from batch to batch.
+/// State that is kept between batches.
 struct Pass {
     follower: Follower,
     recent: RecentQueues,
     bits: Vec<u8>,
 }
 
-/// Adds a record's entry to its queue. One that gave the record's number to an older one begins again with it, if its last
-/// record ends no later than `anew_below` says for the topic.
+/// Adds the entry of a record to its queue. If the queue already has another record with the same offset, the queue
+/// starts again with this record, provided that its last record ends at or before `restart_below(topic)`.
 pub(super) fn enter(
     queues: &ConsumeQueues,
     recent: &mut RecentQueues,
     record: &DispatchRecord<'_>,
     bits: &[u8],
-    anew_below: impl Fn(&str) -> i64,
+    restart_below: impl Fn(&str) -> i64,
 ) -> Result<(), StoreError> {
     loop {
         let queue = recent.find(queues, record.topic, record.queue_id);
         match queue.push(record, bits)? {
             Pushed::Added | Pushed::Present => {}
             Pushed::NumberTaken => {
-                if queue.begin_again_after(anew_below(record.topic))? {
+                if queue.begin_again_after(restart_below(record.topic))? {
                     continue;
                 }
             }
@@ -397,7 +399,7 @@ pub(super) fn enter(
                 "a record whose number in its queue cannot be right: it gets no entry"
             ),
             Pushed::Deleted => {
-                // Its files are gone; whoever deleted it may not have come to take it out of the table.
+                // The files of the queue are deleted, but it may still be in the table.
                 queues.leave_out(&Arc::clone(queue));
                 recent.forget();
                 continue;
@@ -407,20 +409,21 @@ pub(super) fn enter(
     }
 }
 
-/// Queues of the last records: the next one's is often among them, and is found here for less than in the table.
+/// Caches the queues of the last records, because the next record often belongs to one of them. Faster than the table
+/// of queues.
 #[derive(Debug, Default)]
 pub(super) struct RecentQueues {
     places: Vec<Option<Arc<ConsumeQueue>>>,
 }
 
 impl RecentQueues {
-    /// Eight bytes each: a broker with some thousand busy queues still finds most of them here.
+    /// With eight bytes for each place, this is enough for some thousand busy queues.
     const PLACES: usize = 4096;
 
-    /// The queue, made if there is none.
+    /// Returns the queue, and creates it if necessary.
     fn find(&mut self, queues: &ConsumeQueues, topic: &str, queue_id: i32) -> &Arc<ConsumeQueue> {
         self.places.resize(Self::PLACES, None);
-        // Topics of a broker differ at the end, queues by number.
+        // The names of a broker's topics differ mostly at their ends, and queues by their number.
         let ends = topic
             .bytes()
             .rev()
@@ -433,7 +436,7 @@ impl RecentQueues {
         place.insert(known.unwrap_or_else(|| queues.get_or_create(topic, queue_id)))
     }
 
-    /// A queue was deleted.
+    /// Clears the cache after a queue was deleted.
     fn forget(&mut self) {
         self.places.clear();
     }

@@ -1,6 +1,4 @@
-//! Records of the living log, one batch after the other.
-//!
-//! Not here: what is done with them.
+//! Reads the records of the open log in batches.
 
 use std::sync::Arc;
 
@@ -13,13 +11,14 @@ use crate::delay_level::DelayLevels;
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
+use crate::prefetch::prefetch;
 use crate::recent_records::RecentCursor;
 
-/// Bytes of the log in a batch: enough that one write a queue covers many entries, little enough that the bytes are
-/// still in a core's cache when they are looked at a second time.
+/// Bytes of the log in a batch: enough that one write to a queue covers many entries, but few enough that the bytes are
+/// still in the processor's cache when they are read again.
 const BATCH_BYTES: i64 = 256 * 1024;
 
-/// Walks the log from a position on.
+/// Reads the log from an offset on.
 #[derive(Debug)]
 pub(super) struct Follower {
     log: Arc<CommitLog>,
@@ -32,9 +31,9 @@ pub(super) struct Follower {
 /// How a batch ended.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Batch {
-    /// At this position; there may be more.
+    /// It ended at this offset. There may be more records.
     Until(i64),
-    /// Before something that is no record and is not known to be damaged: nobody may go on.
+    /// There is no record at this offset, and it is not known to be damaged. Dispatch cannot continue.
     Stuck { at: i64, reason: String },
 }
 
@@ -54,19 +53,20 @@ impl Follower {
         }
     }
 
-    /// From now on, whether the records ahead were followed before, by whomever.
+    /// Sets whether the following records were read before.
     pub(super) fn set_again(&mut self, again: bool) {
         self.scanner.set_again(again);
     }
 
-    /// Gives `take` the records of one batch from `from` on that end at or below `limit`. An error of `take` ends it.
+    /// Calls `take` for the records of one batch that start at `from` or later and end at or before `limit`. An error
+    /// of `take` ends the batch.
     pub(super) fn batch(
         &mut self,
         from: i64,
         limit: i64,
         mut take: impl FnMut(&DispatchRecord<'_>) -> Result<(), StoreError>,
     ) -> Result<Batch, StoreError> {
-        // Cleaning may have overtaken us.
+        // Old files may have been deleted meanwhile.
         let from = from.max(self.log.min_offset().get());
         self.scanner.seek(from);
         self.recent.seek(from);
@@ -76,7 +76,7 @@ impl Follower {
             if at >= end {
                 return Ok(Batch::Until(at));
             }
-            if let Some(end) = self.closed_part(at) {
+            if let Some(end) = self.range_without_records(at) {
                 self.scanner.seek(end);
                 continue;
             }
@@ -87,7 +87,7 @@ impl Follower {
             let next = match self.scanner.step(limit)? {
                 Step::CaughtUp => return Ok(Batch::Until(at)),
                 Step::EndOfFile => {
-                    // Of an end mark too a slave may have the begin only.
+                    // The slave may have received only a part of the end mark.
                     if self.scanner.position() > limit {
                         return Ok(Batch::Until(at));
                     }
@@ -120,7 +120,7 @@ impl Follower {
                     at + size as i64
                 }
                 Step::Nothing { reason, size } => {
-                    // A slave gets its bytes cut anywhere: the rest of a record may still come.
+                    // A slave's data can end anywhere in a record, and the rest will follow.
                     let cut = size.map_or(limit - at < MIN_RECORD_LEN as i64, |size| {
                         at + size as i64 > limit
                     });
@@ -137,8 +137,7 @@ impl Follower {
         }
     }
 
-    /// Gives `take` the record at `at` if it is one of those that were just appended and ends at or below `limit`; gives its
-    /// end.
+    /// If the record at `at` was just appended and ends at or before `limit`, passes it to `take` and returns its end.
     fn take_recent(
         &mut self,
         at: i64,
@@ -150,6 +149,9 @@ impl Follower {
         };
         if recent.end() > limit || self.damage.contains(PhysicalOffset(at)) {
             return Ok(None);
+        }
+        for next in self.recent.upcoming() {
+            prefetch(self.scanner.loaded(next.tail()));
         }
         let bytes = self.scanner.peek(at, recent.size())?;
         let Some(record) = recent.read(bytes) else {
@@ -167,8 +169,8 @@ impl Follower {
         Ok(Some(recent.end()))
     }
 
-    /// Where the part without records that holds `at` ends, if there is one: it may not even be readable.
-    fn closed_part(&self, at: i64) -> Option<i64> {
+    /// If `at` is in a damaged part without records, returns the end of the part. Such a part may be unreadable.
+    fn range_without_records(&self, at: i64) -> Option<i64> {
         let at = PhysicalOffset(at);
         if !self.damage.contains(at) {
             return None;
@@ -180,7 +182,7 @@ impl Follower {
         range.record.is_none().then_some(range.to.get())
     }
 
-    /// Where the known damage at `at` ends.
+    /// The end of the known damage at `at`.
     fn damage_end(&self, at: i64) -> Option<i64> {
         let at = PhysicalOffset(at);
         let ranges = self.damage.ranges();

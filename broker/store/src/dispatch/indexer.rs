@@ -1,7 +1,7 @@
-//! The thread that fills the index. It follows the dispatcher at its own pace, and after a crash or with an index
-//! that was lost it begins further back: nobody waits for it but queries, and those not for long.
+//! The thread that fills the index. It works independently of the dispatcher. After a crash, or if the index was lost,
+//! it starts further back. Only queries wait for it, and only for a short time.
 //!
-//! Not here: what the index does with a record (`index`).
+//! Not here: how the index stores a record (`index`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -18,13 +18,14 @@ use crate::index::Index;
 use crate::offset::PhysicalOffset;
 use crate::signal::Signal;
 
-/// Pause before something that failed is tried again.
+/// Pause before a failed batch is repeated.
 const RETRY: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(3600);
-/// Pause once all is indexed: what comes meanwhile is indexed together, and not every message wakes a thread.
+/// Pause when everything is indexed. Messages that arrive meanwhile are indexed together, so not every message wakes
+/// the thread.
 const REST: Duration = Duration::from_millis(2);
 
-/// What is shared between the index thread and everyone else.
+/// Fills the index on its own thread.
 #[derive(Debug)]
 pub struct Indexer {
     log: Arc<CommitLog>,
@@ -58,13 +59,13 @@ impl Indexer {
         }
     }
 
-    /// Records below are in the index.
+    /// Records below this offset are in the index.
     #[must_use]
     pub fn position(&self) -> PhysicalOffset {
         PhysicalOffset(self.position.load(Ordering::Acquire))
     }
 
-    /// Waits until all below `end` is in the index, at most `limit`. Gives whether it is.
+    /// Waits until everything below `end` is in the index. Returns false if it is not within `limit`.
     pub fn wait_for(&self, end: PhysicalOffset, limit: Duration) -> bool {
         self.progress
             .wait(limit, || self.position() >= end || self.is_stopped())
@@ -75,14 +76,14 @@ impl Indexer {
         self.stop.load(Ordering::Acquire)
     }
 
-    /// Ends the thread after the batch it is at.
+    /// Ends the thread after its present batch.
     pub(crate) fn stop(&self) {
         self.stop.store(true, Ordering::Release);
         self.dispatcher.progress().notify();
         self.progress.notify();
     }
 
-    /// The thread's work.
+    /// The loop of the thread.
     pub(crate) fn run(&self) {
         let (log, damage) = (Arc::clone(&self.log), Arc::clone(&self.damage));
         let mut follower = Follower::new(
@@ -109,7 +110,7 @@ impl Indexer {
                 }
                 Err(error) => {
                     if !std::mem::replace(&mut failing, true) {
-                        tracing::error!(%error, "the index cannot be written; queries by key miss newer messages. Trying on");
+                        tracing::error!(%error, "the index cannot be written; queries by key miss newer messages; retrying");
                     }
                     self.dispatcher.progress().wait(RETRY, || self.is_stopped());
                 }
@@ -129,8 +130,7 @@ impl Indexer {
         self.index.write_out()?;
         let to = match batch {
             Batch::Until(to) if to > from => to,
-            // The dispatcher came past this place, or it lies in a file that is missing: there is nothing in it for the
-            // index either.
+            // The dispatcher has already skipped this place, or its file is missing. So there is nothing to index here.
             Batch::Until(_) | Batch::Stuck { .. } => self
                 .log
                 .next_file_start(PhysicalOffset(from))

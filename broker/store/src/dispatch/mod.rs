@@ -1,15 +1,15 @@
-//! What follows the log: records become queue entries, and, behind that and never in its way, index entries.
+//! Adds an entry to consume queues and index for every new record of the log. The index never delays the queues.
 //!
 //! | module | what |
 //! |---|---|
-//! | `follower` | records of the log in batches, up to a limit; damage passed over |
-//! | [`dispatcher`] | the thread that fills consume queues and tells who waits for messages |
+//! | `follower` | reads records of the log in batches, up to a limit, and skips damaged parts |
+//! | [`dispatcher`] | the thread that fills consume queues and notifies consumers that wait for messages |
 //! | [`indexer`] | the thread that fills the index |
-//! | `checkpointer` | the thread that brings queues and index to disk and notes it in the checkpoint |
-//! | [`derived`] | the same during recovery, before there are threads |
+//! | `checkpointer` | the thread that writes queues and index to disk, and then the checkpoint |
+//! | [`derived`] | fills queues and index during recovery |
 //!
-//! Positions: `indexed ≤ dispatched ≤ CommitLog::dispatch_limit ≤ published`; asserted in `Dispatcher::advance` and
-//! `Indexer::run`.
+//! Positions: `indexed ≤ dispatched ≤ CommitLog::dispatch_limit ≤ published`. This is asserted in `Dispatcher::advance`
+//! and `Indexer::run`.
 
 pub(crate) mod checkpointer;
 pub mod derived;

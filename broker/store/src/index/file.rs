@@ -1,10 +1,10 @@
-//! One index file: hash slots, each the head of a chain of entries, newest first (`IndexFile` of RocketMQ 4.9.8).
+//! One index file. Each hash slot points to a chain of entries, newest first (`IndexFile` of RocketMQ 4.9.8).
 //!
-//! The file on disk changes in two ways. Entries are written as they come, behind the count that the header on disk
-//! still has. Slots and header follow at a flush, after the entries they speak of are on disk. So what the header
-//! counts is always there, and after a crash the slots are made again from the entries.
+//! New entries are written as they arrive, after those that the header on disk counts. Slots and header are written by
+//! a flush, after their entries are on disk. So all entries that the header counts exist, and after a crash the slots
+//! are computed again from the entries.
 //!
-//! Not here: which file a key goes to (`table`).
+//! Not here: which file a key belongs to (`table`).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use super::slots::Slots;
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
 
-/// Entries read at a time when walking through all of them.
+/// Number of entries read at a time when all are read.
 const BLOCK: usize = 3200;
 
 /// One index file.
@@ -35,13 +35,13 @@ struct State {
     /// Open while the file is written.
     file: Option<Arc<dyn DiskFile>>,
     slots: Slots,
-    /// Bytes of the last entries, not in the file yet.
+    /// The last entries, which are not in the file yet.
     pending: Vec<u8>,
     /// Whether header or slots differ from the file.
     changed: bool,
 }
 
-/// A time range and the most results wanted.
+/// Time range and maximum number of results of a query.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted {
     pub(super) begin: i64,
@@ -50,7 +50,7 @@ pub(super) struct Wanted {
 }
 
 impl IndexFile {
-    /// Makes a new file of full length (sparse).
+    /// Creates a sparse file with the full length.
     pub(super) fn create(
         path: PathBuf,
         geometry: Geometry,
@@ -74,7 +74,7 @@ impl IndexFile {
         })
     }
 
-    /// Takes in a file. A short one is lengthened, as 4.9.8 does.
+    /// Opens a file. One that is too short is extended, as 4.9.8 does.
     pub(super) fn open(
         path: PathBuf,
         geometry: Geometry,
@@ -110,7 +110,7 @@ impl IndexFile {
         move |source| StoreError::io(&self.path, operation, source)
     }
 
-    /// The file, opened if need be, and kept open if it is being written.
+    /// The open file. Stays open while the file is being written.
     fn opened(&self, state: &State) -> Result<Arc<dyn DiskFile>, StoreError> {
         match &state.file {
             Some(file) => Ok(Arc::clone(file)),
@@ -118,7 +118,7 @@ impl IndexFile {
         }
     }
 
-    /// Adds a key in memory. `false` if the file is full.
+    /// Adds a key in memory. Returns false if the file is full.
     pub(super) fn put(
         &self,
         key_hash: i32,
@@ -153,20 +153,21 @@ impl IndexFile {
         Ok(())
     }
 
-    /// Brings everything to disk: entries first, then slots and the header that counts them. A full file gives its
-    /// memory back. Returns the store time of the newest record that is on disk.
+    /// Writes everything to disk: entries first, then slots and header. Releases the memory of a full file. Returns the
+    /// store time of the newest record on disk.
     pub(super) fn flush(&self) -> Result<i64, StoreError> {
         let (file, header) = {
             let mut state = self.state.lock();
             if !state.changed {
-                // Nothing came since the last flush: the slots can be read again when something does.
+                // There are no new keys since the last flush, so the slots are dropped from memory. They are read again
+                // when needed.
                 state.slots.forget_clean();
                 return Ok(state.header.end_timestamp);
             }
             self.write_pending(&mut state)?;
             (self.opened(&state)?, state.header)
         };
-        // Keys that come while the disk works are left for the next flush.
+        // Keys that arrive during the sync are left for the next flush.
         file.sync_data().map_err(self.error("flush"))?;
         self.write_head(&*file, &header)?;
         file.sync_data().map_err(self.error("flush"))?;
@@ -187,8 +188,8 @@ impl IndexFile {
         Ok(())
     }
 
-    /// Makes the slots again from the entries. `false` if the entries contradict each other: then the file is of no
-    /// use.
+    /// Computes the slots from the entries. Returns false if the entries contradict each other; then the file is
+    /// useless.
     pub(super) fn rebuild_slots(&self) -> Result<bool, StoreError> {
         let mut state = self.state.lock();
         let file = self.opened(&state)?;
@@ -221,7 +222,7 @@ impl IndexFile {
         Ok(used == state.header.slots_used)
     }
 
-    /// How many entries at the end belong to the record at `physical`.
+    /// Number of entries at the end of the file that belong to the record at `physical`.
     pub(super) fn entries_at_end_of(&self, physical: i64) -> Result<u32, StoreError> {
         let state = self.state.lock();
         let file = self.opened(&state)?;
@@ -270,7 +271,7 @@ impl IndexFile {
             if entry.key_hash == key_hash && (wanted.begin..=wanted.end).contains(&time) {
                 found.push(entry.physical);
             }
-            // A chain goes to smaller numbers; anything else is damage and might never end.
+            // Previous entries always have smaller numbers. Anything else is damage and could cause an endless loop.
             match u32::try_from(entry.previous) {
                 Ok(previous) if previous < number && time >= wanted.begin => number = previous,
                 _ => break,
@@ -307,8 +308,8 @@ impl State {
         let header = &mut self.header;
         let slot = self.slots.get_mut(geometry.slot_of(key_hash), file)?;
         let previous = if *slot > header.count { 0 } else { *slot };
-        // In a file that follows another, the first entry's time counts from that one's end, and the begin is set
-        // after: so the first times read are a little late. 4.9.8 does the same.
+        // In a file that follows another one, the time of the first entry counts from the end of the previous file, and
+        // the start time is set afterwards. So this entry seems to be a little later than it is. 4.9.8 does the same.
         let seconds = if header.begin_timestamp > 0 {
             (timestamp.saturating_sub(header.begin_timestamp) / 1000).clamp(0, i64::from(i32::MAX))
                 as i32

@@ -1,7 +1,7 @@
-//! The bytes of an index file (`IndexHeader` of RocketMQ 4.9.8): a header of 40 bytes, slots of 4, entries of 20, all
-//! big-endian.
+//! The format of an index file (`IndexHeader` of RocketMQ 4.9.8): a header of 40 bytes, slots of 4 bytes and entries of
+//! 20 bytes, all big-endian.
 //!
-//! Not here: how a chain is built or walked (`file`).
+//! Not here: chains of entries (`file`).
 
 /// Bytes of the header.
 pub(super) const HEADER_LEN: usize = 40;
@@ -10,12 +10,12 @@ pub(super) const SLOT_LEN: u64 = 4;
 /// Bytes of an entry.
 pub(super) const ENTRY_LEN: usize = 20;
 
-/// Numbers of slots and entries of a file. Needed to read it, and not stored in it.
+/// Number of slots and entries of a file. The file does not contain these numbers, but they are needed to read it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Geometry {
     /// `maxHashSlotNum`.
     pub(super) slots: u32,
-    /// `maxIndexNum`; one less are used, as entry 0 never is.
+    /// `maxIndexNum`. Entry 0 is never used.
     pub(super) entries: u32,
 }
 
@@ -37,7 +37,7 @@ impl Geometry {
     }
 }
 
-/// What a file says about itself.
+/// The header of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) begin_timestamp: i64,
@@ -50,7 +50,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// The header of a file that follows one ending at `timestamp` and `physical` (0 and 0: the first file).
+    /// The header of a file whose predecessor ends at `timestamp` and `physical`; both are 0 for the first file.
     pub(super) fn following(timestamp: i64, physical: i64) -> Self {
         Self {
             begin_timestamp: timestamp,
@@ -102,14 +102,14 @@ impl Header {
     }
 }
 
-/// One key of one record.
+/// Entry for one key of one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) key_hash: i32,
     pub(super) physical: i64,
     /// Seconds after the header's begin time.
     pub(super) seconds: i32,
-    /// The entry before in the same slot; 0 if none.
+    /// The previous entry of the same slot; 0 if there is none.
     pub(super) previous: i32,
 }
 
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn header_and_entry_survive_their_bytes_and_the_default_file_has_the_known_length() {
+    fn header_and_entry_can_be_encoded_and_decoded_and_the_default_file_has_the_length_of_4_9_8() {
         let geometry = Geometry {
             slots: 5_000_000,
             entries: 20_000_000,

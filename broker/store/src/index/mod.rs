@@ -1,15 +1,14 @@
-//! The index: hash files from which messages are found by key and time (`IndexFile` of RocketMQ 4.9.8), read and
-//! written as 4.9.8 reads and writes them.
+//! The index: hash files that find messages by key and time (`IndexFile` of RocketMQ 4.9.8), in the format of 4.9.8.
 //!
 //! | module | what |
 //! |---|---|
-//! | [`table`] | all files; which record goes where; queries |
+//! | [`table`] | all files: adding records, queries |
 //! | `file` | one file: chains of entries |
-//! | `slots` | the slots of the file being written |
-//! | `layout` | the bytes |
-//! | `walk` | the entries one after the other, for tools |
+//! | `slots` | the slots of the file that is being written |
+//! | `layout` | the format |
+//! | `walk` | reads all entries of a file, for tools |
 //!
-//! Not here: the thread that follows the log (`dispatch`), reading the records found (`read`).
+//! Not here: the thread that follows the log (`dispatch`), and reading the records that were found (`read`).
 
 mod file;
 mod layout;

@@ -1,14 +1,14 @@
-//! The slots of the index file that is being written, in memory by pages of 4 KiB: pages are read when first needed
-//! and written when the file is flushed, so that adding a key costs no system call.
+//! The slots of the index file that is being written, in pages of 4 KiB. Pages are read when they are first needed and
+//! written when the file is flushed, so that adding a key needs no system call.
 //!
-//! Not here: chains (`file`).
+//! Not here: chains of entries (`file`).
 
 use std::io;
 
 use super::layout::{Geometry, SLOT_LEN};
 use crate::io::DiskFile;
 
-/// Slots of a page.
+/// Number of slots in a page.
 const PAGE: usize = 1024;
 
 #[derive(Debug)]
@@ -17,7 +17,7 @@ struct Page {
     dirty: bool,
 }
 
-/// Slots with their changes.
+/// Slots with their unwritten changes.
 #[derive(Debug)]
 pub(super) struct Slots {
     geometry: Geometry,
@@ -33,7 +33,7 @@ impl Slots {
         }
     }
 
-    /// A slot's content, without keeping its page.
+    /// The value of a slot. Does not keep its page in memory.
     pub(super) fn get(&self, slot: u32, file: &dyn DiskFile) -> io::Result<u32> {
         if let Some(Some(page)) = self.pages.get(slot as usize / PAGE) {
             return Ok(page.slots[slot as usize % PAGE]);
@@ -43,7 +43,7 @@ impl Slots {
         Ok(u32::from_be_bytes(bytes))
     }
 
-    /// A slot to change.
+    /// The value of a slot, for changing it.
     pub(super) fn get_mut(&mut self, slot: u32, file: &dyn DiskFile) -> io::Result<&mut u32> {
         let (number, at) = (slot as usize / PAGE, slot as usize % PAGE);
         let place = self
@@ -61,7 +61,7 @@ impl Slots {
         Ok(&mut page.slots[at])
     }
 
-    /// Takes all slots as empty, whatever the file says.
+    /// Sets all slots to empty.
     pub(super) fn reset(&mut self) {
         for page in &mut self.pages {
             *page = Some(Page {
@@ -71,7 +71,7 @@ impl Slots {
         }
     }
 
-    /// Writes the changed pages, neighbours together.
+    /// Writes the changed pages. Adjacent pages are written together.
     pub(super) fn write_out(&mut self, file: &dyn DiskFile) -> io::Result<()> {
         let mut bytes = Vec::new();
         let mut first = 0;
@@ -103,7 +103,7 @@ impl Slots {
         Ok(())
     }
 
-    /// Gives back the memory of pages without changes.
+    /// Releases the memory of unchanged pages.
     pub(super) fn forget_clean(&mut self) {
         for page in &mut self.pages {
             if page.as_ref().is_some_and(|p| !p.dirty) {

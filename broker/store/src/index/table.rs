@@ -1,8 +1,8 @@
 //! All index files of a store.
 //!
-//! One thread at a time adds records ([`Index::put`] takes them in the order of the log); any thread may query.
+//! Only one thread at a time may add records ([`Index::put`]), in log order. Any thread may query.
 //!
-//! Not here: what happens inside a file (`file`).
+//! Not here: the content of a file (`file`).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use crate::io::Disk;
 /// Transaction bits of a record that was rolled back.
 const ROLLBACK: i32 = 0xC;
 
-/// What a query found in the index. The keys are not compared, only their hashes.
+/// Result of a query. Only the hashes of the keys were compared.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// Where the records begin, newest first as long as one file is enough.
+    /// Offsets of the records in the log. Newest first, if they are all in one file.
     pub physical_offsets: Vec<i64>,
     /// Store time of the newest record in the index.
     pub last_update_timestamp: i64,
-    /// Where it begins.
+    /// Its offset in the log.
     pub last_update_physical: i64,
 }
 
@@ -45,7 +45,7 @@ pub struct Index {
     resume: Mutex<Resume>,
 }
 
-/// The last record in the index when it was opened may have been added in part.
+/// When the index is opened, some keys of its last record may be missing.
 #[derive(Debug, Clone, Copy, Default)]
 struct Resume {
     physical: i64,
@@ -53,7 +53,7 @@ struct Resume {
 }
 
 impl Index {
-    /// Without files yet; touches nothing on disk.
+    /// An index without files. Does not access the disk.
     pub fn new(config: &StoreConfig, disk: Arc<dyn Disk>) -> Self {
         Self {
             folder: config.store_path_root_dir.join("index"),
@@ -67,8 +67,8 @@ impl Index {
         }
     }
 
-    /// Takes in the files on disk. After an unclean stop only those are kept whose newest record is not newer than
-    /// `flushed_timestamp`, the checkpoint's word on what was flushed; the records of the others are to be added again.
+    /// Loads the files from disk. After an unclean stop, drops those with records newer than `flushed_timestamp`, which
+    /// is the checkpoint's time of the last flush. Their records must be added again.
     ///
     /// # Errors
     /// When the disk fails.
@@ -106,7 +106,7 @@ impl Index {
         self.find_resume()
     }
 
-    /// Forgets the files that know of records at or after `physical`, the new end of the log.
+    /// Drops the files that contain records at or after `physical`, the new end of the log.
     ///
     /// # Errors
     /// When the disk fails.
@@ -115,7 +115,7 @@ impl Index {
         self.find_resume()
     }
 
-    /// Deletes the files from the first that is `unwanted` on.
+    /// Deletes the first file that is `unwanted` and all later ones.
     fn drop_from(&self, unwanted: impl Fn(&Header) -> bool) -> Result<(), StoreError> {
         let keep = self
             .files
@@ -162,12 +162,12 @@ impl Index {
         self.files.read().last().map(Arc::clone)
     }
 
-    /// Where the record begins from which on records are to be added; 0 without files.
+    /// Offset of the first record that must be added; 0 without files.
     pub fn needed_from(&self) -> i64 {
         self.last().map_or(0, |last| last.header().end_physical)
     }
 
-    /// Adds the keys of a record. Records that are in the index already change nothing. After an error the call may be
+    /// Adds the keys of a record. Records that are already in the index are ignored. After an error the call may be
     /// repeated.
     ///
     /// # Errors
@@ -216,8 +216,7 @@ impl Index {
         self.last().map_or(Ok(()), |last| last.write_entries())
     }
 
-    /// Brings the index to disk. Returns the store time of the newest record that is there now: what the checkpoint may
-    /// say.
+    /// Writes the index to disk. Returns the store time of the newest record on disk, for the checkpoint.
     ///
     /// # Errors
     /// When the disk fails.
@@ -251,7 +250,7 @@ impl Index {
         Ok(file)
     }
 
-    /// The local time to the millisecond, or the next one that sorts behind the files there are.
+    /// The local time in milliseconds, or a later one if a file with this or a later name exists.
     fn unused_name(&self) -> PathBuf {
         let now = Timestamp::now().to_zoned(time_zone::local());
         let now = now.strftime("%Y%m%d%H%M%S%3f").to_string();
@@ -265,8 +264,8 @@ impl Index {
         self.folder.join(format!("{number:017}"))
     }
 
-    /// The newest `max` records of a topic whose key hashes as `key` and whose store time lies between `begin` and
-    /// `end`, to the second.
+    /// The newest `max` records of a topic whose key has the same hash as `key` and whose store time is between `begin`
+    /// and `end`, to the second.
     ///
     /// # Errors
     /// When the disk fails.
@@ -298,7 +297,7 @@ impl Index {
         Ok(found)
     }
 
-    /// Deletes the files all of whose records lie below `log_min`, never the last. Returns how many.
+    /// Deletes the files that only contain records below `log_min`, but never the last file. Returns how many.
     ///
     /// # Errors
     /// When the disk fails.

@@ -1,4 +1,4 @@
-//! The index as a whole: 4.9.8's files answer as it answered, and equal records give equal bytes.
+//! The index as a whole: files of 4.9.8 give the same answers as there, and the same records give the same bytes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ fn check_queries(index: &Index, manifest: &Value) {
     }
 }
 
-/// Records found, each once: what 4.9.8 adds again after a crash it finds twice.
+/// The records found, each once. 4.9.8 finds records twice that it added again after a crash.
 fn rows_or_none(list: &Value) -> Vec<i64> {
     let mut found: Vec<i64> = list
         .as_array()
@@ -89,7 +89,7 @@ fn assert_same_files(golden: &Path, ours: &Path) {
 }
 
 #[test]
-fn recorded_files_answer_as_java() {
+fn recorded_files_give_the_recorded_answers() {
     for name in ["clean", "cqext"] {
         let golden = GoldenStore::unpack(name);
         let index = empty(&golden.config(), &golden.root());
@@ -110,7 +110,7 @@ fn the_same_records_give_the_recorded_bytes_and_answers() {
         index.flush().unwrap();
         check_queries(&index, &golden.manifest);
         assert_same_files(&golden.root(), folder.path());
-        // Putting them again changes nothing.
+        // Adding them again changes nothing.
         put_all(&index, &records);
         index.flush().unwrap();
         assert_same_files(&golden.root(), folder.path());
@@ -118,11 +118,11 @@ fn the_same_records_give_the_recorded_bytes_and_answers() {
 }
 
 #[test]
-fn an_index_goes_on_after_any_record_without_doubles_or_gaps() {
+fn an_index_continues_after_any_record_without_duplicates_or_gaps() {
     let golden = GoldenStore::unpack("clean");
     let records = golden.records();
     let folder = tempfile::tempdir().unwrap();
-    // Each time a stop, and a start that gives the last records again.
+    // Each step is a start that adds the last records again, and a stop.
     for (i, end) in (0..records.len())
         .step_by(9)
         .chain([records.len()])
@@ -138,7 +138,7 @@ fn an_index_goes_on_after_any_record_without_doubles_or_gaps() {
 }
 
 #[test]
-fn what_was_not_flushed_is_dropped_after_a_crash_and_comes_back_from_the_log() {
+fn unflushed_files_are_dropped_after_a_crash_and_made_again_from_the_log() {
     let golden = GoldenStore::unpack("killed");
     let checkpoint = std::fs::read(golden.root().join("checkpoint")).unwrap();
     let flushed = i64::from_be_bytes(checkpoint[16..24].try_into().unwrap());
@@ -152,7 +152,7 @@ fn what_was_not_flushed_is_dropped_after_a_crash_and_comes_back_from_the_log() {
 }
 
 #[test]
-fn a_torn_file_is_not_believed() {
+fn a_damaged_file_is_made_again_after_a_crash() {
     let golden = GoldenStore::unpack("clean");
     let last = files(&golden.root()).pop().unwrap();
     let mut bytes = std::fs::read(&last).unwrap();
@@ -183,7 +183,7 @@ fn cleaning_and_truncation_follow_the_log() {
 }
 
 #[test]
-fn keys_are_pieces_between_single_blanks() {
+fn keys_are_separated_by_spaces() {
     let folder = tempfile::tempdir().unwrap();
     let mut config = StoreConfig::new(folder.path());
     (config.max_hash_slot_num, config.max_index_num) = (50, 100);
@@ -220,7 +220,7 @@ fn keys_are_pieces_between_single_blanks() {
     record.sys_flag = 0xC;
     index.put(&record).unwrap();
     assert_eq!(query("u"), [70], "a rolled-back record is not indexed");
-    // Hashes collide and keys are not compared, as in 4.9.8: the client compares.
+    // Only hashes are compared, as in 4.9.8. The client compares the keys.
     (record.sys_flag, record.keys) = (0x4, "AaAa");
     index.put(&record).unwrap();
     assert_eq!(query("BBBB"), [170]);

@@ -1,13 +1,13 @@
-//! The entries of an index file one after the other, for tools that read a store without opening it.
+//! Reads all entries of an index file in order, for tools that read a store without opening it.
 
 use std::path::{Path, PathBuf};
 
 use super::layout::{ENTRY_LEN, Entry, Geometry, HEADER_LEN, Header, SLOT_LEN};
 use crate::error::StoreError;
 
-/// Entries read at a time.
+/// Number of entries read at a time.
 const BLOCK: u32 = 1_000;
-/// Entries that are looked at to find out the sizes of a file.
+/// Number of entries that are checked to find out the sizes of a file.
 const LOOK: u32 = 256;
 
 /// One entry.
@@ -18,10 +18,10 @@ pub(crate) struct IndexPlace {
     pub(crate) physical: i64,
 }
 
-/// Reads bytes of a file: path, offset, most bytes.
+/// Reads a part of a file: path, offset, maximum length.
 pub(crate) type Read<'a> = &'a dyn Fn(&Path, u64, usize) -> Result<Vec<u8>, StoreError>;
 
-/// Walks the entries that the header counts.
+/// Reads the entries that the header counts.
 #[derive(Debug)]
 pub(crate) struct IndexEntries {
     path: PathBuf,
@@ -30,7 +30,7 @@ pub(crate) struct IndexEntries {
     next: u32,
     block: Vec<u8>,
     block_from: u32,
-    /// The newest entry of each chain so far.
+    /// The newest entry of each chain, among those read so far.
     heads: Vec<u32>,
     fault: Option<String>,
 }
@@ -109,7 +109,8 @@ impl IndexEntries {
         }))
     }
 
-    /// What is wrong with the file by itself, after its last entry; `slots`: they are looked at too.
+    /// Called after the last entry. Returns what is wrong inside the file, if anything. With `slots`, the slots are
+    /// checked too.
     pub(crate) fn fault(
         &mut self,
         slots: bool,
@@ -139,9 +140,9 @@ impl IndexEntries {
     }
 }
 
-/// RocketMQ's numbers of slots and entries.
+/// RocketMQ's default numbers of slots and entries.
 const DEFAULT_SIZES: (u32, u32) = (5_000_000, 20_000_000);
-/// Longer files than this are not searched for other numbers.
+/// For longer files, no other numbers are tried.
 const SEARCHED: u64 = 256 << 20;
 
 /// Length of a file with these numbers of slots and entries.
@@ -149,7 +150,7 @@ pub(crate) fn index_len((slots, entries): (u32, u32)) -> u64 {
     Geometry { slots, entries }.file_len()
 }
 
-/// Numbers of slots and entries of a file of this length; `None` where they cannot be told.
+/// The numbers of slots and entries of a file with this length; `None` if they cannot be determined.
 pub(crate) fn find_index_sizes(
     len: u64,
     read: impl FnOnce() -> Option<Vec<u8>>,
@@ -162,8 +163,8 @@ pub(crate) fn find_index_sizes(
         .flatten()
 }
 
-/// Finds out numbers of slots and entries, which stand nowhere: those with which header, slots and entries of a whole
-/// file agree. `None` for a file without entries.
+/// Finds the numbers of slots and entries with which header, slots and entries of a file are consistent. `None` for a
+/// file without entries.
 fn infer_geometry(bytes: &[u8]) -> Option<(u32, u32)> {
     let len = bytes.len() as u64;
     let most = u32::try_from(len / SLOT_LEN).ok()?;
@@ -205,7 +206,7 @@ fn agrees(bytes: &[u8], head: &[u8; HEADER_LEN], geometry: Geometry) -> bool {
         };
         let forward = entry.physical >= before && entry.physical <= header.end_physical;
         before = entry.physical;
-        // Chains are newest first: a slot names this entry or a later one.
+        // Chains start with the newest entry, so the slot contains this entry or a later one.
         forward
             && entry.key_hash >= 0
             && u32::try_from(entry.previous).is_ok_and(|previous| previous < number)

@@ -1,8 +1,8 @@
-//! The disk as the store sees it: files, folders, and mapped regions. Two of them exist: [`RealDisk`], and
-//! [`SimulatedDisk`], whose power can be cut so that the real append and recovery code is tested against it.
+//! The disk as seen by the store: files, folders and mapped regions. There are two implementations: [`RealDisk`], and
+//! [`SimulatedDisk`], whose power can be cut to test the real code for appends and recovery.
 //!
-//! What a disk promises: bytes written are kept once [`DiskFile::sync_data`] returned, and only then; a file's name is
-//! kept once [`Disk::sync_folder`] returned. Between the two anything may happen to the 512-byte sectors written.
+//! A disk only promises this: written bytes are kept after [`DiskFile::sync_data`] has returned, and the name of a file
+//! after [`Disk::sync_folder`] has returned. Before that, any of the written 512-byte sectors may be lost.
 
 mod real;
 mod simulated;
@@ -20,7 +20,7 @@ pub use simulated::{Operation, SimulatedDisk};
 
 use crate::region::Region;
 
-/// Zeros are written in pieces of this many bytes, which stay in the processor's caches.
+/// Zeros are written in pieces of this size, which fits into the processor's caches.
 pub(crate) const ZEROS_LEN: usize = 64 * 1024;
 
 /// Writes zeros to a range, [`ZEROS_LEN`] bytes at a time.
@@ -51,14 +51,14 @@ pub struct FolderEntry {
     pub is_folder: bool,
 }
 
-/// Space of the file system that holds a path.
+/// Space on the file system of a path.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
-    /// All bytes.
+    /// Total bytes.
     pub total: u64,
     /// Bytes free for root.
     pub free: u64,
-    /// Bytes free for everyone.
+    /// Bytes free for other users.
     pub usable: u64,
 }
 
@@ -70,52 +70,52 @@ pub trait Disk: Debug + Send + Sync {
     /// The system's.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Creates a file, or opens and keeps the one that is there. The folder must exist.
+    /// Creates a file, or opens the existing one without changing it. The folder must exist.
     ///
     /// # Errors
     /// The system's.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Entries of a folder in ascending order of their names; nothing if there is no such folder.
+    /// Entries of a folder, sorted by name; empty if the folder does not exist.
     ///
     /// # Errors
     /// The system's.
     fn list(&self, folder: &Path) -> io::Result<Vec<FolderEntry>>;
 
-    /// Whether a file or folder is there.
+    /// Whether a file or folder exists.
     fn exists(&self, path: &Path) -> bool;
 
-    /// Makes a folder and those above it.
+    /// Creates a folder and its parents.
     ///
     /// # Errors
     /// The system's.
     fn create_folder(&self, folder: &Path) -> io::Result<()>;
 
-    /// Removes a file's name; its bytes live on while it is open. Nothing there is no error.
+    /// Deletes a file. Its bytes stay available while it is open. A missing file is no error.
     ///
     /// # Errors
     /// The system's.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes an empty folder. Nothing there is no error.
+    /// Deletes an empty folder. A missing folder is no error.
     ///
     /// # Errors
     /// The system's.
     fn remove_folder(&self, folder: &Path) -> io::Result<()>;
 
-    /// Gives a file another name, replacing what had it.
+    /// Renames a file, replacing an existing one.
     ///
     /// # Errors
     /// The system's.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Makes the names in a folder durable.
+    /// Syncs the names in a folder.
     ///
     /// # Errors
     /// The system's.
     fn sync_folder(&self, folder: &Path) -> io::Result<()>;
 
-    /// Makes everything durable that was written to the file system of `folder`, names included.
+    /// Syncs everything that was written to the file system of `folder`, including names.
     ///
     /// # Errors
     /// The system's.
@@ -127,21 +127,21 @@ pub trait Disk: Debug + Send + Sync {
     /// The system's.
     fn space(&self, path: &Path) -> io::Result<Space>;
 
-    /// Another one after each start of the machine, which loses the page cache; empty if that cannot be told.
+    /// An id that changes with each start of the machine, which loses the page cache; empty if it is unknown.
     fn boot_id(&self) -> String {
         let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
         id.unwrap_or_default().trim().to_owned()
     }
 
-    /// Takes the exclusive lock of a store: the byte range a 4.9.8 broker locks too. `WouldBlock` if someone has it. The
-    /// lock goes with the returned value.
+    /// Takes the exclusive lock of a store, on the same bytes as a 4.9.8 broker. `WouldBlock` if another process has
+    /// it. Dropping the returned value releases the lock.
     ///
     /// # Errors
     /// The system's.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
 }
 
-/// One open file. All offsets are absolute; no position is kept.
+/// An open file. All offsets are absolute.
 #[allow(
     clippy::len_without_is_empty,
     reason = "a length that has to be asked for, and may fail"
@@ -153,33 +153,33 @@ pub trait DiskFile: Debug + Send + Sync {
     /// The system's.
     fn len(&self) -> io::Result<u64>;
 
-    /// Cuts or extends (with a hole).
+    /// Truncates the file, or extends it with a hole.
     ///
     /// # Errors
     /// The system's.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
-    /// Reserves blocks for a range, extending the file; bytes that were not written read as zeros. A full disk is an
-    /// error here, and never later in this range.
+    /// Reserves blocks for a range and extends the file if necessary. Bytes that were never written read as zeros. A
+    /// full disk is reported here, and never by later writes to this range.
     ///
     /// # Errors
     /// The system's.
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()>;
 
-    /// Makes a range read as zeros, keeping its blocks reserved and the length.
+    /// Fills a range with zeros. Keeps its reserved blocks and the length of the file.
     ///
     /// # Errors
     /// The system's.
     fn zero(&self, offset: u64, len: u64) -> io::Result<()>;
 
-    /// Reads at most `buffer.len()` bytes; fewer only at the end of the file.
+    /// Reads up to `buffer.len()` bytes. Returns fewer only at the end of the file.
     ///
     /// # Errors
     /// The system's, `EIO` among them.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Like [`DiskFile::read_at`], but only what needs no waiting for the disk: `WouldBlock` if nothing does, and where
-    /// that cannot be told from the end of the file.
+    /// As [`DiskFile::read_at`], but only reads bytes that are available without waiting for the disk. Returns
+    /// `WouldBlock` if there are none, or if this cannot be distinguished from the end of the file.
     ///
     /// # Errors
     /// The system's.
@@ -191,19 +191,19 @@ pub trait DiskFile: Debug + Send + Sync {
     /// The system's.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Makes what was written, and the length, durable (fdatasync).
+    /// Syncs the written bytes and the length (fdatasync).
     ///
     /// # Errors
-    /// The system's. After one nothing is known about what is on disk.
+    /// The system's. After an error it is unknown what is on disk.
     fn sync_data(&self) -> io::Result<()>;
 
-    /// When it was last written to.
+    /// When the file was last written to.
     ///
     /// # Errors
     /// The system's.
     fn modified(&self) -> io::Result<SystemTime>;
 
-    /// The whole file as memory, of which the first `published` bytes are final. A file is mapped at most once at a time.
+    /// Maps the whole file. Its first `published` bytes will not change. A file may only be mapped once at a time.
     ///
     /// # Errors
     /// The system's.

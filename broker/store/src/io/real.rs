@@ -1,4 +1,4 @@
-//! The disk of the machine.
+//! The real disk.
 
 use std::any::Any;
 use std::collections::HashSet;
@@ -17,9 +17,9 @@ use rustix::process::{Flock, FlockType};
 use super::{Disk, DiskFile, FolderEntry, Space, write_zeros};
 use crate::region::{Region, map_copy, map_file};
 
-/// File systems that write to the blocks that a file has, so that a write to an allocated file never needs more: ext2 to
-/// ext4, XFS, tmpfs. btrfs, ZFS and bcachefs take new blocks for each write. What is behind FUSE, overlayfs or a network is
-/// not known.
+/// File systems that write in place, so that a write to allocated blocks never needs new ones: ext2 to ext4, XFS,
+/// tmpfs. btrfs, ZFS and bcachefs use new blocks for each write. For FUSE, overlayfs and network file systems this is
+/// unknown.
 const WRITES_IN_PLACE: [u64; 3] = [0xEF53, 0x5846_5342, 0x0102_1994];
 
 /// The file systems of this machine.
@@ -102,8 +102,8 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>> {
-        // A record lock belongs to the process and is lost when the process closes *any* descriptor of the file. So
-        // a second store of this process must be kept away before it opens the file.
+        // A record lock belongs to the process, which loses it when it closes *any* descriptor of the file. So a second
+        // store in this process must be refused before it opens the file.
         let folder = path
             .parent()
             .map_or_else(|| Ok(PathBuf::from(".")), fs::canonicalize)?;
@@ -126,14 +126,14 @@ impl Disk for RealDisk {
     }
 }
 
-/// Opens a file that stays as it is: whatever would change it is an error.
+/// Opens a file for reading only. Writing to it is an error.
 pub(crate) fn open_for_reading(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
     Ok(Arc::new(RealFile(File::open(path)?)))
 }
 
-/// Whether a broker, in this process or another, has the store with this `lock` file open. Changes nothing.
+/// Whether a broker, in this process or another one, has opened the store with this `lock` file. Changes nothing.
 pub(crate) fn is_in_use(lock: &Path) -> io::Result<bool> {
-    // Closing any descriptor of it would end a lock that this process has.
+    // Closing a descriptor of the file would release a lock that this process holds.
     if OpenHere::has(lock) {
         return Ok(true);
     }
@@ -152,7 +152,7 @@ fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Lock files that this process has open.
+/// Lock files that are open in this process.
 static OPEN_HERE: Mutex<Option<HashSet<PathBuf>>> = Mutex::new(None);
 
 struct OpenHere(PathBuf);
@@ -201,7 +201,7 @@ impl DiskFile for RealFile {
 
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
         match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), offset, len) {
-            // The file system cannot reserve: writing zeros behind the end does.
+            // This file system cannot reserve blocks, so zeros are written after the end of the file.
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
                 let end = offset.saturating_add(len);
                 let from = self.len()?.max(offset);
@@ -250,11 +250,12 @@ impl DiskFile for RealFile {
             offset,
             ReadWriteFlags::NOWAIT,
         ) {
-            // Not every file system can tell; what cannot is read where waiting is allowed.
+            // Not every file system supports this. Then the bytes must be read where waiting is allowed.
             Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
                 Err(io::ErrorKind::WouldBlock.into())
             }
-            // Linux 5.9 and 5.10 may say so before the end of the file. Where it ends is found out where waiting is allowed.
+            // Linux 5.9 and 5.10 may return 0 before the end of the file. A read that may wait finds out whether it is
+            // the end.
             Ok(0) if !buffer.is_empty() => Err(io::ErrorKind::WouldBlock.into()),
             result => Ok(result?),
         }
@@ -278,11 +279,12 @@ impl DiskFile for RealFile {
         if WRITES_IN_PLACE.contains(&(rustix::fs::fstatfs(&self.0)?.f_type as u64)) {
             return Ok(Region::new(map_file(&self.0, len)?, published));
         }
-        static TOLD: Once = Once::new();
-        TOLD.call_once(|| {
+        static LOGGED: Once = Once::new();
+        LOGGED.call_once(|| {
             tracing::info!("the commit log's file system may need new blocks for each write: messages are written by system calls, which is a little slower than on ext4 or XFS");
         });
-        // Where files cannot be mapped for all, reads of the mapping would not show what is written.
+        // On file systems that do not support shared mappings, a private mapping would not show what is written to the
+        // file. So this fails there.
         drop(map_file(&self.0, len)?);
         let file = self.0.try_clone()?;
         let save = move |bytes: &[u8], at: usize| file.write_all_at(bytes, at as u64);
@@ -295,9 +297,9 @@ impl DiskFile for RealFile {
 mod tests {
     use super::*;
 
-    /// At the end the system gives the 0 that Linux 5.9 and 5.10 may give anywhere.
+    /// At the end of a file the system returns the same 0 that Linux 5.9 and 5.10 may return anywhere.
     #[test]
-    fn a_read_that_must_not_wait_takes_0_bytes_for_waiting_and_not_for_the_end() {
+    fn without_waiting_a_read_of_0_bytes_is_not_taken_for_the_end_of_the_file() {
         let file = tempfile::tempfile().unwrap();
         file.write_all_at(b"abc", 0).unwrap();
         let file = RealFile(file);

@@ -1,12 +1,13 @@
-//! A disk in memory whose power can be cut: each file has a live image, what programs read, and a durable one, what is
-//! left after a cut. The two differ in the 512-byte sectors written since the last sync; a cut keeps any subset of them.
+//! A disk in memory whose power can be cut, for tests. A broker never uses it.
 //!
-//! Names behave as on a journalling file system: making, renaming and removing files happens in order, a cut keeps any
-//! beginning of what was not yet made durable by [`Disk::sync_folder`]. A file's length becomes durable with its data.
+//! Each file has a live image, which programs read, and a durable one, which is left after a power cut. They differ in
+//! the 512-byte sectors written since the last sync. A cut keeps any subset of these sectors.
 //!
-//! It can also be full, fail, hang, or lose its power in the middle of what is going on: see [`SimulatedDisk::fail`],
-//! [`SimulatedDisk::set_capacity`], [`SimulatedDisk::hold_syncs`], [`SimulatedDisk::fail_power_before`]. For tests; a broker
-//! never uses it.
+//! Names behave as on a journalling file system: files are created, renamed and removed in order, and a cut keeps the
+//! first few of the changes since the last [`Disk::sync_folder`]. The length of a file becomes durable with its data.
+//!
+//! The disk can also be full, fail, hang, or lose its power in the middle of an operation: see [`SimulatedDisk::fail`],
+//! [`SimulatedDisk::set_capacity`], [`SimulatedDisk::hold_syncs`], [`SimulatedDisk::fail_power_before`].
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,13 +22,13 @@ use parking_lot::{Condvar, Mutex};
 use super::{Disk, DiskFile, FolderEntry, Space};
 use crate::region::{HeapBytes, Region, map_heap};
 
-/// Bytes that are written or lost as one.
+/// A sector is either written as a whole or lost.
 const SECTOR: usize = 512;
 
-/// What everything answers that would change a disk without power: EIO.
+/// Without power, every change fails with this error (EIO).
 const NO_POWER: i32 = 5;
 
-/// What can be made to fail.
+/// Operations that can be made to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// [`DiskFile::sync_data`].
@@ -42,12 +43,12 @@ pub enum Operation {
     Remove,
 }
 
-/// A cheap handle to one simulated disk; clones are the same disk.
+/// A simulated disk. Clones are handles to the same disk.
 #[derive(Clone)]
 pub struct SimulatedDisk {
     state: Arc<Mutex<State>>,
     faults: Arc<Faults>,
-    /// Power cuts before.
+    /// Number of power cuts so far.
     cuts: u64,
 }
 
@@ -55,7 +56,7 @@ pub struct SimulatedDisk {
 struct State {
     live: Names,
     durable: Names,
-    /// Changes of names since the last folder sync, oldest first.
+    /// Changes of names since the last sync of a folder, oldest first.
     pending: Vec<NameChange>,
     locked: BTreeSet<PathBuf>,
 }
@@ -115,11 +116,11 @@ struct FaultRules {
     copies: bool,
     used: u64,
     refused: u64,
-    /// Changes that were begun.
+    /// Number of changes that were started.
     changes: u64,
     /// From this change on there is no power.
     powerless_from: Option<u64>,
-    /// What is to be done before which change.
+    /// Actions, each with the number of the change before which it runs.
     before: Vec<(u64, Act)>,
 }
 
@@ -151,7 +152,7 @@ impl SimulatedDisk {
         }
     }
 
-    /// From now on `operation` on files whose path contains `path_part` fails with the system's error `errno`.
+    /// Makes `operation` fail with the system error `errno` on files whose path contains `path_part`.
     pub fn fail(&self, operation: Operation, path_part: &str, errno: i32) {
         self.faults
             .rules
@@ -160,7 +161,7 @@ impl SimulatedDisk {
             .push((operation, path_part.into(), errno));
     }
 
-    /// Nothing fails any more, nor is anything done before a change.
+    /// Removes all errors and actions that were set.
     pub fn heal(&self) {
         let mut rules = self.faults.rules.lock();
         rules.failing.clear();
@@ -170,15 +171,15 @@ impl SimulatedDisk {
         drop(acts);
     }
 
-    /// The power fails before the change that `count` others come before, from now on: every operation that makes, writes,
-    /// syncs, renames or removes something is one. It and all later ones change nothing and fail with EIO.
-    /// [`SimulatedDisk::cut`] gives what is left.
+    /// Cuts the power after `count` more changes. Every operation that creates, writes, syncs, renames or removes
+    /// something is a change. All later changes have no effect and fail with EIO. [`SimulatedDisk::cut`] returns what
+    /// is left.
     pub fn fail_power_before(&self, count: u64) {
         let mut rules = self.faults.rules.lock();
         rules.powerless_from = Some(rules.changes + count);
     }
 
-    /// Whether a change came after the power had failed.
+    /// Whether a change was attempted after the power cut.
     #[must_use]
     pub fn has_power_failed(&self) -> bool {
         let rules = self.faults.rules.lock();
@@ -187,49 +188,49 @@ impl SimulatedDisk {
             .is_some_and(|from| from < rules.changes)
     }
 
-    /// Does `act` before the change that `count` others come before, on the thread that makes it, with whatever locks that
-    /// holds.
+    /// Runs `act` after `count` more changes, just before the next one, on the thread that makes that change. This
+    /// thread may hold locks.
     pub fn before_change(&self, count: u64, act: impl FnOnce() + Send + 'static) {
         let mut rules = self.faults.rules.lock();
         let change = rules.changes + count;
         rules.before.push((change, Box::new(act)));
     }
 
-    /// Bytes that may be allocated in all; a full disk answers ENOSPC.
+    /// Sets the size of the disk. A full disk returns ENOSPC.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.faults.rules.lock().capacity = bytes;
     }
 
-    /// So many of the free bytes count as kept for root.
+    /// Sets how many of the free bytes are reserved for root.
     pub fn set_reserved(&self, bytes: u64) {
         self.faults.rules.lock().reserved = bytes;
     }
 
-    /// Regions are copies of their files from now on, as on a file system that does not keep what was allocated.
+    /// From now on, regions are copies of their files, as on file systems that need new blocks for each write.
     pub fn map_copies(&self) {
         self.faults.rules.lock().copies = true;
     }
 
-    /// How often something asked for more room than there was.
+    /// How often more space was requested than available.
     #[must_use]
     pub fn refused(&self) -> u64 {
         self.faults.rules.lock().refused
     }
 
-    /// `true`: syncs hang until `false` is set.
+    /// While `hold` is set, syncs hang.
     pub fn hold_syncs(&self, hold: bool) {
         self.faults.rules.lock().holding = hold;
         self.faults.released.notify_all();
     }
 
-    /// Syncs that hang now.
+    /// Number of syncs that hang at present.
     #[must_use]
     pub fn held_syncs(&self) -> usize {
         self.faults.rules.lock().held
     }
 
-    /// What is left after the power failed: a new disk. `keep` is asked, in a fixed order, whether each unsynced sector,
-    /// length and change of names survived. No store may be using this disk.
+    /// Returns a new disk with what is left after a power cut. `keep` decides, in a fixed order, whether each unsynced
+    /// sector, length and change of names is kept. No store may be using this disk.
     #[must_use]
     pub fn cut(&self, mut keep: impl FnMut() -> bool) -> Self {
         let state = self.state.lock();
@@ -263,7 +264,7 @@ impl SimulatedDisk {
         Some(self.state.lock().live.files.get(path)?.live_content())
     }
 
-    /// Puts a file there, durable at once. For damage.
+    /// Creates a file that is durable at once, for example a damaged one.
     pub fn put(&self, path: &Path, content: Vec<u8>) {
         let file = Arc::new(SimulatedFile::with(content, Arc::clone(&self.faults)));
         let mut guard = self.state.lock();
@@ -276,7 +277,7 @@ impl SimulatedDisk {
         state.durable.files.insert(path.to_owned(), file);
     }
 
-    /// All files, in order.
+    /// Paths of all files, sorted.
     #[must_use]
     pub fn paths(&self) -> Vec<PathBuf> {
         self.state.lock().live.files.keys().cloned().collect()
@@ -477,7 +478,7 @@ impl Drop for SimulatedLock {
 }
 
 impl Faults {
-    /// A change begins.
+    /// Called before every change.
     fn change(&self) -> io::Result<()> {
         let mut rules = self.rules.lock();
         let change = rules.changes;
@@ -541,7 +542,7 @@ impl Faults {
 struct SimulatedFile {
     live: Mutex<Arc<HeapBytes>>,
     durable: Mutex<Vec<u8>>,
-    /// Bytes from this one on belong to a region's writer; a sync leaves them.
+    /// The region's writer owns the bytes after its published end. A sync does not write them.
     region: Mutex<Option<std::sync::Weak<Region>>>,
     modified: Mutex<SystemTime>,
     faults: Arc<Faults>,
@@ -564,7 +565,7 @@ impl SimulatedFile {
         self.live.lock().len()
     }
 
-    /// All that may be read while a writer is at work: what its region published, or the whole file.
+    /// End of the readable bytes: the region's published end, or the whole file without a region.
     fn readable(&self) -> usize {
         match self
             .region
@@ -684,7 +685,7 @@ impl DiskFile for OpenFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        // What was published before the call is durable after it; what a writer adds meanwhile is not.
+        // Only bytes that were published before the sync are durable after it.
         let published = self.file.readable();
         self.file.faults.pass_sync();
         self.file.faults.check(Operation::Sync, &self.path)?;
@@ -788,14 +789,14 @@ mod tests {
     #[test]
     fn the_power_fails_before_a_change_and_nothing_changes_after() {
         let (disk, file) = disk_with_synced_file(&[1; 1024]);
-        let told = Arc::new(Mutex::new(0));
-        let teller = Arc::clone(&told);
-        disk.before_change(1, move || *teller.lock() += 1);
+        let acts = Arc::new(Mutex::new(0));
+        let counter = Arc::clone(&acts);
+        disk.before_change(1, move || *counter.lock() += 1);
         disk.fail_power_before(2);
         file.write_all_at(&[2; 512], 0).unwrap();
-        assert_eq!((*told.lock(), disk.has_power_failed()), (0, false));
+        assert_eq!((*acts.lock(), disk.has_power_failed()), (0, false));
         file.sync_data().unwrap();
-        assert_eq!((*told.lock(), disk.has_power_failed()), (1, false));
+        assert_eq!((*acts.lock(), disk.has_power_failed()), (1, false));
         let failed = [
             file.write_all_at(&[3; 512], 512),
             file.sync_data(),
@@ -810,11 +811,11 @@ mod tests {
         assert_eq!(left.paths(), [PathBuf::from("/s/f")]);
         assert_eq!(content(&left), Some([[2; 512], [1; 512]].concat()));
         left.create(Path::new("/s/g")).unwrap();
-        assert_eq!(*told.lock(), 1);
+        assert_eq!(*acts.lock(), 1);
     }
 
     #[test]
-    fn a_full_disk_and_a_failing_one_say_so() {
+    fn a_full_disk_and_a_failing_one_return_their_errors() {
         let (disk, file) = disk_with_synced_file(b"x");
         disk.set_capacity(Some(100));
         assert_eq!(

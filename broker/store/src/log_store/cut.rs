@@ -1,7 +1,8 @@
-//! Cutting the end off a log that went apart from its master's, and emptying a store that is to begin anew.
+//! Cuts the end of a slave's log where it differs from the master's, and empties a store that has to copy its master from the
+//! beginning.
 //!
-//! Nothing changes under those who read. What is behind the cut is copied to a file of its own, the file `epochs` notes where
-//! to cut, and the next opening ends the log there, as it does after a power cut ([`super::open`]).
+//! Consumers may be reading the log, so it is not cut at once. The messages after the cut are copied to a file, the file `epochs`
+//! notes the offset, and the next start cuts the log there, as it does after a power cut ([`super::open`]).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,27 +14,29 @@ use crate::error::StoreError;
 use crate::io::Disk;
 use crate::offset::PhysicalOffset;
 
-/// Folder of what was cut, under the root.
+/// Folder for the copies of what was cut, in the store's root folder.
 const FOLDER: &str = "cut";
-/// Bytes copied at a time.
-const PIECE: usize = 1 << 20;
-/// What is made from the log, under the root.
+/// Bytes copied at once.
+const COPY_LEN: usize = 1 << 20;
+/// Folders and files in the root folder that a start rebuilds from the log.
 const DERIVED_FOLDERS: [&str; 3] = ["consumequeue", "consumequeue_ext", "index"];
 const DERIVED_FILES: [&str; 2] = ["queues", "damaged"];
 
 impl LogStore {
-    /// Has the next opening end the log at `point`, the beginning of a record; what is behind is kept in a file, whose path
-    /// it gives. From now on nothing is appended any more: close the store and open it again. `None` if nothing is behind.
+    /// Makes the next start cut the log at `point`, which must be the beginning of a record. Copies what follows to a file, and
+    /// returns its path; `None` if nothing follows. This store takes no more messages: close it and open it again.
     ///
     /// # Errors
-    /// When the copy cannot be made, for want of room for one: then nothing will be cut.
+    /// When the copy cannot be written, for example on a full disk. Then nothing will be cut.
     pub fn cut(&self, point: PhysicalOffset) -> Result<Option<PathBuf>, StoreError> {
-        if point >= self.log().max_offset() {
+        let (start, end) = (self.log().min_offset(), self.log().max_offset());
+        if point >= end || start.get() < 0 {
             return Ok(None);
         }
-        // A file made ahead that cannot be removed is in nobody's way.
+        // An error means that a preallocated file could not be removed, which does no harm.
         let _ = self.stop_appends();
-        let copy = self.copy_from(point)?;
+        // `point` may lie in a file that is deleted by now: then the whole log is cut.
+        let copy = self.copy_from(point.max(start))?;
         self.update_epochs(|content| {
             content.end_at(point);
             content.cut = Some(point);
@@ -41,11 +44,11 @@ impl LogStore {
         Ok(Some(copy))
     }
 
-    /// Has the next opening begin with an empty store, without keeping anything: for one all of whose messages its master has
-    /// deleted by now. From now on nothing is appended any more.
+    /// Makes the next start empty the store, without a copy: for a slave whose messages the master has all deleted by now. This
+    /// store takes no more messages.
     ///
     /// # Errors
-    /// When that cannot be noted.
+    /// When the file `epochs` cannot be written.
     pub fn begin_anew(&self) -> Result<(), StoreError> {
         let _ = self.stop_appends();
         self.update_epochs(|content| {
@@ -72,7 +75,7 @@ impl LogStore {
         folder: &Path,
         temporary: &Path,
     ) -> Result<PathBuf, StoreError> {
-        let failed = |error| StoreError::io(temporary, "copying what is to be cut", error);
+        let failed = |error| StoreError::io(temporary, "copying the end of the log", error);
         let end = self.log().max_offset();
         self.disk.create_folder(folder).map_err(failed)?;
         let file = self.disk.create(temporary).map_err(failed)?;
@@ -82,7 +85,7 @@ impl LogStore {
         let mut at = from;
         while at < end {
             let left = end.min(self.log().next_file_start(at)).get() - at.get();
-            let piece = PIECE.min(usize::try_from(left).unwrap_or(0));
+            let piece = COPY_LEN.min(usize::try_from(left).unwrap_or(0));
             let LogRead::Found(bytes) = self.log().read(at, piece, true)? else {
                 return Err(failed(std::io::ErrorKind::UnexpectedEof.into()));
             };
@@ -93,7 +96,7 @@ impl LogStore {
         file.sync_data().map_err(failed)?;
         let name = format!("{from:020}");
         let (mut path, mut number) = (folder.join(&name), 1);
-        // A log may be cut at one place more than once.
+        // The log may have been cut at the same offset before.
         while self.disk.exists(&path) {
             number += 1;
             path = folder.join(format!("{name}-{number}"));
@@ -106,7 +109,7 @@ impl LogStore {
     }
 }
 
-/// Removes the log, and all that is made from it.
+/// Deletes the log and everything that is rebuilt from it.
 pub(super) fn empty(disk: &dyn Disk, root: &Path, log: &[Arc<LogFile>]) -> Result<(), StoreError> {
     for path in DERIVED_FOLDERS.map(|name| root.join(name)) {
         remove_tree(disk, &path).map_err(|error| StoreError::io(&path, "remove", error))?;
@@ -121,7 +124,8 @@ pub(super) fn empty(disk: &dyn Disk, root: &Path, log: &[Arc<LogFile>]) -> Resul
         remove(&path)?;
     }
     log.iter().try_for_each(|file| remove(&file.path))?;
-    // Last: without it the file `epochs` is taken for an old one, and what it says of a cut does not count.
+    // Deleted last: without a checkpoint, a start ignores the cut in `epochs`. If a crash interrupts the deletion, the next start
+    // has to repeat it.
     remove(&root.join("checkpoint"))
 }
 

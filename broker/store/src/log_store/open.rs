@@ -1,4 +1,5 @@
-//! Opening: lock → checkpoint, `abort`, `epochs` → files → recovery → cut behind the end → sync → `abort` → threads.
+//! Opens a log store, in this order: take the lock; read `checkpoint`, `abort` and `epochs`; open the log files; recover; remove
+//! what follows the end of the log; sync; create `abort`; start the threads.
 
 use std::any::Any;
 use std::path::Path;
@@ -19,7 +20,7 @@ use crate::config::{FlushDiskType, StoreConfig, StoreRole};
 use crate::counters::Counters;
 use crate::damage::DamageList;
 use crate::delay_level::DelayLevels;
-use crate::epochs::Epochs;
+use crate::epochs::{Beginning, Epochs};
 use crate::error::{Refusal, StoreError};
 use crate::flush::Flusher;
 use crate::gate::Gate;
@@ -29,18 +30,20 @@ use crate::recovery::scan::{Scan, Scanned};
 use crate::recovery::{Derived, RecoveryProgress, RecoveryReport};
 use crate::region::RegionWriter;
 
-/// The last file of the log, if messages fit into it.
+/// The last file of the log, if it has room for messages.
 type WrittenFile = (Arc<LogFile>, RegionWriter);
 
-/// A log whose end is known, and is the end of its last file's records.
+/// The result of the recovery: a log whose end is known, with nothing after it in the last file.
 struct Recovered {
     scanned: Scanned,
     files: Vec<Arc<LogFile>>,
     current: Option<WrittenFile>,
     damage: DamageList,
     epochs: Epochs,
-    /// As the last stop or crash left it.
+    /// As it was before this start.
     checkpoint: CheckpointContent,
+    /// Up to this offset the queues had entries before this start, so consumers may have read the messages.
+    shown: PhysicalOffset,
 }
 
 /// See [`LogStore::open`].
@@ -55,7 +58,7 @@ pub(super) fn open(
     let delay_levels = DelayLevels::of_setting(&config.message_delay_level)?;
     let lock = lock(&*disk, &config.store_path_root_dir)?;
     let recovered = recover(config, &disk, &delay_levels, derived, progress)?;
-    tell(&recovered.scanned.report);
+    log_report(&recovered.scanned.report);
     start(config, disk, clock, lock, recovered)
 }
 
@@ -69,7 +72,7 @@ fn lock(disk: &dyn Disk, root: &Path) -> Result<Box<dyn Any + Send + Sync>, Stor
     })
 }
 
-/// Finds out where the log ends, gives `derived` the records it lacks, and cuts both there.
+/// Finds the end of the log, gives `derived` (queues and index) the records that it lacks, and cuts both at that end.
 fn recover(
     config: &StoreConfig,
     shared_disk: &Arc<dyn Disk>,
@@ -100,15 +103,19 @@ fn recover(
         checkpoint = CheckpointContent::default();
     }
     let files = Arc::new(files);
-    // A power cut while queues are cut leaves them as any other does.
+    // If the last start was interrupted while it cut the queues, they are in the state that any crash leaves.
     let clean = clean && cut_at.is_none();
     derived.load(clean, &checkpoint)?;
+    let entered = PhysicalOffset(checkpoint.entered_offset.unwrap_or(0));
+    let shown = derived.largest_end().max(entered);
     let damage = DamageList::load(disk, root)?;
     if checkpoint.flushed_offset.is_none() {
-        // Another broker was at work since, which may have written other records there.
+        // Another broker has used the store since, and may have written other records at the damaged places.
         damage.forget();
     }
-    // An entry that is made again may point to another extension unit: until the next flush neither is sure.
+    // A rewritten queue entry may point to another unit of `consumequeue_ext`. Until the next flush, a crash could leave the old
+    // entry with the new unit or the reverse. So the checkpoint is lowered first: after a crash the next start writes
+    // these entries again.
     let before_rewind = |from| checkpoint.put_down(disk, root, from);
     let scan = Scan {
         config,
@@ -138,10 +145,11 @@ fn recover(
         damage,
         epochs,
         checkpoint,
+        shown,
     })
 }
 
-/// Scans as much of the log as is needed, which is all of it if queues lack records. `derived` ends where the log does then.
+/// Scans the end of the log; if the queues lack older records, all of it. Afterwards `derived` ends where the log does.
 fn scan_log(
     scan: &Scan<'_>,
     derived: &mut dyn Derived,
@@ -150,14 +158,14 @@ fn scan_log(
     let mut scanned = scan.run(derived, progress)?;
     derived.truncate(scanned.report.end)?;
     if scan.lacks_records(&scanned.queues, derived) {
-        tracing::warn!("consume queues end before the log does: all of them are rebuilt");
+        tracing::warn!("the consume queues lack records of the log: rebuilding all of them");
         scanned = scan.run_all(scanned.report.durable.get(), derived, progress)?;
         derived.truncate(scanned.report.end)?;
     }
     Ok(scanned)
 }
 
-/// Puts the parts together that append to a recovered log and flush it, and starts their threads.
+/// Creates the parts that append to the recovered log and flush it, and starts their threads.
 fn start(
     config: &StoreConfig,
     disk: Arc<dyn Disk>,
@@ -175,6 +183,7 @@ fn start(
         damage,
         epochs,
         checkpoint: before,
+        shown,
     } = recovered;
     let end = scanned.report.end.get();
     let last_stored = match scanned.last_store_timestamp {
@@ -183,7 +192,7 @@ fn start(
     };
     let next_base = match &current {
         Some((file, _)) => Some(file.end()),
-        // An empty slave's log begins where its master says.
+        // The log of an empty slave begins where its master's does, which is not known yet.
         None if config.role == StoreRole::Slave && files.is_empty() => None,
         None => Some(end),
     };
@@ -218,12 +227,17 @@ fn start(
         scanned.queues,
     );
     mark_running(&*disk, &root)?;
-    if epochs
-        .content()
-        .is_some_and(|content| content.cut.is_some())
-    {
-        // All of it is done, and what comes behind the end now must not be cut.
-        epochs.update(|content| content.cut = None)?;
+    if epochs.content().is_some() {
+        epochs.update(|content| {
+            // The log is cut. The next start must not cut the messages that are appended from now on.
+            content.cut = None;
+            content.note_shown(shown, log.max_offset());
+            if config.role == StoreRole::Master {
+                // A new epoch: the log may have lost messages that slaves still have, and new ones will take their offsets.
+                let log = (log.min_offset(), log.max_offset());
+                content.begin_next(Beginning::Start, log);
+            }
+        })?;
     }
     let preallocator_threads = preallocator.start()?;
     let threads = flusher.start()?;
@@ -247,7 +261,7 @@ fn start(
     })
 }
 
-/// The checkpoint, which says nothing any more that is false of the recovered log.
+/// Opens the checkpoint, and corrects what is no longer true for the recovered log.
 fn open_checkpoint(
     disk: &dyn Disk,
     root: &Path,
@@ -257,34 +271,34 @@ fn open_checkpoint(
     let before = recovered.checkpoint;
     let end = recovered.scanned.report.end.get();
     let checkpoint = Checkpoint::open(disk, root, before, Arc::clone(counters))?;
-    // Entries from there on were made again, and are on disk only at the next flush.
+    // Queue entries from `dispatched_from` on were rewritten, and are not on disk before the next flush.
     checkpoint.restart_at(end, recovered.scanned.dispatched_from);
-    // What it says of offsets beyond the end must not be believed of the records that come there now.
-    let says_too_much = before.flushed_offset.is_some_and(|flushed| flushed > end);
-    // And without it the next start would not believe what is damaged, whose numbers may be given again now, nor epochs.
-    let unproved = before.flushed_offset.is_none()
+    // An old flushed offset after the end would make the next start trust records that are not flushed yet.
+    let is_too_high = before.flushed_offset.is_some_and(|flushed| flushed > end);
+    // Without `flushed_offset` the next start would assume that another broker has used the store, and ignore `damaged` and `epochs`.
+    let lacks_offset = before.flushed_offset.is_none()
         && (!recovered.damage.ranges().is_empty() || recovered.epochs.content().is_some());
-    if says_too_much || unproved {
+    if is_too_high || lacks_offset {
         checkpoint.write()?;
     }
     Ok(checkpoint)
 }
 
-/// A slave takes no messages but from its master.
+/// The gate for appends. That of a slave is shut: a slave takes messages only from its master.
 fn gate(config: &StoreConfig) -> Gate {
     let gate = Gate::default();
     if config.role == StoreRole::Slave {
         gate.set_slave(Some(Refusal {
             path: config.store_path_root_dir.clone(),
-            reason: "brokerRole=SLAVE: this store takes its log from a master".into(),
+            reason: "brokerRole=SLAVE: this broker takes messages only from its master".into(),
             until_restart: true,
         }));
     }
     gate
 }
 
-/// Makes the log end at `end`: files behind it go, the rest of the file that holds it is zeros, all is durable. Gives the
-/// files that stay, and the one that is written on.
+/// Makes the log end at `end`: deletes later files, fills the rest of the last file with zeros, and syncs. Returns the remaining
+/// files, and the one that the next messages go to.
 fn end_log(
     disk: &dyn Disk,
     files: &[Arc<LogFile>],
@@ -303,7 +317,8 @@ fn end_log(
     let last = kept.last().filter(|file| end < file.end());
     if let Some(file) = last {
         let from = file.within(end);
-        // Stale bytes behind the end could pass for records later, and a hole could not be filled on a full disk.
+        // A later recovery could take old bytes after the end for records. `allocate` fills holes now, while errors can be reported:
+        // a write to a hole through the mapping would crash on a full disk.
         file.file
             .zero(from, file.size as u64 - from)
             .map_err(|error| StoreError::io(&file.path, "zero", error))?;
@@ -335,7 +350,7 @@ fn end_log(
     Ok((kept, current))
 }
 
-/// Makes the `abort` file, whose presence at a start says that the last stop was none.
+/// Creates the file `abort`. A clean stop removes it, so a start that finds it knows that the broker crashed.
 fn mark_running(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
     let path = root.join("abort");
     disk.create(&path)
@@ -344,7 +359,7 @@ fn mark_running(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
         .map_err(|error| StoreError::io(root, "sync", error))
 }
 
-fn tell(report: &RecoveryReport) {
+fn log_report(report: &RecoveryReport) {
     let (end, records) = (report.end.get(), report.records);
     tracing::info!(
         clean = report.clean,
@@ -357,6 +372,6 @@ fn tell(report: &RecoveryReport) {
         tracing::warn!(at = cut.at.get(), records = cut.records.len(), reason = %cut.reason, "commit log cut");
     }
     for path in &report.deleted {
-        tracing::info!(path = %path.display(), "commit-log file behind the end deleted");
+        tracing::info!(path = %path.display(), "commit-log file after the end deleted");
     }
 }

@@ -1,91 +1,95 @@
-//! Messages of one queue from an offset on (`DefaultMessageStore` of RocketMQ 4.9.8): which, how many, and what the
-//! caller is told when there are none.
+//! Gets messages of a queue from an offset on (`DefaultMessageStore` of RocketMQ 4.9.8): which ones, how many, and the
+//! status if there are none.
 
 use std::cell::RefCell;
 
 use bytes::Bytes;
 
-use super::pool::BUFFER_LEN;
-use super::record::Span;
+use super::blocks::Span;
 use super::{Limits, Reader};
 use crate::consume_queue::entry::{ENTRY_LEN, entries};
 use crate::consume_queue::{Blocking, ConsumeQueue, ExtUnit, QueueEntry, ReadError};
 use crate::offset::{PhysicalOffset, QueueOffset};
 
-/// Entries looked at in one get, unless more messages are wanted.
+/// Maximum number of entries that one call reads, unless more messages are wanted.
 const MAX_SCANNED: usize = 800;
 
-/// What is asked for.
+/// What to get.
 #[derive(Debug, Clone, Copy)]
 pub struct GetRequest<'a> {
     /// Topic.
     pub topic: &'a str,
     /// Queue.
     pub queue_id: i32,
-    /// Number of the first message wanted.
+    /// Offset of the first message.
     pub offset: QueueOffset,
-    /// Most messages wanted; the settings' budgets apply beside it. The first message is given whatever they say.
+    /// Maximum number of messages. The limits of the settings apply too. The first message is always returned.
     pub max_count: usize,
-    /// Most bytes wanted, beside the settings' budgets.
+    /// Maximum number of bytes. The limits of the settings apply too.
     pub max_bytes: usize,
 }
 
-/// What came of it: names and meaning as RocketMQ's.
+/// Result of a call. Names and meanings are those of RocketMQ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GetStatus {
     /// There are messages.
     Found,
-    /// Messages were looked at, none matched.
+    /// No message matched the filter.
     NoMatchedMessage,
-    /// Entries are there, their messages were just deleted.
+    /// The queue has entries, but their messages were just deleted.
     MessageWasRemoving,
-    /// The offset lies in the queue, but no file has it.
+    /// The offset is in the queue, but no file contains it.
     OffsetFoundNull,
-    /// The offset lies behind the queue's end.
+    /// The offset is beyond the queue's end.
     OffsetOverflowBadly,
-    /// The offset is the queue's end: the next message will have it.
+    /// The offset is the queue's end: the next message will get it.
     OffsetOverflowOne,
-    /// The offset lies before the first message.
+    /// The offset is before the first message.
     OffsetTooSmall,
     /// The queue is empty, or does not exist.
     NoMessageInQueue,
 }
 
-/// The answer to a get; its records are in the list that was passed.
+/// Result of a call. The records are in the list that was passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GetResult {
-    /// What came of it.
+    /// Whether messages were found, and why not.
     pub status: GetStatus,
-    /// Where to go on.
+    /// Offset for the next call.
     pub next_begin_offset: QueueOffset,
     /// The queue's minimum.
     pub min_offset: QueueOffset,
     /// The queue's maximum.
     pub max_offset: QueueOffset,
-    /// Messages given.
+    /// Number of messages returned.
     pub count: usize,
-    /// Their bytes.
+    /// Their total length.
     pub bytes: usize,
-    /// Bytes from the last entry looked at to the end of the log; 0 if none was.
+    /// Distance from the last entry read to the end of the log; 0 if none was read.
     pub behind_bytes: i64,
-    /// The reader is so far behind that a slave should serve it.
+    /// Whether the consumer is so far behind that it should read from a slave.
     pub suggest_pulling_from_slave: bool,
 }
 
-/// Decides which messages are given. Of tags only a hash is known here: clients compare the text.
+/// Decides which messages are returned. The store only knows a hash of the tags, so clients compare the text.
 pub trait MessageFilter {
-    /// By the queue entry: hash of the tags, and the extension unit if there is one. `None`: the unit with the hash
-    /// cannot be read, so the message has to pass.
+    /// Checks a queue entry: the hash of the tags, and the extension unit if there is one. `None` means that the unit
+    /// with the hash cannot be read; the message must pass then.
     fn matches_entry(&mut self, tags_code: Option<i64>, unit: Option<&ExtUnit>) -> bool;
 
-    /// By the record, after its entry passed.
+    /// Checks a record whose entry has passed.
     fn matches_record(&mut self, record: &[u8]) -> bool {
         let _ = record;
         true
     }
+
+    /// Whether every message passes. Then no more entries are read than messages are wanted.
+    fn matches_all(&self) -> bool {
+        false
+    }
 }
 
-/// Lets everything pass.
+/// Accepts all messages.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoFilter;
 
@@ -100,11 +104,12 @@ thread_local! {
 }
 
 impl Reader {
-    /// Gets messages and adds their records to `out`. One get never goes beyond the queue file that holds the offset.
+    /// Gets messages and adds their records to `out`. Returns only messages whose entries are in the same queue file as
+    /// that of the first one.
     ///
     /// # Errors
-    /// [`ReadError::WouldBlock`] if something must be read from the disk and `blocking` forbids that; then `out` is as it
-    /// was, but the filter may have been asked. Or the disk's failure.
+    /// [`ReadError::WouldBlock`] if something must be read from disk and `blocking` does not allow it. Then `out` is
+    /// unchanged, but the filter may have been called. When the disk fails.
     pub fn get(
         &self,
         request: &GetRequest<'_>,
@@ -147,12 +152,12 @@ impl Reader {
         if offset > max {
             return Ok(self.nothing(request, range, GetStatus::OffsetOverflowBadly, max));
         }
-        queue.read(
-            offset,
-            MAX_SCANNED.max(request.max_count),
-            scratch,
-            blocking,
-        )?;
+        let scanned = match filter.matches_all() {
+            // The entry after the last message tells how far the consumer is behind.
+            true => request.max_count.max(1).saturating_add(1),
+            false => MAX_SCANNED.max(request.max_count),
+        };
+        queue.read(offset, scanned, scratch, blocking)?;
         if scratch.is_empty() {
             let per_file = queue.entries_per_file();
             return Ok(self.nothing(
@@ -168,6 +173,7 @@ impl Reader {
             queue,
             blocking,
             log_max: self.log.max_offset().get(),
+            shown: self.log.dispatch_limit().get(),
             max_count: request.max_count,
             max_bytes: request.max_bytes,
             span: Span::default(),
@@ -177,6 +183,10 @@ impl Reader {
             bytes: 0,
         };
         let passed = scan.run(scratch, filter, out)?;
+        if passed == 0 {
+            // As if the queue ended here.
+            return Ok(self.nothing(request, range, GetStatus::OffsetOverflowOne, offset));
+        }
         let behind_bytes = scan.last_seen.map_or(0, |at| scan.log_max - at);
         let status = match (scan.count, scan.removed_before) {
             (0, i64::MIN) => GetStatus::NoMatchedMessage,
@@ -195,7 +205,7 @@ impl Reader {
         })
     }
 
-    /// The answer when nothing was looked at.
+    /// The result if no entry was read.
     fn nothing(
         &self,
         request: &GetRequest<'_>,
@@ -221,26 +231,28 @@ impl Reader {
     }
 }
 
-/// One get that found entries to look at.
+/// The state of one call that found entries.
 struct Scan<'a> {
     reader: &'a Reader,
     limits: Limits,
     queue: &'a ConsumeQueue,
     blocking: Blocking,
     log_max: i64,
+    /// Messages from there on are not to be read yet. A start enters them into their queues all the same.
+    shown: i64,
     max_count: usize,
     max_bytes: usize,
     span: Span,
-    /// Records below were deleted, as the last look found; `i64::MIN` after one that was there.
+    /// Records below this offset were found to be deleted; `i64::MIN` if the last record existed.
     removed_before: i64,
-    /// Place of the last entry looked at.
+    /// Offset of the last entry read.
     last_seen: Option<i64>,
     count: usize,
     bytes: usize,
 }
 
 impl Scan<'_> {
-    /// Looks at entries until a budget is used up; gives how many were passed.
+    /// Reads entries until a limit is reached. Returns how many were processed.
     fn run(
         &mut self,
         bytes: &[u8],
@@ -248,6 +260,9 @@ impl Scan<'_> {
         out: &mut Vec<Bytes>,
     ) -> Result<usize, ReadError> {
         for (number, entry) in entries(bytes).enumerate() {
+            if entry.physical_offset >= self.shown && !entry.is_filler() {
+                return Ok(number);
+            }
             self.last_seen = Some(entry.physical_offset);
             if entry.physical_offset < self.removed_before || entry.is_filler() {
                 continue;
@@ -260,12 +275,11 @@ impl Scan<'_> {
             }
             let len = entry.size as usize;
             let at = entry.physical_offset;
-            let rest = bytes.get(number * ENTRY_LEN..).unwrap_or_default();
-            let wanted = self.max_count.saturating_sub(self.count).max(1);
-            let ahead = || ahead(rest, wanted);
+            let rest = bytes.get((number + 1) * ENTRY_LEN..).unwrap_or_default();
+            let next_end = entries(rest).next().and_then(|next| next.physical_end());
             let Some(record) =
                 self.reader
-                    .record_of_entry(&mut self.span, at, len, ahead, self.blocking)?
+                    .record_of_entry(&mut self.span, at, len, next_end, self.blocking)?
             else {
                 if at < self.reader.log.min_offset().get() {
                     self.removed_before = self.reader.log.next_file_start(PhysicalOffset(at)).get();
@@ -283,7 +297,7 @@ impl Scan<'_> {
         Ok(bytes.len() / ENTRY_LEN)
     }
 
-    /// Whether the message does not fit any more. The first one always does.
+    /// Whether the message would exceed a limit. The first message never does.
     fn is_full(&self, entry: &QueueEntry) -> bool {
         if self.count == 0 {
             return false;
@@ -309,20 +323,4 @@ impl Scan<'_> {
         let unit = self.queue.ext_unit(entry.tags_code, self.blocking)?;
         Ok(filter.matches_entry(unit.as_ref().map(|u| u.tags_code), unit.as_ref()))
     }
-}
-
-/// Bytes worth reading at once where the record of the first entry in `rest` is cold: as far as those of the next `wanted`
-/// entries lie close together.
-fn ahead(rest: &[u8], wanted: usize) -> usize {
-    let mut rest = entries(rest).take(wanted);
-    let Some(first) = rest.next() else { return 0 };
-    let start = first.physical_offset;
-    let mut end = first.physical_end().unwrap_or(start);
-    for entry in rest {
-        match entry.physical_end() {
-            Some(next) if next - start <= BUFFER_LEN as i64 => end = next,
-            _ => break,
-        }
-    }
-    usize::try_from(end - start).unwrap_or(0)
 }

@@ -1,15 +1,17 @@
-//! Reading messages: by queue offset, by place in the log, by key, by time (`DefaultMessageStore` of RocketMQ 4.9.8).
+//! Reads messages by queue offset, by offset in the log, by key, and by time (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
 //! | module | what |
 //! |---|---|
-//! | [`get`] | messages of a queue from an offset on, with budgets and filters |
-//! | `record` | one record of the log, hot or cold |
+//! | [`get`] | messages of a queue from an offset on, with limits and filters |
+//! | `record` | a record of the log, from memory or from disk |
 //! | `query` | messages by key |
-//! | `pool` | buffers for cold bytes |
+//! | `blocks` | blocks of the log that were read last |
+//! | `pool` | buffers for bytes read from disk |
 //!
-//! Nothing here blocks unless it was allowed to: [`ReadError::WouldBlock`] asks the caller to repeat the call where
-//! waiting is allowed. Not here: long polls, permissions, statistics (the broker's).
+//! Nothing here waits for the disk unless the caller allows it. [`ReadError::WouldBlock`] asks the caller to repeat the
+//! call where waiting is allowed. Not here: long polls, permissions and statistics, which belong to the broker.
 
+mod blocks;
 pub mod get;
 mod pool;
 mod query;
@@ -20,6 +22,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::RwLock;
 
+use self::blocks::RecentBlocks;
 use self::pool::BufferPool;
 use crate::commit_log::CommitLog;
 use crate::config::{StoreConfig, StoreRole};
@@ -32,7 +35,7 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 pub use get::{GetRequest, GetResult, GetStatus, MessageFilter, NoFilter};
 pub use query::QueryResult;
 
-/// Reads from one store; shared by all who do.
+/// Reads from a store. Shared by all readers.
 #[derive(Debug)]
 pub struct Reader {
     log: Arc<CommitLog>,
@@ -40,19 +43,20 @@ pub struct Reader {
     index: Arc<Index>,
     damage: Arc<DamageList>,
     pool: Arc<BufferPool>,
+    blocks: RecentBlocks,
     limits: RwLock<Limits>,
 }
 
-/// How much one get gives.
+/// Limits for the result of one call.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
     memory_bytes: usize,
     memory_count: usize,
     disk_bytes: usize,
     disk_count: usize,
-    /// Bytes behind the end of the log that count as in memory.
+    /// Messages that are closer to the end of the log than this count as in memory.
     memory_window: i64,
-    /// A slave that does not know better leaves a wrong offset to its master.
+    /// Whether to keep a wrong offset, because a slave may lack messages that its master has.
     keep_wrong_offsets: bool,
     query_count: usize,
 }
@@ -88,19 +92,27 @@ impl Reader {
             index,
             damage,
             pool: Arc::default(),
+            blocks: RecentBlocks::default(),
         }
     }
 
-    /// Takes over changed settings, from the next read on.
+    /// Applies changed settings to later calls.
     pub(crate) fn reconfigure(&self, config: &StoreConfig) {
         *self.limits.write() = Limits::of(config);
+    }
+
+    /// Called regularly: frees memory that was not used for some time.
+    pub(crate) fn rest(&self) {
+        if self.blocks.rest() {
+            self.pool.clear();
+        }
     }
 
     fn limits(&self) -> Limits {
         *self.limits.read()
     }
 
-    /// The number of the first message of a queue that can be read; 0 for a queue that does not exist.
+    /// The offset of the first readable message of a queue; 0 if the queue does not exist.
     #[must_use]
     pub fn min_offset(&self, topic: &str, queue_id: i32) -> QueueOffset {
         QueueOffset(
@@ -110,7 +122,7 @@ impl Reader {
         )
     }
 
-    /// The number the next message of a queue will get; 0 for a queue that does not exist.
+    /// The offset that the next message of a queue will get; 0 if the queue does not exist.
     #[must_use]
     pub fn max_offset(&self, topic: &str, queue_id: i32) -> QueueOffset {
         QueueOffset(
@@ -120,7 +132,7 @@ impl Reader {
         )
     }
 
-    /// The number of the message stored at `timestamp`, or of the nearest one.
+    /// The offset of the message that was stored at `timestamp`, or of the nearest one.
     ///
     /// # Errors
     /// When the disk fails.
@@ -140,7 +152,7 @@ impl Reader {
             .map(QueueOffset)
     }
 
-    /// When message `offset` of a queue was stored, ms; `None` if it is not there.
+    /// Store time of the message `offset` of a queue, ms; `None` if it does not exist.
     ///
     /// # Errors
     /// When the disk fails.
@@ -163,7 +175,7 @@ impl Reader {
         }
     }
 
-    /// When the first message of a queue was stored, ms; `None` if it has none.
+    /// Store time of the first message of a queue, ms; `None` if it has none.
     ///
     /// # Errors
     /// When the disk fails.
@@ -171,7 +183,7 @@ impl Reader {
         self.store_time(topic, queue_id, self.min_offset(topic, queue_id))
     }
 
-    /// When the first message of the store was stored, ms; `None` if it has none.
+    /// Store time of the first message of the store, ms; `None` if it has none.
     ///
     /// # Errors
     /// When the disk fails.
@@ -179,10 +191,10 @@ impl Reader {
         self.time_at(self.log.min_offset().get())
     }
 
-    /// The record that begins at `at`; `None` if none does, or it is damaged.
+    /// The record that starts at `at`; `None` if there is none or it is damaged.
     ///
     /// # Errors
-    /// [`ReadError::WouldBlock`] if it must be read from the disk and `blocking` forbids that; or the disk's failure.
+    /// [`ReadError::WouldBlock`] if it must be read from disk and `blocking` does not allow it. When the disk fails.
     pub fn record(
         &self,
         at: PhysicalOffset,

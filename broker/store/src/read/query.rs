@@ -1,5 +1,5 @@
-//! Messages by key (`IndexFile` of RocketMQ 4.9.8): the index says where records with a key's hash are, the log has
-//! them.
+//! Finds messages by key (`IndexFile` of RocketMQ 4.9.8): the index returns the offsets of records with the key's hash,
+//! and the log contains the records.
 
 use bytes::Bytes;
 use minimq_protocol::message::RecordRef;
@@ -8,26 +8,25 @@ use super::Reader;
 use crate::consume_queue::{Blocking, ReadError};
 use crate::error::StoreError;
 
-/// Rounds that go further back in time when a round found only records that are gone.
+/// If only deleted records were found, the search continues further back in time, up to this many times in all.
 const ROUNDS: usize = 3;
 
-/// What a query found.
+/// Result of a query.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QueryResult {
-    /// Records whose topic and key hash as asked, oldest first. Whether the key is the one asked for is for the client to
-    /// see.
+    /// Records whose topic and key have the requested hash, oldest first. The client must compare the keys.
     pub records: Vec<Bytes>,
-    /// Where they begin in the log.
+    /// Their offsets in the log.
     pub physical_offsets: Vec<i64>,
     /// Store time of the newest record in the index; 0 if nothing was found.
     pub index_last_update_timestamp: i64,
-    /// Where it begins in the log.
+    /// Its offset in the log.
     pub index_last_update_physical_offset: i64,
 }
 
 impl Reader {
-    /// The newest `max` messages (at most `maxMsgsNumBatch`) of a topic with a key, stored between `begin` and `end`, to
-    /// the second. Reads the disk.
+    /// The newest `max` messages (at most `maxMsgsNumBatch`) of a topic with a key that were stored between `begin` and
+    /// `end`, to the second. Reads the disk.
     ///
     /// # Errors
     /// When the disk fails.
@@ -48,7 +47,7 @@ impl Reader {
                 break;
             }
             found.physical_offsets.sort_unstable();
-            // A record may be in the index twice: after a crash 4.9.8 adds some again.
+            // A record may be in the index twice, because 4.9.8 adds some again after a crash.
             found.physical_offsets.dedup();
             result.index_last_update_timestamp = found.last_update_timestamp;
             result.index_last_update_physical_offset = found.last_update_physical;

@@ -1,5 +1,5 @@
-//! One record of the log, wherever its bytes are. What is given out is checked to be a record of its place: a queue
-//! entry or an index entry is only a hint.
+//! Reads a record of the log, from memory or from disk. Checks that a record with the expected offset starts there,
+//! because entries of queues and index may be wrong.
 
 use bytes::Bytes;
 use minimq_protocol::message::{
@@ -8,29 +8,18 @@ use minimq_protocol::message::{
 };
 
 use super::Reader;
+use super::blocks::{BLOCK_LEN, Span};
 use super::pool::BUFFER_LEN;
 use crate::consume_queue::{Blocking, ReadError};
 use crate::damage::fault_of;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
+use crate::prefetch::prefetch;
 
-/// Bytes of the log at hand.
-#[derive(Debug, Default)]
-pub(super) struct Span {
-    at: i64,
-    bytes: Bytes,
-}
+/// Bytes to read where the length of a record is unknown: few records are longer.
+const USUAL_LEN: usize = 4096;
 
-impl Span {
-    /// `len` bytes at `at`, if all are here.
-    fn get(&self, at: i64, len: usize) -> Option<Bytes> {
-        let from = usize::try_from(at - self.at).ok()?;
-        let to = from.checked_add(len)?;
-        (to <= self.bytes.len()).then(|| self.bytes.slice(from..to))
-    }
-}
-
-/// The length a record claims, if a record of the place `at` begins with these bytes.
+/// The length in the head of a record, if `head` starts a record with the offset `at`.
 fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
     let int = |from: usize| {
         head.get(from..)?
@@ -46,8 +35,8 @@ fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
         .then_some(len)
 }
 
-/// Whether what was read from a file is what was stored. Recovery looks at the end of the log only, and disks forget
-/// elsewhere too; beside the reading this costs little. What is still in memory from being written needs no look.
+/// Checks a record that was read from a file. Recovery only checks the end of the log, but disks can lose data
+/// anywhere. Compared with reading the file this costs little. Records that are still in memory need no check.
 fn is_whole(bytes: &[u8], at: i64) -> bool {
     match fault_of(bytes, at) {
         None => true,
@@ -59,59 +48,86 @@ fn is_whole(bytes: &[u8], at: i64) -> bool {
 }
 
 impl Reader {
-    /// `len` bytes at `at`, taken from `span`, which is moved if it does not have them. Where they are cold, as many are
-    /// read at a time as `ahead` says. Empty if the log does not have them (any more).
-    fn bytes_at(
-        &self,
-        span: &mut Span,
-        at: i64,
-        len: usize,
-        ahead: impl FnOnce() -> usize,
-        blocking: Blocking,
-    ) -> Result<Bytes, ReadError> {
-        if let Some(bytes) = span.get(at, len) {
-            return Ok(bytes);
-        }
+    /// Returns the bytes of the log from `at` on: all that are in memory, otherwise up to `len` from the file.
+    fn span_at(&self, at: i64, len: usize, blocking: Blocking) -> Result<Span, ReadError> {
         let place = PhysicalOffset(at);
         let bytes = match self.log.hot_span(place) {
             Some(bytes) => bytes,
-            None => self.pool.filled(ahead().max(len), |buffer| {
+            None => self.pool.filled(len, |buffer| {
                 let read = self
                     .log
                     .read_cold(place, buffer, blocking == Blocking::Allowed)?;
                 read.ok_or(ReadError::WouldBlock)
             })?,
         };
-        *span = Span { at, bytes };
-        Ok(span.get(at, len).unwrap_or_default())
+        Ok(Span { at, bytes })
     }
 
-    /// The record of `len` bytes that a queue entry says begins at `at`; `None` if it does not, or is damaged.
+    /// As [`Reader::span_at`], for the record of a queue whose next record ends at `next_end`. If both are in one block,
+    /// the whole block is read and kept.
+    fn span_in_queue(
+        &self,
+        at: i64,
+        len: usize,
+        next_end: Option<i64>,
+        blocking: Blocking,
+    ) -> Result<Span, ReadError> {
+        if self.log.is_hot(PhysicalOffset(at)) {
+            return self.span_at(at, len, blocking);
+        }
+        if let Some(block) = self.blocks.find(at, len) {
+            return Ok(block);
+        }
+        let start = at - at % BLOCK_LEN;
+        let in_block = |end: i64| end <= start + BLOCK_LEN;
+        if !in_block(at + len as i64) || !next_end.is_some_and(in_block) {
+            return self.span_at(at, len, blocking);
+        }
+        // Short files may begin in the middle of a block.
+        let file_start = self.log.next_file_start(PhysicalOffset(at)).get() - self.log.file_size();
+        match self.span_at(start.max(file_start), BUFFER_LEN, blocking) {
+            Ok(block) => {
+                self.blocks.keep(&block);
+                Ok(block)
+            }
+            Err(ReadError::WouldBlock) => Err(ReadError::WouldBlock),
+            // The disk has lost a part of the block, but perhaps not this record.
+            Err(_) => self.span_at(at, len, blocking),
+        }
+    }
+
+    /// Returns the record of `len` bytes at `at`, according to a queue entry; the next record of the
+    /// queue ends at `next_end`. `None` if there is none or it is damaged.
     pub(super) fn record_of_entry(
         &self,
         span: &mut Span,
         at: i64,
         len: usize,
-        ahead: impl FnOnce() -> usize,
+        next_end: Option<i64>,
         blocking: Blocking,
     ) -> Result<Option<Bytes>, ReadError> {
-        if at < self.log.min_offset().get() || self.damage.contains(PhysicalOffset(at)) {
-            return Ok(None);
-        }
-        // A length from a damaged entry must not make us ask for memory without end.
-        let room = self.log.next_file_start(PhysicalOffset(at)).get() - at;
-        if i64::try_from(len).map_or(true, |len| len > room) {
+        if self.damage.contains(PhysicalOffset(at)) {
             return Ok(None);
         }
         let hot = self.log.is_hot(PhysicalOffset(at));
-        let bytes = self.bytes_at(span, at, len, ahead, blocking)?;
+        if !span.contains(at, len) {
+            // The length may come from a damaged entry, so it must be limited before memory is allocated.
+            let room = self.log.next_file_start(PhysicalOffset(at)).get() - at;
+            if at < self.log.min_offset().get() || i64::try_from(len).map_or(true, |len| len > room)
+            {
+                return Ok(None);
+            }
+            *span = self.span_in_queue(at, len, next_end, blocking)?;
+        }
+        let bytes = span.get(at, len).unwrap_or_default();
+        prefetch(bytes.get(..USUAL_LEN).unwrap_or(&bytes));
         if claimed_len(&bytes, at) != Some(len) {
             return Ok(None);
         }
         Ok((hot || is_whole(&bytes, at)).then_some(bytes))
     }
 
-    /// The record at `at`; `None` if none begins there, or it is damaged.
+    /// Returns the record at `at`; `None` if there is none or it is damaged.
     pub(super) fn record_at(
         &self,
         at: i64,
@@ -120,34 +136,30 @@ impl Reader {
         if at < 0 || at < self.log.min_offset().get() || self.damage.contains(PhysicalOffset(at)) {
             return Ok(None);
         }
-        let mut span = Span::default();
-        let head = self.bytes_at(&mut span, at, MIN_RECORD_LEN, || BUFFER_LEN, blocking)?;
-        let Some(len) = claimed_len(&head, at) else {
+        let mut span = self.span_at(at, USUAL_LEN, blocking)?;
+        let Some(len) = claimed_len(&span.bytes, at) else {
             return Ok(None);
         };
-        // A length from a damaged head must not make us read for ever.
+        // The length may come from a damaged head, so it must be limited.
         if len as i64 > self.log.next_file_start(PhysicalOffset(at)).get() - at {
             return Ok(None);
         }
-        let bytes = self.bytes_at(&mut span, at, len, || len, blocking)?;
+        if span.bytes.len() < len {
+            span = self.span_at(at, len, blocking)?;
+        }
+        let bytes = span.get(at, len).unwrap_or_default();
         Ok(is_whole(&bytes, at).then_some(bytes))
     }
 
-    /// When the record at `at` was stored; `None` if there is none. Reads its head only.
+    /// Store time of the record at `at`; `None` if there is none. Only reads its head.
     pub(super) fn time_at(&self, at: i64) -> Result<Option<i64>, StoreError> {
         if at < 0 || at < self.log.min_offset().get() || self.damage.contains(PhysicalOffset(at)) {
             return Ok(None);
         }
-        let mut span = Span::default();
-        let head = self
-            .bytes_at(
-                &mut span,
-                at,
-                MIN_RECORD_LEN,
-                || MIN_RECORD_LEN,
-                Blocking::Allowed,
-            )
+        let span = self
+            .span_at(at, MIN_RECORD_LEN, Blocking::Allowed)
             .map_err(ReadError::into_store_error)?;
+        let head = span.bytes;
         let int = |from: usize| {
             head.get(from..)?
                 .first_chunk()

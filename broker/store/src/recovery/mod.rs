@@ -1,29 +1,35 @@
-//! What a stopped store still proves, and what is cut (`CommitLog` of RocketMQ 4.9.8).
+//! Decides after a stop which parts of the log are valid, and what is cut off its end (`CommitLog` of RocketMQ 4.9.8).
 //!
-//! The log is the only source of truth. After a clean stop its last three files are looked at; after an unclean one at
-//! least those, and further back to where the checkpoint says that log and queues were on disk. What is found there:
+//! The log is the only source of truth. After a clean stop its last three files are read. After an unclean stop at
+//! least those are read, and further back to where the checkpoint says that log and queues were on disk. Recovery
+//! finds:
 //!
-//! * a whole record at its own place: kept;
-//! * a record with a whole head at its own place whose body or property text is bad, followed by a record or an end mark
-//!   where it ends: *damaged*. It is never served, keeps its number in its queue, and is reported; the scan goes on;
-//! * anything else: at or below the *durable offset* bytes were lost in the middle, so the scan goes on at the next place
-//!   where a record is known to begin (a queue entry, the start of a file) and a whole one does; the part between is
-//!   damaged. Above it, or if no such place is left, the log ends here: what follows was never acknowledged as durable.
+//! * A whole record at the offset that it states: it is kept.
+//! * A record with a valid head and the right offset but with a bad body or bad properties, directly followed by a
+//!   record or an end mark: it is *damaged*. It is never served, keeps its number in its queue, and is reported. The
+//!   scan goes on.
+//! * Anything else, below the *durable offset*: bytes were lost in the middle of the log. The scan goes on at the next
+//!   offset where a record should start (according to a queue entry, or because a file starts there) and a whole record
+//!   does start. The part between is damaged.
+//! * Anything else, above the durable offset or without such a place after it: the log ends here. What follows was
+//!   never acknowledged as durable.
 //!
-//! A part in which no record was found once stays without any (the file `damaged`): numbers of records in it that are whole
-//! nevertheless were given again since.
+//! A part in which no record was found once stays without records (the file `damaged`). If there are whole records in
+//! it nevertheless, their numbers have been given to other messages since.
 //!
-//! Damaged records at the very end, with no whole record after them, are cut too: nothing is lost that could be served.
+//! Damaged records at the very end, with no whole record after them, are cut too. They could never be served.
 //!
-//! *The durable offset* is the largest of three proofs. The checkpoint's flushed offset: it was written after the sync
-//! that covered it. The largest end of a queue entry: under `SYNC_FLUSH` only flushed records are dispatched, and a record
-//! that was not flushed and is gone cannot be found whole, so believing too much here only costs a search. The start of
-//! the last file whose first record is whole: files are filled one after the other. The checkpoint's time needs no proof
-//! of its own: it says that records stored before it are on disk, and the last file that begins before it is among the
-//! third kind.
+//! *The durable offset* is the largest of three values:
 //!
-//! Stale records, left behind an end that another broker moved back, lie at their own place too. They are told by time and
-//! number: stored before the record in front of them *and* with a queue offset that was given already.
+//! * The checkpoint's flushed offset, which is written after the sync.
+//! * The largest end of a queue entry. With `SYNC_FLUSH`, only flushed records are dispatched. Otherwise the value may
+//!   be too large, which only costs a search, because a lost record is not found whole.
+//! * The start of the last file whose first record is whole, because files are filled one after the other. This
+//!   includes what the checkpoint's time can prove: records that were stored before it are on disk.
+//!
+//! Stale records can be left after the end of the log if another broker moved the end back. They also state the right
+//! offset. They are recognised by time and number: a stale record was stored before the record in front of it, *and*
+//! its queue offset was used already.
 
 pub(crate) mod scan;
 
@@ -40,21 +46,21 @@ use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::offset::{PhysicalOffset, QueueOffset};
 
-/// How far recovery is; for a progress bar.
+/// Progress of recovery, for a progress bar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoveryProgress {
-    /// Bytes of the log looked at.
+    /// Bytes of the log that were read.
     pub scanned: u64,
-    /// Bytes there are to look at, at most.
+    /// Bytes to read, at most.
     pub total: u64,
-    /// Records found.
+    /// Number of records found.
     pub records: u64,
-    /// Since recovery began.
+    /// Time since recovery started.
     pub elapsed: Duration,
 }
 
 impl RecoveryProgress {
-    /// Percent of the bytes.
+    /// Progress in percent.
     #[must_use]
     pub fn percent(&self) -> u64 {
         self.scanned
@@ -63,7 +69,7 @@ impl RecoveryProgress {
             .unwrap_or(100)
     }
 
-    /// Bytes a second.
+    /// Bytes per second.
     #[must_use]
     pub fn rate(&self) -> u64 {
         let nanos = self.elapsed.as_nanos().max(1);
@@ -71,26 +77,26 @@ impl RecoveryProgress {
     }
 }
 
-/// What recovery found.
+/// Result of recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
     /// Whether the last stop was clean (no `abort` file).
     pub clean: bool,
-    /// First byte looked at.
+    /// The first byte that was read.
     pub scanned_from: PhysicalOffset,
-    /// Where the log ends now.
+    /// The end of the log after recovery.
     pub end: PhysicalOffset,
-    /// What is proved to have been on disk.
+    /// The log is known to have been on disk up to here.
     pub durable: PhysicalOffset,
-    /// Whole records found.
+    /// Number of whole records found.
     pub records: u64,
-    /// Parts of the log that are not what was stored, within the log that is kept.
+    /// Damaged parts of the log before its end.
     pub damaged: Vec<DamagedRange>,
-    /// What was cut off the end, if there was anything.
+    /// What was cut off the end, if anything.
     pub cut: Option<Cut>,
-    /// Files that were shorter than their size and were extended with zeros.
+    /// Files that were too short and were extended with zeros.
     pub extended: Vec<PathBuf>,
-    /// Files behind the end that were deleted.
+    /// Files after the end that were deleted.
     pub deleted: Vec<PathBuf>,
     /// How long it took.
     pub elapsed: Duration,
@@ -99,27 +105,27 @@ pub struct RecoveryReport {
 /// What was cut off the end of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
-    /// Where: the log ends here now.
+    /// The new end of the log.
     pub at: PhysicalOffset,
-    /// Records that were cut though their heads are whole.
+    /// Records that were cut although their heads are valid.
     pub records: Vec<DamagedRange>,
-    /// Why it could not go on.
+    /// Why the log ends here.
     pub reason: String,
 }
 
-/// Where a record lies according to a queue entry.
+/// Position of a record according to a queue entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordPlace {
     /// Its first byte.
     pub at: PhysicalOffset,
-    /// Its whole length.
+    /// Its length.
     pub size: i32,
 }
 
-/// What is derived from the log, consume queues and index, as recovery of the log sees it. It is loaded and recovered
-/// by itself first; then the log is scanned, and this is brought in line with it.
+/// Data that is derived from the log, namely consume queues and index, as seen by recovery. It is loaded and recovered
+/// first. Then the log is scanned, and the derived data is corrected to agree with it.
 pub trait Derived {
-    /// Takes in what is on disk, now that the store is locked. `clean`: the last stop was.
+    /// Loads the data from disk. The store is locked by now. `clean` says whether the last stop was clean.
     ///
     /// # Errors
     /// When it cannot be read.
@@ -128,27 +134,29 @@ pub trait Derived {
         Ok(())
     }
 
-    /// The largest end (offset + size) that any queue entry on disk proves; 0 without entries. Filler does not count.
+    /// The largest end (offset + size) of a record with a queue entry on disk; 0 without entries. Filler does not
+    /// count.
     fn largest_end(&self) -> PhysicalOffset;
 
-    /// From where on records must be given to [`Derived::accept`] again, because queues or index lack them. Everything
-    /// from the log's beginning if there are no queues at all.
+    /// The first record that queues or index lack. Records from there on must be passed to [`Derived::accept`] again.
+    /// Without any queues this is the start of the log.
     fn needed_from(&mut self, log_min: PhysicalOffset) -> PhysicalOffset;
 
-    /// Records from `from` on are about to be given again, in order: entries that point there count only once their
-    /// records are accepted again, but stay known to [`Derived::record_starts`].
+    /// Called before records from `from` on are passed to [`Derived::accept`] again, in order. Their present entries do
+    /// not count until then, but [`Derived::record_starts`] still returns them.
     ///
     /// # Errors
     /// When the queues cannot be read.
     fn rewind(&mut self, from: PhysicalOffset) -> Result<(), StoreError>;
 
-    /// Where records begin in a range of the log, ascending, as far as queues tell. Asked only when the log is damaged.
+    /// The starts of records in a range of the log according to the queues, ascending. Only called if the log is
+    /// damaged.
     ///
     /// # Errors
     /// When the queues cannot be read.
     fn record_starts(&self, range: Range<PhysicalOffset>) -> Result<Vec<RecordPlace>, StoreError>;
 
-    /// A whole record was found, in log order; told of every one, before [`Derived::accept`].
+    /// Called for every whole record in log order, before [`Derived::accept`].
     ///
     /// # Errors
     /// An error ends the scan.
@@ -157,24 +165,24 @@ pub trait Derived {
         Ok(())
     }
 
-    /// Whether a record is of a topic that was deleted since: it counts for nothing.
+    /// Whether the topic of a record was deleted since. Such a record is ignored.
     fn is_deleted(&self, record: &RecordRef<'_>) -> bool {
         let _ = record;
         false
     }
 
-    /// Takes a record in log order; one that is there already changes nothing.
+    /// Adds a record. Called in log order. A record that was added before changes nothing.
     ///
     /// # Errors
     /// When it cannot be written.
     fn accept(&mut self, record: &DispatchRecord<'_>) -> Result<(), StoreError>;
 
-    /// Forgets everything about records at or after `end`.
+    /// Removes everything about records at or after `end`.
     ///
     /// # Errors
     /// When it cannot be written.
     fn truncate(&mut self, end: PhysicalOffset) -> Result<(), StoreError>;
 
-    /// Calls `visit` with the next offset of each queue: what the table of queue offsets starts with.
+    /// Calls `visit` with the next offset of each queue. The table of queue offsets starts with these.
     fn next_offsets(&self, visit: &mut dyn FnMut(&str, i32, QueueOffset));
 }

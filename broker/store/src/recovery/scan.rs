@@ -1,4 +1,4 @@
-//! The scan of the log: where it starts, what it believes, where the log ends.
+//! Scans the log after a stop and finds its end.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -20,54 +20,54 @@ use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::offset::{PhysicalOffset, QueueOffset};
 
-/// Files at the end of the log that are always looked at.
+/// The last files of the log, which are always scanned.
 const LAST_FILES: usize = 3;
-/// RocketMQ's margin on checkpoint times, ms.
+/// RocketMQ subtracts this margin from the checkpoint's times, ms.
 const CHECKPOINT_MARGIN_MS: i64 = 3_000;
-/// Progress is told after so many bytes.
+/// Progress is reported once per this many bytes.
 const PROGRESS_BYTES: i64 = 16 << 20;
-/// Bytes behind the end that are looked through to say whether something was cut.
+/// Bytes after the end that are searched to find out whether something was cut.
 const CUT_LOOK: i64 = 4 << 20;
-/// Why a log ends where [`Scan::end_at_most`] says.
-const CUT_HERE: &str = "it went apart from its master's log";
+/// Why a log ends at [`Scan::end_at_most`].
+const CUT_HERE: &str = "from here on it differs from its master's log";
 
-/// What the scan found.
+/// Result of the scan.
 pub(crate) struct Scanned {
     pub(crate) report: RecoveryReport,
-    /// Next queue offsets of the records seen.
+    /// Next queue offsets according to the records.
     pub(crate) queues: QueueOffsets,
     /// Store time of the last whole record.
     pub(crate) last_store_timestamp: i64,
-    /// Records from here on were given to what is derived.
+    /// Records from here on were passed to [`Derived::accept`].
     pub(crate) dispatched_from: i64,
 }
 
-/// What the scan works with.
+/// Input of the scan.
 pub(crate) struct Scan<'a> {
     pub(crate) config: &'a StoreConfig,
     pub(crate) files: Arc<Vec<Arc<LogFile>>>,
     pub(crate) checkpoint: CheckpointContent,
     pub(crate) clean: bool,
     pub(crate) delay_levels: &'a DelayLevels,
-    /// What earlier scans found damaged.
+    /// Damage that was found by earlier scans.
     pub(crate) known_damage: Vec<DamagedRange>,
-    /// The log ends here at the latest, whatever follows.
+    /// The log ends here at the latest, even if valid records follow.
     pub(crate) end_at_most: i64,
-    /// Called before entries of records from an offset on are made again.
+    /// Called before queue entries are written again for records from an offset on.
     pub(crate) before_rewind: &'a dyn Fn(i64) -> Result<(), StoreError>,
 }
 
-/// Damage, until a whole record follows.
+/// A part that is probably damaged. It is reported once a whole record follows it.
 #[derive(Clone)]
 struct Suspect {
     range: DamagedRange,
-    /// The record it is, if its lengths hold.
+    /// The record, if its lengths are valid.
     bytes: Vec<u8>,
 }
 
 impl Suspect {
-    /// Damage of which nothing is known.
-    fn nameless(from: i64, to: i64, reason: String) -> Self {
+    /// Damage without a readable record.
+    fn without_record(from: i64, to: i64, reason: String) -> Self {
         let range = DamagedRange {
             from: PhysicalOffset(from),
             to: PhysicalOffset(to),
@@ -82,7 +82,7 @@ impl Suspect {
 }
 
 impl Scan<'_> {
-    /// Scans, and gives the records to `derived`.
+    /// Scans the log and passes its records to `derived`.
     pub(crate) fn run(
         &self,
         derived: &mut dyn Derived,
@@ -104,7 +104,7 @@ impl Scan<'_> {
         let durable = self.durable(derived);
         match self.pass(needed, durable, derived, progress, begun)? {
             Some(scanned) => Ok(scanned),
-            // Queues lack records that they should have: those of a queue whose folder was lost, for one.
+            // For example, because the folder of a queue was lost.
             None => {
                 tracing::warn!("consume queues lack records of the log: all of them are rebuilt");
                 self.pass(min, durable, derived, progress, begun)?
@@ -113,7 +113,7 @@ impl Scan<'_> {
         }
     }
 
-    /// Scans the whole log, and gives all records to `derived`. `durable`: what was proved by then.
+    /// Scans the whole log and passes all records to `derived`. `durable` is the durable offset that was found before.
     pub(crate) fn run_all(
         &self,
         durable: i64,
@@ -125,8 +125,8 @@ impl Scan<'_> {
             .map_or_else(|| unreachable_pass(self), Ok)
     }
 
-    /// Whether queues end before the records that were `seen`: an entry that pointed beyond the log's end was dropped,
-    /// though its record was there all the time.
+    /// Whether queues end before the records in `seen`. This happens if an entry was dropped because it pointed beyond
+    /// the log's end, although its record existed.
     pub(crate) fn lacks_records(&self, seen: &QueueOffsets, derived: &dyn Derived) -> bool {
         let mut known = QueueOffsets::default();
         derived.next_offsets(&mut |topic, queue_id, next| known.raise(topic, queue_id, next.get()));
@@ -134,7 +134,8 @@ impl Scan<'_> {
             .any(|(topic, queue_id, next)| next > known.get(topic, queue_id).unwrap_or(0))
     }
 
-    /// One pass that gives `derived` the records from `needed` on; `None` if it lacks earlier ones too.
+    /// Scans the log once and passes records from `needed` on to `derived`. Returns `None` if it lacks earlier ones
+    /// too.
     fn pass(
         &self,
         needed: i64,
@@ -172,7 +173,7 @@ impl Scan<'_> {
             records: 0,
             last_store_timestamp: 0,
             end: start,
-            told: start,
+            reported: start,
         };
         let Some(reason) = pass.walk(start, progress, begun)? else {
             return Ok(None);
@@ -215,9 +216,9 @@ impl Scan<'_> {
         }))
     }
 
-    /// The start of the file to begin with.
+    /// Offset of the file at which the scan starts.
     fn start(&self, needed: i64) -> i64 {
-        // Files that were made ahead hold nothing yet: those do not count.
+        // Files that were created in advance and are still empty do not count.
         let used = |file: &Arc<LogFile>| self.first_store_timestamp(file).is_some();
         let last = self.files.iter().rposition(used).unwrap_or(0);
         let first = (last + 1).saturating_sub(LAST_FILES);
@@ -240,9 +241,9 @@ impl Scan<'_> {
         start
     }
 
-    /// The part without records, found by an earlier scan, that holds `at`. It stays without any: whole ones may lie in
-    /// it, but their numbers were given again since.
-    fn sealed(&self, at: i64, end_of_files: i64) -> Option<&DamagedRange> {
+    /// The range without records around `at` that an earlier scan found. Whole records in it are ignored, because their
+    /// numbers have been given to other messages since.
+    fn range_without_records(&self, at: i64, end_of_files: i64) -> Option<&DamagedRange> {
         self.known_damage.iter().find(|range| {
             range.record.is_none()
                 && range.from.get() <= at
@@ -251,19 +252,23 @@ impl Scan<'_> {
         })
     }
 
-    /// Files that are missing before the part that is scanned.
+    /// Missing files before the start of the scan.
     fn gaps_below(&self, start: i64) -> Vec<DamagedRange> {
         let gap = |pair: &[Arc<LogFile>]| match pair {
             [file, next] if file.end() < next.base && next.base <= start => Some(
-                Suspect::nameless(file.end(), next.base, "a file of the log is missing".into())
-                    .range,
+                Suspect::without_record(
+                    file.end(),
+                    next.base,
+                    "a file of the log is missing".into(),
+                )
+                .range,
             ),
             _ => None,
         };
         self.files.windows(2).filter_map(gap).collect()
     }
 
-    /// RocketMQ's rule: the last file that begins with a record stored when log and queues were on disk for sure.
+    /// RocketMQ's rule: the last file whose first record was stored before log and queues were last on disk.
     fn start_by_time(&self) -> i64 {
         let times = self
             .checkpoint
@@ -285,7 +290,7 @@ impl Scan<'_> {
             .map_or(0, |file| file.base)
     }
 
-    /// Store time of the whole record a file begins with.
+    /// Store time of the first record of a file, if the record is whole.
     fn first_store_timestamp(&self, file: &LogFile) -> Option<i64> {
         let mut scanner =
             LogScanner::over_files(Arc::clone(&self.files), file.base, VerifyBody::Crc);
@@ -295,7 +300,7 @@ impl Scan<'_> {
         }
     }
 
-    /// The start of the file that holds `at`, or of the first file.
+    /// The start of the file that contains `at`, or of the first file.
     fn file_start(&self, at: i64) -> i64 {
         let index = self.files.partition_point(|file| file.base <= at);
         self.files
@@ -303,7 +308,7 @@ impl Scan<'_> {
             .map_or(0, |file| file.base)
     }
 
-    /// See the module's text.
+    /// The durable offset; see the module `recovery`.
     fn durable(&self, derived: &dyn Derived) -> i64 {
         let flushed = self.checkpoint.flushed_offset.unwrap_or(0);
         let begun = self
@@ -318,7 +323,7 @@ impl Scan<'_> {
     }
 }
 
-/// A pass from the log's beginning asks for nothing earlier.
+/// A scan from the start of the log cannot lack earlier records.
 fn unreachable_pass(scan: &Scan<'_>) -> Result<Scanned, StoreError> {
     let path = scan
         .files
@@ -327,7 +332,7 @@ fn unreachable_pass(scan: &Scan<'_>) -> Result<Scanned, StoreError> {
         .unwrap_or_default();
     Err(StoreError::StrayFile {
         path,
-        reason: "recovery did not come to an end",
+        reason: "consume queues still lack records after a scan of the whole log",
     })
 }
 
@@ -338,32 +343,32 @@ struct Pass<'a, 'd> {
     end_of_files: i64,
     dispatch_from: i64,
     durable: i64,
-    /// Next offsets by the queues' own word, before this pass.
+    /// Next offsets according to the queues, before this pass.
     known: QueueOffsets,
-    /// Next offsets by the records seen.
+    /// Next offsets according to the records read.
     queues: QueueOffsets,
     suspects: Vec<Suspect>,
     damaged: Vec<DamagedRange>,
     records: u64,
     last_store_timestamp: i64,
-    /// End of the last whole record.
+    /// End of the last whole record, or of its file if an end mark follows.
     end: i64,
-    told: i64,
+    reported: i64,
 }
 
-/// What to do after a look at one place.
+/// Result of reading one place.
 enum Next {
     Go,
-    /// The queues lack a record they should have.
+    /// The queues lack a record.
     Lacking,
-    /// No record here, and why.
+    /// There is no record here. Contains the reason.
     Broken(String),
-    /// A record with a whole head.
+    /// A damaged record with a valid head.
     Suspect(Suspect),
 }
 
 impl Pass<'_, '_> {
-    /// Walks to the end of the log and gives why it ends there; `None` if queues lack records before `dispatch_from`.
+    /// Scans to the end of the log and returns why it ends there; `None` if queues lack records before `dispatch_from`.
     fn walk(
         &mut self,
         start: i64,
@@ -375,17 +380,17 @@ impl Pass<'_, '_> {
             if at >= self.scan.end_at_most {
                 return Ok(Some(CUT_HERE.into()));
             }
-            if let Some(range) = self.scan.sealed(at, self.end_of_files) {
-                // One that began before the scan stays in the list as it is.
+            if let Some(range) = self.scan.range_without_records(at, self.end_of_files) {
+                // A range that starts before the scan is already in the list.
                 if range.from.get() >= start {
                     let (to, reason) = (range.to.get(), range.reason.clone());
-                    self.suspects.push(Suspect::nameless(at, to, reason));
+                    self.suspects.push(Suspect::without_record(at, to, reason));
                 }
                 self.scanner.seek(range.to.get());
                 continue;
             }
-            if at - self.told >= PROGRESS_BYTES {
-                self.told = at;
+            if at - self.reported >= PROGRESS_BYTES {
+                self.reported = at;
                 progress(RecoveryProgress {
                     scanned: (at - start) as u64,
                     total: (self.end_of_files - start) as u64,
@@ -395,7 +400,8 @@ impl Pass<'_, '_> {
             }
             match self.look()? {
                 Next::Go if self.scanner.position() == at => {
-                    let missing = Suspect::nameless(at, at, "a file of the log is missing".into());
+                    let missing =
+                        Suspect::without_record(at, at, "a file of the log is missing".into());
                     if !self.search_on(missing)? {
                         return Ok(Some("end of the last file".into()));
                     }
@@ -414,7 +420,7 @@ impl Pass<'_, '_> {
                     }
                 }
                 Next::Broken(reason) => {
-                    if !self.search_on(Suspect::nameless(at, at, reason.clone()))? {
+                    if !self.search_on(Suspect::without_record(at, at, reason.clone()))? {
                         return Ok(Some(reason));
                     }
                 }
@@ -422,11 +428,19 @@ impl Pass<'_, '_> {
         }
     }
 
-    /// Takes what stands at the position.
+    /// Reads the record at the present position.
     fn look(&mut self) -> Result<Next, StoreError> {
         let at = self.scanner.position();
         match self.scanner.step(self.end_of_files)? {
-            Step::CaughtUp | Step::EndOfFile => Ok(Next::Go),
+            Step::CaughtUp => Ok(Next::Go),
+            Step::EndOfFile => {
+                // Slaves have copied the end mark. Without it this log would be shorter than theirs, and could continue
+                // in another way.
+                if self.scanner.position() <= self.scan.end_at_most {
+                    self.end = self.scanner.position();
+                }
+                Ok(Next::Go)
+            }
             Step::Record(record) => {
                 if is_stale(&record, &self.queues, self.last_store_timestamp) {
                     self.scanner.seek(at);
@@ -468,7 +482,7 @@ impl Pass<'_, '_> {
                 record,
                 reason,
             } => {
-                let mut suspect = Suspect::nameless(at, at + size as i64, reason);
+                let mut suspect = Suspect::without_record(at, at + size as i64, reason);
                 if let Some(record) = record {
                     suspect.bytes = record.raw().to_vec();
                     suspect.range.record = Some(DamagedRecord {
@@ -482,7 +496,7 @@ impl Pass<'_, '_> {
             Step::Nothing {
                 reason,
                 size: Some(size),
-            } => Ok(Next::Suspect(Suspect::nameless(
+            } => Ok(Next::Suspect(Suspect::without_record(
                 at,
                 at + size as i64,
                 reason,
@@ -491,7 +505,8 @@ impl Pass<'_, '_> {
         }
     }
 
-    /// Whether a record or an end mark stands at `at`, in the file that holds `before`, as far as a head can tell.
+    /// Whether a record or an end mark seems to start at `at`, in the file that contains `before`. Checks only its
+    /// head.
     fn may_begin_at(&mut self, at: i64, before: i64) -> Result<bool, StoreError> {
         let file_end =
             self.scan.file_start(before) + self.scan.config.mapped_file_size_commit_log as i64;
@@ -517,7 +532,7 @@ impl Pass<'_, '_> {
         })
     }
 
-    /// After damage: moves the scanner to the next place where a whole record begins, if there can be one.
+    /// After damage, moves the scanner to the next whole record. Returns false if the log ends here.
     fn search_on(&mut self, mut damage: Suspect) -> Result<bool, StoreError> {
         let at = damage.range.from.get();
         if at >= self.durable {
@@ -532,7 +547,7 @@ impl Pass<'_, '_> {
         Ok(true)
     }
 
-    /// The next place behind `at` where a queue entry points or a file begins, and a whole record does stand.
+    /// The next whole record after `at` that starts where a queue entry points or where a file starts.
     fn next_whole(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
         let files = Arc::clone(&self.scan.files);
         let first = files.partition_point(|file| file.end() <= at);
@@ -540,10 +555,10 @@ impl Pass<'_, '_> {
             let from = (at + 1).max(file.base);
             let range = PhysicalOffset(from)..PhysicalOffset(file.end());
             let begins = (file.base > at).then_some(file.base);
-            let told = self.derived.record_starts(range)?;
+            let starts = self.derived.record_starts(range)?;
             for place in begins
                 .into_iter()
-                .chain(told.iter().map(|place| place.at.get()))
+                .chain(starts.iter().map(|place| place.at.get()))
             {
                 self.scanner.seek(place);
                 if let Step::Record(record) = self.scanner.step(self.end_of_files)?
@@ -557,13 +572,13 @@ impl Pass<'_, '_> {
         Ok(None)
     }
 
-    /// Whether anything but zeros stands behind the end, as far as it is worth a look.
+    /// Whether there is anything but zeros after the end. Searches only a few megabytes.
     fn anything_at(&mut self, end: i64) -> Result<bool, StoreError> {
         let is_blank = |head: &[u8]| {
             head.get(MAGIC_AT..).and_then(|rest| rest.first_chunk())
                 == Some(&MAGIC_BLANK.to_be_bytes())
         };
-        // An end mark that nothing follows yet is no loss.
+        // An end mark with nothing after it is no loss.
         if is_blank(self.scanner.peek(end, BLANK_LEN)?) {
             let next =
                 self.scan.file_start(end) + self.scan.config.mapped_file_size_commit_log as i64;
@@ -588,7 +603,7 @@ impl Pass<'_, '_> {
     }
 }
 
-/// A whole record followed: the damaged ones before it are in the middle of the log.
+/// Called when a whole record was found: the damaged parts before it are in the middle of the log.
 fn confirm(
     suspects: &mut Vec<Suspect>,
     damaged: &mut Vec<DamagedRange>,
@@ -603,7 +618,7 @@ fn confirm(
             reason = %suspect.range.reason,
             "damaged part of the commit log: never served"
         );
-        // Of a deleted topic not even the number is kept.
+        // For a deleted topic, not even the queue offset is kept.
         if let Ok(record) = RecordRef::parse_slice(&suspect.bytes)
             && !derived.is_deleted(&record)
         {
@@ -617,7 +632,7 @@ fn confirm(
     Ok(())
 }
 
-/// Whether a record was left behind an end that was moved back: see the module's text.
+/// Whether a record is a stale one; see the module `recovery`.
 fn is_stale(record: &RecordRef<'_>, queues: &QueueOffsets, last_store_timestamp: i64) -> bool {
     let given = queues.get(record.topic(), record.queue_id()).unwrap_or(0);
     record.store_timestamp() < last_store_timestamp
@@ -625,7 +640,7 @@ fn is_stale(record: &RecordRef<'_>, queues: &QueueOffsets, last_store_timestamp:
         && record.queue_offset() < given
 }
 
-/// Whether the queues do not have a record that they should have had before this start.
+/// Whether the queues lack a record that they should have had before this start.
 fn lacks(known: &QueueOffsets, record: &RecordRef<'_>) -> bool {
     has_number(record.sys_flag())
         && known.get(record.topic(), record.queue_id()).unwrap_or(0) <= record.queue_offset()

@@ -1,8 +1,8 @@
-//! The thread that deletes what is expired or what there is no room for (`DefaultMessageStore` of RocketMQ 4.9.8), and
-//! that shuts and opens the gate for messages as disks fill and empty.
+//! The thread that deletes old files (`DefaultMessageStore` of RocketMQ 4.9.8). It also shuts the gate for messages
+//! when a disk is too full, and opens it again.
 //!
-//! A log file is unlinked at once, also while it is read: readers hold its bytes. After it go the queue files and index
-//! files that only spoke of it.
+//! A log file is deleted even while it is read; readers keep its bytes available. Then the queue and index files are
+//! deleted that only refer to deleted log files.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,18 +26,18 @@ use crate::index::Index;
 use crate::offset::PhysicalOffset;
 use crate::signal::Signal;
 
-/// Files deleted in one round at most.
+/// Maximum number of log files deleted in one round.
 const FILES_A_ROUND: usize = 10;
-/// Rounds that delete after [`Cleaner::clean_now`].
+/// Number of rounds that delete expired files after [`Cleaner::clean_now`].
 const MANUAL_ROUNDS: u32 = 20;
-/// Before the first round.
+/// Time before the first round.
 const FIRST_ROUND: Duration = Duration::from_secs(60);
-/// How often the disks are looked at.
+/// Interval between checks of the disks.
 const DISK_CHECK: Duration = Duration::from_secs(10);
-/// How often while messages are refused: they are taken again soon after there is room.
+/// Interval while messages are refused, so that they are soon accepted again when there is space.
 const FULL_CHECK: Duration = Duration::from_millis(500);
 
-/// What a round did.
+/// Result of a round.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CleanReport {
     /// Log files deleted.
@@ -48,7 +48,7 @@ pub struct CleanReport {
     pub index_files: usize,
 }
 
-/// Deletes the old files of one store.
+/// Deletes old files of a store.
 #[derive(Debug)]
 pub struct Cleaner {
     log: Arc<CommitLog>,
@@ -60,16 +60,16 @@ pub struct Cleaner {
     log_folders: Vec<PathBuf>,
     root: PathBuf,
     settings: RwLock<Settings>,
-    /// The settings changed since the thread looked last.
+    /// Whether the settings were changed since the thread last read them.
     changed: AtomicBool,
     manual: AtomicU32,
-    /// Where the log began when queues and index were cleaned last.
+    /// Start of the log when queues and index were last cleaned.
     cleaned_to: Mutex<i64>,
     stop: AtomicBool,
     woken: Signal,
 }
 
-/// Settings that may change while it runs.
+/// Settings that can change at run time.
 #[derive(Clone, Debug)]
 struct Settings {
     watermarks: Watermarks,
@@ -123,8 +123,8 @@ impl Cleaner {
         }
     }
 
-    /// Takes over changed settings, at once: the disks are looked at with new marks, and a round comes no later than the
-    /// new interval says.
+    /// Applies changed settings at once: checks the disks with the new thresholds, and starts the next round after the
+    /// new interval at the latest.
     pub(crate) fn reconfigure(&self, config: &StoreConfig) {
         *self.settings.write() = Settings::of(config);
         self.changed.store(true, Ordering::Release);
@@ -135,7 +135,7 @@ impl Cleaner {
         self.settings.read().clone()
     }
 
-    /// Expired files are deleted in the next rounds, whatever the hour (the administrator's command).
+    /// Deletes expired files in the next rounds, at any hour. Done at the command of an administrator.
     pub fn clean_now(&self) {
         self.manual.store(MANUAL_ROUNDS, Ordering::Release);
     }
@@ -145,12 +145,12 @@ impl Cleaner {
         self.woken.notify();
     }
 
-    /// Waits; gives whether the thread is to end.
+    /// Waits. Returns whether the thread must end.
     fn pause(&self, time: Duration) -> bool {
         self.woken.wait(time, || self.stop.load(Ordering::Acquire))
     }
 
-    /// The thread's work.
+    /// The loop of the thread.
     pub(crate) fn run(&self) {
         let mut until_round = FIRST_ROUND;
         let mut until_check = Duration::ZERO;
@@ -184,7 +184,7 @@ impl Cleaner {
         }
     }
 
-    /// Looks at the disks, and shuts or opens the gate.
+    /// Checks the disks, and shuts or opens the gate for messages.
     pub fn check_disks(&self) -> Verdict {
         let verdict = self.settings().watermarks.judge(self.disk_use());
         let was_full = self.gate.is_disk_full();
@@ -222,7 +222,7 @@ impl Cleaner {
     #[must_use]
     pub fn disk_use(&self) -> DiskUse {
         let percent = |path: &PathBuf| self.log.disk.space(path).ok().map(used_percent);
-        // The folder of the queues is made with the first queue; it lies on the root's disk until then.
+        // The folder of the queues is created with the first queue. Until then the root's disk counts.
         let queues = self.queues.folder().to_path_buf();
         DiskUse {
             log: self.log_folders.iter().filter_map(percent).min(),
@@ -230,7 +230,7 @@ impl Cleaner {
         }
     }
 
-    /// One round: deletes what is to be deleted.
+    /// Deletes what has to be deleted now.
     pub fn round(&self) -> CleanReport {
         let verdict = self.check_disks();
         let mut report = CleanReport::default();
@@ -260,7 +260,7 @@ impl Cleaner {
             .is_ok()
     }
 
-    /// Deletes the oldest log files as long as they are expired, or whatever their age.
+    /// Deletes the oldest log files that are expired, or of any age.
     fn delete_log_files(&self, whatever_age: bool) -> usize {
         let mut deleted = 0;
         while deleted < FILES_A_ROUND {
@@ -295,7 +295,7 @@ impl Cleaner {
         self.clock.now_ms() >= modified_ms.saturating_add(self.settings().reserved_ms)
     }
 
-    /// Lets queues and index begin where the log begins.
+    /// Deletes the parts of queues and index that refer to deleted log files.
     fn follow_log(&self, report: &mut CleanReport) -> Result<(), StoreError> {
         let log_min = self.log.min_offset().get();
         let mut cleaned_to = self.cleaned_to.lock();

@@ -1,49 +1,49 @@
-//! How full a disk is and what that means (`DefaultMessageStore` of RocketMQ 4.9.8). Pure: numbers in, verdict out.
+//! Decides what to do at which disk usage (`DefaultMessageStore` of RocketMQ 4.9.8). No I/O.
 
 use crate::config::StoreConfig;
 
-/// Percent of the disks in use; `None` where there is no such folder.
+/// Used part of the disks in percent; `None` if a folder does not exist.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskUse {
-    /// Of the emptiest disk that gets log files.
+    /// The log's disk. With several, the one with the most free space.
     pub log: Option<u64>,
-    /// Of the disk with the consume queues.
+    /// The disk of the consume queues.
     pub queues: Option<u64>,
 }
 
-/// From which percentage on something happens. Each means *more than*.
+/// Thresholds in percent. An action starts when the usage is *above* its threshold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermarks {
     /// Expired files are deleted at any hour.
     pub reclaim: u64,
-    /// Age does not count any more.
+    /// Files of any age are deleted.
     pub force: u64,
     /// Messages are refused.
     pub refuse: u64,
 }
 
-/// What the disks' state asks for.
+/// What must be done.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Verdict {
     /// Delete expired files now.
     pub space: bool,
-    /// Delete whatever its age.
+    /// Delete files of any age.
     pub immediately: bool,
-    /// Which disk is too full to take messages.
+    /// The disk that is too full to accept messages.
     pub refuse: Option<Full>,
 }
 
-/// A disk that is too full.
+/// A disk that is too full, with its usage in percent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Full {
-    /// All that get log files.
+    /// The disks of the log.
     Log(u64),
-    /// The one with the consume queues.
+    /// The disk of the consume queues.
     Queues(u64),
 }
 
 impl Watermarks {
-    /// The settings', with RocketMQ's bounds.
+    /// The thresholds of the settings, within RocketMQ's limits.
     #[must_use]
     pub fn of(config: &StoreConfig) -> Self {
         Self {
@@ -53,12 +53,12 @@ impl Watermarks {
         }
     }
 
-    /// What `disks` ask for.
+    /// Decides what must be done.
     #[must_use]
     pub fn judge(&self, disks: DiskUse) -> Verdict {
         let above = |percent: Option<u64>, mark: u64| percent.is_some_and(|p| p > mark);
         let any_above = |mark: u64| above(disks.log, mark) || above(disks.queues, mark);
-        // A folder that is gone says nothing about space, and 4.9.8 reclaims then.
+        // If a folder is missing, its usage is unknown. 4.9.8 deletes expired files then.
         let missing = disks.log.is_none() || disks.queues.is_none();
         let refuse = match disks {
             DiskUse {
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_mark_means_more_than() {
+    fn an_action_starts_above_its_threshold() {
         let marks = Watermarks::of(&StoreConfig::new("/s"));
         let judge = |log, queues| {
             let v = marks.judge(DiskUse {

@@ -1,4 +1,4 @@
-//! Which files a store has, how large they are, and how they are read.
+//! Finds the files of a store and their sizes, and reads them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,7 +13,7 @@ use crate::index::find_index_sizes;
 use crate::io::{DiskFile, RealDisk, open_for_reading};
 use crate::sizes::list;
 
-/// Sizes of a store's files; `None` where there is no file, or where it cannot be told.
+/// Sizes of a store's files; `None` if there is no file, or if the size cannot be determined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreSizes {
     /// `mappedFileSizeCommitLog`.
@@ -26,15 +26,15 @@ pub struct StoreSizes {
     pub index: Option<(u32, u32)>,
 }
 
-/// Start, length and path of each file of one address space, ascending.
+/// Start, length and path of each file of the log, of a queue or of its extensions, sorted.
 pub(super) type Files = Vec<(i64, u64, PathBuf)>;
 
-/// All files.
+/// All files of a store.
 #[derive(Debug)]
 pub(super) struct Layout {
     pub(super) sizes: StoreSizes,
     pub(super) log: Arc<Vec<Arc<LogFile>>>,
-    /// Files that are shorter than their size: path, length, size.
+    /// Files that are too short: path, length, expected length.
     pub(super) short: Vec<(PathBuf, u64, u64)>,
     pub(super) queues: BTreeMap<(String, i32), Files>,
     pub(super) ext: BTreeMap<(String, i32), Files>,
@@ -42,7 +42,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Topics that have a folder, but no queue in it.
+    /// Topics whose folder contains no queue.
     pub(super) fn topics_without_queues(&self, root: &Path) -> Vec<String> {
         let folders = list(&RealDisk, &root.join("consumequeue")).unwrap_or_default();
         let topics = folders.into_iter().filter(|entry| entry.is_folder);
@@ -119,7 +119,7 @@ impl Layout {
     }
 }
 
-/// Refuses files that do not stand where a file of `size` can, and notes those that are shorter.
+/// Refuses files that are too long or start at a wrong offset, and lists those that are too short.
 fn check(
     files: &Files,
     size: Option<u64>,
@@ -145,7 +145,7 @@ fn check(
     Ok(())
 }
 
-/// Files named after the address they begin at.
+/// The files of a folder whose names are their start offsets.
 fn files_of(folder: &Path) -> Result<Files, StoreError> {
     let files = list(&RealDisk, folder)?.into_iter().filter_map(|file| {
         let start = base_of(&file.name).filter(|_| !file.is_folder)?;
@@ -154,7 +154,7 @@ fn files_of(folder: &Path) -> Result<Files, StoreError> {
     Ok(files.collect())
 }
 
-/// Files of each queue of each topic.
+/// The files of each queue of each topic.
 fn queue_files(folder: &Path) -> Result<BTreeMap<(String, i32), Files>, StoreError> {
     let mut queues = BTreeMap::new();
     let topics = list(&RealDisk, folder)?.into_iter();
@@ -182,7 +182,7 @@ fn index_sizes(path: &Path) -> Option<(u32, u32)> {
     find_index_sizes(len, || fs::read(path).ok())
 }
 
-/// Reads `len` bytes at `at`, fewer at the end of the file.
+/// Reads `len` bytes at `at`, or fewer at the end of the file.
 pub(super) fn read_at(path: &Path, at: u64, len: usize) -> Result<Vec<u8>, StoreError> {
     let mut bytes = vec![0; len];
     let read = open(path)?

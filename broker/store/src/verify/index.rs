@@ -1,4 +1,4 @@
-//! Index files beside the records of the log: both are in its order.
+//! Compares the index with the records of the log. Both have the same order.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use crate::error::StoreError;
 use crate::index::{IndexEntries, IndexPlace};
 use crate::offset::PhysicalOffset;
 
-/// Transaction bits of a record that was rolled back: it is not indexed.
+/// Transaction bits of a rolled-back record, which is not indexed.
 const ROLLBACK: i32 = 0xC;
 /// Bytes read at a time.
 const BLOCK: usize = 64 * 1024;
@@ -21,11 +21,11 @@ const BLOCK: usize = 64 * 1024;
 pub(super) struct IndexCheck {
     files: VecDeque<PathBuf>,
     sizes: Option<(u32, u32)>,
-    /// Slots are up to date only after a clean stop.
+    /// Slots are only up to date after a clean stop.
     check_slots: bool,
     log_min: i64,
     current: Option<IndexEntries>,
-    /// The next entry that no record claimed yet.
+    /// The first entry that was not assigned to a record yet.
     next: Option<IndexPlace>,
     began: bool,
     counts: IndexCounts,
@@ -82,7 +82,7 @@ impl IndexCheck {
         }
     }
 
-    /// The entry the walk stands at does not belong to a record of the log.
+    /// Called if the next entry does not belong to any record of the log.
     fn dangling(&mut self, findings: &mut Findings) -> Result<(), StoreError> {
         if let (Some(place), Some(current)) = (&self.next, &self.current)
             && place.physical >= self.log_min
@@ -139,7 +139,7 @@ impl IndexCheck {
         Ok(())
     }
 
-    /// After the last record: entries that are left point behind the log's end.
+    /// Called after the last record. The remaining entries refer to records after the end of the log.
     pub(super) fn finish(&mut self, findings: &mut Findings) -> Result<(), StoreError> {
         while self.next.is_some() {
             self.dangling(findings)?;

@@ -1,17 +1,18 @@
-//! A store read without changing it: for tools, while no broker has it open (or beside one, if asked).
+//! Reads a store without changing it, for tools. A broker must not have it open, unless the caller allows it.
 //!
-//! [`StoreReader::open`] finds out the sizes of the files by their names and lengths, so no configuration is needed.
-//! [`StoreReader::for_each_record`] gives every whole record; [`StoreReader::verify`] checks every record of the log,
-//! whether queues and index agree with it, and says what a start of a broker would cut, mark or make again.
+//! [`StoreReader::open`] determines the sizes of the files from their names and lengths, so no configuration is needed.
+//! [`StoreReader::for_each_record`] returns every whole record. [`StoreReader::verify`] checks every record of the log,
+//! compares queues and index with it, and reports what the next start of a broker would cut, mark as damaged or create
+//! again.
 //!
-//! Nothing is written: files are opened for reading, the `lock` file is only asked about.
+//! Nothing is written: files are opened for reading only, and the `lock` file is only queried.
 //!
 //! | module | what |
 //! |---|---|
-//! | `files` | which files there are, their sizes, how they are read |
-//! | `queues` | consume queues beside the records of the log |
-//! | `index` | index files beside the records of the log |
-//! | `report` | what was found |
+//! | `files` | finds the files, their sizes, and reads them |
+//! | `queues` | compares consume queues with the log |
+//! | `index` | compares index files with the log |
+//! | `report` | the result |
 
 mod files;
 mod index;
@@ -42,21 +43,21 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::scan::Scan;
 use crate::recovery::{Derived, RecordPlace, RecoveryProgress, RecoveryReport};
 
-/// Takes a record, and says whether to go on.
+/// Receives a record and returns whether to continue.
 pub type Visit<'a> = dyn FnMut(&RecordRef<'_>) -> ControlFlow<()> + 'a;
 
-/// What cannot be found out from the files.
+/// What the files do not show.
 #[derive(Clone, Debug)]
 pub struct ReaderOptions {
-    /// Reads although a broker has the store open: its end moves meanwhile, and looks torn.
+    /// Read the store although a broker has it open. Its end changes meanwhile and seems to be damaged.
     pub while_running: bool,
     /// Folders of the commit log (`storePathCommitLog` and read-only ones); `commitlog` under the root if empty.
     pub commit_log_folders: Vec<PathBuf>,
-    /// Sizes that are known; what is `None` is found out.
+    /// Known sizes. Those that are `None` are determined from the files.
     pub sizes: StoreSizes,
-    /// `messageDelayLevel`: the tag field of delayed messages is their delivery time.
+    /// `messageDelayLevel`. Queue entries of delayed messages contain the delivery time in place of the tags.
     pub message_delay_level: String,
-    /// At most so many findings are kept; all are counted.
+    /// Maximum number of findings that are kept. All are counted.
     pub most_findings: usize,
 }
 
@@ -84,10 +85,11 @@ pub struct StoreReader {
 }
 
 impl StoreReader {
-    /// Takes in which files there are.
+    /// Finds the files of a store.
     ///
     /// # Errors
-    /// [`StoreError::Locked`] if a broker has the store open; when there is none; when files contradict each other.
+    /// [`StoreError::Locked`] if a broker has the store open. If there is no store, or if its files contradict each
+    /// other.
     pub fn open(root: &Path, options: &ReaderOptions) -> Result<Self, StoreError> {
         if !root.is_dir() {
             let missing = std::io::ErrorKind::NotFound.into();
@@ -104,14 +106,14 @@ impl StoreReader {
             checkpoint: CheckpointContent::parse(
                 &std::fs::read(root.join("checkpoint")).unwrap_or_default(),
             ),
-            // A broker that is at work has the file too, and will remove it.
+            // A running broker has this file too, and will remove it.
             clean: in_use || !root.join("abort").exists(),
             root: root.to_owned(),
             most_findings: options.most_findings,
         })
     }
 
-    /// The sizes found.
+    /// The sizes of the files.
     #[must_use]
     pub fn sizes(&self) -> &StoreSizes {
         &self.layout.sizes
@@ -123,13 +125,13 @@ impl StoreReader {
         self.clean
     }
 
-    /// What the checkpoint says.
+    /// The content of the checkpoint.
     #[must_use]
     pub fn checkpoint(&self) -> CheckpointContent {
         self.checkpoint
     }
 
-    /// Path, first and end offset of each file of the commit log.
+    /// Path, start and end offset of each file of the commit log.
     #[must_use]
     pub fn log_files(&self) -> Vec<(PathBuf, PhysicalOffset, PhysicalOffset)> {
         let place = |file: &Arc<LogFile>| {
@@ -142,8 +144,8 @@ impl StoreReader {
         self.layout.log.iter().map(place).collect()
     }
 
-    /// Gives every whole record of the log, in its order, until `visit` breaks off. The report says what is damaged or
-    /// would be cut; `None` after a break.
+    /// Calls `visit` for every whole record of the log in order, until it breaks. The report contains what is damaged
+    /// or would be cut; `None` after a break.
     ///
     /// # Errors
     /// When files cannot be read.
@@ -168,7 +170,7 @@ impl StoreReader {
         }
     }
 
-    /// Checks everything.
+    /// Checks log, queues and index.
     ///
     /// # Errors
     /// When files cannot be read.
@@ -217,7 +219,7 @@ impl StoreReader {
         })
     }
 
-    /// What a start would find to be deleted.
+    /// The deletions of topics that the next start would find.
     fn deletions(&self, queues: &QueueCheck) -> Deletions {
         let (flushed, dispatched) = (
             self.checkpoint.flushed_offset,
@@ -271,7 +273,7 @@ impl StoreReader {
     }
 }
 
-/// Compares queues and index with each record as it comes.
+/// Compares queues and index with each record.
 struct Walk<'a> {
     visit: Option<&'a mut Visit<'a>>,
     deletions: Deletions,
@@ -310,7 +312,7 @@ impl Derived for Walk<'_> {
 
     fn see(&mut self, record: &RecordRef<'_>) -> Result<(), StoreError> {
         let Some(visit) = &mut self.visit else {
-            // No queue has it, but the index keeps its keys.
+            // No queue has an entry for it, but the index keeps its keys.
             if self.deletions.is_deleted(record) {
                 let record = DispatchRecord::of(record, self.delay_levels);
                 self.queues.deleted(&record)?;

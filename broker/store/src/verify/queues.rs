@@ -1,5 +1,5 @@
-//! Consume queues beside the records of the log. Both are walked in the order of the log, so what is kept in memory is a
-//! place in each queue and a block of its entries.
+//! Compares consume queues with the records of the log. Both are read in the order of the log, so only a position in
+//! each queue and a block of its entries are kept in memory.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -15,18 +15,18 @@ use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::recovery::RecordPlace;
 
-/// Entries read at a time.
+/// Number of entries read at a time.
 const BLOCK: i64 = 256;
-/// Bytes of an extension unit before its bit map: length, tags code, store time.
+/// Length of an extension unit up to its bit map: length, tags code, store time.
 const UNIT_HEAD: usize = 18;
 
 #[derive(Debug)]
 pub(super) struct QueueCheck {
     queues: BTreeMap<String, BTreeMap<i32, Queue>>,
-    /// Messages of queues that have no files.
-    strangers: HashMap<(String, i32), u64>,
-    /// Entries of messages of deleted topics.
-    left: BTreeMap<(String, i32), u64>,
+    /// Number of messages in the log for queues without files.
+    without_files: HashMap<(String, i32), u64>,
+    /// Number of entries for messages of deleted topics.
+    deleted_entries: BTreeMap<(String, i32), u64>,
     log_min: i64,
     counts: QueueCounts,
 }
@@ -37,20 +37,20 @@ struct Queue {
     ext: Files,
     file_len: i64,
     ext_len: u64,
-    /// First number there is a file for, and the number just past the last entry written.
+    /// Number of the first entry that has a file, and the number after the last written entry.
     first: i64,
     end: i64,
-    /// Next number to be compared.
+    /// Number of the next entry to compare.
     next: i64,
     block: (i64, Vec<QueueEntry>),
-    /// Entries that point further on than the record with their number, with what that would have: right if the queue
-    /// began again later. The first ones, and how many.
-    further: Vec<(i64, QueueEntry, QueueEntry)>,
-    further_total: u64,
+    /// Entries that refer to a later record than the one that was read, with the expected entry. They are correct if
+    /// the queue was started again later. Only the first ones are kept, but all are counted.
+    newer: Vec<(i64, QueueEntry, QueueEntry)>,
+    newer_total: u64,
 }
 
-/// Most entries kept in `further`.
-const MOST_FURTHER: usize = 1_000;
+/// Maximum length of `newer`.
+const MOST_NEWER: usize = 1_000;
 
 impl QueueCheck {
     pub(super) fn new(layout: &Layout, log_min: i64) -> Result<Self, StoreError> {
@@ -73,8 +73,8 @@ impl QueueCheck {
                 end: 0,
                 next: first / ENTRY_LEN as i64,
                 block: (0, Vec::new()),
-                further: Vec::new(),
-                further_total: 0,
+                newer: Vec::new(),
+                newer_total: 0,
                 files: files.clone(),
             };
             queue.end = queue.find_end()?;
@@ -86,8 +86,8 @@ impl QueueCheck {
         }
         Ok(Self {
             queues,
-            strangers: HashMap::new(),
-            left: BTreeMap::new(),
+            without_files: HashMap::new(),
+            deleted_entries: BTreeMap::new(),
             log_min,
             counts,
         })
@@ -101,12 +101,12 @@ impl QueueCheck {
         self.queues.values().flat_map(BTreeMap::values)
     }
 
-    /// Where the last entry's record ends, over all queues.
+    /// The largest end of a record according to all queues.
     pub(super) fn largest_end(&self) -> i64 {
         self.all().filter_map(Queue::last_end).max().unwrap_or(0)
     }
 
-    /// Where records begin in a range of the log, ascending.
+    /// The starts of records in a range of the log, sorted.
     pub(super) fn record_starts(
         &self,
         range: &Range<PhysicalOffset>,
@@ -139,7 +139,7 @@ impl QueueCheck {
         Ok(places)
     }
 
-    /// Compares the entry of a record, and those before it that no record claimed.
+    /// Compares the entry of a record. Also checks the entries before it that belong to no record.
     pub(super) fn record(
         &mut self,
         record: &DispatchRecord<'_>,
@@ -153,21 +153,21 @@ impl QueueCheck {
             .get_mut(record.topic)
             .and_then(|queues| queues.get_mut(&record.queue_id));
         let Some(queue) = queue else {
-            *self.strangers.entry(name()).or_default() += 1;
+            *self.without_files.entry(name()).or_default() += 1;
             return Ok(());
         };
         if number < queue.first {
-            // Its file was cleaned, or belonged to a topic of this name that was deleted.
+            // Its file was deleted, or it belonged to a deleted topic of the same name.
             self.counts.superseded += 1;
             return Ok(());
         }
         if number < queue.next {
-            self.counts.superseded += std::mem::take(&mut queue.further_total);
-            queue.further.clear();
+            self.counts.superseded += std::mem::take(&mut queue.newer_total);
+            queue.newer.clear();
         }
         for skipped in queue.next..number.min(queue.end) {
             let entry = queue.entry(skipped)?;
-            // One that points further on is of a newer message with this number.
+            // An entry that refers to a later record may belong to a newer message with the same number.
             if let Some(entry) = entry.filter(is_message)
                 && (self.log_min..at).contains(&entry.physical_offset)
             {
@@ -189,12 +189,12 @@ impl QueueCheck {
             None if number >= queue.end => self.counts.behind += 1,
             Some(entry) if is_message(&entry) => {
                 if entry.physical_offset > at {
-                    queue.further_total += 1;
-                    if queue.further.len() < MOST_FURTHER {
-                        queue.further.push((number, entry, expected));
+                    queue.newer_total += 1;
+                    if queue.newer.len() < MOST_NEWER {
+                        queue.newer.push((number, entry, expected));
                     }
                 } else if (entry.physical_offset, entry.size) == (at, record.size)
-                    && (record.damaged || queue.says(entry.tags_code, record)?)
+                    && (record.damaged || queue.has_tags_code_of(record, entry.tags_code)?)
                 {
                     self.counts.matched += 1;
                 } else {
@@ -215,7 +215,7 @@ impl QueueCheck {
         Ok(())
     }
 
-    /// Looks whether a queue still has the entry of a record whose topic was deleted.
+    /// Checks whether a queue still has the entry of a message whose topic was deleted.
     pub(super) fn deleted(&mut self, record: &DispatchRecord<'_>) -> Result<(), StoreError> {
         let (number, at) = (record.queue_offset.get(), record.physical_offset.get());
         self.counts.superseded += u64::from(record.is_consumable());
@@ -227,12 +227,12 @@ impl QueueCheck {
         if entry.is_some_and(|entry| entry.physical_offset == at) {
             queue.next = queue.next.max(number + 1);
             let name = (record.topic.to_owned(), record.queue_id);
-            *self.left.entry(name).or_default() += 1;
+            *self.deleted_entries.entry(name).or_default() += 1;
         }
         Ok(())
     }
 
-    /// After the last record: what is left in queues, and queues that are missing.
+    /// Called after the last record. Reports remaining entries and missing queues.
     pub(super) fn finish(&mut self, findings: &mut Findings) -> Result<(), StoreError> {
         for (topic, queues) in &mut self.queues {
             for (queue_id, queue) in queues {
@@ -243,9 +243,9 @@ impl QueueCheck {
                         to,
                     });
                 }
-                let unlisted = queue.further_total - queue.further.len() as u64;
+                let unlisted = queue.newer_total - queue.newer.len() as u64;
                 findings.total += unlisted;
-                for (number, entry, expected) in queue.further.drain(..) {
+                for (number, entry, expected) in queue.newer.drain(..) {
                     findings.add(Finding::EntryWrong {
                         queue: (topic.clone(), *queue_id),
                         number,
@@ -266,12 +266,12 @@ impl QueueCheck {
                 }
             }
         }
-        for (queue, entries) in std::mem::take(&mut self.left) {
+        for (queue, entries) in std::mem::take(&mut self.deleted_entries) {
             findings.add(Finding::DeletedTopic { queue, entries });
         }
-        let mut strangers: Vec<_> = self.strangers.drain().collect();
-        strangers.sort();
-        for (queue, records) in strangers {
+        let mut without_files: Vec<_> = self.without_files.drain().collect();
+        without_files.sort();
+        for (queue, records) in without_files {
             findings.add(Finding::NoQueue { queue, records });
         }
         Ok(())
@@ -289,7 +289,7 @@ impl Queue {
             .map_or_else(PathBuf::new, ToOwned::to_owned)
     }
 
-    /// Numbers of entries whose files are missing.
+    /// Ranges of entries whose files are missing.
     fn gaps(&self) -> Vec<(i64, i64)> {
         let gap = |pair: &[(i64, u64, PathBuf)]| match pair {
             [(start, ..), (next, ..)] if start + self.file_len < *next => Some((
@@ -301,7 +301,7 @@ impl Queue {
         self.files.windows(2).filter_map(gap).collect()
     }
 
-    /// Entries `[from, to)`, but none from beyond the file that holds `from`.
+    /// Reads the entries `[from, to)`, at most up to the end of the file that contains `from`.
     fn read(&self, from: i64, to: i64) -> Result<Vec<QueueEntry>, StoreError> {
         let address = from * ENTRY_LEN as i64;
         let index = self
@@ -316,13 +316,13 @@ impl Queue {
         Ok(entries(&bytes).collect())
     }
 
-    /// Where the last message's record ends.
+    /// The end of the last message's record.
     fn last_end(&self) -> Option<i64> {
         let (_, entry) = self.last(self.end, is_message).ok()??;
         entry.physical_end()
     }
 
-    /// The entry of a number, if it is written.
+    /// Returns an entry, if it was written.
     fn entry(&mut self, number: i64) -> Result<Option<QueueEntry>, StoreError> {
         let (from, block) = &self.block;
         let known = usize::try_from(number - from)
@@ -338,13 +338,13 @@ impl Queue {
         Ok(entry.filter(QueueEntry::is_written))
     }
 
-    /// Number just past the last written entry: zeros follow the entries of a file to its end.
+    /// The number after the last written entry. The rest of a file contains zeros.
     fn find_end(&self) -> Result<i64, StoreError> {
         let last = self.last(i64::MAX, QueueEntry::is_written)?;
         Ok(last.map_or(self.first, |(number, _)| number + 1))
     }
 
-    /// The last entry below `below` that is `wanted`, with its number.
+    /// The last `wanted` entry below `below`, with its number.
     fn last(
         &self,
         below: i64,
@@ -365,7 +365,7 @@ impl Queue {
         Ok(None)
     }
 
-    /// The first number from which on entries may be of records at or after `physical`.
+    /// The first entry that can refer to a record at or after `physical`.
     fn first_at_or_after(&self, physical: i64) -> Result<i64, StoreError> {
         let (mut low, mut high) = (self.first, self.end);
         while low < high {
@@ -379,8 +379,12 @@ impl Queue {
         Ok(low)
     }
 
-    /// Whether a tag field, or the unit it points to, says what the record does.
-    fn says(&self, tags_code: i64, record: &DispatchRecord<'_>) -> Result<bool, StoreError> {
+    /// Whether a queue entry has the tags code of a record, in the entry itself or in its extension unit.
+    fn has_tags_code_of(
+        &self,
+        record: &DispatchRecord<'_>,
+        tags_code: i64,
+    ) -> Result<bool, StoreError> {
         if !is_address(tags_code) || self.ext.is_empty() {
             return Ok(tags_code == record.tags_code);
         }

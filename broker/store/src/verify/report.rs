@@ -1,4 +1,4 @@
-//! What a check of a store found.
+//! The result of checking a store.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,14 +10,14 @@ use crate::damage::DamagedRange;
 use crate::offset::PhysicalOffset;
 use crate::recovery::{Cut, RecoveryReport};
 
-/// One thing that is not as it should be.
+/// A problem in a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// A part of the log that is not what was stored; a start marks it, and it is never served.
+    /// A damaged part of the log. The next start marks it, and it is never served.
     Damaged(DamagedRange),
-    /// The log ends here, though something stands behind: a start cuts it.
+    /// The log ends here, but there is data after its end. The next start cuts it.
     Cut(Cut),
-    /// A file shorter than its size; the rest counts as zeros.
+    /// A file that is too short. Its missing end counts as zeros.
     ShortFile {
         /// The file.
         path: PathBuf,
@@ -26,56 +26,56 @@ pub enum Finding {
         /// The length of all others.
         expected: u64,
     },
-    /// Files are missing between those of a queue; a start makes the queue again.
+    /// Files are missing in the middle of a queue. The next start creates the queue again.
     QueueGap {
         /// The queue's folder.
         folder: PathBuf,
         /// Number of the first entry that is missing.
         from: i64,
-        /// Number of the first one there is again.
+        /// Number of the next entry that exists.
         to: i64,
     },
-    /// The log has messages of a queue that has no files: a deleted topic's, or the files were lost.
+    /// The log has messages of a queue without files. Either its topic was deleted, or the files were lost.
     NoQueue {
         /// Topic and queue.
         queue: (String, i32),
-        /// How many.
+        /// Number of messages.
         records: u64,
     },
-    /// A message of the log is not in its queue, where later ones are.
+    /// A queue lacks the entry for a message, but has later entries.
     EntryMissing {
         /// Topic and queue.
         queue: (String, i32),
         /// Its number.
         number: i64,
-        /// Where its record is.
+        /// Offset of its record.
         at: PhysicalOffset,
     },
-    /// An entry points to another place, or says another length or tag code, than the message with its number has.
+    /// An entry contains another offset, length or tags code than the message with its number.
     EntryWrong {
         /// Topic and queue.
         queue: (String, i32),
         /// Its number.
         number: i64,
-        /// What the queue has.
+        /// The entry in the queue.
         entry: QueueEntry,
-        /// What it should have.
+        /// The expected entry.
         expected: QueueEntry,
     },
-    /// An entry points to where the log has no such message.
+    /// An entry refers to a place where the log has no such message.
     EntryDangling {
         /// Topic and queue.
         queue: (String, i32),
         /// Its number.
         number: i64,
-        /// What it says.
+        /// The entry.
         entry: QueueEntry,
     },
-    /// A queue has entries of messages that count for nothing, since its topic was deleted: a start removes them.
+    /// A queue has entries for messages of a deleted topic. The next start removes them.
     DeletedTopic {
         /// Topic and queue.
         queue: (String, i32),
-        /// How many.
+        /// Number of entries.
         entries: u64,
     },
     /// An index file contradicts itself.
@@ -85,20 +85,20 @@ pub enum Finding {
         /// What is wrong.
         reason: String,
     },
-    /// A key of a message is not in the index, where later ones are.
+    /// The index lacks a key of a message, but has later keys.
     KeyMissing {
-        /// Where the record is.
+        /// Offset of the record.
         at: PhysicalOffset,
         /// Topic and key, as hashed.
         key: String,
     },
-    /// An index entry for which the log has no such key.
+    /// An index entry for a key that the log does not have.
     KeyDangling {
         /// The index file.
         path: PathBuf,
         /// Number of the entry.
         number: u32,
-        /// Where it points.
+        /// The offset in the entry.
         at: PhysicalOffset,
     },
 }
@@ -200,12 +200,12 @@ impl fmt::Display for Finding {
     }
 }
 
-/// The first findings, and how many there are.
+/// The first findings, and their total number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// The first ones.
+    /// The first findings.
     pub list: Vec<Finding>,
-    /// All of them.
+    /// The number of all findings.
     pub total: u64,
     most: usize,
 }
@@ -226,27 +226,27 @@ impl Findings {
     }
 }
 
-/// Consume queues, counted.
+/// Numbers about consume queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueCounts {
-    /// Queues there are.
+    /// Number of queues.
     pub queues: u64,
-    /// Entries that point to the message with their number.
+    /// Entries that refer to the message with their number.
     pub matched: u64,
-    /// Messages behind the end of their queue: a start enters them.
+    /// Messages after the end of their queue. The next start adds them.
     pub behind: u64,
-    /// Messages of topics that were deleted, and such whose number a newer one has.
+    /// Messages of deleted topics, and messages whose number was assigned to a newer one.
     pub superseded: u64,
 }
 
-/// Index files, counted.
+/// Numbers about index files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexCounts {
-    /// Files there are.
+    /// Number of files.
     pub files: u64,
     /// Entries for which the log has the key.
     pub matched: u64,
-    /// Keys of messages behind the end of the index: it is filled in the background after a start.
+    /// Keys of messages after the end of the index. They are added in the background after the next start.
     pub behind: u64,
 }
 
@@ -257,22 +257,22 @@ pub struct VerifyReport {
     pub sizes: StoreSizes,
     /// Whether the last stop was clean.
     pub clean: bool,
-    /// What the checkpoint says.
+    /// The content of the checkpoint.
     pub checkpoint: CheckpointContent,
     /// First byte of the log.
     pub log_min: PhysicalOffset,
-    /// The log, as a start would find it.
+    /// The result for the log, as the next start would find it.
     pub log: RecoveryReport,
-    /// The queues.
+    /// The result for the queues.
     pub queues: QueueCounts,
-    /// The index.
+    /// The result for the index.
     pub index: IndexCounts,
-    /// What is not as it should be.
+    /// The problems found.
     pub findings: Findings,
 }
 
 impl VerifyReport {
-    /// Whether nothing was found.
+    /// Whether no problem was found.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         self.findings.total == 0

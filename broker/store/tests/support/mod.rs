@@ -1,5 +1,5 @@
-//! What the store's tests share: messages, a stand-in for queues that notes what it is given, golden stores; whole stores
-//! ([`store`]).
+//! Shared by the tests of the store: messages, queues in memory that record what they receive, recorded stores.
+//! [`store`] has helpers for whole stores.
 #![allow(dead_code, unreachable_pub, reason = "each test file uses its part")]
 
 pub mod store;
@@ -17,7 +17,7 @@ use minimq_store::{
     QueueOffset, StoreClock, StoreConfig, StoreError,
 };
 
-/// A record as it was given to queues.
+/// A record that the queues received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Noted {
     pub at: i64,
@@ -33,7 +33,7 @@ pub struct Noted {
 #[derive(Clone, Debug, Default)]
 pub struct NotedQueues {
     pub records: Vec<Noted>,
-    /// Where records begin, as queues on disk would tell.
+    /// The starts of records, as queues on disk would return them.
     pub places: Vec<RecordPlace>,
 }
 
@@ -93,7 +93,7 @@ impl Derived for NotedQueues {
     }
 }
 
-/// Small files, so that they roll over often.
+/// Small files, so that several are needed.
 pub fn small_config(root: impl Into<PathBuf>) -> StoreConfig {
     let mut config = StoreConfig::new(root);
     config.mapped_file_size_commit_log = 16 * 1024;
@@ -101,7 +101,7 @@ pub fn small_config(root: impl Into<PathBuf>) -> StoreConfig {
     config.max_hash_slot_num = 10;
     config.max_index_num = 40;
     config.max_message_size = 12 * 1024;
-    // Whatever this machine's disk says.
+    // Tests must not depend on how full this machine's disk is.
     config.disk_space_clean_forcibly_ratio = 100;
     config.disk_space_warning_level_ratio = 100;
     config
@@ -130,7 +130,7 @@ pub fn message<'a>(
     }
 }
 
-/// Opens a log on any disk, giving the queues what recovery gives.
+/// Opens a log on any disk. Also returns the queues, which have recorded what recovery passed to them.
 pub fn open(config: &StoreConfig, disk: &Arc<dyn Disk>) -> (LogStore, NotedQueues) {
     let mut queues = NotedQueues::default();
     let log = open_with(config, disk, &mut queues);
@@ -159,7 +159,7 @@ pub fn wait_flushed(log: &LogStore, end: PhysicalOffset) -> FlushOutcome {
     receiver.recv().unwrap()
 }
 
-/// Unpacks a golden store into a folder; gives its root. A missing archive is a failure.
+/// Unpacks a recorded store into a folder and returns its root. Fails if the archive is missing.
 pub fn golden(name: &str, into: &Path) -> PathBuf {
     let archive = golden_file(&format!("{name}.tar.gz"));
     let status = Command::new("tar")
@@ -188,7 +188,7 @@ pub fn manifest(name: &str) -> serde_json::Value {
         .unwrap()
 }
 
-/// The sizes golden stores were made with.
+/// The file sizes of the recorded stores.
 pub fn golden_config(root: &Path) -> StoreConfig {
     let mut config = StoreConfig::new(root);
     config.mapped_file_size_commit_log = 65_536;
@@ -196,7 +196,7 @@ pub fn golden_config(root: &Path) -> StoreConfig {
     config.max_hash_slot_num = 100;
     config.max_index_num = 400;
     config.max_message_size = 65_536;
-    // Whatever this machine's disk says.
+    // Tests must not depend on how full this machine's disk is.
     config.disk_space_clean_forcibly_ratio = 100;
     config.disk_space_warning_level_ratio = 100;
     config

@@ -1,4 +1,4 @@
-//! A whole store in a test: opened on a simulated disk, written, read as a consumer does.
+//! Helpers for tests with a whole store: opening it on a simulated disk, writing, and reading as a consumer does.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use minimq_store::{
     PhysicalOffset, QueueOffset, Store, StoreClock, StoreConfig,
 };
 
-/// Longer than anything a test waits for takes.
+/// A time limit that no working test reaches.
 pub const LONG: Duration = Duration::from_secs(60);
 
 pub fn open(config: &StoreConfig, disk: &Arc<dyn Disk>) -> Store {
@@ -46,7 +46,7 @@ pub fn messages(store: &Store, topic: &str, queue_id: i32) -> Vec<MessageView> {
     messages_of(store, topic, queue_id, &mut NoFilter)
 }
 
-/// Those that pass a filter.
+/// The messages that pass a filter.
 pub fn messages_of(
     store: &Store,
     topic: &str,
@@ -75,7 +75,7 @@ pub fn messages_of(
     messages
 }
 
-/// Their bodies.
+/// The bodies of these messages.
 pub fn bodies(store: &Store, topic: &str, queue_id: i32) -> Vec<String> {
     let body = |message: &MessageView| String::from_utf8(message.body().to_vec()).unwrap();
     messages(store, topic, queue_id).iter().map(body).collect()
@@ -102,7 +102,7 @@ pub fn log_bytes(store: &Store, from: i64) -> Vec<u8> {
     bytes
 }
 
-/// Has `copy` follow a master's log from `at` on, in one go.
+/// Appends a part of a master's log to `copy` at `at`, in a single call.
 pub fn copy_log(copy: &Store, mut at: PhysicalOffset, mut bytes: &[u8]) {
     loop {
         let appended = copy.log_store().append_records(at, bytes).unwrap();

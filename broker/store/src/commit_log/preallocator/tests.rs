@@ -1,9 +1,9 @@
-//! The work of the threads, step by step on this one.
+//! Runs the steps of the threads one by one, without threads.
 
 use super::*;
 use crate::append::message::AppendMessage;
 use crate::append::queue_offsets::QueueOffsets;
-use crate::append::{Appended, Appender, Tell};
+use crate::append::{Appended, Appender, Notify};
 use crate::clock::StoreClock;
 use crate::io::{Disk, SimulatedDisk};
 
@@ -17,7 +17,7 @@ fn steps_end_at_whole_pieces() {
     );
 }
 
-/// The log of a start that found `end` bytes in its only file, with nothing ready yet.
+/// A log that ends at `end` in its only file after a start. No pages are ready.
 fn started_at(end: i64) -> (Arc<CommitLog>, Arc<Preallocator>, Appender) {
     let mut config = StoreConfig::new("/s");
     config.mapped_file_size_commit_log = FILE as u64;
@@ -45,7 +45,7 @@ fn started_at(end: i64) -> (Arc<CommitLog>, Arc<Preallocator>, Appender) {
 }
 
 #[test]
-fn the_end_mark_of_a_file_that_is_full_right_after_a_start_stays() {
+fn the_end_mark_is_kept_if_a_file_is_full_right_after_a_start() {
     let end = FILE - 1000;
     let (log, preallocator, appender) = started_at(end);
     let message = AppendMessage {
@@ -65,8 +65,8 @@ fn the_end_mark_of_a_file_that_is_full_right_after_a_start_stays() {
     };
     preallocator.make_spare(FILE).unwrap();
     let mut outcomes = Vec::new();
-    // As the threads would: pages are made ready until the message has its place.
-    while let Appended::Waiting(_) = appender.append(&[message], &mut outcomes, Tell::Now) {
+    // As the threads do: prepares pages until the message is stored.
+    while let Appended::Waiting(_) = appender.append(&[message], &mut outcomes, Notify::Now) {
         assert!(
             preallocator.work_once(FILE).unwrap(),
             "nothing is left to be done"

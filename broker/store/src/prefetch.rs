@@ -1,0 +1,12 @@
+//! Loads bytes into the processor's cache before they are parsed.
+
+const CACHE_LINE: usize = 64;
+
+/// Reads one byte of each cache line. These loads do not depend on each other, so their cache misses overlap; a parser
+/// would wait for one after the other.
+#[inline]
+pub(crate) fn prefetch(bytes: &[u8]) {
+    let last = bytes.last().copied().unwrap_or(0);
+    let lines = bytes.iter().step_by(CACHE_LINE);
+    std::hint::black_box(lines.fold(last, |all, byte| all | byte));
+}
