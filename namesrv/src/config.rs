@@ -10,6 +10,7 @@ use minimq_common::logging::LogConfig;
 use minimq_common::monitoring::MonitoringKeys;
 use minimq_remoting::{Limits, ServerTls};
 
+use crate::consensus::peers::{Peers, ServerId};
 use crate::registry::Rules;
 
 minimq_common::config! {
@@ -25,53 +26,68 @@ minimq_common::config! {
         config_store_path: PathBuf = home().join("namesrv/namesrv.properties"), "configStorePath", important;
         /// Whether routes carry the order configuration of their topic.
         order_message_enable: bool = false, "orderMessageEnable", mutable, important;
-        /// Whether brokers are told the order configurations when they register.
+        /// Whether the answer to a registration contains the order configurations.
         return_order_topic_config_to_broker: bool = true, "returnOrderTopicConfigToBroker", mutable;
-        /// Whether topics that a master no longer has go with its next changed registration.
+        /// Whether a master's changed registration deletes the topics that it does not contain.
         delete_topic_with_broker_registration: bool = false, "deleteTopicWithBrokerRegistration";
         /// Keys that requests may not change, separated by ; (besides the fixed ones).
         config_black_list: String = "configBlackList;configStorePath;kvConfigPath".into(), "configBlackList";
-        /// Time between two looks for silent brokers, ms.
+        /// Interval at which silent brokers are looked for, ms.
         scan_not_active_broker_interval: u64 = 10_000, "scanNotActiveBrokerInterval", range(10..=3_600_000);
-        /// A broker that is silent for so long is taken out, ms.
+        /// A broker that does not report for this long is removed, ms.
         broker_inactive_time: u32 = 120_000, "brokerInactiveTime", range(100..=86_400_000);
-        /// Whether old clients get routes in standard JSON too, which all known ones read.
+        /// Whether clients older than 4.9.4 get routes in standard JSON too. All known clients can read it.
         standard_json_for_all: bool = false, "standardJsonForAll", mutable;
 
-        /// Port metrics are served on; 0 takes a free one.
+        /// Whether this name server agrees with others on the master of each broker name.
+        enable_controller_in_namesrv: bool = false, "enableControllerInNamesrv", important;
+        /// All name servers that agree, as id-host:port separated by ;. Each of them needs the same list.
+        controller_peers: String = String::new(), "controllerDLegerPeers", important;
+        /// The id of this name server in that list.
+        controller_self_id: String = String::new(), "controllerDLegerSelfId", important;
+        /// Folder for the decisions of these name servers. Each id has a subfolder.
+        controller_store_path: PathBuf = home().join("namesrv/controller"), "controllerStorePath";
+        /// Whether a broker that lacks acknowledged messages may become master if no other can.
+        enable_elect_unclean_master: bool = false, "enableElectUncleanMaster";
+        /// Access key with which this name server signs its requests to the others.
+        access_key: Option<String> = None, "accessKey";
+        /// Secret key of that account.
+        secret_key: Option<String> = None, "secretKey", secret;
+
+        /// Port for metrics; 0 takes a free one.
         metrics_port: u16 = 5558, "metricsPromExporterPort", important;
 
         /// Whether requests that change something must be signed by an account of aclFile.
         acl_enable: bool = false, "aclEnable", important;
-        /// Accounts, in the form of plain_acl.yml; created empty if it is missing.
+        /// File with the accounts, in the format of plain_acl.yml. Created without accounts if it is missing.
         acl_file: PathBuf = "conf/plain_acl.yml".into(), "aclFile";
         /// Access keys that may register brokers without being admin accounts, separated by ;.
         broker_access_keys: String = String::new(), "brokerAccessKeys";
 
-        /// Open connections; one more is closed as it comes.
+        /// Most open connections. Further ones are closed at once.
         max_connections: usize = 10_000, "maxConnections", range(1..=1_000_000);
-        /// Topics of all brokers together; a registration beyond that is refused.
+        /// Most topics of all brokers together. A registration that exceeds the limit is refused.
         max_topics: usize = 1_000_000, "maxTopics", range(1..=100_000_000);
-        /// Broker addresses; a registration beyond that is refused.
+        /// Most broker addresses. A registration that exceeds the limit is refused.
         max_brokers: usize = 10_000, "maxBrokers", range(1..=1_000_000);
-        /// Filter servers of one broker.
+        /// Most filter servers of one broker.
         max_filter_servers: usize = 256, "maxFilterServers", range(0..=100_000);
-        /// Names, keys and values of the KV configuration together.
+        /// Largest total size of all names, keys and values in the KV configuration.
         max_kv_config_size: ByteSize = ByteSize::mib(8), "maxKvConfigSize", range(ByteSize(1024)..=ByteSize(1 << 30));
-        /// Large requests (registrations, lists, changes of files) at work at the same time.
+        /// Most large requests (registrations, lists, changes of files) that run at the same time.
         max_slow_requests: usize = 4, "maxSlowRequests", range(1..=256);
-        /// Connections whose large requests wait for their turn; those of one more are answered "system busy".
+        /// Most connections whose large requests may wait. Further ones get the answer "system busy".
         max_waiting_requests: usize = 512, "maxWaitingRequests", range(1..=100_000);
-        /// A connection on which nothing is sent or received for so long is closed, seconds.
+        /// A connection without traffic for this long is closed, seconds.
         server_channel_max_idle_time_seconds: u32 = 120, "serverChannelMaxIdleTimeSeconds", range(1..=86_400);
-        /// Time that open requests have at the end, ms.
+        /// Time that open requests have to finish when the name server stops, ms.
         shutdown_drain_time: u32 = 5_000, "shutdownDrainTime", range(0..=600_000);
 
         /// TLS on the port: disabled, permissive or enforcing.
         tls_mode: String = "permissive".into(), "tls.server.mode";
-        /// A certificate made up at start; the files below are not used.
+        /// Whether to use a certificate that is generated at each start, instead of the files below.
         tls_test_mode: bool = true, "tls.test.mode.enable";
-        /// Whether clients show a certificate: none, optional or require.
+        /// Whether clients have to send a certificate: none, optional or require.
         tls_client_auth: String = "none".into(), "tls.server.need.client.auth";
         /// Private key, PEM.
         tls_key: Option<PathBuf> = None, "tls.server.keyPath";
@@ -81,8 +97,11 @@ minimq_common::config! {
         tls_cert: Option<PathBuf> = None, "tls.server.certPath";
         /// Whether certificates of clients are checked.
         tls_auth_client: bool = false, "tls.server.authClient";
-        /// Certificates that those of clients are checked against, PEM.
+        /// Certificates of the authorities that may sign those of clients, PEM.
         tls_trust: Option<PathBuf> = None, "tls.server.trustCertPath";
+
+        /// Name of the name servers that agree.
+        controller_group: String = String::new(), "controllerDLegerGroup", ignored("the name servers in controllerDLegerPeers are the group");
 
         /// Installation directory.
         rocketmq_home: Option<PathBuf> = None, "rocketmqHome", ignored("nothing is read from an installation directory");
@@ -104,21 +123,21 @@ minimq_common::config! {
         server_socket_snd_buf_size: i64 = 0, "serverSocketSndBufSize", ignored("the kernel sizes socket buffers");
         /// Receive buffer of a socket.
         server_socket_rcv_buf_size: i64 = 0, "serverSocketRcvBufSize", ignored("the kernel sizes socket buffers");
-        /// Bytes waiting at which writing pauses.
+        /// Buffered bytes at which writing pauses.
         write_buffer_high_water_mark: i64 = 0, "writeBufferHighWaterMark", ignored("the transport has limits of its own");
-        /// Bytes waiting at which writing goes on.
+        /// Buffered bytes at which writing continues.
         write_buffer_low_water_mark: i64 = 0, "writeBufferLowWaterMark", ignored("the transport has limits of its own");
         /// Connections the kernel holds until they are accepted.
-        server_socket_backlog: i64 = 1024, "serverSocketBacklog", ignored("it is 1024 always");
+        server_socket_backlog: i64 = 1024, "serverSocketBacklog", ignored("it is always 1024");
         /// Pooled buffers.
-        server_pooled_byte_buf_allocator_enable: bool = true, "serverPooledByteBufAllocatorEnable", ignored("buffers are pooled always");
+        server_pooled_byte_buf_allocator_enable: bool = true, "serverPooledByteBufAllocatorEnable", ignored("buffers are always pooled");
         /// Native selector.
-        use_epoll_native_selector: bool = false, "useEpollNativeSelector", ignored("epoll is used always");
+        use_epoll_native_selector: bool = false, "useEpollNativeSelector", ignored("epoll is always used");
     }
     with {
         /// Metrics and health.
         monitoring: MonitoringKeys,
-        /// Where log lines go.
+        /// The log.
         logging: LogConfig,
     }
 }
@@ -133,6 +152,12 @@ const FORBIDDEN: &[&str] = &[
     "aclEnable",
     "aclFile",
     "brokerAccessKeys",
+    "accessKey",
+    "secretKey",
+    "enableControllerInNamesrv",
+    "controllerDLegerPeers",
+    "controllerDLegerSelfId",
+    "controllerStorePath",
     "logDir",
 ];
 
@@ -150,9 +175,11 @@ impl NamesrvConfig {
     /// Checks that involve several keys, for [`Config::load_with`](minimq_common::config::Config::load_with).
     ///
     /// # Errors
-    /// `bindAddress` is not an IP address, or a `tls.` key has an unknown value.
+    /// `bindAddress` is not an IP address, a `tls.` key has an unknown value, or the keys about agreement with other name
+    /// servers are incomplete or wrong.
     pub fn finish(config: &mut Self) -> Result<(), Invalid> {
         config.bind_ip()?;
+        config.peers()?;
         let modes = ["disabled", "permissive", "enforcing"];
         if !modes.contains(&config.tls_mode.as_str()) {
             return Err(Invalid::new("tls.server.mode", modes.join(" or ")));
@@ -167,6 +194,35 @@ impl NamesrvConfig {
         Ok(())
     }
 
+    /// The id of this name server, and all name servers that agree. `None` without `enableControllerInNamesrv`.
+    ///
+    /// # Errors
+    /// The list has a fault, or the id is not in it.
+    pub fn peers(&self) -> Result<Option<(ServerId, Peers)>, Invalid> {
+        // `accessKey` is not checked then: it may come from an environment variable that is meant for another program.
+        if !self.enable_controller_in_namesrv {
+            return Ok(None);
+        }
+        if self.access_key.is_some() != self.secret_key.is_some() {
+            let expected = "set together with accessKey, or neither of them";
+            return Err(Invalid::new("secretKey", expected));
+        }
+        let peers = Peers::parse(&self.controller_peers);
+        let peers = peers.map_err(|expected| Invalid::new("controllerDLegerPeers", expected))?;
+        let own = ServerId::parse(&self.controller_self_id);
+        let Some(own) = own.filter(|id| peers.addr(*id).is_some()) else {
+            let ids: Vec<String> = peers.ids().map(|id| id.to_string()).collect();
+            let expected = format!("an id in controllerDLegerPeers: {}", ids.join(" or "));
+            return Err(Invalid::new("controllerDLegerSelfId", expected));
+        };
+        if self.acl_enable && self.access_key.is_none() {
+            let expected =
+                "an admin account: with aclEnable=true the other name servers require one";
+            return Err(Invalid::new("accessKey", expected));
+        }
+        Ok(Some((own, peers)))
+    }
+
     /// The address to listen on.
     ///
     /// # Errors
@@ -179,7 +235,7 @@ impl NamesrvConfig {
         let text = self.bind_address.trim();
         text.trim_matches(['[', ']'])
             .parse()
-            .map_err(|_| Invalid::new("bindAddress", "an IP address, as 127.0.0.1 or ::"))
+            .map_err(|_| Invalid::new("bindAddress", "an IP address, for example 127.0.0.1 or ::"))
     }
 
     /// Limits of connections.
@@ -187,8 +243,7 @@ impl NamesrvConfig {
         Limits {
             connections: self.max_connections,
             idle: Duration::from_secs(self.server_channel_max_idle_time_seconds.into()),
-            // A registration may fill a frame. Answers to one peer are small, or share their body with answers to
-            // others.
+            // Registrations may be as large as a frame. Answers are small, or share their body with answers to other clients.
             outbox_bytes: 32 << 20,
             begun_bytes_all: 128 << 20,
             outbox_bytes_all: 256 << 20,
@@ -254,7 +309,7 @@ mod tests {
         let config = NamesrvConfig::default();
         let mut open = Vec::new();
         config.show(&mut |key, _| {
-            let touchy = [
+            let sensitive = [
                 "Path",
                 "File",
                 "Dir",
@@ -264,7 +319,7 @@ mod tests {
                 "tls.",
                 "BlackList",
             ];
-            if touchy.iter().any(|part| key.name.contains(part))
+            if sensitive.iter().any(|part| key.name.contains(part))
                 && key.name != "logMaxFiles"
                 && key.name != "logMaxFileSize"
                 && !is_forbidden(key.name, &config)
@@ -277,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn the_black_list_adds_to_the_fixed_keys_and_takes_none_away() {
+    fn the_black_list_extends_the_fixed_list_of_forbidden_keys() {
         let config = load(&["configBlackList=orderMessageEnable; standardJsonForAll"]).unwrap();
         let config = config.get();
         for key in [
@@ -292,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_addresses_and_words_are_refused_by_name() {
+    fn the_error_for_a_wrong_value_names_the_key() {
         for (set, key) in [
             ("bindAddress=nowhere", "bindAddress"),
             ("tls.server.mode=off", "tls.server.mode"),
@@ -310,5 +365,34 @@ mod tests {
             config.get().listen_addr().unwrap(),
             "[::1]:1".parse().unwrap()
         );
+    }
+
+    #[test]
+    fn agreement_needs_a_valid_list_that_contains_the_own_id() {
+        let load = |sets: &[&str]| {
+            let on = ["enableControllerInNamesrv=true"];
+            load(&[&on, sets].concat()).map_err(|error| error.to_string())
+        };
+        let peers = "controllerDLegerPeers=n0-127.0.0.1:1;n1-127.0.0.1:2;n2-127.0.0.1:3";
+        for (sets, cause) in [
+            (&[][..], "controllerDLegerPeers"),
+            (&["controllerDLegerPeers=n0-a:1;n0-b:1"], "both have n0"),
+            (&[peers], "n0 or n1 or n2"),
+            (&[peers, "controllerDLegerSelfId=n3"], "n0 or n1 or n2"),
+            (
+                &[peers, "controllerDLegerSelfId=n2", "aclEnable=true"],
+                "accessKey",
+            ),
+            (&["accessKey=a"], "secretKey"),
+        ] {
+            let error = load(sets).unwrap_err();
+            assert!(error.contains(cause), "{sets:?}: {error}");
+        }
+        let config = load(&[peers, "controllerDLegerSelfId=n2"]).unwrap();
+        let (own, peers) = config.get().peers().unwrap().unwrap();
+        assert_eq!(peers.addr(own), Some("127.0.0.1:3"));
+        // Without enableControllerInNamesrv the other keys are ignored.
+        let unused = super::tests::load(&["controllerDLegerPeers=x", "accessKey=a"]).unwrap();
+        assert!(unused.get().peers().unwrap().is_none());
     }
 }

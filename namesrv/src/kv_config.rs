@@ -40,7 +40,9 @@ pub enum KvError {
     #[error(transparent)]
     File(#[from] AtomicFileError),
     /// The table would become too large.
-    #[error("the KV configuration would have {len} bytes, {limit} are allowed (maxKvConfigSize)")]
+    #[error(
+        "the KV configuration would have {len} bytes, but {limit} are allowed (maxKvConfigSize)"
+    )]
     TooLarge {
         /// Size of names, keys and values.
         len: usize,
@@ -72,10 +74,7 @@ impl KvConfig {
         let mut table = Table::default();
         if let Some(read) = read {
             if let Origin::Backup(reason) = read.origin {
-                tracing::warn!(
-                    "{} is broken ({reason}), its backup is used",
-                    path.display()
-                );
+                tracing::warn!("{} is broken ({reason}): using its backup", path.display());
             }
             table.namespaces = read
                 .value
@@ -226,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_found_again_after_a_restart_and_an_emptied_namespace_stays() {
+    fn values_and_empty_namespaces_survive_a_restart() {
         let folder = tempfile::tempdir().unwrap();
         let kv = open(&folder);
         kv.put("NS", "ключ", "väl;=\u{1F600}").unwrap();
@@ -243,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_found_and_deleted_by_their_value() {
+    fn keys_can_be_found_and_deleted_by_value() {
         let folder = tempfile::tempdir().unwrap();
         let kv = open(&folder);
         for (key, value) in [("10.0.0.1", "p1"), ("10.0.0.2", "p2"), ("10.0.0.3", "p1")] {
@@ -258,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_topics_are_a_body_as_long_as_their_namespace_exists() {
+    fn the_order_configurations_are_sent_while_their_namespace_exists() {
         let folder = tempfile::tempdir().unwrap();
         let kv = open(&folder);
         assert_eq!(kv.order_topics(), None);
@@ -271,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_cannot_be_stored_or_is_too_much_changes_nothing() {
+    fn a_change_that_fails_or_exceeds_the_limit_has_no_effect() {
         let folder = tempfile::tempdir().unwrap();
         let kv = open(&folder);
         kv.put("NS", "k", "1").unwrap();
@@ -289,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_table_is_refused_unless_its_backup_is_one() {
+    fn a_broken_file_is_an_error_unless_its_backup_is_valid() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("kvConfig.json");
         for broken in ["{", "{}", "[1]", "\u{1}"] {

@@ -1,15 +1,16 @@
 //! The name server. Brokers register here with their topics, and clients ask where a topic is. Routes are only in
 //! memory, and brokers register them again after a restart; the KV configuration and changed settings are on disk.
-//! Name servers do not exchange data.
+//! Name servers exchange no routes. With `enableControllerInNamesrv` they agree on the masters of broker sets.
 //!
 //! To read the code, begin with [`registry`], the state without sockets and clocks. Continue with `handler`, which
-//! answers requests, and [`server`], which starts and stops everything. [`kv_config`] and [`config`] are independent
-//! of these. [`run`] is the program `mqnamesrv`.
+//! answers requests, and [`server`], which starts and stops everything. [`kv_config`], [`config`] and [`consensus`] are
+//! independent of these. [`run`] is the program `mqnamesrv`.
 #![forbid(unsafe_code)]
 #![recursion_limit = "256"]
 
 mod command_line;
 pub mod config;
+pub mod consensus;
 mod handler;
 pub mod kv_config;
 mod metrics;

@@ -18,7 +18,7 @@ impl Monitored for State {
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
         let topics = i64::try_from(self.view.topic_count()).unwrap_or(i64::MAX);
         series.one("minimq_nameserver_topics", "Topics of all brokers", topics)?;
-        let help = "1 for each broker that is registered";
+        let help = "1 for each registered broker";
         let mut family = series.family("minimq_nameserver_broker", help)?;
         for (name, broker) in self.view.cluster_info().broker_addr_table {
             for id in broker.broker_addrs.keys() {

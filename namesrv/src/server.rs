@@ -19,6 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::NamesrvConfig;
+use crate::consensus::{self, Consensus, LogError};
 use crate::handler::{Handler, OnUpdate, State};
 use crate::kv_config::KvConfig;
 use crate::registry::{Registry, View};
@@ -42,6 +43,9 @@ pub enum StartError {
     /// The ACL file cannot be used.
     #[error("aclFile: {0}")]
     Accounts(#[from] AclFileError),
+    /// The stored decisions of the name servers cannot be used.
+    #[error("controllerStorePath: {0}")]
+    Consensus(#[from] LogError),
     /// The port or a TLS file cannot be used.
     #[error("{0}")]
     Listen(io::Error),
@@ -85,12 +89,23 @@ impl NameServer {
         } else {
             None
         };
+        let consensus = match keys.peers()? {
+            Some((id, peers)) => {
+                let client = consensus::client(&keys);
+                let client = client.map_err(|error| StartError::Listen(io::Error::other(error)))?;
+                let folder = &keys.controller_store_path;
+                let unclean = keys.enable_elect_unclean_master;
+                Some(Consensus::open(id, peers, folder, client, unclean)?)
+            }
+            None => None,
+        };
         let registry = Registry::new(keys.rules());
         let state = Arc::new(State {
             view: registry.view().clone(),
             registry: Mutex::new(registry),
             kv,
             access,
+            consensus,
             registered: DashMap::new(),
             slow: Semaphore::new(keys.max_slow_requests),
             waiting: AtomicUsize::new(0),
@@ -123,6 +138,9 @@ impl NameServer {
         };
         running.warn_if_open();
         running.spawn_timers(&keys);
+        if let Some(consensus) = &running.state.consensus {
+            tokio::spawn(consensus.clone().run(running.stop.clone()));
+        }
         Ok(running)
     }
 }
@@ -153,6 +171,9 @@ impl Running {
     pub async fn stop(&self, drain: Duration) -> usize {
         self.state.stopping.store(true, Ordering::Relaxed);
         self.stop.cancel();
+        if let Some(consensus) = &self.state.consensus {
+            consensus.stop().await;
+        }
         self.server.shutdown(drain).await
     }
 
@@ -160,7 +181,7 @@ impl Running {
         let addr = self.local_addr();
         if self.state.access.is_none() && !addr.ip().is_loopback() {
             tracing::warn!(
-                "aclEnable=false: whoever reaches {addr} can register brokers, delete topics and change settings"
+                "aclEnable=false: anyone who can connect to {addr} can register brokers, delete topics and change settings"
             );
         }
         if let Some(access) = &self.state.access
@@ -197,7 +218,7 @@ impl Running {
                 }
                 let work = work.clone();
                 if tokio::task::spawn_blocking(move || work()).await.is_err() {
-                    tracing::error!("a timer's work failed; it is tried again in time");
+                    tracing::error!("a regular task failed; it will run again at its next time");
                 }
             }
         });

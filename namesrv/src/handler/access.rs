@@ -21,13 +21,17 @@ const CHANGING: &[i32] = &[
     request::UPDATE_NAMESRV_CONFIG,
     request::QUERY_DATA_VERSION,
     request::ADD_WRITE_PERM_OF_BROKER,
+    request::REPORT_MEMBER,
+    request::AGREE,
+    request::ELECT_MASTER,
 ];
 
 /// Requests that brokers send.
-const OF_BROKERS: [i32; 3] = [
+const OF_BROKERS: [i32; 4] = [
     request::REGISTER_BROKER,
     request::UNREGISTER_BROKER,
     request::QUERY_DATA_VERSION,
+    request::REPORT_MEMBER,
 ];
 
 /// The settings for [`AccessControl`](minimq_common::acl::AccessControl).

@@ -4,9 +4,10 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{DataVersion, Flavour, RegisterBrokerBody};
 use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{
-    AddWritePermOfBrokerRequest, AddWritePermOfBrokerResponse, QueryDataVersionRequest,
-    QueryDataVersionResponse, RegisterBrokerRequest, RegisterBrokerResponse, TAKES_PARTS,
-    UnRegisterBrokerRequest, WipeWritePermOfBrokerRequest, WipeWritePermOfBrokerResponse,
+    AddWritePermOfBrokerRequest, AddWritePermOfBrokerResponse, MASTER_EPOCH,
+    QueryDataVersionRequest, QueryDataVersionResponse, RegisterBrokerRequest,
+    RegisterBrokerResponse, TAKES_PARTS, UnRegisterBrokerRequest, WipeWritePermOfBrokerRequest,
+    WipeWritePermOfBrokerResponse,
 };
 use minimq_remoting::Connection;
 
@@ -24,11 +25,20 @@ impl State {
         let version = request.version;
         if version < 0 {
             return Err(Refusal::error(format!(
-                "version {version} is not one of a broker"
+                "{version} is not a version of a broker"
             )));
         }
         if header.body_crc32 != 0 && body_crc(&request.body) != header.body_crc32 {
             return Err(Refusal::error("crc32 not match"));
+        }
+        if let (0, Some(consensus)) = (header.broker_id, &self.consensus)
+            && let Some(epoch) = request.ext.get(MASTER_EPOCH)
+            && let Some(master) = consensus.newer_master(header.broker_name, epoch)
+        {
+            return Err(Refusal::error(format!(
+                "the name servers have elected another master of {}, at {master}",
+                header.broker_name
+            )));
         }
         let body = RegisterBrokerBody::from_registration(&request.body, header.compressed, version)
             .map_err(|error| {
@@ -104,7 +114,7 @@ impl State {
     pub(super) fn query_data_version(&self, request: &Command, patience: Patience) -> Answered {
         let header: QueryDataVersionRequest<'_> = request.header()?;
         let version = DataVersion::from_json(&request.body)
-            .map_err(|error| Refusal::error(format!("the body is no data version: {error}")))?;
+            .map_err(|error| Refusal::error(format!("the body is not a data version: {error}")))?;
         let now_ms = self.now_ms();
         let (changed, stored) =
             self.registry(patience)?

@@ -47,7 +47,9 @@ impl State {
             tracing::info!(%peer, "{} changed from {old} to {new}", change.key);
         }
         for (key, origin) in &update.overridden_at_start {
-            tracing::warn!("{key} is set by {origin}, which counts again at the next start");
+            tracing::warn!(
+                "{key} is also set by {origin}, which overrides this change at the next start"
+            );
         }
         (self.on_update)(&update, &self.config.get());
         Ok(done(request))

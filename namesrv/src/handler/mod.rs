@@ -27,6 +27,7 @@ use tokio::time::Instant;
 pub(crate) use access::settings as access_settings;
 
 use crate::config::NamesrvConfig;
+use crate::consensus::Consensus;
 use crate::kv_config::KvConfig;
 use crate::registry::{Change, Registry, View};
 
@@ -38,7 +39,7 @@ const MANY_TOPICS: usize = 500;
 const PUT_ASIDE_BYTES: usize = 16 << 20;
 
 /// Remark of "system busy" (2), as clients know it.
-const OVERLOAD: &str = "[OVERLOAD]system busy, start flow control for a while";
+pub(crate) const OVERLOAD: &str = "[OVERLOAD]system busy, start flow control for a while";
 
 /// Called when a request has changed the configuration.
 pub type OnUpdate = Box<dyn Fn(&Update, &NamesrvConfig) + Send + Sync>;
@@ -50,6 +51,8 @@ pub(crate) struct State {
     pub(crate) kv: KvConfig,
     pub(crate) config: Arc<Config<NamesrvConfig>>,
     pub(crate) access: Option<Arc<AccessControl>>,
+    /// Agreement with other name servers; `None` without `enableControllerInNamesrv`.
+    pub(crate) consensus: Option<Arc<Consensus>>,
     /// Connections on which brokers registered.
     pub(crate) registered: DashMap<u64, Connection>,
     /// Limits how many connections run postponed requests at the same time.
@@ -259,6 +262,14 @@ impl Service for Handler {
 
     fn request(&self, session: &mut Session, request: Command, answers: &mut Answers<'_>) {
         let state = &self.0;
+        if let Some(consensus) = &state.consensus
+            && Consensus::answers(request.code)
+        {
+            return match state.check_access(&request, answers.connection()) {
+                Err(Refusal::With(code, remark)) => answers.refuse(request.id(), code, &remark),
+                _ => consensus.take(request, answers),
+            };
+        }
         if !session.0.is_empty() || state.is_slow(&request) {
             session.0.push(request);
             return;
@@ -304,7 +315,8 @@ impl Service for Handler {
             Err(error) => {
                 tracing::error!(%error, "a request failed");
                 for to in ids {
-                    let remark = "the request failed inside the name server; its log says more";
+                    let remark =
+                        "the name server failed to handle the request; its log has details";
                     answers.refuse(to, response::SYSTEM_ERROR, remark);
                 }
             }
@@ -328,8 +340,7 @@ fn answer_all(state: &State, requests: &[Command], connection: &Connection) -> V
     let mut bytes = 0;
     let answer = |request: &Command| {
         if bytes > PUT_ASIDE_BYTES {
-            let remark =
-                "[OVERLOAD]system busy: the answers before this one are large; wait for them";
+            let remark = "[OVERLOAD]system busy: earlier answers on this connection are large; wait for them";
             return Command::response_to(request, response::SYSTEM_BUSY).with_remark(remark);
         }
         let answer = state.answer(request, connection, Patience::Endless);

@@ -110,9 +110,9 @@ impl fmt::Display for Change {
             Self::Master { broker, from, to } => match from {
                 Some(from) => write!(
                     f,
-                    "broker {broker} has its master at {to}, before at {from}"
+                    "the master of broker {broker} is at {to}, formerly at {from}"
                 ),
-                None => write!(f, "broker {broker} has its master at {to}"),
+                None => write!(f, "the master of broker {broker} is at {to}"),
             },
             Self::Topics {
                 broker,
@@ -123,7 +123,7 @@ impl fmt::Display for Change {
             } => {
                 write!(
                     f,
-                    "broker {broker}: {created} topics new, {changed} with other queues, {removed} gone: {}",
+                    "broker {broker}: {created} new topics, {changed} with changed queues, {removed} removed: {}",
                     names.join(", ")
                 )?;
                 let all = created + changed + removed;
@@ -139,7 +139,7 @@ impl fmt::Display for Change {
                 addr, silent_ms, ..
             } => write!(f, "broker at {addr} was silent for {silent_ms} ms"),
             Self::AddressDown { addr, was } => {
-                write!(f, "broker address {addr} is gone")?;
+                write!(f, "broker address {addr} removed")?;
                 for (broker, id) in was {
                     write!(f, ", was id {id} of {broker}")?;
                 }
@@ -148,7 +148,7 @@ impl fmt::Display for Change {
             Self::BrokerDown { broker, topics } => {
                 write!(
                     f,
-                    "broker {broker} has no address left, its queues of {topics} topics are gone"
+                    "broker {broker} has no address left: the routes of {topics} topics no longer name it"
                 )
             }
             Self::LateUnregistration { addr } => write!(
@@ -164,7 +164,7 @@ impl fmt::Display for Change {
                 write,
                 topics,
             } => {
-                let done = if *write { "given back" } else { "taken away" };
+                let done = if *write { "restored" } else { "removed" };
                 write!(
                     f,
                     "write permission of broker {broker} {done} for {topics} topics"

@@ -379,7 +379,7 @@ fn check_invariants(registry: &Registry) {
         assert_eq!(
             different.len(),
             members.addrs.len(),
-            "{name} has an address twice"
+            "{name} lists an address twice"
         );
         for addr in members.addrs.values() {
             assert!(
@@ -411,7 +411,7 @@ fn check_invariants(registry: &Registry) {
             let known = &directory.brokers[queue.broker.name()];
             assert!(
                 Arc::ptr_eq(known, &queue.broker),
-                "{} holds a broker that went",
+                "{} refers to a removed broker",
                 topic.key()
             );
         }
@@ -419,7 +419,7 @@ fn check_invariants(registry: &Registry) {
     for addr in registry.filter_servers.keys() {
         assert!(
             registry.live.contains_key(addr),
-            "filter servers of {addr}, which is not alive"
+            "there are filter servers of {addr}, which is not alive"
         );
     }
     let mut by_connection = BTreeSet::new();
@@ -429,7 +429,7 @@ fn check_invariants(registry: &Registry) {
             assert_eq!(registry.live[addr].connection, *connection);
             assert!(
                 by_connection.insert(addr.clone()),
-                "{addr} on two connections"
+                "{addr} belongs to two connections"
             );
         }
     }
@@ -440,7 +440,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn random_events_leave_the_registry_as_the_naive_model(events in proptest::collection::vec(events(), 1..60)) {
+    fn after_random_events_registry_and_model_answer_the_same(events in proptest::collection::vec(events(), 1..60)) {
         let mut registry = Registry::default();
         let mut model = Model::default();
         for event in &events {

@@ -72,7 +72,7 @@ pub enum Refused {
     #[error("the {0} is empty")]
     Empty(&'static str),
     /// A name is too long.
-    #[error("the {what} has {len} bytes, {limit} are allowed")]
+    #[error("the {what} has {len} bytes, but {limit} are allowed")]
     NameTooLong {
         /// Which name.
         what: &'static str,
@@ -84,7 +84,7 @@ pub enum Refused {
     /// The registration has only one topic, and the other topics of this broker are unknown. If it were accepted,
     /// that topic would count as the broker's only one.
     #[error(
-        "the registration holds one topic only, and {broker} at {addr} has not registered all of its topics yet"
+        "the registration contains one topic only, but {broker} at {addr} has not registered all of its topics yet"
     )]
     PartOfUnknown {
         /// The broker.
@@ -93,13 +93,13 @@ pub enum Refused {
         addr: String,
     },
     /// There are too many broker addresses.
-    #[error("{limit} brokers are registered, no more are allowed (maxBrokers)")]
+    #[error("{limit} brokers are registered, and no more are allowed (maxBrokers)")]
     TooManyBrokers {
         /// The limit.
         limit: usize,
     },
     /// There are too many topics.
-    #[error("there would be {count} topics, {limit} are allowed (maxTopics)")]
+    #[error("there would be {count} topics, but {limit} are allowed (maxTopics)")]
     TooManyTopics {
         /// How many there would be.
         count: usize,
@@ -107,7 +107,7 @@ pub enum Refused {
         limit: usize,
     },
     /// The broker has too many filter servers.
-    #[error("{count} filter servers, {limit} are allowed (maxFilterServers)")]
+    #[error("the broker has {count} filter servers, but {limit} are allowed (maxFilterServers)")]
     TooManyFilterServers {
         /// How many.
         count: usize,

@@ -122,7 +122,7 @@ fn at(id: i64, addr: &str) -> (i64, String) {
 
 /// A slave that becomes master is listed under one id only, and the former master learns of it.
 #[test]
-fn a_promoted_slave_stands_under_one_id() {
+fn a_promoted_slave_is_listed_under_one_id() {
     let mut registry = Registry::default();
     Process::new("bx", ":1001", 0)
         .on(1)
@@ -143,7 +143,7 @@ fn a_promoted_slave_stands_under_one_id() {
 
 /// Topics are stored again if the timestamp or the counter of the version has changed.
 #[test]
-fn topics_are_taken_again_when_any_member_of_the_version_differs() {
+fn topics_are_stored_again_when_either_part_of_the_version_differs() {
     let mut registry = Registry::default();
     let with = |queues, timestamp, counter| {
         let process = Process::new("b", "a", 0).topic("TX", queues, queues);
@@ -160,7 +160,7 @@ fn topics_are_taken_again_when_any_member_of_the_version_differs() {
 
 /// Changed queue counts replace the old ones. A topic that is no longer registered remains.
 #[test]
-fn changed_queues_replace_the_old_ones_and_unnamed_topics_stay() {
+fn changed_queues_replace_the_old_ones_and_missing_topics_remain() {
     let mut registry = Registry::default();
     let process = Process::new("b", "a", 0);
     process.clone().topic("TX", 8, 8).registers(&mut registry);
@@ -173,7 +173,7 @@ fn changed_queues_replace_the_old_ones_and_unnamed_topics_stay() {
 
 /// With `deleteTopicWithBrokerRegistration`, the queues of this broker are removed.
 #[test]
-fn unnamed_topics_go_where_deletions_are_mirrored() {
+fn missing_topics_are_removed_if_deletions_are_mirrored() {
     let mut registry = Registry::new(Rules {
         mirror_deletions: true,
         ..Rules::default()
@@ -190,7 +190,7 @@ fn unnamed_topics_go_where_deletions_are_mirrored() {
 
 /// Removed permissions survive heartbeats, but not a changed registration.
 #[test]
-fn a_wiped_permission_stays_until_a_changed_registration() {
+fn a_removed_permission_stays_removed_until_a_changed_registration() {
     let mut registry = Registry::default();
     let process = Process::new("bx", "a", 0)
         .topic("TX", 4, 4)
@@ -228,7 +228,7 @@ fn adding_the_write_permission_drops_other_bits() {
 
 /// A slave that registers before its master gets no master address. Topics of slaves are ignored.
 #[test]
-fn a_slave_before_its_master_brings_no_topics_and_hears_of_no_master() {
+fn a_slave_that_registers_first_adds_no_topics_and_gets_no_master_address() {
     let mut registry = Registry::default();
     let slave = Process::new("b", "s", 1).topic("T", 4, 4);
     assert_eq!(slave.registers(&mut registry).master_addr, None);
@@ -242,7 +242,7 @@ fn a_slave_before_its_master_brings_no_topics_and_hears_of_no_master() {
 
 /// If two masters have the same name, the route contains the last one.
 #[test]
-fn of_two_masters_with_one_name_the_last_counts() {
+fn of_two_masters_with_one_name_the_route_has_the_last() {
     let mut registry = Registry::default();
     let one = Process::new("b", "m1", 0).topic("T", 4, 4).on(1);
     one.registers(&mut registry);
@@ -257,7 +257,7 @@ fn of_two_masters_with_one_name_the_last_counts() {
 
 /// Topics remain readable while a slave is registered, and are removed with the last address.
 #[test]
-fn topics_stay_as_long_as_a_slave_is_there() {
+fn topics_remain_while_a_slave_is_registered() {
     let mut registry = Registry::default();
     Process::new("b", "m", 0)
         .topic("T", 4, 4)
@@ -283,7 +283,7 @@ fn topics_stay_as_long_as_a_slave_is_there() {
 
 /// If an old connection ends after the broker has registered on a new one, nothing changes.
 #[test]
-fn an_old_connection_ends_without_effect() {
+fn the_end_of_an_old_connection_changes_nothing() {
     let mut registry = Registry::default();
     let process = Process::new("b", "a", 0).topic("T", 4, 4);
     process.clone().on(1).registers(&mut registry);
@@ -295,7 +295,7 @@ fn an_old_connection_ends_without_effect() {
 
 /// When a connection ends, all its brokers are removed.
 #[test]
-fn all_brokers_of_a_connection_go_with_it() {
+fn the_end_of_a_connection_removes_all_its_brokers() {
     let mut registry = Registry::default();
     for (broker, addr) in [("b1", "a1"), ("b2", "a2"), ("b3", "a3")] {
         Process::new(broker, addr, 0).on(7).registers(&mut registry);
@@ -326,7 +326,7 @@ fn a_late_unregistration_is_ignored() {
 
 /// The former master unregisters after another address has taken over its id.
 #[test]
-fn an_unregistration_takes_only_its_own_address() {
+fn an_unregistration_removes_only_its_own_address() {
     let mut registry = Registry::default();
     Process::new("b", "m1", 0).on(1).registers(&mut registry);
     Process::new("b", "m2", 0).on(2).registers(&mut registry);
@@ -340,7 +340,7 @@ fn an_unregistration_takes_only_its_own_address() {
 /// A broker is removed after 120 s, not earlier. Registrations and request 322 are signs of life, but 322 with a
 /// changed version is not.
 #[test]
-fn a_silent_broker_goes_after_two_minutes() {
+fn a_silent_broker_is_removed_after_two_minutes() {
     let mut registry = Registry::default();
     let process = Process::new("b", "a", 0).topic("T", 4, 4).on(9);
     process.registers(&mut registry);
@@ -388,7 +388,7 @@ fn filter_servers_follow_the_registrations_and_rewrite_no_topic() {
 
 /// Topics with equal queues at the same brokers share a route. Unused routes are removed.
 #[test]
-fn equal_routes_are_one() {
+fn topics_with_equal_queues_share_a_route() {
     let mut registry = Registry::default();
     let mut process = Process::new("b", "a", 0);
     for topic in 0..100 {
@@ -415,7 +415,7 @@ fn equal_routes_are_one() {
 
 /// A topic that changes all the time does not leave an unlimited number of routes behind.
 #[test]
-fn routes_of_the_past_are_forgotten_as_they_add_up() {
+fn unused_routes_are_removed_when_they_accumulate() {
     let mut registry = Registry::default();
     for n in 1..10_000 {
         let process = Process::new("b", "a", 0).topic("T", n, n);
@@ -454,7 +454,7 @@ fn a_topic_is_deleted_in_a_cluster_or_everywhere() {
 
 /// A registration that exceeds a limit is refused with an error that names the limit, and changes nothing.
 #[test]
-fn what_is_too_much_is_refused_as_a_whole() {
+fn a_registration_that_exceeds_a_limit_changes_nothing() {
     let mut registry = Registry::new(Rules {
         max_topics: 4,
         max_brokers: 2,
@@ -532,7 +532,7 @@ fn each_flavour_has_its_own_body() {
 
 /// The unit lists use the flag of the topic's first broker.
 #[test]
-fn unit_lists_are_told_by_the_flag() {
+fn unit_lists_depend_on_the_flag() {
     let mut registry = Registry::default();
     let mut process = Process::new("b", "a", 0);
     for (name, flag) in [("none", 0), ("unit", 1), ("sub", 2), ("both", 3)] {

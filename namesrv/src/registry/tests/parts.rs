@@ -1,10 +1,10 @@
-//! Registrations that hold one topic, as brokers of 4.9.8 send them when a topic is made or changed.
+//! Registrations that contain one topic, as brokers of 4.9.8 send them when a topic is created or changed.
 
 use super::*;
 
-/// apache/rocketmq#4522: a topic is made after the name server was restarted, before the broker registers again.
+/// apache/rocketmq#4522: a topic is created after the name server was restarted, before the broker registers again.
 #[test]
-fn one_topic_of_a_broker_that_is_not_known_is_refused_and_hides_no_other() {
+fn one_topic_of_an_unknown_broker_is_refused_and_does_not_hide_its_other_topics() {
     let mut registry = Registry::default();
     let process = Process::new("b", "a", 0).topic("Old", 4, 4);
     let whole = process.clone().topic("New", 4, 4).version(2, 2);
@@ -12,7 +12,7 @@ fn one_topic_of_a_broker_that_is_not_known_is_refused_and_hides_no_other() {
     let refused = registry.register(&part.registration(), 0).unwrap_err();
     assert_eq!(
         refused.to_string(),
-        "the registration holds one topic only, and b at a has not registered all of its topics yet"
+        "the registration contains one topic only, but b at a has not registered all of its topics yet"
     );
     assert_eq!((route(&registry, "New"), registry.live_count()), (None, 0));
     whole.registers(&mut registry);
@@ -27,7 +27,7 @@ fn one_topic_of_a_broker_that_is_not_known_is_refused_and_hides_no_other() {
 }
 
 #[test]
-fn one_topic_of_a_known_broker_takes_no_other_away() {
+fn one_topic_of_a_known_broker_does_not_remove_its_other_topics() {
     let mut registry = Registry::new(Rules {
         mirror_deletions: true,
         ..Rules::default()
@@ -43,16 +43,16 @@ fn one_topic_of_a_known_broker_takes_no_other_away() {
     );
 }
 
-/// Two topics are made at once: both parts come with the version of the second, or one is lost.
+/// Two topics are created at once: both registrations have the version of the second one, or one of them is lost.
 #[test]
-fn topics_whose_registration_was_lost_come_with_the_next_whole_one() {
+fn topics_whose_registration_was_lost_arrive_with_the_next_complete_one() {
     let mut registry = Registry::default();
     let process = Process::new("b", "a", 0).topic("Old", 4, 4);
     process.registers(&mut registry);
     process.part("Two", 4, 3).registers(&mut registry);
     process.part("One", 4, 3).registers(&mut registry);
     assert_eq!(queues(&registry, "One"), [row("b", 4, 4, 6)]);
-    // A change between them may be missing: the broker has to register as a whole.
+    // A change between them may be missing: the broker has to send a complete registration.
     assert!(registry.query_data_version("a", version(3, 3), 0).0);
     let whole = process.topic("Old", 8, 8).topic("Lost", 4, 4).version(3, 3);
     whole.registers(&mut registry);

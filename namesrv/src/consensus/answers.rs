@@ -1,0 +1,286 @@
+//! Requests about what the name servers agree on: from brokers (31020), from other name servers (31023), and from tools
+//! (1005 and 1006, `ControllerRequestProcessor` of RocketMQ 5.x).
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use minimq_common::clock::Clock;
+use minimq_protocol::Command;
+use minimq_protocol::body::{BrokerReplicasInfo, ReplicaIdentity, ReplicasInfo};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{
+    AgreeRequest, ElectMemberRequest, GetMetaDataResponse, ReportMemberRequest,
+    ReportMemberResponse,
+};
+use minimq_remoting::Answers;
+use openraft::error::{CheckIsLeaderError, RaftError};
+use openraft::storage::Snapshot;
+use serde::Serialize;
+
+use super::Consensus;
+use super::network::{Hello, step};
+use super::peers::ServerId;
+use super::state::BrokerSet;
+
+/// Maximum size of a request other than a snapshot, bytes.
+const MAX_BODY: usize = 4 << 20;
+
+/// Answer with this code and remark.
+pub(super) struct Refusal(i32, String);
+
+impl<E: std::error::Error> From<E> for Refusal {
+    fn from(error: E) -> Self {
+        Self(response::SYSTEM_ERROR, error.to_string())
+    }
+}
+
+pub(super) fn refuse<T>(reason: impl Into<String>) -> Result<T, Refusal> {
+    Err(Refusal(response::SYSTEM_ERROR, reason.into()))
+}
+
+impl Consensus {
+    /// Whether this module handles the request.
+    pub(crate) fn answers(code: i32) -> bool {
+        [
+            request::REPORT_MEMBER,
+            request::AGREE,
+            request::ELECT_MASTER,
+            request::CONTROLLER_GET_METADATA_INFO,
+            request::CONTROLLER_GET_SYNC_STATE_DATA,
+        ]
+        .contains(&code)
+    }
+
+    /// Answers a request when others have agreed.
+    pub(crate) fn take(self: &Arc<Self>, request: Command, answers: &mut Answers<'_>) {
+        let later = answers.later(request.id());
+        let Ok(turn) = self.turns.clone().try_acquire_owned() else {
+            return later.refuse(response::SYSTEM_BUSY, crate::handler::OVERLOAD);
+        };
+        let own = self.clone();
+        tokio::spawn(async move {
+            match own.answer(&request).await {
+                Ok(answer) => later.respond(answer),
+                Err(Refusal(code, remark)) => later.refuse(code, &remark),
+            }
+            drop(turn);
+        });
+    }
+
+    async fn answer(&self, request: &Command) -> Result<Command, Refusal> {
+        let done = Command::response_to(request, response::SUCCESS);
+        match request.code {
+            request::REPORT_MEMBER => self.report(request, done),
+            request::AGREE => Ok(done.with_body(self.agree(request).await?)),
+            request::ELECT_MASTER => self.elect(request).await.map(|()| done),
+            request::CONTROLLER_GET_METADATA_INFO => Ok(self.metadata(done)),
+            _ => Ok(done.with_body(self.sync_state(request).await?.to_wire())),
+        }
+    }
+
+    /// Where the master of a set is, if it was elected after this epoch.
+    pub(crate) fn newer_master(&self, set: &str, epoch: &str) -> Option<String> {
+        self.machine.read(|sets| {
+            let set = sets.get(set)?;
+            let is_newer = epoch.parse().is_ok_and(|epoch: i64| epoch < set.epoch);
+            is_newer.then(|| {
+                set.master_member()
+                    .map_or_else(String::new, |master| master.addr.clone())
+            })
+        })
+    }
+
+    fn report(&self, request: &Command, done: Command) -> Result<Command, Refusal> {
+        let report: ReportMemberRequest<'_> = request.header()?;
+        let set = self
+            .machine
+            .read(|sets| sets.get(report.broker_name).cloned());
+        let set = set.unwrap_or_default();
+        let agreed = set.members.get(&report.broker_id);
+        let agreed = agreed.map(|member| member.store.as_str());
+        let mut brokers = self.brokers.lock();
+        brokers.hear(&report, agreed, self.now_ms())?;
+        let step_down = brokers.steps_down(&report, self.now_ms());
+        drop(brokers);
+        // What was agreed on another store with this brokerId does not concern this one.
+        let is_other = agreed.is_some_and(|store| store != report.store_id);
+        let set = match is_other {
+            true => BrokerSet::default(),
+            false => set,
+        };
+        let in_sync: Vec<String> = set.in_sync.iter().map(i64::to_string).collect();
+        let master = set.master_member();
+        Ok(done.with_header(&ReportMemberResponse {
+            epoch: set.epoch,
+            master_broker_id: set.master,
+            master_addr: master.map(|master| Cow::Borrowed(master.addr.as_str())),
+            ha_server_addr: master.map(|master| Cow::Borrowed(master.ha_addr.as_str())),
+            in_sync: in_sync.join(",").into(),
+            version: set.version,
+            step_down,
+            time: Some(Clock::system().now_ms()),
+        }))
+    }
+
+    /// Handles an administrator's request for another master.
+    async fn elect(&self, request: &Command) -> Result<(), Refusal> {
+        let header: ElectMemberRequest<'_> = request.header()?;
+        self.confirm_lead().await?;
+        let now = self.now_ms();
+        let command = {
+            let mut brokers = self.brokers.lock();
+            self.machine.read(|sets| brokers.elect(sets, &header, now))
+        };
+        match command {
+            Ok(Some(command)) => self.write(command).await,
+            // The master hands over first.
+            Ok(None) => Ok(()),
+            Err(reason) => refuse(reason.to_string()),
+        }
+    }
+
+    /// Handles a request from another name server.
+    async fn agree(&self, request: &Command) -> Result<Vec<u8>, Refusal> {
+        let header: AgreeRequest<'_> = request.header()?;
+        let id = self.id;
+        if ServerId::parse(header.to) != Some(id) {
+            return refuse(format!(
+                "this name server is {id}, and {} for the one that asks; correct controllerDLegerPeers or controllerDLegerSelfId",
+                header.to
+            ));
+        }
+        if header.step == step::HELLO {
+            return json(&self.hello());
+        }
+        if header.store != Some(self.own.store.as_str()) {
+            return refuse(format!(
+                "{id} has lost its store, or belongs to another group"
+            ));
+        }
+        if header.step != step::SNAPSHOT && request.body.len() > MAX_BODY {
+            return refuse(format!(
+                "{} bytes are more than {MAX_BODY}",
+                request.body.len()
+            ));
+        }
+        let Some(raft) = self.raft.get() else {
+            return refuse(format!("{id} is starting"));
+        };
+        match header.step {
+            step::APPEND => {
+                let asked = serde_json::from_slice(&request.body)?;
+                json(&raft.append_entries(asked).await?)
+            }
+            step::VOTE => {
+                let asked = serde_json::from_slice(&request.body)?;
+                json(&raft.vote(asked).await?)
+            }
+            step::SNAPSHOT => {
+                let (vote, meta, snapshot) = serde_json::from_slice(&request.body)?;
+                let snapshot = Snapshot { meta, snapshot };
+                json(&raft.install_full_snapshot(vote, snapshot).await?)
+            }
+            other => refuse(format!("there is no step {other}")),
+        }
+    }
+
+    fn hello(&self) -> Hello {
+        let members = self.raft.get().map(|raft| {
+            let metrics = raft.metrics().borrow().clone();
+            let members = metrics.membership_config.membership().nodes();
+            members.map(|(id, server)| (*id, server.clone())).collect()
+        });
+        Hello {
+            server: self.own.clone(),
+            run: self.run,
+            peers: self.peers.to_string(),
+            members,
+        }
+    }
+
+    fn leader(&self) -> Option<ServerId> {
+        let leader = self.raft.get()?.metrics().borrow().current_leader;
+        leader.map(ServerId)
+    }
+
+    fn metadata(&self, done: Command) -> Command {
+        let leader = self.leader();
+        let ids: Vec<String> = self.peers.ids().map(|id| id.to_string()).collect();
+        done.with_header(&GetMetaDataResponse {
+            group: ids.join(";").into(),
+            controller_leader_id: leader.map(|id| id.to_string().into()),
+            controller_leader_address: leader.and_then(|id| self.peers.addr(id)).map(Cow::Borrowed),
+            is_leader: leader == Some(self.id),
+            peers: self.peers.to_string().into(),
+        })
+    }
+
+    /// Masters and in-sync sets of the broker sets in the body, or of all.
+    async fn sync_state(&self, request: &Command) -> Result<BrokerReplicasInfo, Refusal> {
+        let names: Vec<String> = match &*request.body {
+            [] => Vec::new(),
+            body => minimq_protocol::json::decode(body)?,
+        };
+        self.confirm_lead().await?;
+        let (now, brokers) = (self.now_ms(), self.brokers.lock());
+        let is_there = |set: &str, id| brokers.is_there(set, id, now);
+        let replicas_info_table = self.machine.read(|sets| {
+            let wanted = sets.iter();
+            let wanted =
+                wanted.filter(|(name, _)| names.is_empty() || names.iter().any(|one| one == name));
+            let info = wanted.map(|(name, set)| (name.to_owned(), info(name, set, is_there)));
+            info.collect()
+        });
+        Ok(BrokerReplicasInfo {
+            replicas_info_table,
+        })
+    }
+
+    /// An old leader that is cut off from the others would show an old state.
+    async fn confirm_lead(&self) -> Result<(), Refusal> {
+        let not_leader = |reason| Err(Refusal(response::CONTROLLER_NOT_LEADER, reason));
+        let Some(raft) = self.raft.get() else {
+            return not_leader(format!("{} is starting", self.id));
+        };
+        match raft.ensure_linearizable().await {
+            Ok(_) => Ok(()),
+            Err(RaftError::APIError(error)) => {
+                let leader = match error {
+                    CheckIsLeaderError::ForwardToLeader(to) => to.leader_id.map(ServerId),
+                    CheckIsLeaderError::QuorumNotEnough(_) => None,
+                };
+                not_leader(match leader {
+                    Some(id) => format!("{id} leads the name servers"),
+                    None => {
+                        "no name server leads: more than half of controllerDLegerPeers must agree"
+                            .to_owned()
+                    }
+                })
+            }
+            Err(error) => not_leader(error.to_string()),
+        }
+    }
+}
+
+fn json(answer: &impl Serialize) -> Result<Vec<u8>, Refusal> {
+    Ok(serde_json::to_vec(answer)?)
+}
+
+fn info(name: &str, set: &BrokerSet, is_there: impl Fn(&str, i64) -> bool) -> ReplicasInfo {
+    let members = set.members.iter().map(|(id, member)| ReplicaIdentity {
+        alive: is_there(name, *id),
+        broker_address: member.addr.clone(),
+        broker_id: *id,
+        broker_name: name.to_owned(),
+    });
+    let in_sync = |one: &ReplicaIdentity| set.in_sync.contains(&one.broker_id);
+    let (in_sync_replicas, not_in_sync_replicas) = members.partition(in_sync);
+    ReplicasInfo {
+        in_sync_replicas,
+        master_address: set.master_member().map(|master| master.addr.clone()),
+        master_broker_id: set.master,
+        master_epoch: set.epoch,
+        not_in_sync_replicas,
+        sync_state_set_epoch: set.version,
+    }
+}

@@ -1,0 +1,418 @@
+//! Chooses the master of a broker set. This is a pure function of the agreed state and the brokers' reports. The leader
+//! of the name servers calls it twice a second.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::state::BrokerSet;
+
+/// A broker that was silent for longer counts as lost, ms (`controllerHeartBeatTimeoutMills` of RocketMQ 5.x is twice
+/// that).
+pub(super) const SILENCE_MS: i64 = 5_000;
+
+/// A broker's last heartbeat.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Heard {
+    /// Time of arrival, on this name server's clock.
+    pub(super) at_ms: i64,
+    /// The id of its store.
+    pub(super) store: String,
+    /// The epoch in which it is master or follows one; 0 after its start.
+    pub(super) epoch: i64,
+    /// The newest epoch that its store has heard of.
+    pub(super) newest_epoch: i64,
+    /// The epoch of the last message in its log.
+    pub(super) log_epoch: i64,
+    /// Where its log ends.
+    pub(super) log_end: i64,
+    /// Whether its log has every message it acknowledged. A power cut makes this false.
+    pub(super) intact: bool,
+    /// Whether it may become master.
+    pub(super) electable: bool,
+    /// Whether it is stopping.
+    pub(super) leaving: bool,
+}
+
+/// Times on the clock of this name server, ms.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Times {
+    /// Now.
+    pub(super) now: i64,
+    /// When this name server began to receive reports.
+    pub(super) listening: i64,
+    /// When it learned of the set's current epoch.
+    pub(super) elected: i64,
+}
+
+/// The decision about a set's master.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    /// No change: the master stays, or other brokers still have time to report.
+    Wait,
+    /// A new master.
+    Elect {
+        /// Its `brokerId`.
+        master: i64,
+        /// The new in-sync set.
+        in_sync: BTreeSet<i64>,
+        /// Whether acknowledged messages may be lost: an error for the log.
+        may_lose: bool,
+    },
+    /// There is no master until an administrator elects one, or a broker returns.
+    Nobody(Why),
+}
+
+/// Why no master can be elected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Why {
+    /// The first master of a set is brokerId 0.
+    #[error("the first master of a broker set is the broker with brokerId=0, which is not there")]
+    NoFirst,
+    /// Another broker of a new set has more messages.
+    #[error(
+        "the broker with brokerId={0} has more messages than the one with brokerId=0; elect one with `mqadmin electMaster`"
+    )]
+    LongerLog(i64),
+    /// Only unreachable brokers have all acknowledged messages.
+    #[error(
+        "no broker is there that has all acknowledged messages and may become master. Start one of the last in-sync set, or elect \
+         another with `mqadmin electMaster`, and lose what only those have"
+    )]
+    AllAway,
+}
+
+/// Decides for one set. `wanted`: the broker that an administrator prefers. `unclean`: a broker outside of the in-sync set may
+/// become master if nobody else can (`enableElectUncleanMaster`).
+pub(super) fn decide(
+    set: &BrokerSet,
+    heard: &BTreeMap<i64, &Heard>,
+    times: Times,
+    (wanted, unclean): (Option<i64>, bool),
+) -> Decision {
+    let is_member = |id: &i64, heard: &Heard| {
+        let member = set.members.get(id);
+        member.is_some_and(|member| member.store == heard.store)
+    };
+    let known = heard.iter().filter(|(id, heard)| is_member(id, heard));
+    let known: BTreeMap<i64, &Heard> = known.map(|(id, heard)| (*id, *heard)).collect();
+    let mut there = known.clone();
+    there.retain(|_, heard| times.now - heard.at_ms <= SILENCE_MS && !heard.leaving);
+    let others_had_time = times.now - times.listening > SILENCE_MS;
+    if set.epoch == 0 {
+        return if others_had_time {
+            first(&there)
+        } else {
+            Decision::Wait
+        };
+    }
+    // A master that is alive but did not assume its role in time. Its disk may be failing.
+    let mut failed = None;
+    if let Some(master) = set.master {
+        let is_current = there
+            .get(&master)
+            .is_some_and(|heard| heard.epoch == set.epoch);
+        // It has started again, or is about to stop.
+        let gives_up = known.get(&master).is_some_and(|heard| {
+            heard.leaving || heard.epoch == 0 && heard.newest_epoch >= set.epoch
+        });
+        let had_time = others_had_time && times.now - times.elected > SILENCE_MS;
+        if is_current || !(gives_up || had_time) {
+            return Decision::Wait;
+        }
+        failed = (!gives_up && there.contains_key(&master)).then_some(master);
+    } else if !others_had_time {
+        return Decision::Wait;
+    }
+    if let Some(wanted) = wanted {
+        let heard = there.get(&wanted);
+        if heard.is_some_and(|heard| heard.intact && heard.electable)
+            && set.in_sync.contains(&wanted)
+        {
+            let others = there
+                .iter()
+                .filter(|(id, heard)| heard.intact && set.in_sync.contains(id));
+            return Decision::Elect {
+                master: wanted,
+                in_sync: others.map(|(id, _)| *id).collect(),
+                may_lose: false,
+            };
+        }
+    }
+    match next(set, &there, failed) {
+        Decision::Nobody(_) if unclean && !there.is_empty() => {
+            let all: Vec<_> = there.into_iter().collect();
+            best(set, &all, failed).map_or(Decision::Nobody(Why::AllAway), at_a_loss)
+        }
+        decision => decision,
+    }
+}
+
+/// Elects the first master of a set.
+fn first(there: &BTreeMap<i64, &Heard>) -> Decision {
+    let Some(zero) = there.get(&0).filter(|zero| zero.electable) else {
+        return Decision::Nobody(Why::NoFirst);
+    };
+    match there.iter().find(|(_, heard)| log(heard) > log(zero)) {
+        Some((id, _)) => Decision::Nobody(Why::LongerLog(*id)),
+        None => Decision::Elect {
+            master: 0,
+            in_sync: BTreeSet::from([0]),
+            may_lose: false,
+        },
+    }
+}
+
+/// Elects the successor of a master.
+fn next(set: &BrokerSet, there: &BTreeMap<i64, &Heard>, failed: Option<i64>) -> Decision {
+    let in_sync: Vec<(i64, &Heard)> = set
+        .in_sync
+        .iter()
+        .filter_map(|id| Some((*id, *there.get(id)?)))
+        .collect();
+    let intact = in_sync.iter().copied().filter(|(_, heard)| heard.intact);
+    let intact: Vec<_> = intact.collect();
+    match best(set, &intact, failed) {
+        Some(master) => Decision::Elect {
+            master,
+            in_sync: intact.iter().map(|(id, _)| *id).collect(),
+            may_lose: false,
+        },
+        None if intact.is_empty() && in_sync.len() == set.in_sync.len() => {
+            best(set, &in_sync, failed).map_or(Decision::Nobody(Why::AllAway), at_a_loss)
+        }
+        None => Decision::Nobody(Why::AllAway),
+    }
+}
+
+/// An unclean election, which may lose acknowledged messages.
+fn at_a_loss(master: i64) -> Decision {
+    Decision::Elect {
+        master,
+        in_sync: BTreeSet::from([master]),
+        may_lose: true,
+    }
+}
+
+/// The electable broker with the most complete log; `failed` only if there is no other.
+fn best(set: &BrokerSet, candidates: &[(i64, &Heard)], failed: Option<i64>) -> Option<i64> {
+    // On a tie, avoid the old master: it may be about to stop.
+    let key = |(id, heard): &&(i64, &Heard)| {
+        let is_other = set.master != Some(*id);
+        (failed != Some(*id), log(heard), is_other, -id)
+    };
+    let electable = candidates.iter().filter(|(_, heard)| heard.electable);
+    electable.max_by_key(key).map(|(id, _)| *id)
+}
+
+fn log(heard: &Heard) -> (i64, i64) {
+    (heard.log_epoch, heard.log_end)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::super::state::Member;
+    use super::*;
+
+    /// Long after start and election.
+    const LATER: Times = Times {
+        now: 60_000,
+        listening: 0,
+        elected: 1_000,
+    };
+
+    fn heard(log_end: i64) -> Heard {
+        Heard {
+            at_ms: LATER.now - 900,
+            store: "s".into(),
+            epoch: 7,
+            newest_epoch: 7,
+            log_epoch: 7,
+            log_end,
+            intact: true,
+            electable: true,
+            leaving: false,
+        }
+    }
+
+    /// Master 0 of epoch 7, and these in sync.
+    fn set(in_sync: &[i64]) -> BrokerSet {
+        let member = Member {
+            store: "s".into(),
+            ..Member::default()
+        };
+        BrokerSet {
+            epoch: 7,
+            master: Some(0),
+            version: 9,
+            in_sync: in_sync.iter().copied().collect(),
+            members: (0..4).map(|id| (id, member.clone())).collect(),
+        }
+    }
+
+    fn ask(set: &BrokerSet, all: &BTreeMap<i64, Heard>, times: Times) -> Decision {
+        let all = all.iter().map(|(id, heard)| (*id, heard)).collect();
+        decide(set, &all, times, (None, false))
+    }
+
+    fn elect(master: i64, in_sync: &[i64]) -> Decision {
+        Decision::Elect {
+            master,
+            in_sync: in_sync.iter().copied().collect(),
+            may_lose: false,
+        }
+    }
+
+    #[test]
+    fn the_first_master_is_broker_0_unless_another_has_more() {
+        let new = BrokerSet {
+            epoch: 0,
+            master: None,
+            ..set(&[])
+        };
+        let mut all = BTreeMap::from([(1, heard(10))]);
+        let nobody = Decision::Nobody(Why::NoFirst);
+        assert_eq!(ask(&new, &all, LATER), nobody);
+        all.insert(0, heard(10));
+        assert_eq!(ask(&new, &all, LATER), elect(0, &[0]));
+        let early = Times {
+            listening: LATER.now - SILENCE_MS,
+            ..LATER
+        };
+        assert_eq!(ask(&new, &all, early), Decision::Wait);
+        all.insert(2, heard(11));
+        let nobody = Decision::Nobody(Why::LongerLog(2));
+        assert_eq!(ask(&new, &all, LATER), nobody);
+    }
+
+    #[test]
+    fn a_silent_master_is_replaced_after_its_time_and_one_that_started_again_at_once() {
+        let mut all = BTreeMap::from([(1, heard(10)), (2, heard(12)), (3, heard(99))]);
+        let set = set(&[0, 1, 2]);
+        assert_eq!(ask(&set, &all, LATER), elect(2, &[1, 2]));
+        let just_elected = Times {
+            elected: LATER.now - SILENCE_MS,
+            ..LATER
+        };
+        assert_eq!(ask(&set, &all, just_elected), Decision::Wait);
+        let mut again = heard(12);
+        again.epoch = 0;
+        all.insert(0, again);
+        // It may be about to stop: the other one with as many messages takes over.
+        assert_eq!(ask(&set, &all, just_elected), elect(2, &[0, 1, 2]));
+        all.insert(0, heard(5));
+        assert_eq!(ask(&set, &all, LATER), Decision::Wait);
+    }
+
+    #[test]
+    fn a_master_that_does_not_take_its_place_is_passed_over_if_another_can() {
+        let stuck = Heard {
+            epoch: 6,
+            newest_epoch: 6,
+            ..heard(99)
+        };
+        let mut all = BTreeMap::from([(0, stuck), (1, heard(10))]);
+        assert_eq!(ask(&set(&[0, 1]), &all, LATER), elect(1, &[0, 1]));
+        all.remove(&1);
+        assert_eq!(ask(&set(&[0, 1]), &all, LATER), elect(0, &[0]));
+    }
+
+    #[test]
+    fn brokers_that_lost_their_page_cache_are_elected_only_if_all_are_there() {
+        let lost = |log_end| Heard {
+            intact: false,
+            ..heard(log_end)
+        };
+        let mut all = BTreeMap::from([(1, lost(10)), (2, lost(12))]);
+        let nobody = Decision::Nobody(Why::AllAway);
+        assert_eq!(ask(&set(&[0, 1, 2]), &all, LATER), nobody);
+        let last = Decision::Elect {
+            master: 2,
+            in_sync: BTreeSet::from([2]),
+            may_lose: true,
+        };
+        assert_eq!(ask(&set(&[1, 2]), &all, LATER), last);
+        all.insert(1, heard(1));
+        assert_eq!(ask(&set(&[0, 1, 2]), &all, LATER), elect(1, &[1]));
+    }
+
+    #[test]
+    fn an_unelectable_broker_never_becomes_master_but_stays_in_sync() {
+        let slave = Heard {
+            electable: false,
+            ..heard(12)
+        };
+        let mut all = BTreeMap::from([(1, heard(10)), (2, slave.clone())]);
+        assert_eq!(ask(&set(&[0, 1, 2]), &all, LATER), elect(1, &[1, 2]));
+        all.remove(&1);
+        let nobody = Decision::Nobody(Why::AllAway);
+        assert_eq!(ask(&set(&[0, 1, 2]), &all, LATER), nobody);
+    }
+
+    #[test]
+    fn with_unclean_elections_any_broker_takes_over_before_there_is_none() {
+        let (set, heard) = (set(&[0]), heard(10));
+        let all = BTreeMap::from([(1, &heard)]);
+        assert_eq!(
+            decide(&set, &all, LATER, (None, false)),
+            Decision::Nobody(Why::AllAway)
+        );
+        assert_eq!(decide(&set, &all, LATER, (None, true)), at_a_loss(1));
+    }
+
+    fn any_heard() -> impl Strategy<Value = Heard> {
+        let numbers = (0..12_000_i64, 5..9_i64, 5..9_i64, 0..4_i64);
+        (numbers, any::<[bool; 2]>(), 0..8_u8).prop_map(|(numbers, [again, intact], rare)| {
+            let (ago, epoch, log_epoch, log_end) = numbers;
+            Heard {
+                at_ms: LATER.now - ago,
+                store: if ago % 7 == 0 { "other" } else { "s" }.into(),
+                epoch: if again { 0 } else { epoch },
+                newest_epoch: epoch,
+                log_epoch,
+                log_end,
+                intact,
+                electable: true,
+                leaving: rare == 0,
+            }
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn the_elected_broker_is_alive_and_has_all_messages(
+            all in prop::collection::btree_map(0..5_i64, any_heard(), 0..5),
+            in_sync in prop::collection::btree_set(0..4_i64, 1..4),
+            master in prop::option::of(0..4_i64),
+            listening in 0..60_000_i64,
+            elected in 0..60_000_i64,
+        ) {
+            let mut set = set(&in_sync.iter().copied().collect::<Vec<_>>());
+            set.master = master.filter(|master| in_sync.contains(master));
+            let times = Times { listening, elected, ..LATER };
+            let is_there = |id: &i64| all.get(id).is_some_and(|heard| {
+                heard.store == "s" && !heard.leaving && LATER.now - heard.at_ms <= SILENCE_MS
+            });
+            let there: Vec<i64> = in_sync.iter().copied().filter(is_there).collect();
+            let intact = there.iter().any(|id| all[id].intact);
+            match ask(&set, &all, times) {
+                Decision::Elect { master, in_sync: new, may_lose } => {
+                    prop_assert!(new.contains(&master) && new.iter().all(|id| there.contains(id)));
+                    prop_assert_eq!(may_lose, !intact);
+                    prop_assert!(!may_lose || there.len() == in_sync.len());
+                    // A master that did not take its place is passed over, whatever it has.
+                    let more = |id: &i64| set.master != Some(*id) && log(&all[id]) > log(&all[&master]);
+                    prop_assert!(!there.iter().any(|id| more(id) && (all[id].intact || may_lose)));
+                    let old = set.master.filter(is_there);
+                    prop_assert!(old.is_none_or(|old| all[&old].epoch != set.epoch), "a healthy master");
+                }
+                Decision::Nobody(_) => prop_assert!(!intact && there.len() < in_sync.len()),
+                Decision::Wait => {
+                    let healthy = set.master.is_some_and(|old| is_there(&old) && all[&old].epoch == set.epoch);
+                    let early = LATER.now - listening.max(elected) <= SILENCE_MS;
+                    prop_assert!(healthy || early);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The folder in which a name server keeps its log, as a trait, so that tests can cut its power.
+
+use std::fmt::Debug;
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+/// A folder that one process uses at a time.
+pub(super) trait Folder: Debug + Send + Sync {
+    /// Opens a file for reading and writing; makes it if it is missing.
+    fn open(&self, name: &str) -> io::Result<Box<dyn LogFile>>;
+
+    /// Renames a file, replacing the target.
+    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+
+    /// Makes the names of files durable.
+    fn sync(&self) -> io::Result<()>;
+}
+
+/// A file of that folder.
+pub(super) trait LogFile: Debug + Send + Sync {
+    /// The whole content.
+    fn read(&self) -> io::Result<Vec<u8>>;
+
+    /// Writes all of `bytes`.
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+
+    /// Truncates the file.
+    fn cut(&self, len: u64) -> io::Result<()>;
+
+    /// Makes content and length durable.
+    fn sync(&self) -> io::Result<()>;
+}
+
+/// A real folder, locked until this value is dropped.
+#[derive(Debug)]
+pub(super) struct RealFolder {
+    path: PathBuf,
+    handle: File,
+}
+
+impl RealFolder {
+    /// Makes the folder if it is missing. `WouldBlock`: another process uses it.
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
+        fs::create_dir_all(path)?;
+        let handle = File::open(path)?;
+        match handle.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => return Err(io::ErrorKind::WouldBlock.into()),
+            Err(TryLockError::Error(error)) => return Err(error),
+        }
+        let path = path.to_owned();
+        Ok(Self { path, handle })
+    }
+}
+
+impl Folder for RealFolder {
+    fn open(&self, name: &str) -> io::Result<Box<dyn LogFile>> {
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).truncate(false);
+        Ok(Box::new(options.open(self.path.join(name))?))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        fs::rename(self.path.join(from), self.path.join(to))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.handle.sync_all()
+    }
+}
+
+impl LogFile for File {
+    fn read(&self) -> io::Result<Vec<u8>> {
+        let len = usize::try_from(self.metadata()?.len()).unwrap_or(usize::MAX);
+        let mut content = vec![0; len];
+        self.read_exact_at(&mut content, 0)?;
+        Ok(content)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.write_all_at(bytes, offset)
+    }
+
+    fn cut(&self, len: u64) -> io::Result<()> {
+        self.set_len(len)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.sync_data()
+    }
+}

@@ -1,0 +1,247 @@
+//! The brokers that report to this name server. In memory only: every broker reports to every name server, so each of these
+//! can lead the others at any time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minimq_protocol::header::ReportMemberRequest;
+
+use super::decide::{Heard, SILENCE_MS, Why};
+use super::state::{MAX_MEMBERS, Member, is_fine};
+
+/// Brokers by set and `brokerId`.
+#[derive(Debug, Default)]
+pub struct Brokers {
+    pub(super) sets: BTreeMap<String, BTreeMap<i64, Broker>>,
+    /// The epoch of each set, and when this name server learned of it.
+    pub(super) epochs: BTreeMap<String, (i64, i64)>,
+    /// The brokers that administrators want as masters.
+    pub(super) wanted: BTreeMap<String, Wanted>,
+    /// The last logged reason why each set has no master.
+    pub(super) troubles: BTreeMap<String, Why>,
+}
+
+/// A broker that is to become master as soon as the present one has handed over.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wanted {
+    /// Its `brokerId`; `None`: the broker with the most complete log.
+    pub(super) id: Option<i64>,
+    /// The `brokerId` of the present master, and its epoch.
+    pub(super) instead: (i64, i64),
+    /// When the request expires.
+    pub(super) until_ms: i64,
+}
+
+/// What a broker reported last.
+#[derive(Debug)]
+pub(super) struct Broker {
+    pub(super) heard: Heard,
+    pub(super) member: Member,
+    /// The in-sync set that a master wants, and the version of the one that it is to replace.
+    pub(super) proposal: Option<(i64, BTreeSet<i64>)>,
+}
+
+/// Why a broker's report is refused.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refused {
+    /// Two brokers cannot have one id.
+    #[error(
+        "the broker at {addr} is {set} with brokerId={id} too; give each broker of a set its own brokerId. If that is this \
+         broker's address, it had another store a moment ago: check storePathRootDir"
+    )]
+    Twice {
+        /// Name of the set.
+        set: String,
+        /// The `brokerId`.
+        id: i64,
+        /// The other broker's address.
+        addr: String,
+    },
+    /// Too many brokers.
+    #[error("this name server hears {MAX_MEMBERS} brokers, no more are allowed")]
+    Full,
+    /// A name or an address cannot be stored.
+    #[error("{0}: {error}", error = super::state::Void::Text)]
+    Text(&'static str),
+    /// The in-sync set is not a list of numbers.
+    #[error("header field inSync is \"{0}\", not brokerIds separated by ,")]
+    InSync(String),
+}
+
+impl Broker {
+    pub(super) fn is_there(&self, now: i64) -> bool {
+        now - self.heard.at_ms <= SILENCE_MS
+    }
+}
+
+impl Brokers {
+    /// Takes a broker's report. `agreed`: the store that the name servers know under its `brokerId`, which takes precedence over
+    /// another one.
+    ///
+    /// # Errors
+    /// [`Refused`].
+    pub fn hear(
+        &mut self,
+        report: &ReportMemberRequest<'_>,
+        agreed: Option<&str>,
+        now: i64,
+    ) -> Result<(), Refused> {
+        let (set, id) = (report.broker_name, report.broker_id);
+        for (name, text) in [
+            ("brokerName", set),
+            ("storeId", report.store_id),
+            ("brokerAddr", report.broker_addr),
+            ("haServerAddr", report.ha_server_addr),
+        ] {
+            if !is_fine(text) {
+                return Err(Refused::Text(name));
+            }
+        }
+        let in_sync = report.in_sync.as_deref().map(|list| {
+            let ids = list.split(',').map(|id| id.trim().parse());
+            let ids: Option<BTreeSet<i64>> = ids.collect::<Result<_, _>>().ok();
+            ids.filter(|ids| ids.len() <= MAX_MEMBERS)
+                .ok_or_else(|| Refused::InSync(list.chars().take(64).collect()))
+        });
+        let in_sync = in_sync.transpose()?;
+        let before = self.sets.get(set).and_then(|brokers| brokers.get(&id));
+        let same = before.filter(|broker| broker.member.store == report.store_id);
+        if let Some(other) = before
+            && same.is_none()
+            && other.is_there(now)
+            && agreed != Some(report.store_id)
+        {
+            return Err(Refused::Twice {
+                set: set.to_owned(),
+                id,
+                addr: other.member.addr.clone(),
+            });
+        }
+        if before.is_none() && self.len() >= MAX_MEMBERS {
+            self.forget_silent(now);
+            if self.len() >= MAX_MEMBERS {
+                return Err(Refused::Full);
+            }
+        }
+        let broker = Broker {
+            heard: Heard {
+                at_ms: now,
+                store: report.store_id.to_owned(),
+                epoch: report.epoch,
+                newest_epoch: report.newest_epoch.max(report.epoch),
+                log_epoch: report.log_epoch,
+                log_end: report.log_end,
+                intact: report.intact,
+                electable: report.electable,
+                leaving: report.leaving,
+            },
+            member: Member {
+                store: report.store_id.to_owned(),
+                addr: report.broker_addr.to_owned(),
+                ha_addr: report.ha_server_addr.to_owned(),
+            },
+            proposal: report.version.zip(in_sync),
+        };
+        self.sets
+            .entry(set.to_owned())
+            .or_default()
+            .insert(id, broker);
+        Ok(())
+    }
+
+    fn len(&self) -> usize {
+        self.sets.values().map(BTreeMap::len).sum()
+    }
+
+    fn forget_silent(&mut self, now: i64) {
+        for brokers in self.sets.values_mut() {
+            brokers.retain(|_, broker| broker.is_there(now));
+        }
+        self.sets.retain(|_, brokers| !brokers.is_empty());
+        self.epochs.retain(|name, _| self.sets.contains_key(name));
+        self.troubles.retain(|name, _| self.sets.contains_key(name));
+        self.wanted.retain(|name, _| self.sets.contains_key(name));
+    }
+
+    /// Whether the sender of this report is a master that an administrator wants to replace.
+    pub(super) fn steps_down(&self, report: &ReportMemberRequest<'_>, now: i64) -> bool {
+        let wanted = self.wanted.get(report.broker_name);
+        wanted.is_some_and(|wanted| {
+            wanted.instead == (report.broker_id, report.epoch) && now < wanted.until_ms
+        })
+    }
+
+    /// Whether a broker has reported recently.
+    pub(super) fn is_there(&self, set: &str, id: i64, now: i64) -> bool {
+        let broker = self.sets.get(set).and_then(|brokers| brokers.get(&id));
+        broker.is_some_and(|broker| broker.is_there(now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(id: i64, store: &'static str) -> ReportMemberRequest<'static> {
+        ReportMemberRequest {
+            broker_name: "a",
+            broker_id: id,
+            store_id: store,
+            broker_addr: "127.0.0.1:10911",
+            ha_server_addr: "127.0.0.1:10912",
+            ..ReportMemberRequest::default()
+        }
+    }
+
+    #[test]
+    fn two_stores_with_one_id_are_refused_while_both_are_there() {
+        let mut brokers = Brokers::default();
+        brokers.hear(&report(0, "s"), None, 10_000).unwrap();
+        let refused = brokers.hear(&report(0, "new"), None, 10_500).unwrap_err();
+        let text = refused.to_string();
+        assert!(
+            text.contains("127.0.0.1:10911") && text.contains("own brokerId"),
+            "{text}"
+        );
+        // The name servers know the new one already. They have only started again.
+        let known = Some("new");
+        brokers.hear(&report(0, "new"), known, 10_500).unwrap();
+        assert!(brokers.hear(&report(0, "s"), known, 10_500).is_err());
+        brokers.hear(&report(0, "s"), Some("s"), 10_500).unwrap();
+        let later = 10_501 + SILENCE_MS;
+        brokers.hear(&report(0, "new"), None, later).unwrap();
+        assert_eq!(brokers.sets["a"][&0].member.store, "new");
+    }
+
+    #[test]
+    fn silent_brokers_make_room_for_others() {
+        let mut brokers = Brokers::default();
+        for id in 0..MAX_MEMBERS {
+            let id = i64::try_from(id).unwrap();
+            brokers.hear(&report(id, "s"), None, id).unwrap();
+        }
+        let next = report(-1, "s");
+        assert_eq!(brokers.hear(&next, None, 5_000), Err(Refused::Full));
+        brokers.hear(&next, None, SILENCE_MS + 10).unwrap();
+        assert!(brokers.is_there("a", -1, SILENCE_MS + 10));
+    }
+
+    #[test]
+    fn a_report_that_cannot_be_stored_is_refused() {
+        let mut brokers = Brokers::default();
+        let wrong = ReportMemberRequest {
+            in_sync: Some("0;1".into()),
+            ..report(0, "s")
+        };
+        let wrong = brokers.hear(&wrong, None, 0).unwrap_err();
+        assert!(wrong.to_string().contains("0;1"));
+        let long = "x".repeat(1 << 20);
+        let long = ReportMemberRequest {
+            broker_name: &long,
+            ..report(0, "s")
+        };
+        assert_eq!(
+            brokers.hear(&long, None, 0),
+            Err(Refused::Text("brokerName"))
+        );
+    }
+}

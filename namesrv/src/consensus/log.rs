@@ -1,0 +1,317 @@
+//! A name server's durable state: its vote, the log of commands and the last snapshot. Records are appended to one
+//! file, `log`, and synced; the content is also kept in memory. The file is compacted when it reaches twice the size of
+//! its content.
+//!
+//! A record: 4 bytes [`MAGIC`], length of the JSON (4), how much of the file was synced when it was written (8), CRC-32
+//! of both numbers and the JSON (4), the JSON. Numbers are big-endian.
+//!
+//! After a power cut the file may end with torn records that were never synced: they are cut off. Damage before
+//! something that was synced is refused: a name server that forgot its vote could elect two leaders.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+
+use openraft::storage::SnapshotMeta;
+use openraft::{Entry, LogId, Vote};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::disk::{Folder, LogFile};
+use super::state::Sets;
+use super::{Server, Types};
+
+const NAME: &str = "log";
+const NEXT_NAME: &str = "log.next";
+const MAGIC: [u8; 4] = *b"mqRL";
+const HEAD_LEN: usize = 20;
+/// A file below this length is not replaced. Tests replace theirs often.
+const SPARE: u64 = if cfg!(test) { 4 << 10 } else { 1 << 20 };
+
+/// A record.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Record {
+    /// The first record, which names the log's owner.
+    Owner(u64, Server),
+    /// The vote changes.
+    Vote(Vote<u64>),
+    /// The log grows.
+    Entry(Entry<Types>),
+    /// The log is cut from this index on.
+    Truncate(u64),
+    /// The log begins after this entry.
+    Purge(LogId<u64>),
+    /// The log is committed up to this entry.
+    Committed(Option<LogId<u64>>),
+    /// The state after an entry.
+    Snapshot(SnapshotMeta<u64, Server>, Sets),
+}
+
+/// All records together.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Content {
+    pub(super) owner: Option<(u64, Server)>,
+    pub(super) vote: Option<Vote<u64>>,
+    pub(super) entries: BTreeMap<u64, Entry<Types>>,
+    pub(super) purged: Option<LogId<u64>>,
+    pub(super) committed: Option<LogId<u64>>,
+    pub(super) snapshot: Option<(SnapshotMeta<u64, Server>, Sets)>,
+}
+
+impl Content {
+    pub(super) fn apply(&mut self, record: Record) {
+        match record {
+            Record::Owner(id, server) => self.owner = Some((id, server)),
+            Record::Vote(vote) => self.vote = Some(vote),
+            Record::Entry(entry) => {
+                self.entries.insert(entry.log_id.index, entry);
+            }
+            Record::Truncate(from) => drop(self.entries.split_off(&from)),
+            Record::Purge(to) => {
+                self.entries = self.entries.split_off(&(to.index + 1));
+                self.purged = Some(to);
+            }
+            Record::Committed(to) => self.committed = to,
+            Record::Snapshot(meta, sets) => self.snapshot = Some((meta, sets)),
+        }
+    }
+
+    /// The fewest records that have this content.
+    fn records(&self) -> Vec<Record> {
+        let owner = self
+            .owner
+            .clone()
+            .map(|(id, server)| Record::Owner(id, server));
+        let snapshot = self.snapshot.clone();
+        let snapshot = snapshot.map(|(meta, sets)| Record::Snapshot(meta, sets));
+        let mut records: Vec<Record> = owner.into_iter().chain(snapshot).collect();
+        records.extend(self.vote.map(Record::Vote));
+        records.extend(self.purged.map(Record::Purge));
+        records.extend(self.entries.values().cloned().map(Record::Entry));
+        records.extend(self.committed.map(|to| Record::Committed(Some(to))));
+        records
+    }
+}
+
+/// Why a log cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum LogError {
+    /// An I/O operation failed.
+    #[error("{}: {source}", path.display())]
+    Io {
+        /// The folder.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// Another name server has locked the folder.
+    #[error(
+        "{} is in use by another name server; give each one its own controllerDLegerSelfId or controllerStorePath",
+        path.display()
+    )]
+    InUse {
+        /// The folder.
+        path: PathBuf,
+    },
+    /// The log belongs to another id.
+    #[error(
+        "{} holds the log of n{is}, not of n{id}; correct controllerDLegerSelfId or controllerStorePath",
+        path.display()
+    )]
+    Owner {
+        /// The folder.
+        path: PathBuf,
+        /// The id of the log's owner.
+        is: u64,
+        /// The id of this name server.
+        id: u64,
+    },
+    /// Something that was synced cannot be read.
+    #[error(
+        "{} is damaged at byte {at}, and this name server may have forgotten its vote. Move the file away, and start the name server with an id that no other had (controllerDLegerSelfId, and controllerDLegerPeers of all name servers)",
+        path.join(NAME).display()
+    )]
+    Damaged {
+        /// The folder.
+        path: PathBuf,
+        /// Where the damage begins.
+        at: usize,
+    },
+}
+
+/// The file and its content.
+#[derive(Debug)]
+pub(super) struct Log {
+    content: Mutex<Content>,
+    writer: Mutex<Writer>,
+}
+
+#[derive(Debug)]
+struct Writer {
+    folder: Box<dyn Folder>,
+    file: Box<dyn LogFile>,
+    end: u64,
+    synced: u64,
+    /// At this length the file is replaced.
+    limit: u64,
+    /// After a failed write or sync, the content on disk is unknown.
+    failure: Option<String>,
+}
+
+impl Log {
+    /// Opens the log of this server, or begins one. `path` is for errors.
+    pub(super) fn open(folder: Box<dyn Folder>, path: PathBuf, id: u64) -> Result<Self, LogError> {
+        let io_error = |source| LogError::Io {
+            path: path.clone(),
+            source,
+        };
+        let file = folder.open(NAME).map_err(io_error)?;
+        let bytes = file.read().map_err(io_error)?;
+        let (mut content, end) = read(&bytes).map_err(|at| {
+            let path = path.clone();
+            LogError::Damaged { path, at }
+        })?;
+        let mut writer = Writer {
+            folder,
+            file,
+            end: end as u64,
+            synced: 0,
+            limit: 0,
+            failure: None,
+        };
+        match &content.owner {
+            None => {
+                let store = format!("{:016x}", fastrand::u64(..));
+                content.owner = Some((id, Server { store }));
+            }
+            Some((is, _)) if *is != id => {
+                return Err(LogError::Owner { path, is: *is, id });
+            }
+            Some(_) => {}
+        }
+        // This also drops torn records.
+        writer.replace(&content).map_err(io_error)?;
+        Ok(Self {
+            content: Mutex::new(content),
+            writer: Mutex::new(writer),
+        })
+    }
+
+    /// Reads the content.
+    pub(super) fn read<T>(&self, read: impl FnOnce(&Content) -> T) -> T {
+        read(&self.content.lock())
+    }
+
+    /// Writes records. With `sync` they are on disk when this returns; it waits for the disk.
+    pub(super) fn write(&self, records: Vec<Record>, sync: bool) -> io::Result<()> {
+        let mut writer = self.writer.lock();
+        writer.write(&records, sync)?;
+        let mut content = self.content.lock();
+        records.into_iter().for_each(|record| content.apply(record));
+        if writer.end > writer.limit {
+            let content = content.clone();
+            writer.replace(&content)?;
+        }
+        Ok(())
+    }
+}
+
+impl Writer {
+    fn write(&mut self, records: &[Record], sync: bool) -> io::Result<()> {
+        if let Some(failure) = &self.failure {
+            return Err(io::Error::other(failure.clone()));
+        }
+        let mut bytes = Vec::new();
+        for record in records {
+            encode(record, self.synced, &mut bytes)?;
+        }
+        let written = self.file.write_at(&bytes, self.end);
+        let synced = written.and_then(|()| if sync { self.file.sync() } else { Ok(()) });
+        synced.map_err(|error| self.fail(error))?;
+        self.end += bytes.len() as u64;
+        if sync {
+            self.synced = self.end;
+        }
+        Ok(())
+    }
+
+    fn fail(&mut self, error: io::Error) -> io::Error {
+        self.failure = Some(format!("an earlier write failed: {error}"));
+        error
+    }
+
+    /// Replaces the file with one that has this content.
+    fn replace(&mut self, content: &Content) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        for record in content.records() {
+            // The whole file is synced before it is renamed.
+            let before = bytes.len() as u64;
+            encode(&record, before, &mut bytes)?;
+        }
+        let replaced = self.folder.open(NEXT_NAME).and_then(|file| {
+            file.cut(0)?;
+            file.write_at(&bytes, 0)?;
+            file.sync()?;
+            self.folder.rename(NEXT_NAME, NAME)?;
+            self.folder.sync()?;
+            Ok(file)
+        });
+        self.file = replaced.map_err(|error| self.fail(error))?;
+        self.end = bytes.len() as u64;
+        self.synced = self.end;
+        self.limit = self.end * 2 + SPARE;
+        Ok(())
+    }
+}
+
+fn encode(record: &Record, synced: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
+    let json = serde_json::to_vec(record)?;
+    let len = u32::try_from(json.len()).map_err(io::Error::other)?;
+    bytes.extend(MAGIC);
+    let summed = bytes.len();
+    bytes.extend(len.to_be_bytes());
+    bytes.extend(synced.to_be_bytes());
+    let crc = checksum(bytes.get(summed..).unwrap_or_default(), &json);
+    bytes.extend(crc.to_be_bytes());
+    bytes.extend(json);
+    Ok(())
+}
+
+fn checksum(numbers: &[u8], json: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(numbers);
+    hasher.update(json);
+    hasher.finalize()
+}
+
+/// The content of a file, and where it ends. `Err`: where the damage is that no power cut explains.
+fn read(bytes: &[u8]) -> Result<(Content, usize), usize> {
+    let (mut content, mut at) = (Content::default(), 0);
+    while let Some((record, _, len)) = decode(bytes.get(at..).unwrap_or_default()) {
+        content.apply(record);
+        at += len;
+    }
+    let is_later = |later: &usize| {
+        let record = decode(bytes.get(*later..).unwrap_or_default());
+        record.is_some_and(|(_, synced, _)| synced > at as u64)
+    };
+    match (at + 1..bytes.len()).find(is_later) {
+        Some(_) => Err(at),
+        None => Ok((content, at)),
+    }
+}
+
+/// The record at the beginning, how much was synced before it, and its length.
+fn decode(bytes: &[u8]) -> Option<(Record, u64, usize)> {
+    let rest = bytes.strip_prefix(&MAGIC)?;
+    let (numbers, rest) = rest.split_at_checked(12)?;
+    let (crc, rest) = rest.split_first_chunk()?;
+    let (len, synced) = numbers.split_first_chunk()?;
+    let len = usize::try_from(u32::from_be_bytes(*len)).ok()?;
+    let synced = u64::from_be_bytes(*synced.first_chunk()?);
+    let json = rest.get(..len)?;
+    if checksum(numbers, json) != u32::from_be_bytes(*crc) {
+        return None;
+    }
+    Some((serde_json::from_slice(json).ok()?, synced, HEAD_LEN + len))
+}

@@ -1,0 +1,187 @@
+//! Name servers that agree on who is master of each broker set (`enableControllerInNamesrv`). They elect a leader among
+//! themselves by Raft. Brokers with `enableControllerMode` report to all of them, and the leader elects a new master when one
+//! is lost.
+//!
+//! * [`state`]: what they agree on · `decide`: who becomes master
+//! * `heard`: what brokers report · `news`: what the leader changes because of that
+//! * `log` on a `disk`, `storage`: what a name server must not forget, and how openraft writes it
+//! * `network`: requests to other name servers · `formation`: who takes part · `answers`: requests from others
+//!
+//! Nothing outside of this folder knows openraft.
+
+mod answers;
+mod decide;
+mod disk;
+mod formation;
+mod heard;
+mod log;
+mod network;
+mod news;
+pub mod peers;
+pub mod state;
+mod storage;
+#[cfg(test)]
+mod tests;
+
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use minimq_remoting::{Client, ClientConfig, ClientTls, Credentials, RequestSigner};
+use openraft::{Raft, SnapshotPolicy};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+pub use heard::{Brokers, Refused};
+pub use log::LogError;
+
+use crate::config::NamesrvConfig;
+use disk::RealFolder;
+use log::Log;
+use network::Network;
+use peers::{Peers, ServerId};
+use storage::Machine;
+
+openraft::declare_raft_types!(
+    /// The types of the name servers' log.
+    pub(crate) Types:
+        D = state::Command,
+        R = Result<(), state::Void>,
+        NodeId = u64,
+        Node = Server,
+        SnapshotData = state::Sets,
+);
+
+/// A member of the Raft group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Server {
+    /// A random id, created with the log. It changes if the name server loses its log.
+    store: String,
+}
+
+/// Maximum number of concurrent requests from other servers.
+const TURNS: usize = 64;
+
+/// This name server's member of the Raft group.
+pub(crate) struct Consensus {
+    id: ServerId,
+    own: Server,
+    /// Distinguishes this process from others with the same id.
+    run: u64,
+    peers: Arc<Peers>,
+    log: Arc<Log>,
+    machine: Machine,
+    network: Network,
+    /// Set when it is certain that no other process has this id.
+    raft: OnceLock<Raft<Types>>,
+    brokers: Mutex<Brokers>,
+    /// `enableElectUncleanMaster`.
+    unclean: bool,
+    started: Instant,
+    turns: Arc<Semaphore>,
+}
+
+impl Consensus {
+    /// Opens the log in its folder. Must be called inside a tokio runtime.
+    ///
+    /// # Errors
+    /// [`LogError`].
+    pub(crate) fn open(
+        id: ServerId,
+        peers: Peers,
+        folder: &Path,
+        client: Client,
+        unclean: bool,
+    ) -> Result<Arc<Self>, LogError> {
+        if let Some(advice) = peers.advice() {
+            tracing::warn!("{advice}");
+        }
+        let path = folder.join(id.to_string());
+        let real = RealFolder::open(&path).map_err(|source| match source.kind() {
+            std::io::ErrorKind::WouldBlock => LogError::InUse { path: path.clone() },
+            _ => LogError::Io {
+                path: path.clone(),
+                source,
+            },
+        })?;
+        let log = Arc::new(Log::open(Box::new(real), path, id.0)?);
+        let own = log.read(|content| content.owner.clone());
+        let peers = Arc::new(peers);
+        Ok(Arc::new(Self {
+            id,
+            own: own.map(|(_, server)| server).unwrap_or_default(),
+            run: fastrand::u64(..),
+            machine: Machine::new(log.clone()),
+            network: Network::new(client, peers.clone()),
+            peers,
+            log,
+            raft: OnceLock::new(),
+            brokers: Mutex::default(),
+            unclean,
+            started: Instant::now(),
+            turns: Arc::new(Semaphore::new(TURNS)),
+        }))
+    }
+
+    /// Monotonic time for [`heard`].
+    fn now_ms(&self) -> i64 {
+        i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// Stops this member. The rest of the group continues.
+    pub(crate) async fn stop(&self) {
+        if let Some(raft) = self.raft.get()
+            && let Err(error) = raft.shutdown().await
+        {
+            tracing::error!("the agreement of name servers did not end well: {error}");
+        }
+    }
+}
+
+/// The client that reaches the other name servers, with this one's own TLS settings and account.
+pub(crate) fn client(keys: &NamesrvConfig) -> Result<Client, minimq_remoting::TlsError> {
+    let signer = match (&keys.access_key, &keys.secret_key) {
+        (Some(access_key), Some(secret_key)) => {
+            let account = Credentials::new(access_key.clone(), secret_key);
+            Some(Arc::new(account) as Arc<dyn RequestSigner>)
+        }
+        _ => None,
+    };
+    let server = keys.tls();
+    Client::new(ClientConfig {
+        connect_timeout: Duration::from_secs(1),
+        silence: Duration::from_secs(5),
+        signer,
+        tls: ClientTls {
+            enable: server.mode == minimq_remoting::TlsMode::Enforcing,
+            test_mode: server.test_mode,
+            key_path: server.key_path,
+            key_password: server.key_password,
+            cert_path: server.cert_path,
+            auth_server: server.auth_client,
+            trust_cert_path: server.trust_cert_path,
+            verify_host: false,
+        },
+        ..ClientConfig::default()
+    })
+}
+
+/// Heartbeats of the leader, and when the others elect another one, ms. openraft adds `election_timeout_max` to a time between both
+/// limits, which makes 3 to 4 s. One that lacked entries when it last wanted to lead waits for twice `election_timeout_max` more.
+fn timing() -> openraft::Config {
+    openraft::Config {
+        cluster_name: "name servers".to_owned(),
+        heartbeat_interval: 500,
+        election_timeout_min: 1_000,
+        election_timeout_max: 2_000,
+        install_snapshot_timeout: 10_000,
+        // What one request carries stays far below the size of a frame.
+        max_payload_entries: 64,
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(1_000),
+        max_in_snapshot_log_to_keep: 200,
+        replication_lag_threshold: 2_000,
+        ..openraft::Config::default()
+    }
+}

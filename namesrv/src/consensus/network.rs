@@ -1,0 +1,210 @@
+//! Requests from this name server to the others (31023). Each names the store that it means, so that name servers of
+//! another group, and one that lost its store, refuse it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_protocol::Command;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::AgreeRequest;
+use minimq_remoting::{CallError, Client};
+use openraft::error::{
+    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
+};
+use openraft::network::RPCOption;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+};
+use openraft::{OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot, Vote};
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::peers::{Peers, ServerId};
+use super::{Server, Types};
+
+/// The `step` of a request.
+pub(super) mod step {
+    /// Asks a peer for its identity.
+    pub(crate) const HELLO: &str = "hello";
+    /// New log entries, or the leader's heartbeat.
+    pub(crate) const APPEND: &str = "append";
+    /// A candidate requests a vote.
+    pub(crate) const VOTE: &str = "vote";
+    /// The whole state, for a follower that is far behind.
+    pub(crate) const SNAPSHOT: &str = "snapshot";
+}
+
+/// Time for an answer to [`step::HELLO`].
+const HELLO_TIME: Duration = Duration::from_secs(1);
+
+/// How a name server presents itself.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Hello {
+    /// Its store.
+    pub(super) server: Server,
+    /// Distinguishes its process from others with the same id.
+    pub(super) run: u64,
+    /// Its `controllerDLegerPeers`.
+    pub(super) peers: String,
+    /// The members of the group that it knows; `None` while it starts.
+    pub(super) members: Option<BTreeMap<u64, Server>>,
+}
+
+/// Why a name server gave no useful answer.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Trouble {
+    /// It is not in the list.
+    #[error("controllerDLegerPeers has no {0}")]
+    Unknown(ServerId),
+    /// There was no answer.
+    #[error("{0}")]
+    Call(#[from] CallError),
+    /// It refused.
+    #[error("{0}")]
+    Refused(String),
+    /// The JSON of a request or an answer is wrong.
+    #[error("{0}")]
+    Json(#[from] serde_json::Error),
+}
+
+/// Reaches the other name servers.
+#[derive(Clone, Debug)]
+pub(super) struct Network {
+    client: Client,
+    peers: Arc<Peers>,
+    /// The peers that did not answer last time. Only changes are logged.
+    silent: Arc<Mutex<BTreeSet<ServerId>>>,
+}
+
+impl Network {
+    pub(super) fn new(client: Client, peers: Arc<Peers>) -> Self {
+        Self {
+            client,
+            peers,
+            silent: Arc::default(),
+        }
+    }
+
+    /// Asks a peer for its identity.
+    pub(super) async fn hello(&self, to: ServerId) -> Result<Hello, Trouble> {
+        self.call(to, None, step::HELLO, &(), HELLO_TIME).await
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &self,
+        to: ServerId,
+        store: Option<&str>,
+        step: &str,
+        body: &impl Serialize,
+        time: Duration,
+    ) -> Result<T, Trouble> {
+        let addr = self.peers.addr(to).ok_or(Trouble::Unknown(to))?;
+        let header = AgreeRequest {
+            step,
+            to: &to.to_string(),
+            store,
+        };
+        let request = Command::request_with(request::AGREE, &header);
+        let request = request.with_body(serde_json::to_vec(body)?);
+        let answer = self.client.call(addr, request, time).await?;
+        if answer.code != response::SUCCESS {
+            return Err(Trouble::Refused(answer.remark().to_owned()));
+        }
+        Ok(serde_json::from_slice(&answer.body)?)
+    }
+
+    fn note(&self, to: ServerId, trouble: Option<&Trouble>) {
+        let mut silent = self.silent.lock();
+        match trouble {
+            Some(trouble) if silent.insert(to) => {
+                tracing::warn!("name server {to} does not agree: {trouble}");
+            }
+            None if silent.remove(&to) => tracing::info!("name server {to} agrees again"),
+            _ => {}
+        }
+    }
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = Peer;
+
+    async fn new_client(&mut self, target: u64, server: &Server) -> Peer {
+        Peer {
+            network: self.clone(),
+            id: ServerId(target),
+            store: server.store.clone(),
+        }
+    }
+}
+
+/// One of the other name servers.
+#[derive(Debug)]
+pub(super) struct Peer {
+    network: Network,
+    id: ServerId,
+    store: String,
+}
+
+impl Peer {
+    async fn call<T: DeserializeOwned>(
+        &self,
+        step: &str,
+        body: &impl Serialize,
+        time: Duration,
+    ) -> Result<T, Trouble> {
+        let store = Some(self.store.as_str());
+        let answer = self.network.call(self.id, store, step, body, time).await;
+        self.network.note(self.id, answer.as_ref().err());
+        answer
+    }
+}
+
+type Failed = RPCError<u64, Server, RaftError<u64>>;
+
+/// openraft pauses before it asks again, unless only the answer was late.
+fn failed(trouble: Trouble) -> Failed {
+    match trouble {
+        Trouble::Call(error @ CallError::Timeout { .. }) => NetworkError::new(&error).into(),
+        trouble => Unreachable::new(&trouble).into(),
+    }
+}
+
+/// Requests use the soft timeout. At the hard one openraft drops them, and a silent peer would go unnoticed.
+impl RaftNetwork<Types> for Peer {
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<u64>, Failed> {
+        let answer = self.call(step::APPEND, &request, option.soft_ttl()).await;
+        answer.map_err(failed)
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<u64>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<u64>, Failed> {
+        let answer = self.call(step::VOTE, &request, option.soft_ttl()).await;
+        answer.map_err(failed)
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote<u64>,
+        snapshot: Snapshot<Types>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
+        let body = (vote, snapshot.meta, snapshot.snapshot);
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            answer = self.call(step::SNAPSHOT, &body, option.soft_ttl()) => {
+                answer.map_err(|trouble| Unreachable::new(&trouble).into())
+            }
+        }
+    }
+}

@@ -1,0 +1,333 @@
+//! What the name servers agree on: for each broker set its members, its master, and who has all messages. Each name
+//! server applies the same commands in the same order, so nothing here may depend on time, settings or chance.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of brokers in all sets. Together with [`MAX_TEXT`], it makes the whole state fit into a frame.
+pub const MAX_MEMBERS: usize = 4096;
+/// Maximum length of a name or an address, bytes.
+pub const MAX_TEXT: usize = 255;
+
+/// All broker sets by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sets(BTreeMap<String, BrokerSet>);
+
+/// Brokers with one name, which hold the same messages. There is one master in an epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokerSet {
+    /// Counts the masters; 0: there was none.
+    pub epoch: i64,
+    /// The `brokerId` of the master of this epoch.
+    pub master: Option<i64>,
+    /// Counts the changes of the in-sync set.
+    pub version: i64,
+    /// The in-sync set: members that have all messages that were acknowledged, the master among them.
+    pub in_sync: BTreeSet<i64>,
+    /// By `brokerId`.
+    pub members: BTreeMap<i64, Member>,
+}
+
+/// A broker of a set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// The id of its store: another store under the same `brokerId` is another member.
+    pub store: String,
+    /// Where clients reach it.
+    pub addr: String,
+    /// Where slaves copy its log.
+    pub ha_addr: String,
+}
+
+/// A change of one set. It is void unless epoch and version are still those that its author saw.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Command {
+    /// Name of the set. An unknown name creates a set.
+    pub set: String,
+    /// The epoch that the author saw.
+    pub epoch: i64,
+    /// The version that the author saw.
+    pub version: i64,
+    /// What changes.
+    pub change: Change,
+}
+
+/// What a [`Command`] changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// A broker joins, or its addresses or its store change. A new store is not in sync, nor master.
+    Member {
+        /// Its `brokerId`.
+        id: i64,
+        /// The broker.
+        member: Member,
+    },
+    /// The in-sync set changes; the master stays.
+    InSync {
+        /// The new set.
+        in_sync: BTreeSet<i64>,
+    },
+    /// An epoch begins.
+    Elect {
+        /// Its number, greater than all before.
+        epoch: i64,
+        /// The `brokerId` of its master.
+        master: i64,
+        /// The new in-sync set.
+        in_sync: BTreeSet<i64>,
+    },
+}
+
+/// Why a command changed nothing.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum Void {
+    /// Another command came first.
+    #[error("the set is at epoch {epoch} and version {version} by now")]
+    Outdated {
+        /// The set's current epoch.
+        epoch: i64,
+        /// The set's current version.
+        version: i64,
+    },
+    /// The in-sync set names a broker that is no member, or lacks the master.
+    #[error("an in-sync set holds the master, and members only")]
+    NotInSync,
+    /// The epoch is not greater than the last one.
+    #[error("epoch {0} has been already")]
+    OldEpoch(i64),
+    /// There are too many members.
+    #[error("the name servers know {MAX_MEMBERS} brokers, no more are allowed")]
+    Full,
+    /// A name or an address cannot be kept.
+    #[error("a name or address is empty, has control characters, or more than {MAX_TEXT} bytes")]
+    Text,
+}
+
+impl Sets {
+    /// The set with this name.
+    pub fn get(&self, name: &str) -> Option<&BrokerSet> {
+        self.0.get(name)
+    }
+
+    /// All sets with their names.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &BrokerSet)> {
+        self.0.iter().map(|(name, set)| (name.as_str(), set))
+    }
+
+    /// Applies a command, as a whole or not at all.
+    ///
+    /// # Errors
+    /// The command is [`Void`].
+    pub fn apply(&mut self, command: Command) -> Result<(), Void> {
+        let unknown = BrokerSet::default();
+        let set = self.0.get(&command.set).unwrap_or(&unknown);
+        if (set.epoch, set.version) != (command.epoch, command.version) {
+            return Err(Void::Outdated {
+                epoch: set.epoch,
+                version: set.version,
+            });
+        }
+        match command.change {
+            Change::Member { id, member } => {
+                let known = set.members.contains_key(&id);
+                let all = || self.0.values().map(|set| set.members.len()).sum::<usize>();
+                if !known && all() >= MAX_MEMBERS {
+                    return Err(Void::Full);
+                }
+                let texts = [&command.set, &member.store, &member.addr, &member.ha_addr];
+                if !texts.into_iter().all(|text| is_fine(text)) {
+                    return Err(Void::Text);
+                }
+                self.0.entry(command.set).or_default().put(id, member);
+            }
+            Change::InSync { in_sync } => {
+                set.check_in_sync(set.master, &in_sync)?;
+                self.change(&command.set, |set| set.in_sync = in_sync);
+            }
+            Change::Elect {
+                epoch,
+                master,
+                in_sync,
+            } => {
+                if epoch <= set.epoch {
+                    return Err(Void::OldEpoch(epoch));
+                }
+                set.check_in_sync(Some(master), &in_sync)?;
+                self.change(&command.set, |set| {
+                    set.epoch = epoch;
+                    set.master = Some(master);
+                    set.in_sync = in_sync;
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn change(&mut self, name: &str, change: impl FnOnce(&mut BrokerSet)) {
+        if let Some(set) = self.0.get_mut(name) {
+            change(set);
+            set.version += 1;
+        }
+    }
+}
+
+/// JSON has six bytes for a control character.
+pub(super) fn is_fine(text: &str) -> bool {
+    (1..=MAX_TEXT).contains(&text.len()) && !text.chars().any(char::is_control)
+}
+
+impl BrokerSet {
+    /// Its master, if it has one.
+    pub fn master_member(&self) -> Option<&Member> {
+        self.members.get(&self.master?)
+    }
+
+    fn check_in_sync(&self, master: Option<i64>, in_sync: &BTreeSet<i64>) -> Result<(), Void> {
+        let members = in_sync.iter().all(|id| self.members.contains_key(id));
+        match master {
+            Some(master) if members && in_sync.contains(&master) => Ok(()),
+            _ => Err(Void::NotInSync),
+        }
+    }
+
+    fn put(&mut self, id: i64, member: Member) {
+        let store = member.store.clone();
+        let before = self.members.insert(id, member);
+        if before.is_some_and(|before| before.store != store) {
+            self.in_sync.remove(&id);
+            self.master = self.master.filter(|master| *master != id);
+            // Invalidates commands that were based on the old store.
+            self.version += 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn member(store: u8) -> Member {
+        Member {
+            store: format!("store {store}"),
+            addr: "127.0.0.1:10911".into(),
+            ha_addr: "127.0.0.1:10912".into(),
+        }
+    }
+
+    fn change() -> impl Strategy<Value = Change> {
+        let in_sync = || prop::collection::btree_set(0..4_i64, 0..4);
+        prop_oneof![
+            (0..4_i64, 0..2_u8).prop_map(|(id, store)| Change::Member {
+                id,
+                member: member(store)
+            }),
+            in_sync().prop_map(|in_sync| Change::InSync { in_sync }),
+            (0..20_i64, 0..4_i64, in_sync()).prop_map(|(epoch, master, in_sync)| Change::Elect {
+                epoch,
+                master,
+                in_sync
+            }),
+        ]
+    }
+
+    proptest! {
+        /// Some commands are by an author that saw an older state.
+        #[test]
+        fn a_command_keeps_all_rules_or_changes_nothing(
+            steps in prop::collection::vec((0..2_u8, any::<prop::sample::Index>(), change()), 1..60)
+        ) {
+            let mut sets = Sets::default();
+            let mut seen = [vec![(0, 0)], vec![(0, 0)]];
+            for (name, old, change) in steps {
+                let seen = &mut seen[usize::from(name)];
+                let last = *seen.last().unwrap();
+                let (epoch, version) = if old.index(4) == 0 { *old.get(seen) } else { last };
+                let set = format!("broker-{name}");
+                let before = sets.clone();
+                let done = sets.apply(Command { set: set.clone(), epoch, version, change: change.clone() });
+                if done.is_err() {
+                    prop_assert_eq!(&sets, &before);
+                    continue;
+                }
+                prop_assert_eq!((epoch, version), last, "an outdated command took effect");
+                let now = sets.get(&set).unwrap();
+                let unknown = BrokerSet::default();
+                let was = before.get(&set).unwrap_or(&unknown);
+                prop_assert!(now.in_sync.iter().all(|id| now.members.contains_key(id)));
+                prop_assert!(now.master.is_none_or(|master| now.in_sync.contains(&master)));
+                if now.master.is_some() && now.master != was.master {
+                    prop_assert!(now.epoch > was.epoch, "two masters in one epoch");
+                }
+                prop_assert!(now.epoch >= was.epoch);
+                prop_assert_eq!(now.version > was.version,
+                    now.in_sync != was.in_sync || !matches!(change, Change::Member { .. })
+                    || was.members.iter().any(|(id, old)| now.members[id].store != old.store));
+                seen.push((now.epoch, now.version));
+            }
+        }
+    }
+
+    fn join(sets: &mut Sets, set: &str, id: i64, member: Member) -> Result<(), Void> {
+        let known = sets.get(set).cloned().unwrap_or_default();
+        sets.apply(Command {
+            set: set.into(),
+            epoch: known.epoch,
+            version: known.version,
+            change: Change::Member { id, member },
+        })
+    }
+
+    #[test]
+    fn a_new_store_of_the_master_is_neither_master_nor_in_sync() {
+        let mut sets = Sets::default();
+        for id in [0, 1] {
+            join(&mut sets, "a", id, member(0)).unwrap();
+        }
+        let change = Change::Elect {
+            epoch: 3,
+            master: 0,
+            in_sync: BTreeSet::from([0, 1]),
+        };
+        let elect = Command {
+            set: "a".into(),
+            epoch: 0,
+            version: 0,
+            change,
+        };
+        sets.apply(elect.clone()).unwrap();
+        assert!(matches!(
+            sets.apply(elect),
+            Err(Void::Outdated { epoch: 3, .. })
+        ));
+        join(&mut sets, "a", 0, member(1)).unwrap();
+        let set = sets.get("a").unwrap();
+        assert_eq!((set.epoch, set.master), (3, None));
+        assert_eq!(set.in_sync, BTreeSet::from([1]));
+    }
+
+    #[test]
+    fn the_state_has_a_limit() {
+        let mut sets = Sets::default();
+        for wrong in ["x".repeat(MAX_TEXT + 1).as_str(), "", "a\nb"] {
+            assert_eq!(join(&mut sets, wrong, 0, member(0)), Err(Void::Text));
+        }
+        let widest = Member {
+            store: "\\".repeat(MAX_TEXT),
+            addr: "\"".repeat(MAX_TEXT),
+            ha_addr: "\"".repeat(MAX_TEXT),
+        };
+        for set in 0..MAX_MEMBERS {
+            let name = format!("{set:0>MAX_TEXT$}");
+            join(&mut sets, &name, 0, widest.clone()).unwrap();
+        }
+        assert_eq!(join(&mut sets, "a", 0, member(0)), Err(Void::Full));
+        // A member may still change.
+        let name = format!("{:0>MAX_TEXT$}", 0);
+        join(&mut sets, &name, 0, member(0)).unwrap();
+        let len = serde_json::to_vec(&sets).unwrap().len();
+        assert!(len < minimq_protocol::frame::MAX_FRAME_LEN * 3 / 4, "{len}");
+    }
+}

@@ -1,0 +1,272 @@
+//! The log on a simulated disk: openraft's own suite, power cuts at any moment, damage, size.
+
+use std::fmt::Debug;
+use std::io;
+use std::ops::RangeBounds;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use minimq_store::io::{Disk, DiskFile, SimulatedDisk};
+use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
+use openraft::testing::{StoreBuilder, Suite};
+use openraft::{
+    CommittedLeaderId, Entry, EntryPayload, LogId, OptionalSend, RaftLogReader, StorageError, Vote,
+};
+use parking_lot::Mutex;
+
+use super::Types;
+use super::disk::{Folder, LogFile};
+use super::log::{Content, Log, LogError, Record};
+use super::storage::{Machine, Storage};
+
+#[derive(Debug)]
+struct SimulatedFolder(SimulatedDisk);
+
+fn path(name: &str) -> PathBuf {
+    Path::new("/n0").join(name)
+}
+
+impl Folder for SimulatedFolder {
+    fn open(&self, name: &str) -> io::Result<Box<dyn LogFile>> {
+        Ok(Box::new(self.0.create(&path(name))?))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.0.rename(&path(from), &path(to))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.0.sync_folder(&path(""))
+    }
+}
+
+impl LogFile for Arc<dyn DiskFile> {
+    fn read(&self) -> io::Result<Vec<u8>> {
+        let mut content = vec![0; usize::try_from(self.len()?).unwrap()];
+        self.read_at(&mut content, 0)?;
+        Ok(content)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.write_all_at(bytes, offset)
+    }
+
+    fn cut(&self, len: u64) -> io::Result<()> {
+        self.set_len(len)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.sync_data()
+    }
+}
+
+fn disk() -> SimulatedDisk {
+    let disk = SimulatedDisk::new();
+    disk.create_folder(&path("")).unwrap();
+    disk.sync_folder(&path("")).unwrap();
+    disk
+}
+
+fn open(disk: &SimulatedDisk) -> Result<Log, LogError> {
+    Log::open(Box::new(SimulatedFolder(disk.clone())), path(""), 0)
+}
+
+struct Plain;
+
+impl StoreBuilder<Types, Storage, Machine> for Plain {
+    async fn build(&self) -> Result<((), Storage, Machine), StorageError<u64>> {
+        let log = Arc::new(open(&disk()).unwrap());
+        Ok(((), Storage(log.clone()), Machine::new(log)))
+    }
+}
+
+#[test]
+fn the_log_passes_the_suite_of_openraft() {
+    Suite::test_all(Plain).unwrap();
+}
+
+/// Loses its power before each use, and all that was not synced.
+#[derive(Clone)]
+struct Rebooting(Arc<Mutex<SimulatedDisk>>);
+
+impl Rebooting {
+    fn reboot(&self) -> Storage {
+        let mut disk = self.0.lock();
+        *disk = disk.cut(|| false);
+        Storage(Arc::new(open(&disk).unwrap()))
+    }
+}
+
+impl RaftLogReader<Types> for Rebooting {
+    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: R,
+    ) -> Result<Vec<Entry<Types>>, StorageError<u64>> {
+        self.reboot().try_get_log_entries(range).await
+    }
+}
+
+impl RaftLogStorage<Types> for Rebooting {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError<u64>> {
+        self.reboot().get_log_state().await
+    }
+
+    async fn get_log_reader(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), StorageError<u64>> {
+        self.reboot().save_vote(vote).await
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, StorageError<u64>> {
+        self.reboot().read_vote().await
+    }
+
+    async fn append<I>(&mut self, all: I, done: LogFlushed<Types>) -> Result<(), StorageError<u64>>
+    where
+        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        self.reboot().append(all, done).await
+    }
+
+    async fn truncate(&mut self, from: LogId<u64>) -> Result<(), StorageError<u64>> {
+        self.reboot().truncate(from).await
+    }
+
+    async fn purge(&mut self, to: LogId<u64>) -> Result<(), StorageError<u64>> {
+        self.reboot().purge(to).await
+    }
+}
+
+struct WithCuts;
+
+impl StoreBuilder<Types, Rebooting, Machine> for WithCuts {
+    async fn build(&self) -> Result<((), Rebooting, Machine), StorageError<u64>> {
+        let machine = Machine::new(Arc::new(open(&disk()).unwrap()));
+        Ok(((), Rebooting(Arc::new(Mutex::new(disk()))), machine))
+    }
+}
+
+#[test]
+fn the_log_passes_the_suite_of_openraft_though_the_power_is_cut_all_the_time() {
+    Suite::test_all(WithCuts).unwrap();
+}
+
+fn log_id(index: u64) -> LogId<u64> {
+    LogId::new(CommittedLeaderId::new(1, 0), index)
+}
+
+fn entry(index: u64) -> Record {
+    Record::Entry(Entry {
+        log_id: log_id(index),
+        payload: EntryPayload::Blank,
+    })
+}
+
+/// Some change that openraft could ask for, and whether it must be on disk.
+fn any_records(rng: &mut fastrand::Rng, content: &Content) -> (Vec<Record>, bool) {
+    let first = content.purged.map_or(0, |to| to.index + 1);
+    let next = content.entries.keys().last().map_or(first, |last| last + 1);
+    let records = match rng.u8(..8) {
+        0 => vec![Record::Vote(Vote::new(rng.u64(..), 0))],
+        1 => return (vec![Record::Committed(Some(log_id(next)))], false),
+        2 if next > first => vec![Record::Truncate(rng.u64(first..next))],
+        3 if next > first => vec![Record::Purge(log_id(rng.u64(first..next)))],
+        _ => (next..next + rng.u64(1..9)).map(entry).collect(),
+    };
+    (records, true)
+}
+
+#[test]
+fn a_power_cut_at_any_moment_loses_nothing_that_was_synced() {
+    let mut replaced = 0;
+    for seed in 0..400 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let disk = disk();
+        let log = open(&disk).unwrap();
+        disk.fail_power_before(rng.u64(1..300));
+        // The content after each record, and the last one that must survive.
+        let mut contents = vec![log.read(Content::clone)];
+        let mut synced = 0;
+        while !disk.has_power_failed() {
+            let (records, sync) = any_records(&mut rng, contents.last().unwrap());
+            for record in &records {
+                let mut content = contents.last().unwrap().clone();
+                content.apply(record.clone());
+                contents.push(content);
+            }
+            let written = log.write(records, sync);
+            if written.is_ok() {
+                assert_eq!(&log.read(Content::clone), contents.last().unwrap());
+                if sync {
+                    synced = contents.len() - 1;
+                }
+            }
+        }
+        assert!(
+            log.write(vec![entry(0)], true).is_err(),
+            "it goes on without power"
+        );
+        replaced += usize::from(disk.content(&path("log.next")).is_some());
+        let after = open(&disk.cut(|| rng.bool())).unwrap().read(Content::clone);
+        assert!(contents[synced..].contains(&after), "seed {seed}");
+    }
+    assert!(
+        replaced > 5,
+        "{replaced} cuts came while a file was replaced"
+    );
+}
+
+#[test]
+fn damage_that_no_power_cut_explains_is_refused() {
+    let disk = disk();
+    let log = open(&disk).unwrap();
+    for index in 0..5 {
+        log.write(vec![entry(index)], true).unwrap();
+    }
+    let content = disk.content(&path("log")).unwrap();
+    for at in [30, content.len() / 2] {
+        let mut damaged = content.clone();
+        damaged[at] ^= 1;
+        disk.put(&path("log"), damaged);
+        let error = open(&disk).unwrap_err().to_string();
+        assert!(
+            error.contains("/n0/log is damaged") && error.contains("id that no other had"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn the_file_stays_small() {
+    let disk = disk();
+    let log = open(&disk).unwrap();
+    for term in 0..2_000 {
+        log.write(vec![Record::Vote(Vote::new(term, 0))], true)
+            .unwrap();
+    }
+    let len = disk.content(&path("log")).unwrap().len();
+    assert!(len < 6_000, "{len}");
+}
+
+#[test]
+fn a_log_is_used_by_one_name_server_at_a_time_and_under_its_own_id() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = |id| {
+        let real = super::disk::RealFolder::open(folder.path())?;
+        let log = Log::open(Box::new(real), folder.path().into(), id);
+        log.map_err(io::Error::other)
+    };
+    let log = open(1).unwrap();
+    log.write(vec![entry(0)], true).unwrap();
+    assert_eq!(open(1).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    let content = log.read(Content::clone);
+    drop(log);
+    assert_eq!(open(1).unwrap().read(Content::clone), content);
+    let error = open(2).unwrap_err().to_string();
+    assert!(error.contains("n1, not of n2"), "{error}");
+}
