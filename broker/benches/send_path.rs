@@ -1,7 +1,7 @@
-//! What counting, access control and a scrape of the metrics cost senders, and what a transaction costs in plain sends:
+//! Measures the cost of statistics, access control and metrics scrapes for senders, and the cost of a transaction:
 //! `cargo bench -p minimq-broker --bench send_path [-- statistics|transaction|access|scrape]`.
 //!
-//! What is compared takes turns, and the best round of each counts: what else runs on the machine only ever slows down.
+//! The variants alternate, and the best round of each counts, because other load can only make a round slower.
 //! `MINIMQ_BENCH_DIR` names the folder of the store.
 
 use std::io::{Read, Write};
@@ -108,7 +108,7 @@ async fn start(folder: &Path, keys: &[&str]) -> Running {
     Broker::start(config, |_| {}).await.expect("a broker")
 }
 
-/// Appends of `together` messages of one read, without and with what a send counts.
+/// Appends `together` messages at a time, without and with the statistics of a send.
 fn statistics(running: &Running, together: usize, body_len: usize) {
     let body = vec![7; body_len];
     let host = running.broker.identity.store_host;
@@ -128,7 +128,7 @@ fn statistics(running: &Running, together: usize, body_len: usize) {
         joins_previous: false,
     };
     let messages = vec![message; together];
-    // Short rounds, many of them: some are not interrupted.
+    // Many short rounds, so that some run without interruption.
     let reads = 512 / together;
     let mut best = [Duration::MAX; 2];
     for _ in 0..100_000 / body_len.max(200) {
@@ -192,7 +192,7 @@ impl Wire {
         }
     }
 
-    /// Time from the write to the last answer; the answers.
+    /// Returns the time from the write to the last answer, and the answers.
     fn call(&mut self, frames: &[u8], count: usize) -> (Duration, Vec<Command>) {
         self.buffer.clear();
         let begun = Instant::now();
@@ -259,7 +259,7 @@ fn send_to((topic, queue_id): (&str, i32), properties: &str, body: &[u8]) -> Com
     command.with_body(body.to_vec())
 }
 
-/// A half message and its commit, both answered, against a plain send; `together` of them in flight.
+/// Compares a half message and its acknowledged commit with a plain send, with `together` of them in flight.
 fn transaction(addr: SocketAddr, together: usize) {
     let body = vec![7; 1024];
     let half = format!("{PROPERTIES}\u{2}TRAN_MSG\u{1}true\u{2}PGROUP\u{1}PG");
@@ -305,7 +305,7 @@ fn end(half: &Command) -> Command {
     Command::request_with(request::END_TRANSACTION, &header)
 }
 
-/// Signed sends to a broker that checks them, against the same to one that does not.
+/// Compares signed sends to brokers with and without access control.
 fn access(open: SocketAddr, guarded: SocketAddr) {
     for body_len in [100, 1024, 4096] {
         let body = vec![7; body_len];
@@ -397,7 +397,7 @@ fn look(addr: SocketAddr) -> (Duration, usize) {
     (begun.elapsed(), text.len())
 }
 
-/// Sends for a second at a time, in turns without a scrape and beside one; Prometheus scrapes four times a minute.
+/// Sends for one second at a time, alternately without and during a scrape. Prometheus scrapes four times a minute.
 fn scrape(running: &Running) {
     let metrics = running.metrics_addr().expect("metrics are served");
     let looks: Vec<_> = (0..ROUNDS).map(|_| look(metrics)).collect();

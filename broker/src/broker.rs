@@ -18,7 +18,7 @@ use minimq_common::acl::AccessControl;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_protocol::delay_level::DelayLevels;
-use minimq_remoting::Client;
+use minimq_remoting::{Client, Credentials};
 use minimq_store::Store;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -29,12 +29,12 @@ use crate::config::BrokerConfig;
 use crate::delay::DelayQueue;
 use crate::filter::registered::RegisteredFilters;
 use crate::filter_server_registry::FilterServerRegistry;
-use crate::ha::{Master, Role, Slaves};
+use crate::ha::{Elections, Master, Role, Slaves};
 use crate::offset::OffsetTable;
 use crate::pull::HeldPulls;
 use crate::queue_lock::QueueLocks;
 use crate::refusal::Refusal;
-use crate::registration::Registration;
+use crate::registration::changes::Registration;
 use crate::stats::Stats;
 use crate::subscription_group::GroupTable;
 use crate::topic::TopicTable;
@@ -42,16 +42,16 @@ use crate::transaction::{Asker, CopiesWaiting};
 
 pub use crate::start::{Running, StartError};
 
-/// Who this broker is, fixed at start.
+/// Names and addresses of this broker.
 #[derive(Debug, Clone)]
 pub struct Identity {
     /// Cluster.
     pub cluster: String,
     /// Name, shared by a master and its slaves.
     pub name: String,
-    /// 0 for a master. As it was at the start: `brokerId` of the configuration tells what it is now.
+    /// 0 for a master. This is the value at the start; `brokerId` of the configuration has the present one.
     pub id: i64,
-    /// What clients and name servers are told: `host:port`.
+    /// The address for clients and name servers: `host:port`.
     pub address: String,
     /// The address stored in messages.
     pub store_host: SocketAddr,
@@ -63,7 +63,7 @@ pub struct Identity {
 pub struct Broker {
     /// All keys, readable without a lock.
     pub config: Config<BrokerConfig>,
-    /// Who this broker is.
+    /// Names and addresses of this broker.
     pub identity: Identity,
     /// Wall clock.
     pub clock: Clock,
@@ -77,9 +77,9 @@ pub struct Broker {
     pub groups: GroupTable,
     /// How far groups have consumed.
     pub offsets: OffsetTable,
-    /// Who is connected.
+    /// The connected clients.
     pub clients: ClientRegistry,
-    /// Groups to be told of changes.
+    /// Groups whose members must be notified of changes.
     pub notices: Notices,
     /// Pulls that wait.
     pub held: HeldPulls,
@@ -91,36 +91,40 @@ pub struct Broker {
     pub delay_levels: DelayLevels,
     /// SQL filters registered by heartbeats.
     pub registered_filters: Arc<RegisteredFilters>,
-    /// Whose turn it is to be asked about transactions.
+    /// Chooses the producer that is asked about a transaction.
     pub asker: Asker,
     /// Half messages of which a copy waits.
     pub copies_waiting: CopiesWaiting,
-    /// What went through.
+    /// Statistics of messages.
     pub stats: Stats,
     /// Access control; `None` when it is off.
     pub access: Option<Arc<AccessControl>>,
-    /// Filter servers beside this broker.
+    /// The filter servers of this broker.
     pub filter_servers: FilterServerRegistry,
-    /// Who copies this broker.
+    /// The slaves that copy this broker.
     pub slaves: Slaves,
     /// Whom this broker copies, if it is a slave.
     pub master: Master,
     /// Whether it is a master or a slave, if a command has changed that.
     pub(crate) role: Role,
+    /// Its part in a set that elects its master (`enableControllerMode`).
+    pub(crate) elections: Option<Elections>,
     /// Registration with the name servers.
     pub registration: Registration,
-    /// Calls to name servers.
+    /// Its account at others.
+    pub account: Option<Credentials>,
+    /// Calls to name servers and to a slave's master.
     pub client: Client,
-    /// Administration requests at work.
+    /// Limits the number of administration requests that run at the same time.
     pub admin_permits: Arc<Semaphore>,
-    /// Settings changed: periods begin anew.
+    /// Notified when settings have changed, so that intervals start again.
     pub settings_changed: Notify,
-    /// Fires when the broker begins to stop.
+    /// Cancelled when the broker starts to stop.
     pub stopping: CancellationToken,
-    /// Fires when the broker must be stopped and started again: a slave whose log is to be cut, a master that becomes a
-    /// slave.
+    /// Cancelled when the broker must be restarted: because the log of a slave has to be cut, or because a master
+    /// becomes a slave.
     pub start_again: CancellationToken,
-    /// Everything running beside the connections.
+    /// Background tasks.
     pub tasks: TaskTracker,
 }
 

@@ -1,5 +1,6 @@
-//! `mqbroker` as a program: options, start, signals, stop.
+//! The program `mqbroker`: options, start, signals, stop.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -24,20 +25,23 @@ struct Arguments {
     #[command(flatten)]
     options: program::Options,
 
-    /// List every key with its default and what it does, and end
+    /// Print every configuration key with its default and its meaning, and exit
     #[arg(long = "help-keys")]
     help_keys: bool,
 
-    /// Check what a start would check, write nothing, and end
+    /// Check the configuration, files, folders and addresses without starting or writing anything
     #[arg(short = 't', long = "test")]
     test: bool,
 }
 
-/// Runs `mqbroker` with the process's arguments; the result is its exit status.
+/// Runs `mqbroker` with the arguments of the process, and returns its exit status.
 pub fn run() -> ExitCode {
-    program::run(std::env::args_os(), |arguments: Arguments| {
-        start(&arguments)
-    })
+    run_with(std::env::args_os())
+}
+
+/// As [`run`], with other arguments. The first is the name of the program.
+pub fn run_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    program::run(arguments, |arguments: Arguments| start(&arguments))
 }
 
 fn load(options: &program::Options) -> Result<Config<BrokerConfig>, String> {
@@ -91,21 +95,24 @@ fn start(arguments: &Arguments) -> Result<(), String> {
         shutdown
             .on_signals()
             .map_err(|error| format!("cannot listen for signals: {error}"))?;
-        serve(config, begin, &shutdown).await?;
+        let mut port = serve(config, begin, 0, &shutdown).await?;
         while !shutdown.is_requested() {
-            serve(load(&arguments.options)?, Instant::now(), &shutdown).await?;
+            let config = load(&arguments.options)?;
+            port = serve(config, Instant::now(), port, &shutdown).await?;
         }
         Ok(())
     })
 }
 
-/// Runs a broker until it is to stop, or to start again.
+/// Runs a broker until it has to stop or to restart. Returns its port. With `listenPort=0` it uses `port`, so that a restarted
+/// broker keeps its address.
 async fn serve(
     config: Config<BrokerConfig>,
     begin: Instant,
+    port: u16,
     shutdown: &Shutdown,
-) -> Result<(), String> {
-    let running = Broker::start(config, show_progress())
+) -> Result<u16, String> {
+    let running = Broker::start_at(config, port, log_progress())
         .await
         .map_err(|error| error.to_string())?;
     let broker = &running.broker;
@@ -122,17 +129,17 @@ async fn serve(
     ));
     let reason = tokio::select! {
         reason = shutdown.requested() => reason,
-        () = broker.start_again.cancelled() => "starting again",
+        () = broker.start_again.cancelled() => "restarting",
     };
     tracing::info!(reason, "stopping");
-    running
-        .stop()
-        .await
-        .map_err(|error| format!("the store did not close cleanly: {error}"))
+    let port = running.local_addr().port();
+    let stopped = running.stop().await;
+    stopped.map_err(|error| format!("the store did not close cleanly: {error}"))?;
+    Ok(port)
 }
 
-/// A log line a second while the store recovers.
-fn show_progress() -> impl FnMut(RecoveryProgress) + Send + 'static {
+/// Logs the progress of the store's recovery once a second.
+fn log_progress() -> impl FnMut(RecoveryProgress) + Send + 'static {
     let mut last = Instant::now();
     move |progress| {
         if last.elapsed().as_secs() >= 1 {
@@ -161,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_overrides_the_file_and_unknown_keys_are_named_with_their_line() {
+    fn the_command_line_overrides_the_file_and_a_warning_gives_the_line_of_an_unknown_key() {
         let text = "# mine\nbrokerName=b1\nnamesrvAddr=127.0.0.1:1\nbrokerNme=b2\n";
         let config = with_file(text, &["-n", "127.0.0.1:2", "--set", "brokerId=0"]).unwrap();
         let keys = config.to_arc();
@@ -176,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_settings_are_refused_with_key_value_and_line() {
+    fn the_error_for_a_wrong_setting_names_key_value_and_line() {
         for (text, parts) in [
             (
                 "\nlistenPort=many\n",
@@ -193,6 +200,11 @@ mod tests {
                 &["haMasterAddress=there", "host:port"],
             ),
             ("brokerId=3\n", &["brokerId=3"]),
+            (
+                "enableControllerMode=true\nnamesrvAddr=h:1\nhaMasterAddress=h:2\n",
+                &["haMasterAddress", "enableControllerMode", "remove it"],
+            ),
+            ("enableControllerMode=true\n", &["namesrvAddr"]),
             ("deleteWhen=25\n", &["deleteWhen", "25"]),
             ("messageDelayLevel=1s 5x\n", &["messageDelayLevel", "5x"]),
             (

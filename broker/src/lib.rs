@@ -1,6 +1,6 @@
 //! The mini-MQ broker as a library.
 //!
-//! Where to begin reading: [`broker`] has the state, [`server`] calls the handler of each request code, and the handlers
+//! Start reading here: [`broker`] has the state, [`server`] calls the handler of each request code, and the handlers
 //! are in the folders `topic/`, `send/`, `pull/`, …. `start` starts and stops a broker.
 #![recursion_limit = "256"]
 #![forbid(unsafe_code)]
@@ -35,5 +35,5 @@ pub mod topic;
 pub mod transaction;
 
 pub use broker::{Broker, StartError};
-pub use command_line::run;
+pub use command_line::{run, run_with};
 pub use config::BrokerConfig;

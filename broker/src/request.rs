@@ -15,7 +15,7 @@ pub use crate::refusal::Refusal;
 pub struct RequestContext<'r, 'a> {
     /// The broker.
     pub broker: &'r Arc<Broker>,
-    /// What is kept for the connection.
+    /// The state of the connection.
     pub session: &'r mut Session,
     /// Where answers go.
     pub answers: &'r mut Answers<'a>,
@@ -35,12 +35,12 @@ pub fn success_default_remark(request: &Command) -> Command {
 }
 
 impl RequestContext<'_, '_> {
-    /// The connection the request came on.
+    /// The connection of the request.
     pub fn connection(&self) -> &Connection {
         self.answers.connection()
     }
 
-    /// Answers with what a handler made of the request.
+    /// Sends the answer or refusal of a handler.
     pub fn reply(&mut self, id: RequestId, handled: Handled) {
         match handled {
             Ok(answer) => self.answers.answer(id, answer),
@@ -48,8 +48,8 @@ impl RequestContext<'_, '_> {
         }
     }
 
-    /// Runs `work` on the blocking pool, within the limit on administration, and answers when it is done. For
-    /// whatever reads files, walks tables or waits.
+    /// Runs `work` on the blocking pool, within the limit for administration requests, and answers when it is done. For
+    /// requests that read files, search tables or wait.
     pub fn slow(
         &mut self,
         request: Command,

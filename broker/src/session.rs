@@ -1,4 +1,4 @@
-//! What is kept for one connection: what it collects during a read, and what it remembers between reads.
+//! The state of one connection: requests that are collected during a read, and data that is kept between reads.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::{send, stats, transaction};
 /// Number of the VIP listener among the server's listeners.
 const VIP_LISTENER: usize = 1;
 
-/// What is kept for one connection.
+/// The state of one connection.
 #[derive(Debug)]
 pub struct Session {
     /// Sends of this read, appended together at its end.
@@ -19,9 +19,9 @@ pub struct Session {
     pub ends: transaction::Ends,
     /// What this connection's pulls count to.
     pub gets: stats::GetCache,
-    /// Where the time of its sends goes.
+    /// Measures the stages of its sends.
     pub timer: stats::ReadTimer,
-    /// Came by the VIP port, which serves no pulls.
+    /// Whether the client uses the VIP port, which does not serve pulls.
     pub vip: bool,
 }
 

@@ -1,7 +1,7 @@
-//! How a broker starts and stops: the store is opened, the sockets are bound, the work beside the requests begins; and all
-//! that in reverse.
+//! Starts and stops a broker: opens the store, binds the sockets, and starts the background tasks. Stopping is the reverse.
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use minimq_common::config::Config;
 use minimq_common::monitoring::{Monitoring, Served};
 use minimq_protocol::delay_level::DelayLevels;
 use minimq_remoting::{
-    Client, ClientConfig, Latencies, Limits, Server, ServerConfig, ServerHandle, TlsError, address,
+    Client, ClientConfig, Credentials, Latencies, Limits, Server, ServerConfig, ServerHandle,
+    TlsError, address,
 };
 use minimq_store::{RecoveryProgress, Store, StoreError};
 use tokio::sync::{Notify, Semaphore};
@@ -56,7 +57,7 @@ pub enum StartError {
     /// A socket cannot be bound.
     #[error("{0}")]
     Listen(std::io::Error),
-    /// A setting is wrong together with others, or the machine lacks what it needs.
+    /// Settings contradict each other, or the machine does not support one.
     #[error("{0}")]
     Setting(String),
     /// Certificates.
@@ -73,8 +74,7 @@ pub struct Running {
     _stop_on_drop: StopOnDrop,
 }
 
-/// Ends the work beside the connections when a broker is dropped without having been stopped: threads that wait
-/// would keep the runtime from ending.
+/// Ends the background tasks if a broker is dropped without being stopped. Otherwise waiting threads would keep the runtime from ending.
 struct StopOnDrop(Arc<Broker>);
 
 impl Drop for StopOnDrop {
@@ -90,11 +90,42 @@ impl Broker {
     /// socket and none for the VIP socket.
     pub async fn start(
         config: Config<BrokerConfig>,
-        mut progress: impl FnMut(RecoveryProgress) + Send + 'static,
+        progress: impl FnMut(RecoveryProgress) + Send + 'static,
+    ) -> Result<Running, StartError> {
+        Self::start_at(config, 0, progress).await
+    }
+
+    /// As [`start`](Self::start), but `listenPort=0` takes this port if it is free, so that a restarted broker keeps its address.
+    pub async fn start_at(
+        config: Config<BrokerConfig>,
+        port: u16,
+        progress: impl FnMut(RecoveryProgress) + Send + 'static,
+    ) -> Result<Running, StartError> {
+        Self::open_boxed(config, port, Box::new(progress)).await
+    }
+
+    /// A future is compiled in the crate that polls it, with all tasks that it spawns. Without the box, each crate that starts a
+    /// broker would compile most of this crate again.
+    #[inline(never)]
+    fn open_boxed(
+        config: Config<BrokerConfig>,
+        port: u16,
+        progress: Box<dyn FnMut(RecoveryProgress) + Send>,
+    ) -> Pin<Box<dyn Future<Output = Result<Running, StartError>> + Send>> {
+        Box::pin(Self::open(config, port, progress))
+    }
+
+    async fn open(
+        config: Config<BrokerConfig>,
+        port: u16,
+        mut progress: Box<dyn FnMut(RecoveryProgress) + Send>,
     ) -> Result<Running, StartError> {
         config.get().check().map_err(StartError::Setting)?;
-        let role =
-            Role::take_up(&config).map_err(|error| StartError::Setting(error.to_string()))?;
+        let taken_up = match config.get().store.enable_controller_mode {
+            true => Role::take_up_elected(&config).map(|(role, elections)| (role, Some(elections))),
+            false => Role::take_up(&config).map(|role| (role, None)),
+        };
+        let (role, elections) = taken_up.map_err(|error| StartError::Setting(error.to_string()))?;
         let keys = config.to_arc();
         let clock = Clock::system();
         let delay_levels = DelayLevels::parse(&keys.store.message_delay_level)
@@ -112,6 +143,7 @@ impl Broker {
             tokio::task::spawn_blocking(move || Store::open(&store_config, progress)).await;
         let store =
             opened.map_err(|e| StartError::Setting(format!("opening the store failed: {e}")))??;
+        let store = Arc::new(store);
         let now_ms = clock.now_ms();
         let stored_before = StoredBefore {
             newest_ms: store.dispatcher().store_timestamp(),
@@ -121,17 +153,20 @@ impl Broker {
         let groups = GroupTable::load(&root, now_ms)?;
         let access = access::open(&keys, clock.clone())?;
 
-        let listeners = Listeners::bind(&keys)?;
+        let listeners = Listeners::bind(&keys, port)?;
         let (ha_port, slaves_port) = ha::port::listen(&keys, listeners.port);
         let identity = identity(&keys, listeners.port, ha_port).await?;
+        let account = keys.access_key.as_ref().zip(keys.secret_key.as_ref());
+        let account = account.map(|(key, secret)| Credentials::new(key, secret));
         let broker = Arc::new(Self {
             identity,
             clock,
             started_ms: now_ms,
-            slaves: Slaves::new(store.log().max_offset().get()),
+            slaves: Slaves::new(&store, &keys),
             master: role.master(keys.store.ha_master_address.clone()),
             role,
-            store: Arc::new(store),
+            elections,
+            store,
             topics,
             groups,
             offsets: OffsetTable::load(&root)?,
@@ -153,7 +188,11 @@ impl Broker {
             delay_levels,
             filter_servers: FilterServerRegistry::default(),
             registration: Registration::default(),
-            client: Client::new(ClientConfig::default())?,
+            client: Client::new(ClientConfig {
+                signer: account.clone().map(|account| Arc::new(account) as _),
+                ..ClientConfig::default()
+            })?,
+            account,
             admin_permits: Arc::new(Semaphore::new(keys.admin_concurrency)),
             settings_changed: Notify::new(),
             stopping: CancellationToken::new(),
@@ -164,7 +203,7 @@ impl Broker {
         let latencies = monitoring.is_some().then(Arc::<Latencies>::default);
         let other_master = broker.other_master().await;
         for addr in &listeners.addrs {
-            ha::port::free(*addr).await;
+            ha::port::request_release(*addr).await;
         }
         let server = listeners.serve(&broker, &keys, latencies.clone())?;
         if let Some(other) = other_master {
@@ -174,7 +213,7 @@ impl Broker {
         broker.start_tasks();
         match slaves_port {
             Ok(listener) => _ = broker.tasks.spawn(broker.clone().feed_slaves(listener)),
-            Err(reason) => broker.has_no_slaves(reason),
+            Err(reason) => broker.report_no_slave_port(reason),
         }
         broker.registered_at_start().await;
         if let (Some(monitoring), Some(latencies)) = (&monitoring, latencies) {
@@ -198,6 +237,8 @@ impl Broker {
         self.tasks.spawn(self.clone().sample_stats());
         self.tasks.spawn(self.clone().check_transactions());
         self.tasks.spawn(self.clone().watch_access());
+        self.tasks.spawn(self.clone().watch_slaves());
+        self.tasks.spawn(self.clone().take_part_in_elections());
         if self.config.get().broker.enable_calc_filter_bit_map {
             let filters = self.registered_filters.clone();
             self.store.set_filter_bits(Some(filters));
@@ -259,7 +300,7 @@ impl Running {
         self.server.local_addr()
     }
 
-    /// The address that clients are told.
+    /// The address for clients.
     pub fn advertised(&self) -> &str {
         &self.broker.identity.address
     }
@@ -279,6 +320,7 @@ impl Running {
         let broker = self.broker;
         broker.stopping.cancel();
         broker.stop_delivery();
+        broker.leave_set().await;
         broker.unregister().await;
         broker.release_pulls();
         self.server.shutdown(DRAIN).await;
@@ -306,14 +348,17 @@ pub(crate) struct Listeners {
 }
 
 impl Listeners {
-    /// Which addresses to bind; a free main port is looked for here.
-    pub(crate) fn bind(keys: &BrokerConfig) -> Result<Self, StartError> {
+    /// Which addresses to bind; a free main port is looked for here, `port` first.
+    pub(crate) fn bind(keys: &BrokerConfig, port: u16) -> Result<Self, StartError> {
         let ip = keys.bind_ip().map_err(StartError::Setting)?;
         let main = SocketAddr::new(ip, keys.server.listen_port);
         if main.port() == 0 {
             // Found and let go: the server binds it again right away.
-            let probe = std::net::TcpListener::bind(main).and_then(|l| l.local_addr());
-            let addr = probe.map_err(|error| {
+            let probe = |port| {
+                let listener = std::net::TcpListener::bind(SocketAddr::new(ip, port));
+                listener.and_then(|listener| listener.local_addr())
+            };
+            let addr = probe(port).or_else(|_| probe(0)).map_err(|error| {
                 StartError::Listen(minimq_remoting::cannot_listen(&main, &error))
             })?;
             return Ok(Self {

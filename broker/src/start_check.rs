@@ -1,5 +1,5 @@
-//! `mqbroker -t`: checks the files, folders and addresses that a start needs. Nothing is written, and a broker that already
-//! runs with the same configuration is not an error.
+//! `mqbroker -t`: checks the files, folders and addresses that a start needs. It writes nothing, and succeeds even while a
+//! broker runs with the same configuration.
 
 use std::io::ErrorKind;
 use std::net::UdpSocket;
@@ -18,10 +18,10 @@ use crate::config::BrokerConfig;
 use crate::ha;
 use crate::start::{Listeners, StartError, identity};
 
-/// Makes the checks of a start.
+/// Runs the checks of a start without starting anything.
 ///
 /// # Errors
-/// What the start would say.
+/// The error that the start would report.
 pub(crate) async fn check(config: &Config<BrokerConfig>) -> Result<(), StartError> {
     let keys = config.to_arc();
     let store = keys.store_config();
@@ -40,15 +40,16 @@ pub(crate) async fn check(config: &Config<BrokerConfig>) -> Result<(), StartErro
     ) {
         check_folder(folder)?;
         tracing::warn!(
-            "there is no {}: a start makes it without accounts, and only white-listed addresses pass",
+            "{} does not exist: the broker will create it without accounts, and accept only white-listed addresses",
             keys.acl_file.display()
         );
     }
     access::check_files(&keys)?;
     crate::server::tls(config).check()?;
-    let listeners = Listeners::bind(&keys)?;
+    let listeners = Listeners::bind(&keys, 0)?;
     for addr in &listeners.addrs {
-        // UDP ports are others than those of TCP: nobody who starts now finds the port taken.
+        // Binding a UDP port shows whether this machine has the address. It does not take the TCP port from a broker that starts
+        // at this moment.
         match UdpSocket::bind(addr) {
             Err(error) if error.kind() != ErrorKind::AddrInUse => {
                 return Err(StartError::Listen(minimq_remoting::cannot_listen(
@@ -62,23 +63,23 @@ pub(crate) async fn check(config: &Config<BrokerConfig>) -> Result<(), StartErro
     identity(&keys, listeners.port, ha_port).await.map(drop)
 }
 
-/// Whether the folder and the files in it can be written; if it is missing, whether it can be made.
+/// Checks that the folder and its files can be written, or that a missing folder can be created.
 fn check_folder(folder: &Path) -> Result<(), StartError> {
-    let there = folder.ancestors().find(|path| path.exists());
-    let there = there.unwrap_or(Path::new("."));
+    let existing = folder.ancestors().find(|path| path.exists());
+    let existing = existing.unwrap_or(Path::new("."));
     let cannot = |path: &Path, error: std::io::Error| {
         StartError::Setting(format!("cannot write {}: {error}", path.display()))
     };
-    if !there.is_dir() {
-        return Err(cannot(there, ErrorKind::NotADirectory.into()));
+    if !existing.is_dir() {
+        return Err(cannot(existing, ErrorKind::NotADirectory.into()));
     }
-    access(there, Access::WRITE_OK | Access::EXEC_OK)
-        .map_err(|error| cannot(there, error.into()))?;
-    if there != folder {
+    access(existing, Access::WRITE_OK | Access::EXEC_OK)
+        .map_err(|error| cannot(existing, error.into()))?;
+    if existing != folder {
         return Ok(());
     }
-    for entry in std::fs::read_dir(there).map_err(|error| cannot(there, error))? {
-        let path = entry.map_err(|error| cannot(there, error))?.path();
+    for entry in std::fs::read_dir(existing).map_err(|error| cannot(existing, error))? {
+        let path = entry.map_err(|error| cannot(existing, error))?.path();
         if path.is_file() {
             access(&path, Access::WRITE_OK).map_err(|error| cannot(&path, error.into()))?;
         }
@@ -86,7 +87,7 @@ fn check_folder(folder: &Path) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Whether the tables of `config/` can be read, or their backups.
+/// Checks that each table in `config/`, or its backup, can be read.
 fn check_tables(folder: &Path) -> Result<(), AtomicFileError> {
     let path = |name| folder.join(name);
     atomic_file::check(&path("topics.json"), TopicConfigWrapper::from_json)?;

@@ -20,15 +20,15 @@ use crate::config::BrokerConfig;
 
 pub use requests::{delete_account, info, update_account, update_white_list};
 
-/// How often the files are looked at.
+/// Interval between checks for changed files.
 const WATCH: Duration = Duration::from_secs(5);
-/// Folder with further files, beside the main one.
+/// Folder for further files, next to the main file.
 const FOLDER: &str = "acl";
 
-/// Reads the rules; `None` when access control is off.
+/// Reads the rules. `None` if access control is off.
 ///
 /// # Errors
-/// The first fault of any file.
+/// The first error in any file.
 pub fn open(
     config: &BrokerConfig,
     clock: Clock,
@@ -71,7 +71,7 @@ fn settings(config: &BrokerConfig) -> AclSettings {
     }
 }
 
-/// What the log says at a start without access control; nothing while only this machine reaches the port.
+/// The warning at a start without access control. There is none while only this machine can reach the port.
 fn warning_without(config: &BrokerConfig) -> Option<&'static str> {
     let beyond = config.bind_ip().is_ok_and(|ip| !ip.is_loopback());
     beyond.then_some(
@@ -80,7 +80,7 @@ fn warning_without(config: &BrokerConfig) -> Option<&'static str> {
 }
 
 impl Broker {
-    /// Takes over changes of the files; ends when the broker stops.
+    /// Applies changes of the files until the broker stops.
     pub(crate) async fn watch_access(self: Arc<Self>) {
         if let Some(control) = self.access.clone() {
             control.watch(WATCH, self.stopping.clone()).await;

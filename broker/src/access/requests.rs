@@ -1,5 +1,5 @@
-//! Changing accounts and white lists on request: codes 50, 51, 53; their version: 52 (`PlainPermissionManager` of
-//! RocketMQ 4.9.8). Secrets go in and never out.
+//! Requests that change accounts and white lists (50, 51, 53) or return their version (52), as in
+//! `PlainPermissionManager` of RocketMQ 4.9.8. No answer contains a secret.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ fn items(list: &str) -> Vec<String> {
         .collect()
 }
 
-/// Code 50.
+/// Creates or changes an account (code 50).
 pub fn update_account(broker: &Arc<Broker>, request: &Command) -> Handled {
     let code = response::UPDATE_AND_CREATE_ACL_CONFIG_FAILED;
     let header: CreateAccessConfigRequest<'_> = request.header()?;
@@ -51,7 +51,7 @@ pub fn update_account(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request))
 }
 
-/// Code 51.
+/// Deletes an account (code 51).
 pub fn delete_account(broker: &Arc<Broker>, request: &Command) -> Handled {
     let code = response::DELETE_ACL_CONFIG_FAILED;
     let header: DeleteAccessConfigRequest<'_> = request.header()?;
@@ -66,7 +66,7 @@ pub fn delete_account(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request))
 }
 
-/// Code 53.
+/// Replaces the global white list (code 53).
 pub fn update_white_list(broker: &Arc<Broker>, request: &Command) -> Handled {
     let code = response::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG_FAILED;
     let header: UpdateGlobalWhiteAddrsConfigRequest<'_> = request.header()?;
@@ -82,7 +82,7 @@ pub fn update_white_list(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request))
 }
 
-/// Code 52.
+/// Returns the version of the rules (code 52).
 pub fn info(broker: &Arc<Broker>, request: &Command) -> Handled {
     let versions = control(broker, response::SYSTEM_ERROR)?.versions();
     let version = |version: minimq_common::acl::FileVersion| DataVersion {

@@ -8,7 +8,7 @@ use minimq_protocol::Command;
 use crate::broker::Broker;
 use crate::request::{Handled, Refusal, success};
 
-/// Code 306: queues all of whose messages are gone.
+/// Code 306: deletes queues whose messages are all deleted.
 pub fn expired_queues(broker: &Arc<Broker>, request: &Command) -> Handled {
     let deleted = broker
         .store
@@ -36,7 +36,7 @@ pub fn unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request))
 }
 
-/// Code 329: expired log files, whatever the hour.
+/// Code 329: deletes expired log files at any hour.
 pub fn expired_log(broker: &Arc<Broker>, request: &Command) -> Handled {
     broker.store.cleaner().clean_now();
     Ok(success(request))

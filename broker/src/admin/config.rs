@@ -16,7 +16,7 @@ use minimq_protocol::header::GetBrokerConfigResponse;
 use crate::broker::Broker;
 use crate::request::{Handled, Refusal, success};
 
-/// Never changed on request, whatever configBlackList says.
+/// These keys can never be changed by a request, even if configBlackList does not contain them.
 const BLACK_LIST: [&str; 3] = ["brokerConfigPath", "rocketmqHome", "configBlackList"];
 
 /// Code 26.

@@ -189,8 +189,8 @@ pub fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Code 308: of each queue the least offset of all groups but those left out; where it is beyond the compared
-/// group's own, the largest number stands instead.
+/// Code 308: for each queue, the lowest offset of all groups except the excluded ones. If it is higher than the offset
+/// of the compared group, the result is the largest number.
 pub fn correction_offsets(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: QueryCorrectionOffsetRequest<'_> = request.header()?;
     let topic = header.topic;

@@ -1,5 +1,5 @@
-//! Calls passed on to a consumer: codes 307 and 309 (`AdminBrokerProcessor` of RocketMQ 4.9.8). The client's answer
-//! goes back as it is.
+//! Requests that are passed on to a consumer: codes 307 and 309 (`AdminBrokerProcessor` of RocketMQ 4.9.8). Its answer
+//! is returned unchanged.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Figures about the running broker: code 28 (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//! Runtime figures of the broker: request code 28 (`AdminBrokerProcessor` of RocketMQ 4.9.8).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,10 +13,10 @@ use crate::broker::Broker;
 use crate::request::{Handled, success};
 use crate::stats::Rate;
 
-/// What stands for "no limit" where 4.9.8 has a buffer pool.
+/// RocketMQ 4.9.8 reports the free buffers of a pool. mini-MQ has no pool, and reports that there are always enough.
 const NO_POOL: i32 = i32::MAX;
 
-/// Code 28.
+/// Answers request code 28.
 pub fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
     let mut table = Table::default();
     table.broker(broker);
@@ -53,7 +53,7 @@ impl Table {
             .broker
             .start_accept_send_request_time_stamp;
         self.put("startAcceptSendRequestTimeStamp", opens);
-        // Tools of 5.x show it.
+        // The tools of RocketMQ 5.x show this key.
         self.put("brokerActive", !broker.config.get().is_slave());
     }
 
@@ -88,7 +88,7 @@ impl Table {
             ("getMissTps", Rate::Missed),
             ("getTotalTps", Rate::Gets),
             ("getTransferedTps", Rate::Given),
-            // As 5.x spells it.
+            // RocketMQ 5.x spells the key like this.
             ("getTransferredTps", Rate::Given),
         ] {
             self.put(key, figures.rates(rate));
@@ -114,6 +114,9 @@ impl Table {
         );
         self.put("commitLogMinOffset", log.min_offset());
         self.put("commitLogMaxOffset", log.max_offset());
+        if let Some(part) = store.log_store().epochs() {
+            self.put("commitLogEpoch", part.last_epoch(log.max_offset()));
+        }
         let earliest = store.reader().earliest_time_of_all().ok().flatten();
         self.put("earliestMessageTimeStamp", earliest.unwrap_or(-1));
         self.put("remainTransientStoreBufferNumbs", NO_POOL);
@@ -153,7 +156,7 @@ impl Table {
         }
     }
 
-    /// Not in 4.9.8: counts and times of each stage of a send, and of the store.
+    /// Adds counts and times of each stage of a send and of the store, which RocketMQ does not have.
     fn stages(&mut self, broker: &Broker) {
         for (name, value) in broker.stats.send.snapshot() {
             self.put(format!("send.{name}"), value);
@@ -163,7 +166,7 @@ impl Table {
         }
     }
 
-    /// Requests do not wait in queues for threads here, so these are always empty.
+    /// RocketMQ reports the queues of its thread pools. mini-MQ has none, so they are always empty.
     fn queues_of_threads(&mut self, broker: &Broker) {
         let config = broker.config.get();
         let keys = &config.broker;
@@ -184,13 +187,13 @@ impl Table {
     }
 }
 
-/// Leaves out the space that only root may use.
+/// Total and free space of a disk. Space that only root may use does not count as free.
 fn capacity(space: Space) -> String {
     let (total, free) = (human(space.total), human(space.usable));
     format!("Total : {total}, Free : {free}.")
 }
 
-/// `n B`, or with one decimal `KiB`, `MiB`, ….
+/// A size as text: `n B`, or with one decimal `KiB`, `MiB`, ….
 fn human(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if bytes < 1024 {

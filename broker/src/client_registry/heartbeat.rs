@@ -21,7 +21,7 @@ pub fn heartbeat(cx: &mut RequestContext<'_, '_>, request: &Command) {
         cx.reply(request.id(), handled);
         return;
     }
-    // Once a consumer has started, tools ask the name servers for its group's retry topic.
+    // When a consumer has started, tools may ask the name servers for the retry topic of its group.
     let (responder, broker) = (cx.answers.later(request.id()), cx.broker.clone());
     tokio::spawn(async move {
         let (saved, ()) = tokio::join!(broker.topics.saved(), broker.name_servers_told());
@@ -66,7 +66,7 @@ fn register(broker: &Arc<Broker>, connection: &Connection, request: &Command) ->
                 flag,
             );
             if let Err(refusal) = made {
-                // It can consume; messages that it gives back are refused with the reason.
+                // The group can consume, but messages that it sends back are refused with the reason.
                 tracing::warn!(group, topic = retry, "not created: {}", refusal.remark);
             }
         }

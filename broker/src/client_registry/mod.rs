@@ -1,4 +1,4 @@
-//! Who is connected: producers and consumers by their heartbeats (`ClientManageProcessor` of RocketMQ 4.9.8).
+//! The connected producers and consumers, known by their heartbeats (`ClientManageProcessor` of RocketMQ 4.9.8).
 
 mod heartbeat;
 mod notices;

@@ -1,11 +1,11 @@
-//! Consumer groups whose members are to be told that the membership changed.
+//! Consumer groups whose members must be notified of a changed membership.
 
 use std::collections::HashSet;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Groups that have changed and were not told yet.
+/// Groups that have changed since their last notification.
 #[derive(Debug, Default)]
 pub struct Notices {
     groups: Mutex<HashSet<String>>,
@@ -13,7 +13,7 @@ pub struct Notices {
 }
 
 impl Notices {
-    /// The members of this group are to be told.
+    /// Adds a group.
     pub fn add(&self, group: &str) {
         self.groups.lock().insert(group.to_owned());
         self.wake.notify_one();
@@ -23,7 +23,7 @@ impl Notices {
         self.wake.notified().await;
     }
 
-    /// Takes all groups out.
+    /// Removes and returns all groups.
     pub(super) fn take(&self) -> HashSet<String> {
         std::mem::take(&mut *self.groups.lock())
     }

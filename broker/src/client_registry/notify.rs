@@ -1,5 +1,5 @@
-//! Notifies the members of a group when its membership changes (code 40): once for changes that come together. Also removes
-//! clients without heartbeats.
+//! Notifies the members of a group when its membership has changed (code 40). Changes at about the same time cause one
+//! notification. Also removes clients without heartbeats.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use minimq_protocol::header::NotifyConsumerIdsChangedRequest;
 
 use crate::broker::Broker;
 
-/// Changes within this time give one notice.
+/// Changes within this time cause one notification.
 const GATHER: Duration = Duration::from_millis(20);
-/// How often clients without heartbeats are looked for.
+/// Interval between searches for clients without heartbeats.
 const SCAN: Duration = Duration::from_secs(10);
 
 impl Broker {
-    /// Tells groups of their changes; ends when the broker stops.
+    /// Notifies the members of changed groups. Ends when the broker stops.
     pub(crate) async fn send_notices(self: Arc<Self>) {
         loop {
             tokio::select! {
@@ -52,7 +52,7 @@ impl Broker {
         }
     }
 
-    /// Takes out clients without a heartbeat and old locks; ends when the broker stops.
+    /// Removes clients without heartbeats, and old locks, until the broker stops.
     pub(crate) async fn expire_clients(self: Arc<Self>) {
         loop {
             tokio::select! {

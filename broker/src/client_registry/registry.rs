@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 
 use super::subscription::Subscription;
 
-/// An entry without a heartbeat for so long is removed, ms.
+/// A client without a heartbeat for this time is removed, ms.
 const EXPIRY_MS: i64 = 120_000;
 
 /// One client's connection in a group.
@@ -35,9 +35,9 @@ struct ConsumerGroup {
     from_where: Option<ConsumeFromWhere>,
     subscriptions: BTreeMap<String, Arc<Subscription>>,
     members: HashMap<u64, Member>,
-    /// Members whose subscriptions differ from the group's, noticed at their last heartbeat.
+    /// Members whose subscriptions differ from the group's, found at their last heartbeat.
     mixed: HashMap<u64, Vec<String>>,
-    /// Topic → queue → where its member began, of queues without a stored offset then.
+    /// Topic → queue → the offset at which its member started, for queues that had no stored offset then.
     begun: HashMap<String, BTreeMap<i32, i64>>,
 }
 
@@ -48,7 +48,7 @@ pub struct GroupView {
     pub consume_type: Option<ConsumeType>,
     /// Clustering or broadcasting.
     pub model: Option<MessageModel>,
-    /// Where a new group begins.
+    /// Where a new group starts.
     pub from_where: Option<ConsumeFromWhere>,
     /// Topic → subscription.
     pub subscriptions: BTreeMap<String, Arc<Subscription>>,
@@ -69,7 +69,7 @@ struct Tables {
 /// What a registration has changed.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Changed {
-    /// Members or topics changed: tell the group.
+    /// Members or topics have changed, so the group must be notified.
     pub membership: bool,
     /// The group's members disagree about their subscriptions since now.
     pub mixed: bool,
@@ -161,17 +161,17 @@ impl ClientRegistry {
             .insert(group.to_owned());
     }
 
-    /// Takes a connection out of a producer group.
+    /// Removes a connection from a producer group.
     pub fn unregister_producer(&self, group: &str, connection: &Connection) {
         self.tables.write().remove_producer(group, connection.id());
     }
 
-    /// Takes a connection out of a consumer group; whether it was in it.
+    /// Removes a connection from a consumer group. Returns whether it was a member.
     pub fn unregister_consumer(&self, group: &str, connection: &Connection) -> bool {
         self.tables.write().remove_consumer(group, connection.id())
     }
 
-    /// Takes a closed connection out of all groups; gives the consumer groups it was in.
+    /// Removes a closed connection from all groups. Returns the consumer groups that it belonged to.
     pub fn connection_closed(&self, connection: &Connection) -> Vec<String> {
         let mut tables = self.tables.write();
         let groups = tables
@@ -188,7 +188,7 @@ impl ClientRegistry {
             .collect()
     }
 
-    /// Takes out all without a heartbeat since `EXPIRY_MS`; gives their connections, to be closed.
+    /// Removes all clients without a heartbeat since `EXPIRY_MS`. Returns their connections, which must be closed.
     pub fn expire(&self, now_ms: i64) -> Vec<Connection> {
         let mut tables = self.tables.write();
         let mut silent: Vec<(String, Connection)> = Vec::new();
@@ -258,12 +258,13 @@ impl ClientRegistry {
         Some(group.subscriptions.contains_key(topic))
     }
 
-    /// Where a new group begins that is online.
+    /// Where a new group starts, if it is online.
     pub fn from_where(&self, group: &str) -> Option<ConsumeFromWhere> {
         self.tables.read().consumers.get(group)?.from_where
     }
 
-    /// A connection begins in a queue without a stored offset. Only that of a member counts: tools ask too.
+    /// Records where a connection starts in a queue without a stored offset. Only members count, because tools also
+    /// ask.
     pub fn begins(&self, member: (&str, u64), topic: &str, queue_id: i32, offset: i64) {
         let mut tables = self.tables.write();
         let (group, connection) = member;
@@ -276,7 +277,7 @@ impl ClientRegistry {
         }
     }
 
-    /// Where the member that has a queue began in it, if there was no stored offset.
+    /// Where the present member of a queue has started, if there was no stored offset.
     pub fn begun_at(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let tables = self.tables.read();
         let begun = &tables.consumers.get(group)?.begun;

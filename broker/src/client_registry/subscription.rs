@@ -24,10 +24,10 @@ impl Subscription {
         this
     }
 
-    /// What it lets pass, made anew.
+    /// Compiles the filter of this subscription.
     ///
     /// # Errors
-    /// Why its expression does not compile.
+    /// Why its expression is invalid.
     pub fn compile(&self) -> Result<PullFilter, String> {
         filter_of(
             &self.data.sub_string,

@@ -8,9 +8,10 @@ minimq_common::config! {
         rocketmq_home: Option<String> = None, "rocketmqHome", ignored("nothing is read from an installation directory");
         /// Name servers as `host:port`, separated by `;`. The broker registers with all of them.
         namesrv_addr: Option<String> = None, "namesrvAddr", important;
-        /// Address that clients are told. Set it where clients reach this machine by another address than its own.
+        /// The address that clients use. Set it if clients reach this machine by another address than its own.
         broker_ip1: Option<String> = None, "brokerIP1", important;
-        /// Address that slaves are told to copy the log from; `brokerIP1` if it is not set.
+        /// The address from which slaves copy the log; `brokerIP1` if it is not set. Set it to replicate over a
+        /// separate network.
         broker_ip2: Option<String> = None, "brokerIP2";
         /// Name of this broker, unique among the masters of its cluster. Clients show it in routes and queues.
         broker_name: String = super::values::default_broker_name(), "brokerName", important;
@@ -20,21 +21,23 @@ minimq_common::config! {
         broker_id: i64 = 0, "brokerId", important, range(0..=i64::MAX);
         /// What clients may do with this broker: 6 read and write, 4 read, 2 write. 4 empties it before maintenance.
         broker_permission: i32 = 6, "brokerPermission", mutable, range(0..=15);
-        /// Queues of topic `TBW102`: at most so many has a topic that is created by a send.
+        /// Maximum number of queues of a topic that is created by a send. Also the number of queues of the topic
+        /// `TBW102`. Raise it if producers ask for more queues.
         default_topic_queue_nums: i64 = 8, "defaultTopicQueueNums", mutable, range(1..=1024);
-        /// A send to a topic that does not exist creates it. Switch it off where misspelt topics are a danger.
+        /// A send to a topic that does not exist creates the topic. Switch it off if misspelt topics are a problem.
         auto_create_topic_enable: bool = true, "autoCreateTopicEnable", mutable, important;
         /// The topic named after the cluster may be read and written.
         cluster_topic_enable: bool = true, "clusterTopicEnable";
         /// The topic named after the broker may be read and written.
         broker_topic_enable: bool = true, "brokerTopicEnable";
-        /// A consumer whose group does not exist creates it.
+        /// Creates a consumer group when its first consumer starts. Switch it off if only administrators should create
+        /// groups.
         auto_create_subscription_group: bool = true, "autoCreateSubscriptionGroup", mutable, important;
         /// Java classes wrapped around RocketMQ's store.
         message_store_plug_in: String = String::new(), "messageStorePlugIn", ignored("the store has no plug-ins");
         /// Topic that clients write message traces to.
         msg_trace_topic_name: String = "RMQ_SYS_TRACE_TOPIC".into(), "msgTraceTopicName", important;
-        /// Creates the topic of `msgTraceTopicName` at start.
+        /// Creates the topic of `msgTraceTopicName` at start. Switch it on if clients write message traces.
         trace_topic_enable: bool = false, "traceTopicEnable", important;
         /// Threads for sends.
         send_message_thread_pool_nums: i64 = 0, "sendMessageThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
@@ -48,7 +51,7 @@ minimq_common::config! {
         query_message_thread_pool_nums: i64 = 0, "queryMessageThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for administration.
         admin_broker_thread_pool_nums: i64 = 16, "adminBrokerThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
-        /// Threads for clients that leave.
+        /// Threads for clients that disconnect.
         client_manage_thread_pool_nums: i64 = 32, "clientManageThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for offsets.
         consumer_manage_thread_pool_nums: i64 = 32, "consumerManageThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
@@ -56,7 +59,8 @@ minimq_common::config! {
         heartbeat_thread_pool_nums: i64 = 0, "heartbeatThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for ends of transactions.
         end_transaction_thread_pool_nums: i64 = 0, "endTransactionThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
-        /// Offsets of groups are written to disk so often, ms. After a crash consumers get again what came since.
+        /// Interval for writing the offsets of groups to disk, ms. After a crash, consumers get messages again whose
+        /// offsets were not written yet. Lower it to get fewer such duplicates.
         flush_consumer_offset_interval: i64 = 5000, "flushConsumerOffsetInterval", mutable;
         /// Pause between writes of old offsets, ms.
         flush_consumer_offset_history_interval: i64 = 60_000, "flushConsumerOffsetHistoryInterval", ignored("without effect in RocketMQ 4.9.8 too");
@@ -74,7 +78,7 @@ minimq_common::config! {
         reply_thread_pool_queue_capacity: i64 = 10_000, "replyThreadPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
         /// Queries that may wait for a thread.
         query_thread_pool_queue_capacity: i64 = 20_000, "queryThreadPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
-        /// Requests of leaving clients that may wait for a thread.
+        /// Requests of disconnecting clients that may wait for a thread.
         client_manager_thread_pool_queue_capacity: i64 = 1_000_000, "clientManagerThreadPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
         /// Requests about offsets that may wait for a thread.
         consumer_manager_thread_pool_queue_capacity: i64 = 1_000_000, "consumerManagerThreadPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
@@ -84,12 +88,13 @@ minimq_common::config! {
         end_transaction_pool_queue_capacity: i64 = 100_000, "endTransactionPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
         /// Filter servers that the broker starts itself.
         filter_server_nums: i64 = 0, "filterServerNums", ignored("this broker starts no process; start mqfiltersrv beside it");
-        /// A pull that finds nothing waits for a message, as long as the client asks for. If off: for
-        /// `shortPollingTimeMills`.
+        /// A pull without messages waits for new ones, for the time in the client's request. If this is off, it waits
+        /// for `shortPollingTimeMills`.
         long_polling_enable: bool = true, "longPollingEnable", mutable;
-        /// How long a pull that finds nothing waits if `longPollingEnable` is off, ms.
+        /// How long a pull without messages waits if `longPollingEnable` is off, ms.
         short_polling_time_mills: i64 = 1000, "shortPollingTimeMills", mutable;
-        /// Tells the members of a group at once when one joins or leaves. If off they notice within 20 s.
+        /// Notifies the members of a group at once when a member joins or leaves. If this is off, they notice it within
+        /// 20 s.
         notify_consumer_ids_changed_enable: bool = true, "notifyConsumerIdsChangedEnable", mutable;
         /// A switch of older RocketMQ releases.
         high_speed_mode: bool = false, "highSpeedMode", ignored("without effect in RocketMQ 4.9.8 too");
@@ -111,11 +116,12 @@ minimq_common::config! {
         region_id: String = "DefaultRegion".into(), "regionId";
         /// How long a registration waits for a name server, ms.
         register_broker_timeout_mills: i64 = 6000, "registerBrokerTimeoutMills", mutable;
-        /// Sends consumers that are far behind to a slave.
+        /// Refers consumers that are far behind to a slave. Switch it on if reads of old messages slow down the
+        /// master's disk.
         slave_read_enable: bool = false, "slaveReadEnable", mutable;
-        /// Shuts out groups that are further behind than `consumerFallbehindThreshold`.
+        /// Stops groups that are further behind than `consumerFallbehindThreshold`.
         disable_consume_if_consumer_read_slowly: bool = false, "disableConsumeIfConsumerReadSlowly", ignored("a slow consumer costs the others nothing here");
-        /// How far a group may be behind, bytes.
+        /// Maximum lag of a group, bytes.
         consumer_fallbehind_threshold: i64 = 17_179_869_184, "consumerFallbehindThreshold", ignored("a slow consumer costs the others nothing here");
         /// Refuses requests that wait too long for a thread.
         broker_fast_failure_enable: bool = true, "brokerFastFailureEnable", ignored("there is no queue between a connection and its handler");
@@ -131,41 +137,48 @@ minimq_common::config! {
         start_accept_send_request_time_stamp: i64 = 0, "startAcceptSendRequestTimeStamp", mutable;
         /// Tells clients that they may write message traces.
         trace_on: bool = true, "traceOn", mutable;
-        /// Notes beside each queue entry which groups' SQL filters match, so that pulls skip the others. Needs
-        /// `enableConsumeQueueExt`.
+        /// Stores with each queue entry which groups' SQL filters match, so that pulls can skip the other messages.
+        /// Needs `enableConsumeQueueExt`.
         enable_calc_filter_bit_map: bool = false, "enableCalcFilterBitMap";
-        /// Groups with SQL filters that are expected for a topic: sizes the notes of `enableCalcFilterBitMap`.
+        /// Expected number of groups with SQL filters for a topic. Determines the size of the data for
+        /// `enableCalcFilterBitMap`.
         expect_consumer_num_use_filter: i64 = 32, "expectConsumerNumUseFilter", range(1..=1_000_000);
-        /// Percent of messages that the notes of `enableCalcFilterBitMap` may let pass wrongly. Less takes more room.
+        /// Maximum percentage of messages that `enableCalcFilterBitMap` wrongly fails to skip. Lower values need more
+        /// disk space.
         max_error_rate_of_bloom_filter: i32 = 20, "maxErrorRateOfBloomFilter", range(1..=99);
-        /// Forgets the filter of a group that was not seen for so long, ms.
+        /// Deletes the filter of a group that had no consumer for this time, ms.
         filter_data_clean_time_span: i64 = 86_400_000, "filterDataCleanTimeSpan", mutable;
-        /// Applies SQL filters to messages that are consumed again too.
+        /// Also applies SQL filters to messages that are consumed again.
         filter_support_retry: bool = false, "filterSupportRetry", mutable;
         /// Allows SQL filters.
         enable_property_filter: bool = true, "enablePropertyFilter", mutable;
-        /// Compresses registrations. For brokers with thousands of topics.
+        /// Compresses registrations. Useful for brokers with thousands of topics.
         compressed_register: bool = false, "compressedRegister", mutable;
-        /// Registers every `registerNameServerPeriod`, changed or not. If off: only what name servers lack.
+        /// Registers at every `registerNameServerPeriod`. If this is off, the broker only registers if a name server
+        /// lacks changes.
         force_register: bool = true, "forceRegister", mutable;
-        /// The broker registers so often, ms; 10,000 to 60,000.
+        /// Interval between registrations, ms; 10,000 to 60,000.
         register_name_server_period: i64 = 30_000, "registerNameServerPeriod", mutable;
-        /// A transaction that nobody ended is asked about after so long, ms.
+        /// Time after which the producer is asked about a transaction that it has not ended, ms. Raise it if local
+        /// transactions usually take longer.
         transaction_time_out: i64 = 6000, "transactionTimeOut", mutable, important;
-        /// A transaction is asked about so many times, then it is given up.
+        /// Maximum number of times that the producer is asked about a transaction. Then the transaction is discarded.
+        /// Raise it if transactions can stay undecided for long.
         transaction_check_max: i64 = 15, "transactionCheckMax", mutable, important, range(1..=1000);
-        /// Pause between two rounds of questions about open transactions, ms.
+        /// Interval between checks for transactions that were not ended, ms. Lower it to resolve the transactions of a
+        /// crashed producer sooner.
         transaction_check_interval: i64 = 60_000, "transactionCheckInterval", mutable, important;
-        /// Checks the signature and the rights of every request, see `aclFile`.
+        /// Checks the signature and the rights of every request, see `aclFile`. Switch it on if untrusted clients can
+        /// reach the broker.
         acl_enable: bool = false, "aclEnable", important;
-        /// Stores replies of request-reply calls too.
+        /// Also stores replies of request-reply calls.
         store_reply_message_enable: bool = true, "storeReplyMessageEnable", mutable;
         /// Keeps statistics for each queue.
         enable_detail_stat: bool = true, "enableDetailStat", mutable;
         /// Drops the statistics of deleted topics and groups.
         auto_delete_unused_stats: bool = false, "autoDeleteUnusedStats", mutable;
         /// Writes a log folder for each broker.
-        isolate_log_enable: bool = false, "isolateLogEnable", ignored("see logPath");
+        isolate_log_enable: bool = false, "isolateLogEnable", ignored("give each broker its own logDir");
         /// Keys that no request may change, separated by `;`.
         config_black_list: String = "configBlackList;brokerConfigPath".into(), "configBlackList";
     }

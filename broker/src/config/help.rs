@@ -8,7 +8,7 @@ use minimq_common::config::Section;
 use super::BrokerConfig;
 use super::values::default_broker_name;
 
-/// Every key in Markdown: with its default and what it does, and apart from them those without an effect.
+/// All keys in Markdown, with defaults and descriptions. Keys without an effect are listed separately.
 pub(crate) fn list() -> String {
     let home = std::env::var("HOME").ok().filter(|home| home.len() > 1);
     let host = default_broker_name();

@@ -20,37 +20,45 @@ pub use values::{BrokerRole, FlushDiskType, Hours};
 minimq_common::config! {
     /// All keys of a broker.
     pub struct BrokerConfig {
-        /// Address the sockets are bound to; what clients are told is brokerIP1.
+        /// Address to which the sockets are bound. `brokerIP1` is the address for clients.
         bind_address: String = "0.0.0.0".into(), "bindAddress", important;
-        /// Connections at one time.
+        /// Maximum number of connections. Raise it, and the limit of open files, if more clients must connect.
         max_connections: usize = 65_536, "maxConnections", range(1..=1_000_000);
-        /// Pulls held at one time.
+        /// Maximum number of pulls that wait for messages. Raise it if consumers wait on more queues than this, counted
+        /// over all groups.
         max_held_pulls: usize = 200_000, "maxHeldPulls", mutable, range(1..=10_000_000);
-        /// Topics at most.
+        /// Maximum number of topics.
         max_topics: usize = 200_000, "maxTopics", mutable, range(1..=10_000_000);
-        /// Consumer groups at most.
+        /// Maximum number of consumer groups.
         max_groups: usize = 200_000, "maxGroups", mutable, range(1..=10_000_000);
-        /// Offsets of consumer groups at most, one a queue.
+        /// Maximum number of stored offsets of consumer groups. A group has one for each queue.
         max_offsets: usize = 5_000_000, "maxOffsets", mutable, range(10..=100_000_000);
-        /// Administration requests worked on at one time.
+        /// Maximum number of administration requests that run at the same time.
         admin_concurrency: usize = 8, "adminConcurrency", range(1..=1024);
-        /// Percent of a disk in use above which messages are refused; 100: only a disk without any space refuses. A system
-        /// property of RocketMQ (`rocketmq.broker.diskSpaceWarningLevelRatio`).
+        /// Messages are refused if more than this percentage of a disk is used. With 100, only a disk without any space
+        /// refuses them. Raise it on a large disk, where the rest is still ample. A system property of RocketMQ
+        /// (`rocketmq.broker.diskSpaceWarningLevelRatio`).
         disk_space_warning_level_ratio: i32 = 90, "diskSpaceWarningLevelRatio", mutable, range(10..=100);
-        /// Percent of a disk in use above which the oldest log files go whatever their age; 100: never. A system property of
-        /// RocketMQ (`rocketmq.broker.diskSpaceCleanForciblyRatio`).
+        /// If more than this percentage of a disk is used, the oldest log files are deleted at any age. 100 means
+        /// never. Lower it if other programs need space on the same disk. A system property of RocketMQ
+        /// (`rocketmq.broker.diskSpaceCleanForciblyRatio`).
         disk_space_clean_forcibly_ratio: i32 = 85, "diskSpaceCleanForciblyRatio", mutable, range(10..=100);
-        /// Access control files: plain_acl.yml and the folder acl beside it.
+        /// Access control file. Files in the folder `acl` beside it are read too.
         acl_file: PathBuf = "conf/plain_acl.yml".into(), "aclFile";
-        /// Port metrics are served on; 0 takes a free one.
+        /// Port for metrics; 0 chooses a free one.
         metrics_port: u16 = 5557, "metricsPromExporterPort", important;
-        /// Account of the filter servers beside this broker; it may register (301) without being an admin.
+        /// Account of this broker's filter servers. It may register (301) without being an admin.
         filter_server_access_key: Option<String> = None, "filterServerAccessKey";
-        /// A filter server that has not registered again for so long is forgotten, ms.
+        /// A filter server is removed if it has not registered for this time, ms.
         filter_server_expiry: u64 = 30_000, "filterServerExpiry", range(1_000..=600_000);
-        /// TLS on the port: disabled, permissive or enforcing.
+        /// Account of this broker at other servers with access control. For a slave it must be an admin account of its
+        /// master.
+        access_key: Option<String> = None, "accessKey";
+        /// Secret of this account.
+        secret_key: Option<String> = None, "secretKey", secret;
+        /// TLS on the port: `disabled`, `permissive` or `enforcing`.
         tls_mode: String = "permissive".into(), "tls.server.mode";
-        /// A certificate made up at start; the files below are not used.
+        /// Uses a certificate that is generated at start, and not the files of the following keys.
         tls_test_mode: bool = true, "tls.test.mode.enable";
         /// Certificate chain of the server, PEM.
         tls_cert: Option<PathBuf> = None, "tls.server.certPath";
@@ -58,11 +66,11 @@ minimq_common::config! {
         tls_key: Option<PathBuf> = None, "tls.server.keyPath";
         /// Password of the private key.
         tls_key_password: Option<String> = None, "tls.server.keyPassword", secret;
-        /// Whether certificates of clients are checked.
+        /// Whether to check the certificates of clients.
         tls_auth_client: bool = false, "tls.server.authClient";
-        /// Certificates that clients' certificates are checked against, PEM.
+        /// Certificates for checking those of clients, PEM.
         tls_trust: Option<PathBuf> = None, "tls.server.trustCertPath";
-        /// Client certificates: none, optional or require.
+        /// Certificates of clients: `none`, `optional` or `require`.
         tls_client_auth: String = "none".into(), "tls.server.need.client.auth";
     }
     with {
@@ -192,6 +200,13 @@ impl BrokerConfig {
                 ));
             }
         }
+        // Only slaves use them. Other roles on this machine may have one in the environment, which all share.
+        if self.is_slave() && self.access_key.is_some() != self.secret_key.is_some() {
+            return Err("accessKey and secretKey belong together: set both, or neither".to_owned());
+        }
+        if self.store.enable_controller_mode {
+            return self.check_elected();
+        }
         match (self.is_slave(), self.broker.broker_id) {
             (true, 0) => Err(
                 "brokerRole=SLAVE with brokerId=0: give each slave of a master a number of its own above 0, \
@@ -202,6 +217,28 @@ impl BrokerConfig {
                 "brokerId={id} belongs to a slave; set brokerRole=SLAVE, or 0 and a brokerName of its own for a master"
             )),
             _ => Ok(()),
+        }
+    }
+
+    /// Checks the keys of a broker whose set elects its master.
+    fn check_elected(&self) -> Result<(), String> {
+        if self.store.ha_master_address.is_some() {
+            return Err(
+                "haMasterAddress together with enableControllerMode=true: remove it, the name servers elect the master"
+                    .to_owned(),
+            );
+        }
+        if self.broker.namesrv_addr.is_none() && minimq_common::names::from_environment().is_none()
+        {
+            return Err(
+                "enableControllerMode=true without namesrvAddr: set the name servers that elect the master".to_owned(),
+            );
+        }
+        match self.broker.broker_id {
+            0.. => Ok(()),
+            id => Err(format!(
+                "brokerId={id}: give each broker of the set a number of its own from 0 on"
+            )),
         }
     }
 
@@ -216,7 +253,7 @@ impl BrokerConfig {
             .map_err(|_| format!("bindAddress: \"{}\" is no IP address", self.bind_address))
     }
 
-    /// Whether this broker takes no messages.
+    /// Whether this broker is a slave, which accepts no messages.
     pub fn is_slave(&self) -> bool {
         self.store.broker_role == BrokerRole::Slave
     }

@@ -3,29 +3,30 @@
 minimq_common::config! {
     /// The sockets' keys.
     pub struct ServerKeys {
-        /// Port for clients. Two below it is a second one that serves no pulls (VIP channel).
+        /// Port for clients. The port two below it does not serve pulls (VIP channel). Change it to run several brokers
+        /// on one machine.
         listen_port: u16 = 10911, "listenPort";
         /// Threads that read and write frames.
         server_worker_threads: i64 = 8, "serverWorkerThreads", ignored("requests run on their connection's task; there are no thread pools");
-        /// Threads for requests without a pool of their own.
+        /// Threads for requests without their own pool.
         server_callback_executor_threads: i64 = 0, "serverCallbackExecutorThreads", ignored("requests run on their connection's task; there are no thread pools");
         /// Threads that wait for sockets.
         server_selector_threads: i64 = 3, "serverSelectorThreads", ignored("requests run on their connection's task; there are no thread pools");
-        /// One-way calls to clients under way.
+        /// Maximum number of concurrent one-way calls to clients.
         server_oneway_semaphore_value: i64 = 256, "serverOnewaySemaphoreValue", ignored("the transport has its own limits");
-        /// Calls to clients under way.
+        /// Maximum number of concurrent calls to clients.
         server_async_semaphore_value: i64 = 64, "serverAsyncSemaphoreValue", ignored("the transport has its own limits");
-        /// Closes a connection that was silent for so long, s.
+        /// Closes a connection after this time without data, s.
         server_channel_max_idle_time_seconds: i64 = 120, "serverChannelMaxIdleTimeSeconds";
         /// Send buffer of a socket, bytes.
         server_socket_snd_buf_size: i64 = 0, "serverSocketSndBufSize", ignored("the transport has its own limits");
         /// Receive buffer of a socket, bytes.
         server_socket_rcv_buf_size: i64 = 0, "serverSocketRcvBufSize", ignored("the transport has its own limits");
-        /// Bytes waiting for a socket at which it counts as full.
+        /// Number of bytes waiting for a socket at which it counts as full.
         write_buffer_high_water_mark: i64 = 0, "writeBufferHighWaterMark", ignored("the transport has its own limits");
-        /// Bytes waiting for a socket at which it counts as free again.
+        /// Number of bytes waiting for a socket at which it counts as free again.
         write_buffer_low_water_mark: i64 = 0, "writeBufferLowWaterMark", ignored("the transport has its own limits");
-        /// Connections that may wait to be accepted.
+        /// Maximum number of connections that wait to be accepted.
         server_socket_backlog: i64 = 1024, "serverSocketBacklog", ignored("the transport has its own limits");
         /// Pools buffers of connections.
         server_pooled_byte_buf_allocator_enable: bool = true, "serverPooledByteBufAllocatorEnable", ignored("the transport has its own limits");
@@ -35,15 +36,15 @@ minimq_common::config! {
         client_worker_threads: i64 = 4, "clientWorkerThreads", ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for answers of name servers.
         client_callback_executor_threads: i64 = 0, "clientCallbackExecutorThreads", ignored("requests run on their connection's task; there are no thread pools");
-        /// One-way calls to name servers under way.
+        /// Maximum number of concurrent one-way calls to name servers.
         client_oneway_semaphore_value: i64 = 65_535, "clientOnewaySemaphoreValue", ignored("the transport has its own limits");
-        /// Calls to name servers under way.
+        /// Maximum number of concurrent calls to name servers.
         client_async_semaphore_value: i64 = 65_535, "clientAsyncSemaphoreValue", ignored("the transport has its own limits");
-        /// How long connecting to a name server may take, ms.
+        /// Time limit for connecting to a name server, ms.
         connect_timeout_millis: i64 = 3000, "connectTimeoutMillis", ignored("the transport has its own limits");
-        /// Pause before a connection counts as dead, ms.
+        /// Time after which a connection counts as dead, ms.
         channel_not_active_interval: i64 = 60_000, "channelNotActiveInterval", ignored("without effect in RocketMQ 4.9.8 too");
-        /// Closes a silent connection to a name server, s.
+        /// Closes a connection to a name server after this time without data, s.
         client_channel_max_idle_time_seconds: i64 = 120, "clientChannelMaxIdleTimeSeconds", ignored("the transport has its own limits");
         /// Send buffer towards name servers, bytes.
         client_socket_snd_buf_size: i64 = 0, "clientSocketSndBufSize", ignored("the transport has its own limits");
@@ -54,6 +55,6 @@ minimq_common::config! {
         /// Closes the connection to a name server that does not answer in time.
         client_close_socket_if_timeout: bool = true, "clientCloseSocketIfTimeout", ignored("the transport has its own limits");
         /// Encrypts connections.
-        use_tls: bool = false, "useTLS", ignored("see tls.server.mode and tls.client keys");
+        use_tls: bool = false, "useTLS", ignored("the broker connects without TLS; tls.server.mode sets TLS for its own port");
     }
 }

@@ -7,9 +7,10 @@ use super::values::{BrokerRole, FlushDiskType};
 minimq_common::config! {
     /// The store's keys.
     pub struct StoreKeys {
-        /// Folder of the store. Topics, groups and offsets lie in `config` below it.
+        /// Folder of the store. Its folder `config` contains topics, groups and offsets. Give each broker its own, on a
+        /// disk with room for the log.
         store_path_root_dir: PathBuf = super::values::default_store_path(), "storePathRootDir", important;
-        /// Folders of the log, separated by `,`: new files go to them in turn. Use one for each disk.
+        /// Folders of the log, separated by `,`. New files go to them in turn. Use one folder for each disk.
         store_path_commit_log: String = String::new(), "storePathCommitLog", important, derived(|c| c.store_path_root_dir.join("commitlog").display().to_string());
         /// Folder of DLedger's log.
         store_path_dledger_commit_log: Option<String> = None, "storePathDLedgerCommitLog", important, ignored("there is no DLedger mode");
@@ -17,129 +18,161 @@ minimq_common::config! {
         store_path_consume_queue: PathBuf = PathBuf::new(), "storePathConsumeQueue", ignored("always consumequeue below storePathRootDir"), derived(|c| c.store_path_root_dir.join("consumequeue"));
         /// Folder of the index of keys.
         store_path_index: PathBuf = PathBuf::new(), "storePathIndex", ignored("always index below storePathRootDir"), derived(|c| c.store_path_root_dir.join("index"));
-        /// File that says how far the store is on disk.
+        /// File with the progress of the flushes.
         store_checkpoint: PathBuf = PathBuf::new(), "storeCheckpoint", ignored("always checkpoint below storePathRootDir"), derived(|c| c.store_path_root_dir.join("checkpoint"));
-        /// File that is there while a broker has the store open.
+        /// File that exists while a broker runs.
         abort_file: PathBuf = PathBuf::new(), "abortFile", ignored("always abort below storePathRootDir"), derived(|c| c.store_path_root_dir.join("abort"));
-        /// Folders of the log that get no new files, separated by `,`. For disks that are to be taken out.
+        /// Folders of the log that get no new files, separated by `,`. Use it for disks that will be removed.
         read_only_commit_log_store_paths: Option<String> = None, "readOnlyCommitLogStorePaths";
-        /// Size of a file of the log, bytes. A message must fit into one.
+        /// Size of a log file, bytes. It must be larger than the largest message. On a small disk, lower it before the
+        /// first start, since only whole files are deleted.
         mapped_file_size_commit_log: i64 = 1_073_741_824, "mappedFileSizeCommitLog";
-        /// Size of a file of a queue, bytes; 20 for each message.
+        /// Size of a queue file, bytes; 20 for each message.
         mapped_file_size_consume_queue: i64 = 6_000_000, "mappedFileSizeConsumeQueue";
-        /// Writes an extension beside each queue, for `enableCalcFilterBitMap`.
+        /// Writes an extension for each queue. Needed for `enableCalcFilterBitMap`.
         enable_consume_queue_ext: bool = false, "enableConsumeQueueExt";
-        /// Size of a file of a queue's extension, bytes.
+        /// Size of an extension file, bytes.
         mapped_file_size_consume_queue_ext: i64 = 50_331_648, "mappedFileSizeConsumeQueueExt";
         /// Bits for filters in a queue's extension.
         bit_map_length_consume_queue_ext: i64 = 64, "bitMapLengthConsumeQueueExt", ignored("follows from the filter keys, as in RocketMQ");
-        /// What was acknowledged so long ago is on disk, ms (ASYNC_FLUSH).
+        /// Acknowledged messages are on disk after this time, ms (`ASYNC_FLUSH`). Lower it to lose fewer messages in a
+        /// power cut.
         flush_interval_commit_log: i64 = 500, "flushIntervalCommitLog", mutable, important;
         /// Pause between copies from the off-heap pool to the log, ms.
         commit_interval_commit_log: i64 = 200, "commitIntervalCommitLog", important, ignored("appends write the mapped file directly; there is no off-heap pool");
         /// Kind of lock around appends.
         use_reentrant_lock_when_put_message: bool = true, "useReentrantLockWhenPutMessage", ignored("the append lock is of one kind");
-        /// Flushes at a fixed pace (`flushIntervalCommitLog`). If off, a send may wake the flush earlier.
+        /// Flushes at regular intervals (`flushIntervalCommitLog`). If this is off, a send can start a flush earlier.
         flush_commit_log_timed: bool = true, "flushCommitLogTimed", mutable, important;
-        /// Queues are flushed so often, ms. After a crash they are made again from the log.
+        /// Interval between flushes of the queues, ms. After a crash, unflushed entries are made again from the log.
         flush_interval_consume_queue: i64 = 1000, "flushIntervalConsumeQueue", mutable;
-        /// Looks for expired files so often, ms.
+        /// Interval between searches for expired files, ms.
         clean_resource_interval: i64 = 10_000, "cleanResourceInterval", mutable;
-        /// Pause between two deleted files of the log, ms. Spreads the work of the disk.
+        /// Pause after deleting a log file, ms. Distributes the load on the disk.
         delete_commit_log_files_interval: i64 = 100, "deleteCommitLogFilesInterval", mutable;
-        /// Pause between two deleted files of queues, ms.
+        /// Pause after deleting queue files, ms.
         delete_consume_queue_files_interval: i64 = 100, "deleteConsumeQueueFilesInterval", mutable;
         /// How long a deleted file may be read, ms.
         destroy_maped_file_interval_forcibly: i64 = 120_000, "destroyMapedFileIntervalForcibly", ignored("a deleted file's pages live until the last reader is done");
         /// Tries again to delete a file that is still read, ms.
         redelete_hanged_file_interval: i64 = 120_000, "redeleteHangedFileInterval", ignored("a deleted file's pages live until the last reader is done");
-        /// Hours of the day at which expired files are deleted, as `04` or `04;16`, in the machine's time zone.
+        /// Hours of the day at which expired files are deleted, for example `04` or `04;16`, in the machine's time
+        /// zone. Choose hours with little traffic.
         delete_when: super::values::Hours = super::values::Hours::default(), "deleteWhen", mutable, important;
-        /// Deletes expired files at any hour once the disk is so full, percent.
+        /// If more than this percentage of a disk is used, expired files are deleted at any hour. Lower it if the disk
+        /// fills up between the hours of `deleteWhen`.
         disk_max_used_space_ratio: i32 = 75, "diskMaxUsedSpaceRatio", mutable, range(10..=95);
-        /// Keeps messages for so long, hours. A full disk may delete them earlier, see `cleanFileForciblyEnable`.
+        /// How long messages are kept, hours. They may be deleted earlier if the disk is full, see
+        /// `cleanFileForciblyEnable`. Raise it if consumers may be down for longer; lower it to save disk space.
         file_reserved_time: i64 = 72, "fileReservedTime", mutable, important, range(0..=1_000_000);
         /// Entries of the index that may wait.
         put_msg_index_hight_water: i64 = 600_000, "putMsgIndexHightWater", ignored("without effect in RocketMQ 4.9.8 too");
-        /// Largest body of a message, bytes. Producers have a limit of their own.
+        /// Maximum size of a message's body, bytes. Producers have their own limit. Raise both to send larger messages.
         max_message_size: i64 = 4_194_304, "maxMessageSize", mutable, range(1..=16_000_000);
-        /// Checks the checksum of each message while a start after a crash reads the log.
+        /// Checks the checksum of each message when a start after a crash reads the log.
         check_crc_on_recover: bool = true, "checkCRCOnRecover";
-        /// Fewer pages of 4 KiB than this wait for a later flush, at most `flushCommitLogThoroughInterval`.
+        /// If fewer 4 KiB pages than this are unflushed, they wait for a later flush, at most for
+        /// `flushCommitLogThoroughInterval`.
         flush_commit_log_least_pages: i64 = 4, "flushCommitLogLeastPages", mutable;
         /// Fewer pages than this stay in the off-heap pool.
         commit_commit_log_least_pages: i64 = 4, "commitCommitLogLeastPages", ignored("appends write the mapped file directly; there is no off-heap pool");
         /// Pages between two flushes while a new file is written with zeros.
         flush_least_pages_when_warm_maped_file: i64 = 4096, "flushLeastPagesWhenWarmMapedFile", ignored("files are always populated ahead of the append position");
-        /// Fewer pages of a queue than this wait for a later flush, at most `flushConsumeQueueThoroughInterval`.
+        /// If fewer pages of a queue than this are unflushed, they wait for a later flush, at most for
+        /// `flushConsumeQueueThoroughInterval`.
         flush_consume_queue_least_pages: i64 = 2, "flushConsumeQueueLeastPages", mutable;
-        /// After so long everything is flushed, however little, ms; as flushIntervalCommitLog unless it is set.
+        /// After this time everything is flushed, even if it is little, ms. If it is not set, it equals
+        /// `flushIntervalCommitLog`.
         flush_commit_log_thorough_interval: i64 = 500, "flushCommitLogThoroughInterval", mutable, derived(|c| c.flush_interval_commit_log);
         /// Empties the off-heap pool so often, ms.
         commit_commit_log_thorough_interval: i64 = 200, "commitCommitLogThoroughInterval", ignored("appends write the mapped file directly; there is no off-heap pool");
-        /// Flushes queues after so long, however little there is, ms.
+        /// After this time all queues are flushed, even if it is little, ms.
         flush_consume_queue_thorough_interval: i64 = 60_000, "flushConsumeQueueThoroughInterval", mutable;
-        /// Most bytes in the answer to a pull of new messages.
+        /// Maximum number of bytes in the answer to a pull of new messages. Raise it if large messages keep batches
+        /// small.
         max_transfer_bytes_on_message_in_memory: i64 = 262_144, "maxTransferBytesOnMessageInMemory", mutable, important;
-        /// Most new messages in the answer to a pull.
+        /// Maximum number of new messages in the answer to a pull. Raise it if consumers ask for larger batches.
         max_transfer_count_on_message_in_memory: i64 = 32, "maxTransferCountOnMessageInMemory", mutable, important;
-        /// Most bytes in the answer to a pull of old messages, which come from the disk.
+        /// Maximum number of bytes in the answer to a pull of old messages, which are read from disk. Raise it for
+        /// consumers that must catch up.
         max_transfer_bytes_on_message_in_disk: i64 = 65_536, "maxTransferBytesOnMessageInDisk", mutable, important;
-        /// Most old messages in the answer to a pull. Raise it for consumers that catch up.
+        /// Maximum number of old messages in the answer to a pull. Increase it for consumers that must catch up.
         max_transfer_count_on_message_in_disk: i64 = 8, "maxTransferCountOnMessageInDisk", mutable, important;
-        /// The newest messages, up to this percent of the machine's memory, count as new for pulls.
+        /// Messages count as new for pulls while the newest part of the log that contains them is smaller than this
+        /// percentage of the machine's memory. Lower it if other programs use much of the memory.
         access_message_in_memory_max_ratio: i32 = 40, "accessMessageInMemoryMaxRatio", mutable, important, range(0..=95);
-        /// Keeps an index, so that messages are found by key and id.
+        /// Keeps an index to find messages by key and id. Switch it off to save CPU time and disk space if nobody
+        /// searches by key or unique id.
         message_index_enable: bool = true, "messageIndexEnable", important;
-        /// Hash slots of an index file, 4 bytes each.
+        /// Number of hash slots in an index file, 4 bytes each.
         max_hash_slot_num: i64 = 5_000_000, "maxHashSlotNum";
-        /// Entries of an index file, 20 bytes each.
+        /// Number of entries in an index file, 20 bytes each.
         max_index_num: i64 = 20_000_000, "maxIndexNum";
-        /// Most messages that a query by key gives.
+        /// Maximum number of results of a query by key.
         max_msgs_num_batch: i64 = 64, "maxMsgsNumBatch", mutable;
-        /// A start after a crash makes the index again too. It takes longer, and no key is missing.
+        /// After a crash, also reads the log from where the index was flushed. The start takes longer, but no key is
+        /// missing.
         message_index_safe: bool = false, "messageIndexSafe", important;
         /// Port that slaves copy the log from.
         ha_listen_port: u16 = 10912, "haListenPort", ignored("always `listenPort` + 1, as in RocketMQ 4.9.8");
-        /// Master and slave give a sign of life after so long without anything to send, ms.
+        /// Interval between heartbeats of master and slave while there is no data to send, ms.
         ha_send_heartbeat_interval: i64 = 5000, "haSendHeartbeatInterval", mutable;
-        /// Closes the connection between master and slave when nothing came for so long, ms.
+        /// Closes the connection between master and slave after this time without data, ms.
         ha_housekeeping_interval: i64 = 20_000, "haHousekeepingInterval", mutable;
-        /// Longest block of the log that a slave is sent, bytes.
+        /// Maximum size of a block of the log that is sent to a slave, bytes.
         ha_transfer_batch_size: i64 = 32_768, "haTransferBatchSize", mutable;
-        /// Where a slave copies the log from, `host:port` with the port above the master's `listenPort`. If it is not set,
-        /// the name servers tell.
+        /// The address from which a slave copies the log: the master's host and its `listenPort` + 1. If it is not set,
+        /// the slave asks the name servers.
         ha_master_address: Option<String> = None, "haMasterAddress", important;
         /// If all slaves lack more than this of the log, sends do not wait for them (`SYNC_MASTER`), bytes.
         ha_slave_fallbehind_max: i64 = 268_435_456, "haSlaveFallbehindMax", mutable;
-        /// `ASYNC_MASTER` answers a send without waiting for slaves, `SYNC_MASTER` when one of them has the message. `SLAVE`
-        /// copies a master and takes no messages.
+        /// `ASYNC_MASTER` answers a send without waiting for slaves. `SYNC_MASTER` waits until all in-sync slaves have
+        /// the message; of RocketMQ's slaves, one is enough. `SLAVE` copies a master and refuses sends. Use
+        /// `SYNC_MASTER` if acknowledged messages must survive the loss of the master.
         broker_role: BrokerRole = BrokerRole::AsyncMaster, "brokerRole", important;
-        /// `ASYNC_FLUSH` answers a send when the message is in memory, `SYNC_FLUSH` when it is on disk.
+        /// Lets the name servers elect the master among the brokers with this `brokerName`. `brokerRole` then only
+        /// decides how this broker answers sends as master; with `SLAVE` it is never elected. The name servers need
+        /// `enableControllerInNamesrv`.
+        enable_controller_mode: bool = false, "enableControllerMode", important;
+        /// Interval between heartbeats to the name servers with `enableControllerMode`, ms. They consider a broker lost
+        /// after 5 s without one.
+        broker_heartbeat_interval: u64 = 1000, "brokerHeartbeatInterval", mutable, range(50..=2000);
+        /// `ASYNC_FLUSH` answers a send when the message is in memory, `SYNC_FLUSH` when it is on disk. Use
+        /// `SYNC_FLUSH` if acknowledged messages must survive a power cut.
         flush_disk_type: FlushDiskType = FlushDiskType::AsyncFlush, "flushDiskType", important;
-        /// How long a send waits for the disk under `SYNC_FLUSH`, ms. Then it is answered as not flushed in time.
+        /// How long a send waits for the disk with `SYNC_FLUSH`, ms. Then the answer says that the message was not
+        /// flushed in time. Raise it if a slow disk causes such answers.
         sync_flush_timeout: i64 = 5000, "syncFlushTimeout", mutable;
-        /// How long a send waits for a slave under `SYNC_MASTER`, ms. Then it is answered as not copied in time.
+        /// Minimum number of brokers in sync, including the master. With fewer, `SYNC_MASTER` refuses messages. Only
+        /// slaves of mini-MQ count. Set it to 2 if every acknowledged message must be on two brokers.
+        min_in_sync_replicas: usize = 1, "minInSyncReplicas", mutable, range(1..=64);
+        /// A slave stays in sync until it has lacked messages for this time, ms. For that long it can delay sends with
+        /// `SYNC_MASTER`. Raise it if short network stalls remove slaves from the in-sync set.
+        ha_max_time_slave_not_catchup: u64 = 3000, "haMaxTimeSlaveNotCatchup", mutable, range(100..=600_000);
+        /// How long a send waits for a slave with `SYNC_MASTER`, ms. Then the answer says that the message was not
+        /// copied in time. Raise it if a slow network causes such answers.
         slave_timeout: i64 = 3000, "slaveTimeout", mutable;
-        /// Delays of levels 1, 2, …, separated by blanks, with `s`, `m`, `h` or `d`.
+        /// Delays of the levels 1, 2, …, separated by spaces, with the units `s`, `m`, `h` or `d`. Append levels if you
+        /// need other delays, on the master and its slaves alike.
         message_delay_level: String = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".into(), "messageDelayLevel";
-        /// Writes how far delayed messages were delivered so often, ms.
+        /// Interval for writing the progress of delayed messages to disk, ms.
         flush_delay_offset_interval: i64 = 10_000, "flushDelayOffsetInterval", mutable;
-        /// Deletes the oldest messages before their time when the disk is nearly full, instead of refusing new ones.
+        /// If the disk is nearly full, deletes the oldest messages before they expire and does not refuse new ones.
+        /// Switch it off if refusing sends is better than losing old messages.
         clean_file_forcibly_enable: bool = true, "cleanFileForciblyEnable", mutable, important;
         /// Writes new files with zeros before they are used.
         warm_maped_file_enable: bool = false, "warmMapedFileEnable", ignored("files are always populated ahead of the append position");
         /// A slave corrects offsets outside a queue as a master does.
         offset_check_in_slave: bool = false, "offsetCheckInSlave", mutable;
-        /// Logs stacks while an append takes long.
+        /// Logs stacks if an append takes long.
         debug_lock_enable: bool = false, "debugLockEnable", ignored("the append lock is of one kind");
         /// Dispatches only what was copied.
         duplication_enable: bool = false, "duplicationEnable", ignored("everything is dispatched");
-        /// Notes how far groups are behind.
+        /// Records how far groups are behind.
         disk_fall_recorded: bool = true, "diskFallRecorded", ignored("always recorded");
         /// Refuses sends while one append has taken longer than this, ms.
         os_page_cache_busy_time_out_mills: i64 = 1000, "osPageCacheBusyTimeOutMills", mutable;
-        /// Messages that a query by unique key gives.
+        /// Maximum number of results of a query by unique key.
         default_query_max_num: i64 = 32, "defaultQueryMaxNum", mutable;
         /// Appends to an off-heap pool first.
         transient_store_pool_enable: bool = false, "transientStorePoolEnable", important, ignored("appends write the mapped file directly; there is no off-heap pool");

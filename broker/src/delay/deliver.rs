@@ -31,7 +31,7 @@ struct DueFilter {
 
 impl MessageFilter for DueFilter {
     fn matches_entry(&mut self, tags_code: Option<i64>, _unit: Option<&ExtUnit>) -> bool {
-        // The order within a level is kept, so nothing behind the first that is not due is delivered.
+        // The order within a level is kept: if a message is not due, no later one is delivered.
         if self.next_due.is_some() {
             return false;
         }
@@ -56,7 +56,7 @@ enum Level {
 }
 
 impl Broker {
-    /// Delivers delayed messages until the broker stops; on a thread of its own.
+    /// Delivers delayed messages until the broker stops. Runs on its own thread.
     pub(crate) fn deliver_delayed(self: &Arc<Self>) {
         let mut saved = Instant::now();
         let levels: Vec<(i32, i64)> = self.delay_levels.iter().collect();
@@ -154,12 +154,12 @@ impl Broker {
         }
     }
 
-    /// Stores due messages under their own topics, in order. Gives how many are done with, and why not all.
+    /// Stores due messages under their own topics, in order. Returns how many are done, and why the others are not.
     fn deliver(&self, records: &[Bytes]) -> (usize, Option<AppendError>) {
         for (done, record) in records.iter().enumerate() {
             match self.deliver_one(record) {
                 Ok(()) => {}
-                // These can never be stored, and must not block the messages behind them.
+                // These messages can never be stored and must not block later ones.
                 Err(
                     error @ (AppendError::BodyTooLong { .. }
                     | AppendError::TopicIllegal { .. }

@@ -1,5 +1,5 @@
-//! Delayed messages: those of `SCHEDULE_TOPIC_XXXX` are delivered to their topics when their time has come
-//! (`ScheduleMessageService` of RocketMQ 4.9.8).
+//! Delivers the delayed messages in `SCHEDULE_TOPIC_XXXX` to their topics when they are due (`ScheduleMessageService`
+//! of RocketMQ 4.9.8).
 
 mod deliver;
 mod table;

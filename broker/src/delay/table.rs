@@ -75,7 +75,7 @@ impl DelayQueue {
         self.arrivals.load(Ordering::Acquire)
     }
 
-    /// Sleeps until `is_over`, which is asked after each arrival, but not longer than `limit`.
+    /// Sleeps until `is_over` returns true, for at most `limit`. Checks it after each new message.
     pub(super) fn wait(&self, limit: Duration, is_over: impl FnMut() -> bool) {
         self.arrival.wait(limit, is_over);
     }

@@ -24,7 +24,7 @@ pub enum PullFilter {
 }
 
 impl PullFilter {
-    /// By the queue entry alone; a selector cannot say.
+    /// Decides by the queue entry alone. This is not possible for SQL selectors, so they may always match.
     pub fn may_match(&self, tags_code: i64) -> bool {
         match self {
             Self::All | Self::Sql(_) => true,
@@ -46,7 +46,7 @@ impl PullFilter {
 /// The filter of an expression.
 ///
 /// # Errors
-/// Why it is none.
+/// The expression is invalid.
 pub fn filter_of(
     text: &str,
     expression_type: Option<&str>,

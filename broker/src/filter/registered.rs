@@ -49,7 +49,7 @@ pub struct RegisteredFilters {
     file: SavedFile,
     /// Latest store time of any message whose bits were computed, or that was there before.
     newest_ms: AtomicI64,
-    /// Filters made so far.
+    /// Number of filters created so far.
     made: AtomicI64,
 }
 
@@ -193,12 +193,12 @@ impl RegisteredFilters {
         self.topics.read().values().map(HashMap::len).sum()
     }
 
-    /// Whether there is none.
+    /// Whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// What a heartbeat says of one group.
+    /// Handles the subscriptions in a heartbeat of a group.
     pub fn heartbeat<'s>(
         &self,
         group: &str,
@@ -208,7 +208,7 @@ impl RegisteredFilters {
         let wanted = subscriptions.clone().filter(|subscription| {
             !is_tag_type(Some(&subscription.expression_type)) && !subscription.sub_string.is_empty()
         });
-        // Nearly always there is nothing to do: no filter wanted, none there.
+        // The usual case: the group has no filter, and none is registered.
         if wanted.clone().next().is_none() && self.is_empty() {
             return;
         }
@@ -237,7 +237,7 @@ impl RegisteredFilters {
         let groups = topics.entry(subscription.topic.clone()).or_default();
         let made = || {
             self.compiled(ConsumerFilterData {
-                // Messages dispatched so far are not newer than that, whatever was done to the clock.
+                // Messages that are already dispatched are not newer than this, even if the clock was changed.
                 born_time: now_ms.max(self.newest_ms.load(Ordering::SeqCst)),
                 client_version: subscription.sub_version,
                 consumer_group: group.to_owned(),
@@ -270,7 +270,7 @@ impl RegisteredFilters {
         }
     }
 
-    /// The last consumer of a group has gone.
+    /// Called when the last consumer of a group has left.
     pub fn group_gone(&self, group: &str, now_ms: i64) {
         if self.is_empty() {
             return;
@@ -338,7 +338,7 @@ impl FilterBits for RegisteredFilters {
     fn bits_of(&self, record: &DispatchRecord<'_>, out: &mut Vec<u8>) {
         let Some(bloom) = self.bloom else { return };
         let topics = self.topics.read();
-        // Under the lock: a filter registered behind this one does not count this message as its own.
+        // Under the lock, so that a filter that is registered later does not use the bits of this message.
         self.newest_ms
             .fetch_max(record.store_timestamp, Ordering::SeqCst);
         let Some(groups) = topics.get(record.topic).filter(|groups| !groups.is_empty()) else {
@@ -491,7 +491,7 @@ mod tests {
         );
         first.save(9_000, 1_000_000);
 
-        // After a clean stop the file tells all; after a crash it may be older than the bits.
+        // After a clean stop the file is complete. After a crash it may be older than the bits.
         for (file_is_newer, expected) in [(true, 5_000), (false, 8_000)] {
             let before = StoredBefore {
                 newest_ms: 8_000,

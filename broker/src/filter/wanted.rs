@@ -1,9 +1,9 @@
-//! What a pull with a selector is spared: messages that stored bits already rule out (`ExpressionMessageFilter` of RocketMQ
-//! 4.9.8), and the filters of retry topics (`filterSupportRetry`).
+//! Skips messages that cannot match a pull's selector according to their stored bits (`ExpressionMessageFilter` of
+//! RocketMQ 4.9.8), and applies the filters of retry topics (`filterSupportRetry`).
 //!
-//! Bits are believed only for messages stored after the group's filter was made, only while the pull's selector is
-//! that filter, and only if it still is when the read is done: a message is never passed over on the word of bits
-//! that were computed for another expression.
+//! Stored bits only count for messages that were stored after the group's filter was created, and only while the pull's
+//! selector is that filter. This is checked again after the read, so that no message is skipped because of bits that
+//! were computed for another expression.
 
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name;
@@ -44,14 +44,14 @@ impl<'f> Wanted<'f> {
         self
     }
 
-    /// Of a retry topic: by the filter that the group registered for the topic a message came from.
+    /// For a retry topic: uses the filter that the group has registered for the original topic of a message.
     #[must_use]
     pub fn with_retry(mut self, registered: &'f RegisteredFilters, topic: &'f str) -> Self {
         self.retried = name::group_of_retry_topic(topic).map(|group| (registered, group));
         self
     }
 
-    /// Whether what was read with these bits holds: they are those of the filter that is registered still.
+    /// Whether these bits still belong to the registered filter. Otherwise the result of a read that used them is wrong.
     #[must_use]
     pub fn holds(&self, registered: &RegisteredFilters, topic: &str, group: &str) -> bool {
         let (Some(bits), PullFilter::Sql(selector)) = (&self.bits, self.filter) else {
@@ -69,6 +69,10 @@ impl MessageFilter for Wanted<'_> {
             return false;
         }
         tags_code.is_none_or(|code| self.filter.may_match(code))
+    }
+
+    fn matches_all(&self) -> bool {
+        matches!(self.filter, PullFilter::All) && self.retried.is_none()
     }
 
     fn matches_record(&mut self, record: &[u8]) -> bool {

@@ -10,7 +10,7 @@ use minimq_remoting::{CloseReason, Connection};
 use crate::broker::Broker;
 use crate::request::{Handled, Refusal, RequestContext, success};
 
-/// Silent ones are looked for at least so often.
+/// Maximum interval between searches for expired filter servers.
 const SCAN: Duration = Duration::from_secs(10);
 
 /// Code 301.

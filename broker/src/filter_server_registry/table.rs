@@ -17,7 +17,7 @@ struct Entry {
     seen: Instant,
 }
 
-/// The filter servers, one a connection, in the order they came.
+/// The filter servers, one for each connection, in the order of their registration.
 #[derive(Debug, Default)]
 pub struct FilterServerRegistry {
     entries: Mutex<Vec<Entry>>,
@@ -35,7 +35,8 @@ impl FilterServerRegistry {
         addresses
     }
 
-    /// Adds or refreshes the entry of a connection; its first address stays. Whether the list changed.
+    /// Adds or refreshes the entry of a connection, which keeps its first address. Returns whether the list has
+    /// changed.
     pub(super) fn register(
         &self,
         connection: &Connection,
@@ -72,7 +73,7 @@ impl FilterServerRegistry {
         Some(entries.remove(at).address)
     }
 
-    /// Takes out those not seen for `expiry`; their connections are to be closed.
+    /// Removes those that have not registered for `expiry`. Their connections must be closed.
     pub(super) fn expire(&self, expiry: Duration, now: Instant) -> Vec<(Connection, String)> {
         let mut gone = Vec::new();
         self.entries.lock().retain(|entry| {

@@ -1,248 +1,382 @@
-//! One connection of a slave to its master: what comes is compared with what is there, and appended behind it in whole
-//! records.
+//! Copies the log over one connection of a slave to its master. Bytes that the slave already has are compared with the
+//! master's; new bytes are appended as soon as they form whole records.
 
 use std::convert::Infallible;
-use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use minimq_store::{Appended, ReplicaAppended, ReplicaError, RoomTicket, StoreError, whole_len};
+use minimq_store::{
+    Appended, Epoch, FlushOutcome, PhysicalOffset, ReplicaAppended, ReplicaError, RoomTicket,
+    StoreError, whole_len,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::oneshot;
 
 use crate::broker::Broker;
 
-use super::plain::{Blocks, NoBlock, Part};
-use super::range::{self, Apart, Range};
-use super::read_log;
+use super::blocking;
+use super::exchange::{ConnectionError, send};
+use super::frame::{Frame, MasterLog};
+use super::join::JoinError;
+use super::plain::{BadBlock, Blocks, Part};
+use super::range::{CopyStart, LogMismatch};
+use super::{CHUNK_LEN, read_log};
 
-/// Bytes read at once.
-const READ_LEN: usize = 1 << 20;
-/// No record is longer.
+/// No record is longer than this.
 const LONGEST_RECORD: usize = 20 << 20;
-/// How long the master may take for a connection or an answer.
+/// How long connecting to the master, or its answer to a request, may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-/// While much is missing the log tells of progress so often.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+/// Interval of the progress messages in the broker's log while the slave catches up.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Why a slave copies no more for now.
+/// Why a slave stopped copying. The log message begins with the master's address, so "it" is the master.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Ended {
-    #[error("this broker itself is said to be the master")]
-    Itself,
+pub(super) enum CopyError {
+    #[error("the address of the master is this broker's own")]
+    OwnAddress,
     #[error("it does not say where its log begins and ends: {0}")]
-    NoAnswer(String),
+    NoLogRange(String),
     #[error("no connection within {TIMEOUT:?}")]
-    NoConnection,
-    #[error("it has closed the connection; if it refuses this slave, its log says why")]
+    ConnectTimeout,
+    #[error("it accepts no more messages, because it stops")]
+    SteppedDown,
+    #[error("another broker was elected master")]
+    OtherMaster,
+    #[error("it closed the connection; if it refuses this slave, its log says why")]
     Closed,
-    #[error("the connection failed: {0}")]
-    Io(#[from] io::Error),
-    #[error("nothing came from it for {0:?} (haHousekeepingInterval)")]
-    Silent(Duration),
     #[error(transparent)]
-    NoBlock(#[from] NoBlock),
-    #[error("it goes on with offset {got} instead of {wanted}")]
-    WrongPlace { got: i64, wanted: i64 },
+    Connection(#[from] ConnectionError),
+    #[error(transparent)]
+    BadBlock(#[from] BadBlock),
+    #[error(transparent)]
+    Join(#[from] JoinError),
+    #[error("it continues at offset {got}, but offset {expected} comes next")]
+    WrongOffset { got: i64, expected: i64 },
     #[error(
-        "it sends nothing from offset {0} on, though its log is longer: it may have deleted that meanwhile"
+        "it sends nothing from offset {0} on, although its log is longer: it may have deleted that part meanwhile"
     )]
-    Stuck(i64),
-    #[error("what was to be compared at offset {0} is deleted here by now")]
+    NothingSent(i64),
+    #[error("this slave deleted its log at offset {0} before it was compared with the master's")]
     Deleted(i64),
-    #[error("no record ends within {len} bytes from offset {at} on")]
-    Endless { at: i64, len: usize },
+    #[error("the {len} bytes after offset {at} contain no complete record")]
+    NoRecord { at: i64, len: usize },
     #[error(transparent)]
-    Apart(#[from] Apart),
-    #[error("the log here cannot be read: {0}")]
+    Mismatch(#[from] LogMismatch),
+    #[error("this slave's log cannot be read: {0}")]
     Store(#[from] StoreError),
     #[error(transparent)]
     Append(#[from] ReplicaError),
 }
 
-impl Ended {
-    /// Whether it stays so until somebody does something.
-    pub(super) fn needs_help(&self) -> bool {
-        matches!(self, Self::Itself | Self::Apart(_) | Self::Append(_))
+impl CopyError {
+    /// Whether retrying is useless until an operator changes something.
+    pub(super) fn needs_operator(&self) -> bool {
+        matches!(
+            self,
+            Self::OwnAddress
+                | Self::Mismatch(_)
+                | Self::Append(_)
+                | Self::Join(JoinError::Refused(_))
+        )
     }
 }
 
-pub(super) struct Copy<'b> {
-    broker: &'b Broker,
-    /// The log here, before anything came.
-    own: Range,
-    /// Where the master's log ended then.
-    goal: i64,
-    /// What was asked for; 0: whatever there is.
-    from: i64,
-    /// How much of what both have was to be compared.
-    compared: i64,
-    /// Offset of the next byte that comes.
-    at: i64,
-    /// Bytes behind the end of the log here: records that are not whole yet.
-    rest: BytesMut,
-    /// When the last byte came, and how many signs of life without any since.
-    heard: Instant,
-    signs: usize,
-    /// What the master was told, and when.
-    reported: (i64, Instant),
-    /// When the log was told of progress, and of which.
-    told: (i64, Instant),
-    is_compared: bool,
-    has_all: bool,
+/// The replication protocol that the master speaks.
+enum Protocol {
+    /// A RocketMQ 4.9.8 master sends blocks.
+    Blocks(Blocks),
+    /// A mini-MQ master sends frames. `confirmed` is the offset up to which consumers may read the log, `time` that of the last
+    /// data.
+    Frames { confirmed: i64, time: i64 },
 }
 
-impl<'b> Copy<'b> {
-    pub(super) fn new(broker: &'b Broker, own: Range, goal: i64, from: i64, compared: i64) -> Self {
-        let now = Instant::now();
-        let mut rest = BytesMut::new();
-        if from == 1 && own.end == 0 {
-            // The first byte of a log, which cannot be asked for.
-            rest.extend_from_slice(&[0]);
+impl Protocol {
+    /// Takes the next part of the log out of the received bytes; `None`: it has not arrived completely.
+    fn next(&mut self, received: &mut BytesMut) -> Result<Option<Part>, CopyError> {
+        match self {
+            Self::Blocks(blocks) => Ok(blocks.next(received)?),
+            Self::Frames { confirmed, time } => {
+                match Frame::decode(received).map_err(ConnectionError::from)? {
+                    Some(Frame::Data(data)) => {
+                        (*confirmed, *time) = (data.confirmed, data.time);
+                        let (at, bytes) = (data.at, data.bytes);
+                        Ok(Some(Part { at, bytes }))
+                    }
+                    Some(Frame::Refuse(why)) => Err(JoinError::Refused(why).into()),
+                    Some(Frame::StepDown) => Err(CopyError::SteppedDown),
+                    Some(_) => Err(ConnectionError::Unexpected("its log").into()),
+                    None => Ok(None),
+                }
+            }
         }
+    }
+
+    /// The offset up to which consumers of the slave may read the log; `None`: all of it.
+    fn confirmed(&self) -> Option<PhysicalOffset> {
+        match self {
+            Self::Blocks(_)
+            | Self::Frames {
+                confirmed: i64::MAX,
+                ..
+            } => None,
+            Self::Frames { confirmed, .. } => Some(PhysicalOffset(*confirmed)),
+        }
+    }
+
+    /// Asks the master to send its log from `offset` on.
+    async fn request_log(
+        &self,
+        stream: &mut TcpStream,
+        offset: i64,
+    ) -> Result<(), ConnectionError> {
+        match self {
+            Self::Blocks(_) => stream.write_all(&offset.to_be_bytes()).await?,
+            Self::Frames { .. } => send(stream, &Frame::StartAt(offset)).await?,
+        }
+        Ok(())
+    }
+
+    /// Tells the master that the slave has the log up to `end`.
+    async fn acknowledge(&self, stream: &mut TcpStream, end: i64) -> Result<(), ConnectionError> {
+        match self {
+            Self::Blocks(_) => stream.write_all(&end.to_be_bytes()).await?,
+            Self::Frames { time, .. } => send(stream, &Frame::Ack { end, time: *time }).await?,
+        }
+        Ok(())
+    }
+}
+
+pub(super) struct LogCopy<'b> {
+    broker: &'b Broker,
+    start: CopyStart,
+    /// Where the master's log ended when the slave connected.
+    master_end: i64,
+    protocol: Protocol,
+    /// The newest epoch that the master knows, and the epochs of its log. A RocketMQ 4.9.8 master has none.
+    epochs: (i64, Vec<Epoch>),
+    /// Offset of the next byte that the master sends.
+    at: i64,
+    /// Received bytes after the end of the slave's log that do not form a whole record yet.
+    partial: BytesMut,
+    last_received: Instant,
+    /// Heartbeats since the master last sent a part of its log.
+    heartbeats: usize,
+    /// The end that the last acknowledgement named, and when it was sent.
+    last_ack: (i64, Instant),
+    /// The end that the last progress message named, and when it was logged.
+    last_progress: (i64, Instant),
+    is_compared: bool,
+    has_caught_up: bool,
+}
+
+impl<'b> LogCopy<'b> {
+    /// `master_end`: where the master's log ends; `log`: what a mini-MQ master says about its log.
+    pub(super) fn new(
+        broker: &'b Broker,
+        start: CopyStart,
+        master_end: i64,
+        log: Option<MasterLog>,
+    ) -> Self {
+        let now = Instant::now();
         Self {
             broker,
-            own,
-            goal,
-            from,
-            compared,
-            at: from,
-            rest,
-            heard: now,
-            signs: 0,
-            reported: (from, now),
-            told: (own.end, now),
+            start,
+            master_end,
+            protocol: match &log {
+                Some(_) => Protocol::Frames {
+                    confirmed: 0,
+                    time: 0,
+                },
+                None => Protocol::Blocks(Blocks::default()),
+            },
+            epochs: log.map_or_else(Default::default, |log| (log.newest_epoch, log.epochs)),
+            at: start.from,
+            partial: BytesMut::from(start.first_bytes()),
+            last_received: now,
+            heartbeats: 0,
+            last_ack: (start.from, now),
+            last_progress: (start.own.end, now),
             is_compared: false,
-            has_all: false,
+            has_caught_up: false,
         }
     }
 
-    /// Whether both logs were found to be the same one.
+    /// Whether the comparison is complete, and both logs were equal.
     pub(super) fn is_compared(&self) -> bool {
         self.is_compared
     }
 
-    fn end(&self) -> i64 {
-        self.broker.store.log().max_offset().get()
-    }
-
-    pub(super) async fn run(&mut self, mut stream: TcpStream) -> Result<Infallible, Ended> {
-        let (mut blocks, mut received) = (Blocks::default(), BytesMut::new());
-        stream.write_all(&self.from.to_be_bytes()).await?;
+    pub(super) async fn run(&mut self, mut stream: TcpStream) -> Result<Infallible, CopyError> {
+        let mut received = BytesMut::new();
+        let from = self.start.from;
+        // A master that restores its log decides by itself what its consumers see, and when it is intact.
+        let is_slave = self.broker.config.get().is_slave();
+        self.protocol.request_log(&mut stream, from).await?;
         loop {
             self.read(&mut stream, &mut received).await?;
-            while let Some(part) = blocks.next(&mut received)? {
-                self.take(part).await?;
-            }
-            if !self.is_compared && self.at >= self.own.end {
+            // Append the data that arrived before an error or a final frame.
+            let decoded = loop {
+                match self.protocol.next(&mut received) {
+                    Ok(Some(part)) => self.take(part).await?,
+                    Ok(None) => break Ok(()),
+                    Err(error) => break Err(error),
+                }
+            };
+            if !self.is_compared && self.at >= self.start.own.end {
+                self.adopt_epochs().await?;
                 self.is_compared = true;
                 self.broker.master.set_trouble(None);
             }
-            self.append().await?;
-            // What is compared yet counts only as far as that went.
-            let has = if self.at < self.own.end {
-                self.at
-            } else {
-                self.end()
-            };
-            if has > self.reported.0 {
-                self.report(&mut stream, has).await?;
+            if self.is_compared && is_slave {
+                let log = self.broker.store.log();
+                log.set_dispatch_cap(self.protocol.confirmed());
             }
-            self.tell(has);
+            self.append().await?;
+            decoded?;
+            let end = self.safe_end().await;
+            // Nothing is acknowledged before the comparison: the slave's log may be a different one. A mini-MQ master expects
+            // an acknowledgement for each heartbeat.
+            let is_due = end > self.last_ack.0 || matches!(self.protocol, Protocol::Frames { .. });
+            if self.is_compared && is_due {
+                self.acknowledge(&mut stream, end).await?;
+            }
+            let was_behind = !self.has_caught_up;
+            if self.is_compared && is_slave {
+                self.log_progress(end);
+            }
+            if was_behind && self.has_caught_up {
+                let store = self.broker.store.clone();
+                blocking(move || store.log_store().note_intact()).await?;
+            }
         }
     }
 
-    /// Waits for bytes. Meanwhile the master hears that the slave is there.
-    async fn read(&mut self, stream: &mut TcpStream, received: &mut BytesMut) -> Result<(), Ended> {
+    /// End of the slave's log; with `SYNC_FLUSH`, of the part that is on disk.
+    async fn safe_end(&self) -> i64 {
+        let (store, end) = (&self.broker.store, self.broker.store.log().max_offset());
+        if !store.log_store().is_sync_flush() || store.log().flushed_offset() >= end {
+            return end.get();
+        }
+        let (done, flushed) = oneshot::channel();
+        let waiter = move |_: FlushOutcome| _ = done.send(());
+        store.wait_flushed(end, Box::new(waiter));
+        // If the flush failed, `flushed_offset` has not moved.
+        let _ = flushed.await;
+        store.log().flushed_offset().get()
+    }
+
+    /// Waits for bytes, and repeats the last acknowledgement as a heartbeat while none arrive.
+    async fn read(
+        &mut self,
+        stream: &mut TcpStream,
+        received: &mut BytesMut,
+    ) -> Result<(), CopyError> {
         loop {
             let ms = |setting: i64| Duration::from_millis(setting.max(1) as u64);
-            let (pause, most) = {
+            let (heartbeat, limit) = {
                 let keys = &self.broker.config.get().store;
                 (
                     ms(keys.ha_send_heartbeat_interval),
                     ms(keys.ha_housekeeping_interval),
                 )
             };
-            let until = (self.reported.1 + pause).min(self.heard + most);
-            received.reserve(READ_LEN);
+            let until = (self.last_ack.1 + heartbeat).min(self.last_received + limit);
+            received.reserve(CHUNK_LEN as usize);
             match tokio::time::timeout_at(until.into(), stream.read_buf(received)).await {
-                Ok(Ok(0)) => return Err(Ended::Closed),
+                Ok(Ok(0)) => return Err(CopyError::Closed),
                 Ok(read) => {
+                    let read = read.map_err(ConnectionError::from)?;
                     let progress = &self.broker.master.progress;
-                    progress.received(read?, self.broker.clock.now_ms());
-                    self.heard = Instant::now();
+                    progress.received(read, self.broker.clock.now_ms());
+                    self.last_received = Instant::now();
                     return Ok(());
                 }
-                Err(_) if self.heard.elapsed() >= most => return Err(Ended::Silent(most)),
-                Err(_) => self.report(stream, self.reported.0).await?,
+                Err(_) if self.last_received.elapsed() >= limit => {
+                    return Err(ConnectionError::Silent(limit).into());
+                }
+                Err(_) => self.acknowledge(stream, self.last_ack.0).await?,
             }
         }
     }
 
-    async fn report(&mut self, stream: &mut TcpStream, end: i64) -> Result<(), Ended> {
-        stream.write_all(&end.to_be_bytes()).await?;
-        self.reported = (end, Instant::now());
+    async fn acknowledge(&mut self, stream: &mut TcpStream, end: i64) -> Result<(), CopyError> {
+        if let Some(elections) = &self.broker.elections {
+            elections.promise();
+        }
+        self.protocol.acknowledge(stream, end).await?;
+        self.last_ack = (end, Instant::now());
         let progress = &self.broker.master.progress;
-        progress.reported(self.broker.clock.now_ms());
+        progress.acknowledged(self.broker.clock.now_ms());
         Ok(())
     }
 
-    async fn take(&mut self, part: Part) -> Result<(), Ended> {
+    /// Saves the epochs of the master's log as the slave's own, before the slave appends more of that log.
+    async fn adopt_epochs(&mut self) -> Result<(), CopyError> {
+        let store = self.broker.store.clone();
+        let (newest, epochs) = std::mem::take(&mut self.epochs);
+        blocking(move || store.log_store().adopt_epochs(newest, &epochs)).await?;
+        Ok(())
+    }
+
+    /// Compares the part with the slave's log as far as that goes, and keeps the rest for [`Self::append`].
+    async fn take(&mut self, part: Part) -> Result<(), CopyError> {
         let Part { at, mut bytes } = part;
-        if self.from == 0 && self.at == 0 && self.own.end == 0 {
+        let own_end = self.start.own.end;
+        if self.start.from == 0 && self.at == 0 && own_end == 0 {
             self.at = at;
         }
         if at != self.at {
-            let (got, wanted) = (at, self.at);
-            return Err(Ended::WrongPlace { got, wanted });
+            let (got, expected) = (at, self.at);
+            return Err(CopyError::WrongOffset { got, expected });
         }
         if bytes.is_empty() {
-            self.signs += 1;
-            // The first may have been on its way.
-            return match self.signs > 1 && self.at < self.goal {
-                true => Err(Ended::Stuck(at)),
+            self.heartbeats += 1;
+            // The master may have sent the first heartbeat before it got the slave's request.
+            return match self.heartbeats > 1 && self.at < self.master_end {
+                true => Err(CopyError::NothingSent(at)),
                 false => Ok(()),
             };
         }
-        self.signs = 0;
-        while self.at < self.own.end && !bytes.is_empty() {
-            let most = (self.own.end - self.at).min(bytes.len() as i64);
+        self.heartbeats = 0;
+        while self.at < own_end && !bytes.is_empty() {
+            let most = (own_end - self.at).min(bytes.len() as i64);
             let own = read_log(self.broker.store.log(), self.at, most).await?;
-            let own = own.ok_or(Ended::Deleted(self.at))?;
+            let own = own.ok_or(CopyError::Deleted(self.at))?;
             let theirs = bytes.split_to(own.len());
-            if own != theirs {
-                let equal = own.iter().zip(&theirs).take_while(|(a, b)| a == b).count();
-                let at = self.at + equal as i64;
-                return Err(range::differ(self.own, self.from, at, self.compared).into());
-            }
+            self.start.compare(self.at, &own, &theirs)?;
             self.at += own.len() as i64;
         }
         self.at += bytes.len() as i64;
-        self.rest.extend_from_slice(&bytes);
+        self.partial.extend_from_slice(&bytes);
         Ok(())
     }
 
-    /// Appends the whole records that came.
-    async fn append(&mut self) -> Result<(), Ended> {
-        let whole = whole_len(&self.rest);
+    /// Appends the whole records among the received bytes.
+    async fn append(&mut self) -> Result<(), CopyError> {
+        let whole = whole_len(&self.partial);
         if whole == 0 {
-            let len = self.rest.len();
+            let len = self.partial.len();
             return match len > LONGEST_RECORD {
-                true => Err(Ended::Endless {
-                    at: self.end(),
+                true => Err(CopyError::NoRecord {
+                    at: self.broker.store.log().max_offset().get(),
                     len,
                 }),
                 false => Ok(()),
             };
         }
-        let records = self.rest.split_to(whole);
+        let begin = self.at - self.partial.len() as i64;
+        let records = self.partial.split_to(whole);
         let _growing = self.broker.master.growing.lock().await;
         let (log, log_store) = (self.broker.store.log(), self.broker.store.log_store());
-        let begin = log.max_offset().get();
-        // What the master itself has damaged, if it is known to be so: offset and length.
+        // Offset and length of a record that is damaged in the master's own log.
         let mut damaged = None;
         loop {
-            let end = log.max_offset();
+            let end = match log.min_offset().get() {
+                // An empty log begins where the master's does.
+                ..0 => PhysicalOffset(begin),
+                _ => log.max_offset(),
+            };
             let at = |offset: i64| usize::try_from(offset - begin).unwrap_or(0);
             let until = damaged.map_or(records.len(), |(offset, _)| at(offset));
             let good = records.get(at(end.get())..until).unwrap_or_default();
@@ -260,11 +394,11 @@ impl<'b> Copy<'b> {
                 _ => match log_store.append_records(end, good) {
                     Err(ReplicaError::Damaged { at, size, reason }) => {
                         if !self.broker.master.has_damaged(at.get()) {
-                            // Perhaps it was damaged on its way: it is asked for once more.
+                            // The network may have damaged it: the slave connects again and requests it once more.
                             return Err(ReplicaError::Damaged { at, size, reason }.into());
                         }
                         tracing::error!(
-                            "the master has a damaged record, copied as it is: offset {at}, {reason}"
+                            "the record at offset {at} is damaged in the master's log too ({reason}): copied as it is"
                         );
                         damaged = Some((at.get(), size));
                         continue;
@@ -273,7 +407,7 @@ impl<'b> Copy<'b> {
                 },
             };
             match appended {
-                Appended::Waiting(ticket) => self.room(ticket).await,
+                Appended::Waiting(ticket) => self.wait_for_room(ticket).await,
                 Appended::All if at(log.max_offset().get()) >= records.len() => return Ok(()),
                 Appended::All if good.is_empty() => damaged = None,
                 Appended::All => {}
@@ -281,8 +415,8 @@ impl<'b> Copy<'b> {
         }
     }
 
-    /// Waits for room in the log.
-    async fn room(&self, ticket: RoomTicket) {
+    /// Waits until the next log file is ready.
+    async fn wait_for_room(&self, ticket: RoomTicket) {
         std::future::poll_fn(|cx| {
             if self.broker.store.log_store().poll_room(ticket, cx.waker()) {
                 std::task::Poll::Ready(())
@@ -293,21 +427,21 @@ impl<'b> Copy<'b> {
         .await;
     }
 
-    /// Tells the log of progress, until all is there that the master had at the beginning.
-    fn tell(&mut self, has: i64) {
-        let ((before, when), missing) = (self.told, self.goal - has);
-        if self.has_all {
+    /// Writes progress to the broker's log until the slave has everything that the master had when the slave connected.
+    fn log_progress(&mut self, end: i64) {
+        let ((before, when), missing) = (self.last_progress, self.master_end - end);
+        if self.has_caught_up {
             return;
         }
-        self.has_all = missing <= 0;
-        if self.has_all {
-            tracing::info!("the copy has all that the master had: the log up to {has}");
-        } else if when.elapsed() >= TELL_EVERY {
-            let rate = (has - before) as f64 / when.elapsed().as_secs_f64() / 1e6;
+        self.has_caught_up = missing <= 0;
+        if self.has_caught_up {
+            tracing::info!("the slave has caught up with its master: it has the log up to {end}");
+        } else if when.elapsed() >= PROGRESS_INTERVAL {
+            let rate = (end - before) as f64 / when.elapsed().as_secs_f64() / 1e6;
             tracing::info!(
-                "the copy has the log up to {has}, {missing} bytes are missing; {rate:.0} MB/s"
+                "the slave has the log up to {end} and lacks {missing} bytes; it copies {rate:.0} MB/s"
             );
-            self.told = (has, Instant::now());
+            self.last_progress = (end, Instant::now());
         }
     }
 }

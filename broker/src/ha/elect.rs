@@ -1,8 +1,8 @@
-//! A slave becomes master by command, while its process and its connections go on (`mqadmin electMaster`).
+//! Promotes a slave to master without a restart (`mqadmin electMaster`).
 //!
-//! If the master is there, it hands over: it takes no more messages, the slave gets those that it lacks, the master becomes its
-//! slave, and then the slave takes messages. So there are never two masters, and no message is lost. If it is not there, the
-//! new master tells it as soon as it comes back.
+//! A reachable master hands over: it pauses sends, the slave catches up, the master steps down, and then the slave
+//! accepts messages. So there are never two masters, and no message is lost. An unreachable master is notified when it
+//! returns.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,23 +15,26 @@ use minimq_protocol::header::{
     ElectMasterRequest, ElectMasterResponse, HandOverRequest, HandOverResponse,
 };
 use minimq_remoting::CallError;
+use minimq_store::Beginning;
 use tokio::task::JoinSet;
 
 use crate::broker::Broker;
 use crate::config::BrokerRole;
 use crate::request::{Refusal, RequestContext, success};
 
-use super::role::{Given, Replaced};
+use super::blocking;
+use super::master::NO_MASTER;
+use super::role::{AssignedRole, Replaced};
 
 /// How long another broker may take for an answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for a name server. A start waits for them, and the others know it too if one hangs.
+/// Timeout of a request to a name server. It is short, because it delays the start and the others have the same routes.
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a master waits for its slave to have all.
+/// How long a master waits for its slave to catch up.
 pub(super) const CATCH_UP: Duration = Duration::from_secs(5);
-/// How long a master that hands over may not answer, since it starts again in its process.
+/// How long the old master may be unreachable while it restarts as a slave.
 const RESTART: Duration = Duration::from_secs(15);
-/// Pause before a master that is away is told again.
+/// Pause between attempts to notify an unreachable old master.
 const RETRY: Duration = Duration::from_secs(1);
 /// How long a master that starts waits to be told of another one.
 const GIVE_WAY: Duration = Duration::from_secs(5);
@@ -52,7 +55,7 @@ pub(crate) fn elect_master(cx: &mut RequestContext<'_, '_>, command: Command) {
     };
     let responder = cx.answers.later(command.id());
     let broker = cx.broker.clone();
-    // It goes on if whoever asked for it does not wait.
+    // The promotion continues even if the caller disconnects.
     tokio::spawn(async move {
         match broker.become_master(force).await {
             Ok(elected) => {
@@ -72,14 +75,22 @@ pub(crate) fn elect_master(cx: &mut RequestContext<'_, '_>, command: Command) {
     });
 }
 
-/// What another broker of the same name says of itself.
+/// The state that another broker of the set reports.
 struct Other {
+    /// The newest epoch in its log.
+    epoch: i64,
     log_end: i64,
     is_master: bool,
 }
 
 impl Broker {
     async fn become_master(self: &Arc<Self>, force: bool) -> Result<Elected, Refusal> {
+        if self.elections.is_some() {
+            return Err(Refusal::error(
+                "the name servers elect the master of this broker's set (enableControllerMode): ask them, with mqadmin electMaster \
+                 -b BROKERNAME",
+            ));
+        }
         let Ok(_one_at_a_time) = self.role.changing.try_lock() else {
             return Err(Refusal::error(
                 "this broker's role is being changed right now; see clusterList, and try again if need be",
@@ -94,9 +105,16 @@ impl Broker {
                 handed_over: false,
             });
         }
-        let elected = self.clock.now_ms();
+        let elected = self.election_time();
         let own_id = self.config.get().broker.broker_id;
         let master = self.master.places().map(|places| places.clients);
+        let master = master.or_else(|| self.role.last_master());
+        if master.is_none() && !force {
+            return Err(Refusal::error(format!(
+                "{NO_MASTER}, so it may lack messages and cannot tell that master to follow. Start the master; or, if it will not \
+                 come back, use --force"
+            )));
+        }
         let master = master.filter(|address| *address != self.identity.address);
         let mut handed_over = false;
         match &master {
@@ -119,9 +137,9 @@ impl Broker {
         }
         self.stop_following().await?;
         let log_end = self.log_end();
-        let role = self.role.as_master(self.master.role());
+        let role = self.role.own_kind();
         let replaced = master.clone().filter(|_| !handed_over);
-        let given = Given {
+        let assigned = AssignedRole {
             elected,
             role,
             id: 0,
@@ -132,10 +150,17 @@ impl Broker {
             }),
         };
         self.complete_tables().await;
-        if let Err(error) = self.role.give(given, &self.config) {
-            // It copies no more, and begins that anew.
+        let store = self.store.clone();
+        let begun =
+            blocking(move || store.log_store().begin_epoch(Beginning::Promotion(elected))).await;
+        let changed = begun.map_err(|error| error.to_string()).and_then(|()| {
+            let assigned = self.role.assign(assigned, &self.config);
+            assigned.map_err(|error| error.to_string())
+        });
+        if let Err(error) = changed {
+            // Replication has already stopped; a restart resumes it.
             self.start_again.cancel();
-            return Err(Refusal::error(error.to_string()));
+            return Err(Refusal::error(error));
         }
         self.serve_as_master(log_end).await;
         tracing::warn!(
@@ -150,44 +175,66 @@ impl Broker {
         })
     }
 
+    /// The timestamp of a new election. Of two masters the later one wins, so this is later than all known elections,
+    /// even if another broker's clock was ahead.
+    fn election_time(&self) -> i64 {
+        let now = self.clock.now_ms();
+        let part = self.store.log_store().epochs();
+        let time = part.map_or(now, |part| part.promotion_time(now));
+        let assigned = self.role.assigned();
+        assigned.map_or(time, |assigned| {
+            time.max(assigned.elected.saturating_add(1))
+        })
+    }
+
     fn log_end(&self) -> i64 {
         self.store.log().max_offset().get()
     }
 
-    /// What the broker at an address says of itself; `None`: nothing.
+    /// Requests the state of the broker at `address`; `None` if there is no valid answer.
     async fn ask(&self, address: &str) -> Option<Other> {
         let request = Command::request(request::GET_BROKER_RUNTIME_INFO);
         let answer = self.client.call(address, request, TIMEOUT).await.ok()?;
         let table = KvTable::from_json(&answer.body).ok()?.table;
         Some(Other {
+            epoch: table
+                .get("commitLogEpoch")
+                .and_then(|epoch| epoch.parse().ok())
+                .unwrap_or(0),
             log_end: table.get("commitLogMaxOffset")?.parse().ok()?,
-            // Brokers of 4.9.8 do not say. Whoever is asked is said to be the master.
+            // RocketMQ 4.9.8 does not report this field; assume that it is the master.
             is_master: table.get("brokerActive").is_none_or(|is| is == "true"),
         })
     }
 
-    /// Has the master take no more messages, gets what is missing, and has it become a slave.
+    /// Pauses sends on the master, catches up with it, and tells it to step down.
     async fn take_over_from(
         self: &Arc<Self>,
         master: &str,
         own_id: i64,
         elected: i64,
     ) -> Result<(), String> {
+        if self.master.places().is_none() {
+            return Err(NO_MASTER.to_owned());
+        }
         let call = async |step: &str| self.hand_over(master, step, own_id, elected).await;
         let end = call("pause").await.map_err(|error| error.to_string())?;
         let begun = Instant::now();
-        while self.log_end() < end {
+        // The length alone is not enough: a diverged log may be just as long.
+        while self.log_end() < end || self.master.trouble().is_some() {
             if begun.elapsed() >= CATCH_UP {
-                // If it does not hear of this, it goes on by itself.
+                // If this request is lost, the master resumes when its pause expires.
                 let _ = call("resume").await;
-                return Err(format!(
-                    "this slave lacks {} bytes of its log, and did not get them within {CATCH_UP:?}",
-                    end - self.log_end()
-                ));
+                return Err(self.master.trouble().unwrap_or_else(|| {
+                    format!(
+                        "this slave lacks {} bytes of its log, and did not get them within {CATCH_UP:?}",
+                        end - self.log_end()
+                    )
+                }));
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        // What groups have consumed since the last copy is not to be consumed again.
+        // Copy the latest consumer offsets, so that groups do not get messages twice.
         if let Err(error) = self.copy_tables_once().await {
             let _ = call("resume").await;
             return Err(error);
@@ -196,7 +243,7 @@ impl Broker {
             match call("stepDown").await {
                 Ok(_) => return Ok(()),
                 Err(NoHandOver::Refused(why)) => return Err(why),
-                // The answer may have been lost, and it starts again.
+                // The master may have stepped down and be restarting.
                 Err(NoHandOver::Call(error)) if begun.elapsed() >= RESTART => {
                     return Err(format!(
                         "it does not say whether it has become a slave: {error}"
@@ -207,8 +254,8 @@ impl Broker {
         }
     }
 
-    /// Sends a step of the change to the master there is, or was. Gives the end of its log.
-    async fn hand_over(
+    /// Sends one step of the handover to the old master. Returns the end of its log.
+    pub(super) async fn hand_over(
         &self,
         master: &str,
         step: &str,
@@ -254,8 +301,8 @@ impl Broker {
         others
     }
 
-    /// Of a master that starts: the broker that is master in its place meanwhile, if name servers know one. No messages are
-    /// taken then, until [`Broker::give_way`] returns.
+    /// Called when a master starts. Returns the broker that has replaced it, if the name servers know one. In that case
+    /// sends are refused until [`Broker::give_way`] returns.
     pub(crate) async fn other_master(&self) -> Option<String> {
         if self.config.get().is_slave() {
             return None;
@@ -283,27 +330,35 @@ impl Broker {
     /// Without a master the slave with the most messages has to take its place.
     async fn refuse_if_another_has_more(&self) -> Result<(), Refusal> {
         for address in self.others().await.values() {
-            let (Some(other), own) = (self.ask(address).await, self.log_end()) else {
+            let Some(other) = self.ask(address).await else {
                 continue;
             };
-            if other.log_end > own {
+            let end = self.store.log().max_offset();
+            let part = self.store.log_store().epochs();
+            let epoch = part.map_or(0, |part| part.last_epoch(end));
+            // An older version does not tell its epoch.
+            let has_more = match other.epoch.min(epoch) {
+                0 => other.log_end > end.get(),
+                _ => (other.epoch, other.log_end) > (epoch, end.get()),
+            };
+            if has_more {
                 return Err(Refusal::error(format!(
-                    "the broker at {address} has the log up to {}, this one only up to {own}: elect that one, or use --force and \
-                     lose what is missing here",
-                    other.log_end
+                    "the broker at {address} has the log up to {} (epoch {}), this one only up to {end} (epoch {epoch}): elect \
+                     that one, or use --force and lose what is missing here",
+                    other.log_end, other.epoch
                 )));
             }
         }
         Ok(())
     }
 
-    /// Has nothing come from a master any more.
-    async fn stop_following(&self) -> Result<(), Refusal> {
+    /// Stops copying from the master.
+    pub(super) async fn stop_following(&self) -> Result<(), Refusal> {
         self.master.left.cancel();
         self.master.copying.close();
         self.master.copying.wait().await;
         if self.store.log_store().gate().is_closed() {
-            // What the master did not have is being cut off.
+            // The log is being truncated to match the master's.
             self.start_again.cancel();
             return Err(Refusal::error(
                 "this slave starts again because its log differs from its master's: try again in a few seconds",
@@ -312,15 +367,15 @@ impl Broker {
         Ok(())
     }
 
-    /// Makes of the copied tables those of a master.
-    async fn complete_tables(self: &Arc<Self>) {
+    /// Prepares the copied tables for use on a master.
+    pub(super) async fn complete_tables(self: &Arc<Self>) {
         let broker = self.clone();
         let completing = tokio::task::spawn_blocking(move || {
             let now_ms = broker.clock.now_ms();
             broker
                 .topics
                 .add_system_topics(&broker.config.get(), now_ms);
-            // Name servers and slaves take the whole table anew.
+            // Makes name servers and slaves reload the whole table.
             broker.topics.next_version(now_ms);
             let log_store = broker.store.log_store();
             let lowered = broker.offsets.lower_to_ends(|topic, queue_id| {
@@ -341,28 +396,32 @@ impl Broker {
         }
     }
 
-    /// Begins the work of a master. The role has changed already.
-    async fn serve_as_master(self: &Arc<Self>, log_end: i64) {
+    /// Starts the tasks of a master. The role has already changed.
+    pub(super) async fn serve_as_master(self: &Arc<Self>, log_end: i64) {
         let store_config = self.config.get().store_config();
         self.store.reconfigure(&store_config);
         self.slaves.begin_at(log_end);
+        self.slaves.pass(&self.config.get());
         self.store.log_store().gate().set_slave(None);
         self.start_work_of_master();
         self.registration.changed();
         self.name_servers_told().await;
     }
 
-    /// Tells the master before, once it is heard, that it is one no more. Ends then, or when the broker stops.
+    /// Tells the old master to become a slave. Retries until it answers or this broker stops.
     pub(crate) async fn tell_replaced_master(self: Arc<Self>) {
-        let Some(given) = self.role.given() else {
+        let Some(assigned) = self.role.assigned() else {
             return;
         };
-        let Some(Replaced { address, id }) = given.replaced.clone() else {
+        let Some(Replaced { address, id }) = assigned.replaced.clone() else {
             return;
         };
         let mut told = None;
         loop {
-            match self.hand_over(&address, "follow", id, given.elected).await {
+            match self
+                .hand_over(&address, "follow", id, assigned.elected)
+                .await
+            {
                 Ok(_) => break,
                 Err(NoHandOver::Refused(why)) if told.as_ref() != Some(&why) => {
                     tracing::error!(
@@ -379,22 +438,27 @@ impl Broker {
             }
         }
         tracing::info!("the broker at {address}, master before this one, follows it now");
-        // That one may have registered as master meanwhile.
+        // The old master may have registered as master meanwhile.
         self.registration.changed();
         let _one_at_a_time = self.role.changing.lock().await;
-        let heard = Given {
+        let now = self.role.assigned();
+        if now.is_none_or(|now| now.elected != assigned.elected) {
+            // Another broker has taken the place of this one meanwhile.
+            return;
+        }
+        let heard = AssignedRole {
             replaced: None,
-            ..given
+            ..assigned
         };
-        if let Err(error) = self.role.give(heard, &self.config) {
+        if let Err(error) = self.role.assign(heard, &self.config) {
             tracing::warn!(%error, "it will be told once more");
         }
     }
 }
 
-/// Why another broker did not do what it was asked.
+/// Why a step of the handover failed.
 #[derive(Debug, thiserror::Error)]
-enum NoHandOver {
+pub(super) enum NoHandOver {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error("{0}")]

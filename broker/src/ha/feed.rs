@@ -1,4 +1,5 @@
-//! Feeds slaves with the log. One task a slave: it reads what the slave has and writes what it lacks.
+//! Sends the log to slaves. Each connection has a task of its own: it reads the slave's acknowledgements and writes the log
+//! from where the slave's copy ends.
 
 use std::convert::Infallible;
 use std::io::{self, IoSlice};
@@ -6,53 +7,63 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::{Bytes, BytesMut};
 use minimq_store::{CommitLog, StoreError};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::broker::Broker;
 
-use super::plain::{self, LogNow, Offsets, Unfit};
-use super::{port, read_log};
+use super::elections::boot_time;
+use super::exchange::{self, ConnectionError, FrameReader, send, write_all};
+use super::frame::{Data, Frame};
+use super::join::JoinError;
+use super::plain::{self, BadOffset, LogState, Offsets};
+use super::restore::Offers;
+use super::slaves::Crowded;
+use super::{CHUNK_LEN, blocking, port, read_log};
 
-/// Connections at one time.
-const MOST_SLAVES: usize = 64;
-/// Bytes of the log that are read and written at once.
-const STRETCH: i64 = 1 << 20;
-/// Pause after a connection that could not be accepted.
-const RETRY: Duration = Duration::from_millis(200);
+/// Interval of heartbeats while the slave waits for a higher confirmed offset: its consumers get a message at most this much
+/// later than those of the master.
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(50);
+/// Pause after an error of `accept`.
+const ACCEPT_RETRY: Duration = Duration::from_millis(200);
 
-/// Why a connection has ended.
+/// Why the connection to a slave ended. "It" is the slave.
 #[derive(Debug, thiserror::Error)]
-enum Ended {
-    #[error("it has closed the connection")]
-    ByPeer,
-    #[error("the connection failed: {0}")]
-    Io(#[from] io::Error),
-    #[error("nothing came from it for {0:?} (haHousekeepingInterval)")]
-    Silent(Duration),
+enum FeedError {
     #[error(transparent)]
-    Unfit(#[from] Unfit),
-    #[error("it claims to have the log up to {0}, which it was not sent")]
-    Claims(i64),
+    Connection(#[from] ConnectionError),
+    #[error(transparent)]
+    BadOffset(#[from] BadOffset),
+    #[error("it acknowledged the log up to {0}, but was not sent that much")]
+    FalseAck(i64),
     #[error("access control is on, and its address is not in globalWhiteRemoteAddresses")]
     NotAllowed,
-    #[error("{MOST_SLAVES} are connected already")]
-    TooMany,
+    #[error(transparent)]
+    Crowded(#[from] Crowded),
+    #[error(transparent)]
+    Join(#[from] JoinError),
     #[error("this broker's log cannot be read: {0}")]
     Store(#[from] StoreError),
 }
 
-impl Ended {
-    /// Whether the slave comes again and again with the same result, until somebody does something.
-    fn needs_help(&self) -> bool {
-        matches!(self, Self::Unfit(_) | Self::NotAllowed | Self::TooMany)
+impl FeedError {
+    /// Whether the slave will be refused again and again until an operator changes something.
+    fn needs_operator(&self) -> bool {
+        matches!(
+            self,
+            Self::BadOffset(_)
+                | Self::NotAllowed
+                | Self::Crowded(_)
+                | Self::Join(JoinError::Refused(_))
+        )
     }
 }
 
 impl Broker {
-    /// Serves slaves until the broker has stopped to take messages and they have them all.
+    /// Serves slaves until the broker has stopped and they have the end of its log.
     pub(crate) async fn feed_slaves(self: Arc<Self>, listener: std::net::TcpListener) {
         let listener = match TcpListener::from_std(listener) {
             Ok(listener) => listener,
@@ -60,13 +71,14 @@ impl Broker {
         };
         let serve = async {
             let port = listener.local_addr().map_or(0, |addr| addr.port());
-            let asker = tokio::select! {
+            let request = tokio::select! {
                 never = self.accept_slaves(&listener) => match never {},
-                asker = port::asked_for(&self, port) => asker,
+                request = port::requested_by_other_broker(&self, port) => request,
             };
+            // The other broker binds the port when `request` is closed.
             drop(listener);
-            drop(asker);
-            self.has_no_slaves(port::given_up(port));
+            drop(request);
+            self.report_no_slave_port(port::released(port));
             std::future::pending().await
         };
         tokio::select! {
@@ -76,37 +88,68 @@ impl Broker {
         }
     }
 
+    /// Removes slaves that fall behind from the in-sync set, and answers held pulls as soon as consumers may read messages that
+    /// were hidden after a restart. Ends when the broker stops.
+    pub(crate) async fn watch_slaves(self: Arc<Self>) {
+        let mut hides = self.store.hides_messages();
+        loop {
+            let max_lag = self.config.get().store.ha_max_time_slave_not_catchup;
+            tokio::select! {
+                () = self.slaves.ended.cancelled() => return,
+                () = tokio::time::sleep(Duration::from_millis((max_lag / 8).min(500))) => {}
+            }
+            self.slaves.pass(&self.config.get());
+            if std::mem::replace(&mut hides, self.store.hides_messages()) && !hides {
+                self.release_pulls();
+            }
+            let broker = self.clone();
+            // If this fails, the next round tries again.
+            let _ = blocking(move || {
+                if !hides {
+                    broker.store.log_store().forget_shown()?;
+                }
+                broker.save_in_sync_set()
+            })
+            .await;
+        }
+    }
+
     async fn accept_slaves(self: &Arc<Self>, listener: &TcpListener) -> Infallible {
+        let offers = Arc::<Offers>::default();
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
                     let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-                    self.tasks.spawn(self.clone().feed(stream, peer));
+                    self.tasks
+                        .spawn(self.clone().feed(stream, peer, offers.clone()));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a slave's connection was not accepted");
-                    tokio::time::sleep(RETRY).await;
+                    tracing::warn!(%error, "cannot accept the connection of a slave");
+                    tokio::time::sleep(ACCEPT_RETRY).await;
                 }
             }
         }
     }
 
-    async fn feed(self: Arc<Self>, stream: TcpStream, peer: SocketAddr) {
+    async fn feed(self: Arc<Self>, stream: TcpStream, peer: SocketAddr, offers: Arc<Offers>) {
         let ended = tokio::select! {
             () = self.slaves.ended.cancelled() => return,
-            ended = self.serve_slave(stream, peer) => ended,
+            ended = self.serve_slave(stream, peer, &offers) => ended,
         };
         let was_connected = self.slaves.end(peer);
         match ended {
-            Err(ended) if ended.needs_help() => {
+            // A broker that was elected takes a moment to become master. Its slaves try again.
+            Err(error) if error.needs_operator() && self.elections.is_none() => {
                 if self.slaves.tells(peer) {
-                    tracing::error!("the slave at {peer} is refused: {ended}");
+                    tracing::error!("the slave at {peer} is refused: {error}");
                 }
             }
-            Err(ended) if was_connected => tracing::warn!("the slave at {peer} is gone: {ended}"),
-            // Port scans and health checks.
-            Err(ended) => {
-                tracing::debug!("a connection from {peer} to the port for slaves: {ended}")
+            Err(error) if was_connected => {
+                tracing::warn!("the slave at {peer} is disconnected: {error}");
+            }
+            // Port scans and health checks end here.
+            Err(error) => {
+                tracing::debug!("a connection from {peer} to the port for slaves ended: {error}");
             }
             Ok(never) => match never {},
         }
@@ -116,39 +159,68 @@ impl Broker {
         &self,
         mut stream: TcpStream,
         peer: SocketAddr,
-    ) -> Result<Infallible, Ended> {
-        if let Some(access) = &self.access
-            && !access.is_white_listed(peer.ip())
-        {
-            return Err(Ended::NotAllowed);
-        }
-        stream.set_nodelay(true)?;
-        let (mut reading, writing) = stream.split();
+        offers: &Offers,
+    ) -> Result<Infallible, FeedError> {
+        stream.set_nodelay(true).map_err(ConnectionError::from)?;
+        let (mut reading, mut writing) = stream.split();
         let mut offsets = Offsets::default();
-        let at = loop {
-            let asked = self.next_offset(&mut reading, &mut offsets).await?;
-            let log = self.log_now(peer);
-            if let Some(at) = plain::begin(asked, log)? {
-                if !self.slaves.begin(peer, asked, at, MOST_SLAVES) {
-                    return Err(Ended::TooMany);
+        let requested = self.next_offset(&mut reading, &mut offsets).await?;
+        // A mini-MQ slave begins with the offset −1, and continues with frames.
+        let mut frames = (requested == -1).then(FrameReader::default);
+        let at = match &mut frames {
+            Some(frames) => {
+                let connection = (&mut reading, &mut writing);
+                match self.admit(peer, connection, frames).await {
+                    Err(restores @ JoinError::MasterRestores) => {
+                        if let Err(error) = self.restore(stream, offers).await {
+                            tracing::error!(
+                                "cannot copy the end of the log back from a slave after a power cut: {error}. Trying again; with \
+                                 minInSyncReplicas=1 this master goes on without these messages"
+                            );
+                        }
+                        return Err(restores.into());
+                    }
+                    admitted => admitted?,
                 }
-                let behind = log.end - at;
-                tracing::info!("the slave at {peer} copies the log from {at} on, {behind} bytes");
-                break at;
+            }
+            None => {
+                if let Some(access) = &self.access
+                    && !access.is_white_listed(peer.ip())
+                {
+                    return Err(FeedError::NotAllowed);
+                }
+                let at = plain::start_offset(requested, self.log_state(peer))?;
+                self.slaves.begin(peer, None, requested, at)?;
+                at
             }
         };
+        let behind = self.store.log().max_offset().get() - at;
+        tracing::info!("the slave at {peer} copies the log from {at} on, {behind} bytes");
+        let framed = frames.is_some();
         let acknowledged = async {
             loop {
-                let end = self.next_offset(&mut reading, &mut offsets).await?;
-                if !self.slaves.acknowledged(peer, end) {
-                    return Err(Ended::Claims(end));
+                let (end, time) = match &mut frames {
+                    Some(frames) => match frames.next(&mut reading, self.receive_limit()).await? {
+                        Frame::Ack { end, time } => (end, time),
+                        _ => return Err(ConnectionError::Unexpected("an acknowledgement").into()),
+                    },
+                    None => (self.next_offset(&mut reading, &mut offsets).await?, 0),
+                };
+                if !self.slaves.acknowledged(peer, end, time) {
+                    return Err(FeedError::FalseAck(end));
                 }
             }
         };
         tokio::select! {
             ended = acknowledged => ended,
-            ended = self.send_log(writing, peer, at) => ended,
+            ended = self.send_log(writing, peer, at, framed) => ended,
         }
+    }
+
+    /// A slave that sends nothing for this long is disconnected.
+    fn receive_limit(&self) -> Duration {
+        let limit = self.config.get().store.ha_housekeeping_interval;
+        Duration::from_millis(limit.max(1) as u64)
     }
 
     /// The next offset that a slave sends.
@@ -156,26 +228,20 @@ impl Broker {
         &self,
         reading: &mut ReadHalf<'_>,
         offsets: &mut Offsets,
-    ) -> Result<i64, Ended> {
-        let mut buffer = [0; 1024];
+    ) -> Result<i64, ConnectionError> {
+        let mut received = BytesMut::new();
         loop {
-            let limit = self.config.get().store.ha_housekeeping_interval;
-            let limit = Duration::from_millis(limit.max(1) as u64);
-            let read = tokio::time::timeout(limit, reading.read(&mut buffer));
-            let len = read.await.map_err(|_| Ended::Silent(limit))??;
-            if len == 0 {
-                return Err(Ended::ByPeer);
-            }
-            if let Some(offset) = offsets.newest(buffer.get(..len).unwrap_or_default()) {
+            exchange::read(reading, &mut received, self.receive_limit()).await?;
+            if let Some(offset) = offsets.newest(&received.split()) {
                 return Ok(offset);
             }
         }
     }
 
-    fn log_now(&self, peer: SocketAddr) -> LogNow {
+    fn log_state(&self, peer: SocketAddr) -> LogState {
         let log = self.store.log();
         let end = log.max_offset();
-        LogNow {
+        LogState {
             first: log.min_offset().get().max(0),
             last_file: log.next_file_start(end).get() - log.file_size(),
             end: end.get(),
@@ -184,48 +250,96 @@ impl Broker {
         }
     }
 
-    /// Writes the log from `at` on, and signs of life while there is nothing to write.
+    /// Sends the log from `at` on, and heartbeats while it does not grow.
     async fn send_log(
         &self,
         mut writing: WriteHalf<'_>,
         peer: SocketAddr,
         mut at: i64,
-    ) -> Result<Infallible, Ended> {
+        framed: bool,
+    ) -> Result<Infallible, FeedError> {
         let log = self.store.log();
-        let mut last = Instant::now();
-        let mut behind = true;
+        // The confirmed offset that the slave knows.
+        let mut confirmed = i64::MAX;
+        if framed {
+            // The slave acknowledges this heartbeat. Without it, a slave that lacks nothing would join the in-sync set only
+            // after the next message.
+            confirmed = self.write(&mut writing, at, Bytes::new(), framed).await?;
+        }
+        let mut last_write = Instant::now();
+        let mut is_catching_up = true;
         loop {
-            let keys = self.config.get();
-            let pause = Duration::from_millis(keys.store.ha_send_heartbeat_interval.max(1) as u64);
-            let block = usize::try_from(keys.store.ha_transfer_batch_size).unwrap_or(0);
-            let block = block.clamp(1024, plain::LONGEST_BLOCK);
-            drop(keys);
             if log.max_offset().get() > at {
-                let Some(bytes) = read_log(log, at, STRETCH).await? else {
-                    let first = log.min_offset().get();
-                    return Err(Unfit::Deleted { asked: at, first }.into());
+                let Some(bytes) = read_log(log, at, CHUNK_LEN).await? else {
+                    let (requested, first) = (at, log.min_offset().get());
+                    return Err(BadOffset::Deleted { requested, first }.into());
                 };
                 let end = at + bytes.len() as i64;
-                // Before it is written: the acknowledgement must not be quicker.
+                // Noted before the write, since the acknowledgement may arrive before the write returns.
                 self.slaves.sends(peer, end);
-                write_blocks(&mut writing, at, &bytes, block).await?;
-                (at, last) = (end, Instant::now());
+                confirmed = self.write(&mut writing, at, bytes, framed).await?;
+                (at, last_write) = (end, Instant::now());
                 continue;
             }
-            if std::mem::take(&mut behind) {
+            if std::mem::take(&mut is_catching_up) {
                 tracing::info!("the slave at {peer} was sent the whole log, up to {at}");
             }
-            if last.elapsed() >= pause {
-                writing.write_all(&plain::head(at, 0)).await?;
-                last = Instant::now();
+            let interval = self.heartbeat_interval(framed, confirmed >= at);
+            if last_write.elapsed() >= interval {
+                confirmed = self.write(&mut writing, at, Bytes::new(), framed).await?;
+                last_write = Instant::now();
             }
-            let _ = tokio::time::timeout_at((last + pause).into(), grown(log, at)).await;
+            let wait = tokio::time::timeout_at((last_write + interval).into(), growth(log, at));
+            tokio::select! {
+                _ = wait => {}
+                () = self.slaves.steps_down.cancelled(), if framed => {
+                    send(&mut writing, &Frame::StepDown).await.map_err(ConnectionError::from)?;
+                    return std::future::pending().await;
+                }
+            }
         }
+    }
+
+    /// Interval of heartbeats while the log does not grow. A mini-MQ slave (`framed`) acknowledges each heartbeat, which keeps
+    /// it in the in-sync set, and learns the confirmed offset from it.
+    fn heartbeat_interval(&self, framed: bool, all_confirmed: bool) -> Duration {
+        let keys = self.config.get();
+        let interval = Duration::from_millis(keys.store.ha_send_heartbeat_interval.max(1) as u64);
+        let max_lag = Duration::from_millis(keys.store.ha_max_time_slave_not_catchup);
+        match (framed, all_confirmed) {
+            (false, _) => interval,
+            (true, true) => interval.min(max_lag / 4),
+            (true, false) => CONFIRM_INTERVAL,
+        }
+    }
+
+    /// Sends the bytes of the log at offset `at`; without bytes, a heartbeat. Returns the confirmed offset that was sent along.
+    async fn write(
+        &self,
+        writing: &mut WriteHalf<'_>,
+        at: i64,
+        bytes: Bytes,
+        framed: bool,
+    ) -> Result<i64, ConnectionError> {
+        if !framed {
+            let most = usize::try_from(self.config.get().store.ha_transfer_batch_size).unwrap_or(0);
+            write_blocks(writing, at, &bytes, most.clamp(1024, plain::LONGEST_BLOCK)).await?;
+            return Ok(i64::MAX);
+        }
+        let confirmed = self.slaves.limit().unwrap_or(i64::MAX);
+        let data = Data {
+            at,
+            confirmed,
+            time: boot_time().as_millis() as i64,
+            bytes,
+        };
+        send(writing, &Frame::Data(data)).await?;
+        Ok(confirmed)
     }
 }
 
-/// Returns when the log has bytes behind `at`.
-async fn grown(log: &CommitLog, at: i64) {
+/// Returns when the log is longer than `at`.
+async fn growth(log: &CommitLog, at: i64) {
     let is_longer = || log.max_offset().get() > at;
     std::future::poll_fn(|cx| match log.extended().poll(cx.waker(), is_longer) {
         true => std::task::Poll::Ready(()),
@@ -234,15 +348,18 @@ async fn grown(log: &CommitLog, at: i64) {
     .await
 }
 
-/// Writes bytes that lie at `at` in blocks of `most` bytes.
+/// Writes the bytes of the log at offset `at` in blocks of at most `most` bytes; without bytes, one empty block.
 async fn write_blocks(
     writing: &mut WriteHalf<'_>,
     at: i64,
     bytes: &[u8],
     most: usize,
 ) -> io::Result<()> {
-    let places = (at..).step_by(most);
-    let heads: Vec<_> = places
+    if bytes.is_empty() {
+        return writing.write_all(&plain::head(at, 0)).await;
+    }
+    let offsets = (at..).step_by(most);
+    let heads: Vec<_> = offsets
         .zip(bytes.chunks(most))
         .map(|(at, block)| plain::head(at, block.len()))
         .collect();
@@ -250,12 +367,5 @@ async fn write_blocks(
     let mut slices: Vec<_> = blocks
         .flat_map(|(head, block)| [IoSlice::new(head), IoSlice::new(block)])
         .collect();
-    let mut rest = slices.as_mut_slice();
-    while !rest.is_empty() {
-        match writing.write_vectored(rest).await? {
-            0 => return Err(io::ErrorKind::WriteZero.into()),
-            written => IoSlice::advance_slices(&mut rest, written),
-        }
-    }
-    Ok(())
+    write_all(writing, &mut slices).await
 }

@@ -1,7 +1,9 @@
-//! A slave copies the log of its master (`HAClient` of RocketMQ 4.9.8).
+//! A slave copies the log of its master (`HAClient` of RocketMQ 4.9.8): it connects, retries, and cuts its log where that
+//! differs from the master's.
 //!
-//! Before it appends, it asks for some of what it has and compares: after a crash a master may have written other messages
-//! where its slave has those that were lost.
+//! The logs differ when a master lost its last messages in a crash, and then wrote new ones at their offsets. A mini-MQ slave
+//! finds that place by comparing the epochs of both logs. A RocketMQ master has no epochs; so before a slave appends anything, it
+//! also requests the end of what it already has, and compares the bytes.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -16,17 +18,24 @@ use tokio::net::TcpStream;
 
 use crate::broker::Broker;
 
-use super::copy::{Copy, Ended, TIMEOUT};
+use super::copy::{CopyError, LogCopy, TIMEOUT};
+use super::exchange::ConnectionError;
+use super::join::JoinError;
 use super::master::Places;
-use super::range::{self, Apart, Range};
+use super::range::{self, CopyStart, LogMismatch, Range};
 
-/// Pause before the master is asked again.
+/// Pause before the slave connects again.
 const RETRY: Duration = Duration::from_secs(1);
-/// While nothing is copied, name servers are asked so often where the master is.
-const ASK_EVERY: Duration = Duration::from_secs(5);
+/// The same where name servers elect the master: sends wait for slaves that are in sync.
+const RETRY_ELECTED: Duration = Duration::from_millis(200);
+/// Errors that end in this time are not logged where name servers elect the master.
+const ELECTION: Duration = Duration::from_secs(3);
+/// While nothing is copied, the slave asks the name servers at this interval where the master is.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Has the next start end the log before the record that holds the byte at `at`, if not much is lost by that.
-fn cut(store: &Store, at: i64) -> Result<(), Ended> {
+/// Marks the log to be cut at the next start, before the record that contains the byte at `at`. Refuses to remove more than
+/// `most` bytes.
+fn cut_at_next_start(store: &Store, at: i64, most: i64) -> Result<(), CopyError> {
     let log = store.log();
     let mut scanner = LogScanner::over(log.clone(), at - at.rem_euclid(log.file_size()));
     loop {
@@ -39,21 +48,21 @@ fn cut(store: &Store, at: i64) -> Result<(), Ended> {
     }
     let point = scanner.position().min(at);
     let len = log.max_offset().get() - point;
-    if point <= log.min_offset().get() || len > log.file_size() {
-        return Err(Apart::Stranger { at: point, len }.into());
+    if point <= log.min_offset().get() || len > most {
+        return Err(LogMismatch::TooMuch { at: point, len }.into());
     }
     let kept = store.log_store().cut(PhysicalOffset(point))?;
     let kept = kept.unwrap_or_default();
     tracing::warn!(
-        "from offset {point} on the master has other messages than this slave: it lost those. They are kept in {}, and the \
-         slave starts again without them",
+        "the master lost the messages that this slave has from offset {point} on. The slave keeps them in {}, removes them \
+         from its log and restarts",
         kept.display()
     );
     Ok(())
 }
 
 impl Broker {
-    /// Begins to copy the master's log and tables.
+    /// Starts the tasks that copy the master's log and tables.
     pub(crate) fn start_following(self: &Arc<Self>) {
         let copying = &self.master.copying;
         self.tasks
@@ -62,49 +71,55 @@ impl Broker {
             .spawn(copying.track_future(self.clone().copy_tables()));
     }
 
-    /// Copies the log of the master until the broker stops or becomes master itself.
+    /// Copies the log of the master until the broker stops or becomes master.
     async fn follow_master(self: Arc<Self>) {
         let mut follower = Follower {
             broker: &self,
             compared: range::COMPARED,
-            asked: None,
+            last_lookup: None,
+            failing: (Instant::now(), false),
         };
         tokio::select! {
-            () = self.follows_no_more() => {}
+            () = self.stops_following() => {}
             never = follower.run() => match never {},
         }
     }
 
-    /// Returns when this broker stops, or is a slave no more.
-    pub(super) async fn follows_no_more(&self) {
+    /// Returns when this broker stops or becomes master.
+    pub(super) async fn stops_following(&self) {
         tokio::select! {
             () = self.stopping.cancelled() => {}
             () = self.master.left.cancelled() => {}
         }
     }
 
-    /// Where the master is. Waits until a name server knows.
+    /// The addresses of the master. Waits until a name server knows them.
     pub(super) async fn master_places(&self) -> Places {
         let mut known = self.master.watch();
+        // A master that starts together with its slave registers a moment later.
+        let mut interval = RETRY / 2;
         loop {
-            let found = tokio::time::timeout(ASK_EVERY, known.wait_for(Option::is_some)).await;
+            let found = tokio::time::timeout(interval, known.wait_for(Option::is_some)).await;
             if let Ok(Ok(places)) = found
                 && let Some(places) = places.clone()
             {
                 return places;
             }
-            // A registration asks.
+            // The answer to a registration contains the master's addresses.
             self.registration.changed();
+            interval = LOOKUP_INTERVAL.min(interval * 2);
         }
     }
 }
 
 struct Follower<'b> {
     broker: &'b Broker,
-    /// How much of what both have is compared.
+    /// How many bytes that both logs have are compared.
     compared: i64,
-    /// When name servers were asked last.
-    asked: Option<Instant>,
+    /// When the name servers were last asked for the master.
+    last_lookup: Option<Instant>,
+    /// Since when copying fails with the present error, and whether that was logged.
+    failing: (Instant, bool),
 }
 
 impl Follower<'_> {
@@ -112,108 +127,161 @@ impl Follower<'_> {
         loop {
             let master = self.broker.master_places().await;
             let Err(ended) = self.follow(&master).await;
+            let compared_all = self.compared >= self.broker.store.log().max_offset().get();
             let ended = match ended {
-                Ended::Apart(Apart::LookFurther(from)) => {
+                // The master has deleted what lies before.
+                CopyError::Mismatch(LogMismatch::CompareMore(_)) if compared_all => {
+                    CopyError::Mismatch(LogMismatch::Unrelated)
+                }
+                CopyError::Mismatch(LogMismatch::CompareMore(from)) => {
                     tracing::info!(
-                        "the master has something else at {from}: looking where that begins"
+                        "the master's log differs at offset {from}: comparing from an earlier offset on"
                     );
                     self.compared = self.compared.saturating_mul(16);
                     continue;
                 }
-                Ended::Apart(apart) => match self.come_together(apart).await {
+                CopyError::Mismatch(mismatch) => match self.cut_log(mismatch).await {
                     Ok(()) => return std::future::pending().await,
                     Err(ended) => ended,
                 },
                 ended => ended,
             };
-            let trouble = format!(
-                "the log of the master at {} is not copied: {ended}",
-                master.log
-            );
-            // What stays the same is told once.
-            if self.broker.master.trouble().as_ref() != Some(&trouble) {
-                if ended.needs_help() {
-                    tracing::error!("{trouble}");
-                } else {
-                    tracing::warn!("{trouble}");
-                }
-                self.broker.master.set_trouble(Some(trouble));
+            if let (CopyError::SteppedDown, Some(elections)) = (&ended, &self.broker.elections) {
+                elections.release();
             }
-            if self.asked.is_none_or(|asked| asked.elapsed() >= ASK_EVERY) {
-                self.asked = Some(Instant::now());
+            let trouble = format!("cannot copy the master at {}: {ended}", master.log);
+            self.tell(trouble, ended.needs_operator());
+            if self
+                .last_lookup
+                .is_none_or(|last| last.elapsed() >= LOOKUP_INTERVAL)
+            {
+                self.last_lookup = Some(Instant::now());
                 self.broker.registration.changed();
             }
-            tokio::time::sleep(RETRY).await;
+            // Soon after an election, it is worth trying often.
+            let is_new = self.failing.0.elapsed() < ELECTION;
+            let pause = match self.broker.elections.is_some() && is_new {
+                true => RETRY_ELECTED,
+                false => RETRY,
+            };
+            tokio::time::sleep(pause).await;
         }
     }
 
-    async fn follow(&mut self, master: &Places) -> Result<Infallible, Ended> {
-        if master.log == self.broker.identity.ha_address {
-            return Err(Ended::Itself);
+    /// Logs why copying fails, once for each error.
+    fn tell(&mut self, trouble: String, needs_operator: bool) {
+        if self.broker.master.trouble().as_ref() != Some(&trouble) {
+            self.broker.master.set_trouble(Some(trouble.clone()));
+            self.failing = (Instant::now(), false);
         }
-        let theirs = self.range_of(&master.clients).await?;
-        self.broker.master.progress.master_ends_at(theirs.end);
+        let (since, logged) = self.failing;
+        // A broker that was elected takes a moment to become master.
+        if logged || self.broker.elections.is_some() && since.elapsed() < ELECTION {
+            return;
+        }
+        self.failing.1 = true;
+        if needs_operator {
+            tracing::error!("{trouble}");
+        } else {
+            tracing::warn!("{trouble}");
+        }
+    }
+
+    async fn follow(&mut self, master: &Places) -> Result<Infallible, CopyError> {
+        if master.log == self.broker.identity.ha_address {
+            return Err(CopyError::OwnAddress);
+        }
+        let connecting = tokio::time::timeout(TIMEOUT, TcpStream::connect(&master.log));
+        let stream = connecting.await.map_err(|_| CopyError::ConnectTimeout)?;
+        let mut stream = stream.map_err(ConnectionError::from)?;
+        stream.set_nodelay(true).map_err(ConnectionError::from)?;
+        let joined = self.broker.join(&mut stream).await;
+        if matches!(joined, Err(JoinError::MasterRestores)) {
+            self.broker.offer_log(&mut stream).await?;
+        }
+        let master_log = joined?;
         let log = self.broker.store.log();
         let own = Range {
             first: log.min_offset().get().max(0),
             end: log.max_offset().get(),
         };
-        let from = range::ask_from(own, theirs, self.compared)?;
-        let connecting = tokio::time::timeout(TIMEOUT, TcpStream::connect(&master.log));
-        let stream = connecting.await.map_err(|_| Ended::NoConnection)??;
-        stream.set_nodelay(true)?;
+        let (start, master_end) = match &master_log {
+            Some(master_log) => {
+                let part = self.broker.store.log_store().epochs();
+                let epochs = part.map_or_else(Vec::new, |part| part.epochs);
+                let start = CopyStart::by_epochs(own, &epochs, master_log, self.compared);
+                if own.is_empty() || range::share_an_epoch(&epochs, master_log) {
+                    self.broker.role.belongs_to(&self.broker.identity.name);
+                }
+                (start, master_log.end)
+            }
+            None => {
+                let theirs = self.range_of(&master.clients).await?;
+                (CopyStart::by_range(own, theirs, self.compared), theirs.end)
+            }
+        };
+        self.broker.master.progress.master_ends_at(master_end);
+        let start = start?;
         tracing::info!(
-            "copying the log of the master at {}: it goes up to {}, the copy up to {}",
+            "copying the master at {}: its log ends at {master_end}, this slave's at {}",
             master.log,
-            theirs.end,
             own.end
         );
-        let mut copy = Copy::new(self.broker, own, theirs.end, from, self.compared);
-        let Err(ended) = copy.run(stream).await;
+        let mut copy = LogCopy::new(self.broker, start, master_end, master_log);
+        let mut known = self.broker.master.watch();
+        let other_master = known.wait_for(|now| now.as_ref() != Some(master));
+        let ended = tokio::select! {
+            Err(ended) = copy.run(stream) => ended,
+            _ = other_master, if self.broker.elections.is_some() => CopyError::OtherMaster,
+        };
         if copy.is_compared() {
             self.compared = range::COMPARED;
-        } else if matches!(ended, Ended::Closed) {
-            // A master that has started since may know only older parts of this log.
+        } else if matches!(ended, CopyError::Closed) {
+            // The master may have refused an offset after the end that its log had when it started. It may accept an earlier one.
             self.compared = self.compared.saturating_mul(16);
         }
         Err(ended)
     }
 
-    /// Has the log here end where it differs from the master's, at the next start, and asks for that start.
-    async fn come_together(&self, apart: Apart) -> Result<(), Ended> {
+    /// Removes from the slave's log what the master's does not have, which takes a restart of the broker. Starts that restart.
+    async fn cut_log(&self, mismatch: LogMismatch) -> Result<(), CopyError> {
         let store = self.broker.store.clone();
-        let coming = self.broker.master.copying.spawn_blocking(move || match apart {
-            Apart::Differs(at) => cut(&store, at),
-            Apart::Deleted { first, end } => {
+        let cutting = self.broker.master.copying.spawn_blocking(move || match mismatch {
+            LogMismatch::Differs(at) => cut_at_next_start(&store, at, store.log().file_size()),
+            LogMismatch::Lost(at) => cut_at_next_start(&store, at, i64::MAX),
+            LogMismatch::Deleted { first, end } => {
                 tracing::warn!(
-                    "the slave was away for longer than its master keeps messages (the log here ends at {end}, there it begins \
-                     at {first}): it begins anew"
+                    "the slave was away for longer than its master keeps messages (the slave's log ends at {end}, the master's begins \
+                     at {first}): it deletes its log and copies the master's from the beginning"
                 );
                 Ok(store.log_store().begin_anew()?)
             }
-            apart => Err(apart.into()),
+            mismatch => Err(mismatch.into()),
         });
-        coming.await.unwrap_or(Err(Ended::Closed))?;
+        cutting.await.unwrap_or(Err(CopyError::Closed))?;
         self.broker.start_again.cancel();
         Ok(())
     }
 
-    /// Where a broker's log begins and ends.
-    async fn range_of(&self, clients: &str) -> Result<Range, Ended> {
+    /// Asks a broker where its log begins and ends.
+    async fn range_of(&self, clients: &str) -> Result<Range, CopyError> {
         let request = Command::request(request::GET_BROKER_RUNTIME_INFO);
         let answer = self.broker.client.call(clients, request, TIMEOUT).await;
-        let answer = answer.map_err(|error| Ended::NoAnswer(format!("{clients}: {error}")))?;
+        let answer =
+            answer.map_err(|error| CopyError::NoLogRange(format!("{clients}: {error}")))?;
         let table = KvTable::from_json(&answer.body).unwrap_or_default().table;
         let number = |key: &str| table.get(key)?.parse::<i64>().ok();
         match number("commitLogMinOffset").zip(number("commitLogMaxOffset")) {
-            // Without any file a log begins at -1.
+            // A log without any file reports -1.
             Some((first, end)) => Ok(Range {
                 first: first.max(0),
                 end,
             }),
             None => {
                 let (code, remark) = (answer.code, answer.remark());
-                Err(Ended::NoAnswer(format!("{clients}: code {code} {remark}")))
+                Err(CopyError::NoLogRange(format!(
+                    "{clients}: code {code} {remark}"
+                )))
             }
         }
     }

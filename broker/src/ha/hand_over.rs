@@ -13,9 +13,9 @@ use crate::request::{Refusal, RequestContext, success};
 
 use super::elect::CATCH_UP;
 use super::master::Places;
-use super::role::Given;
+use super::role::AssignedRole;
 
-/// For so long no messages are taken before a slave has to take over.
+/// How long sends stay paused while the master waits for a slave to take over.
 const PAUSE: Duration = Duration::from_secs(CATCH_UP.as_secs() * 2);
 
 /// Code 31024.
@@ -41,7 +41,7 @@ pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) {
 }
 
 impl Broker {
-    /// Does a step of the change. Gives the end of the log, and whether this broker has to start again as a slave.
+    /// Runs one step of the handover. Returns the end of the log, and whether this broker must restart as a slave.
     async fn change_for(
         self: &Arc<Self>,
         header: &HandOverRequest<'_>,
@@ -52,10 +52,13 @@ impl Broker {
                 self.identity.name, header.broker_name
             )));
         }
+        if let Some(elections) = &self.elections {
+            return self.is_replaced(elections, header);
+        }
         let _one_at_a_time = self.role.changing.lock().await;
         let log_store = self.store.log_store();
         if self.config.get().is_slave() {
-            // It has become one already, and the answer was lost.
+            // This broker has already stepped down, and its answer was lost.
             return Ok((log_store.settled_end().get(), false));
         }
         match header.step {
@@ -75,7 +78,7 @@ impl Broker {
             "follow"
                 if self
                     .role
-                    .given()
+                    .assigned()
                     .is_some_and(|own| own.elected >= header.elected) =>
             {
                 return Err(Refusal::error("it was elected later"));
@@ -87,7 +90,7 @@ impl Broker {
                 )));
             }
         }
-        let given = Given {
+        let assigned = AssignedRole {
             elected: header.elected,
             role: BrokerRole::Slave,
             id: header.broker_id,
@@ -98,7 +101,7 @@ impl Broker {
             replaced: None,
         };
         self.shut_for(header.master_addr);
-        if let Err(error) = self.role.give(given, &self.config) {
+        if let Err(error) = self.role.assign(assigned, &self.config) {
             self.resume();
             return Err(Refusal::error(error.to_string()));
         }
@@ -109,7 +112,7 @@ impl Broker {
         Ok((log_store.settled_end().get(), true))
     }
 
-    /// Takes no messages for now.
+    /// Pauses sends.
     fn pause(self: &Arc<Self>, new_master: &str) {
         let until = Instant::now() + PAUSE;
         *self.role.paused.lock() = Some(until);
@@ -135,7 +138,7 @@ impl Broker {
         self.store.log_store().gate().set_slave(None);
     }
 
-    /// Producers get an answer after which they try again.
+    /// Refuses sends with a code that makes producers retry.
     pub(super) fn shut_for(&self, new_master: &str) {
         self.store.log_store().gate().set_slave(Some(Shut {
             path: self.config.get().store.store_path_root_dir.clone(),

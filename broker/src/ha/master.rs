@@ -1,17 +1,17 @@
-//! Where a slave's master is.
+//! The addresses and state of a slave's master.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use minimq_protocol::Command;
 use minimq_protocol::header::RegisterBrokerResponse;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::config::BrokerRole;
-
 use super::status::Progress;
+
+/// Why a slave without the address of a master copies nothing.
+pub(super) const NO_MASTER: &str = "no name server has told this slave where its master is";
 
 /// Addresses of a master.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,22 +30,21 @@ pub struct Master {
     places: watch::Sender<Option<Places>>,
     /// Held while the log grows: no message arrives while queues are deleted.
     pub(super) growing: tokio::sync::Mutex<()>,
-    /// Where a record came damaged last.
+    /// Offset of the last record that arrived damaged.
     damaged: AtomicI64,
-    trouble: Mutex<Option<String>>,
+    /// `Ok`: the slave is connected, and its log is the beginning of the master's. `None`: its first attempt is running.
+    connection: watch::Sender<Option<Result<(), String>>>,
     pub(super) progress: Progress,
-    /// How it answers sends, once it has told.
-    role: Mutex<Option<BrokerRole>>,
     /// Fires when this broker becomes master itself.
     pub(super) left: CancellationToken,
-    /// All that copies from it.
+    /// The tasks that copy from the master.
     pub(super) copying: TaskTracker,
 }
 
 impl Master {
-    /// With the address that is configured, if one is.
+    /// `set` is the configured `haMasterAddress`, if any.
     pub(crate) fn new(set: Option<String>) -> Self {
-        // Until a name server says better, its clients use the port below, as the broker's defaults are.
+        // Until a name server reports the client port, assume that it is one below the replication port.
         let places = set.as_ref().and_then(|log| {
             let (host, port) = log.rsplit_once(':')?;
             let port = port.parse::<u16>().ok()?.checked_sub(1)?;
@@ -57,15 +56,14 @@ impl Master {
             places: watch::Sender::new(places),
             growing: tokio::sync::Mutex::default(),
             damaged: AtomicI64::new(-1),
-            trouble: Mutex::default(),
+            connection: watch::Sender::new(None),
             progress: Progress::default(),
-            role: Mutex::default(),
             left: CancellationToken::new(),
             copying: TaskTracker::new(),
         }
     }
 
-    /// With addresses that were given by command.
+    /// Uses the addresses from `mqadmin electMaster`.
     pub(super) fn at(places: Places) -> Self {
         Self {
             places: watch::Sender::new(Some(places)),
@@ -73,7 +71,18 @@ impl Master {
         }
     }
 
-    /// Takes over what a name server answers to a registration: where the master is, if it knows one.
+    /// Sets the addresses of the elected master. Returns whether they changed.
+    pub(super) fn is_at(&self, elected: &Places) -> bool {
+        self.places.send_if_modified(|places| {
+            let is_new = places.as_ref() != Some(elected);
+            if is_new {
+                *places = Some(elected.clone());
+            }
+            is_new
+        })
+    }
+
+    /// Reads the master's addresses from a name server's answer to a registration.
     pub(crate) fn heard(&self, answer: &Command) {
         let Ok(header) = answer.header::<RegisterBrokerResponse<'_>>() else {
             return;
@@ -93,35 +102,34 @@ impl Master {
         });
     }
 
-    /// A record came damaged. Gives whether it did the last time too: then the master has it so.
+    /// Notes a damaged record. Returns whether it also arrived damaged last time, which means the master's copy is
+    /// damaged.
     pub(super) fn has_damaged(&self, at: i64) -> bool {
         self.damaged.swap(at, Ordering::Relaxed) == at
     }
 
     /// Why the log is not copied, if it is not.
     pub fn trouble(&self) -> Option<String> {
-        self.trouble.lock().clone()
+        self.connection.borrow().clone()?.err()
     }
 
     pub(super) fn set_trouble(&self, trouble: Option<String>) {
-        *self.trouble.lock() = trouble;
+        self.connection
+            .send_replace(Some(trouble.map_or(Ok(()), Err)));
     }
 
-    /// Told whenever something new is known.
+    /// Returns when the slave has compared its log with the master's, and copies it.
+    pub(super) async fn logs_match(&self) {
+        let mut known = self.connection.subscribe();
+        let _ = known.wait_for(|state| *state == Some(Ok(()))).await;
+    }
+
+    /// Subscribes to changes of the addresses.
     pub(super) fn watch(&self) -> watch::Receiver<Option<Places>> {
         self.places.subscribe()
     }
 
-    /// How it answers sends, if it has told.
-    pub(super) fn role(&self) -> Option<BrokerRole> {
-        *self.role.lock()
-    }
-
-    pub(super) fn set_role(&self, role: BrokerRole) {
-        *self.role.lock() = Some(role);
-    }
-
-    /// The last that is known.
+    /// The last known addresses.
     pub fn places(&self) -> Option<Places> {
         self.places.borrow().clone()
     }
@@ -145,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_is_where_it_is_set_to_be_or_where_name_servers_say() {
+    fn the_masters_address_comes_from_the_configuration_or_the_name_servers() {
         let told = Master::new(None);
         assert_eq!(told.places(), None);
         told.heard(&Command::response_to(&Command::request(103), 0));

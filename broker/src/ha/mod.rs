@@ -3,28 +3,43 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | `plain` | the protocol of 4.9.8, as pure functions |
-//! | `slaves` | who copies this broker, and the sends that wait for them |
-//! | `port` | the port that slaves copy the log from |
-//! | `feed` | what they are sent there |
-//! | `master` | where a slave's master is |
-//! | `range` | where a slave begins, and whether its log is its master's |
-//! | `follow`, `copy` | how it copies the log |
-//! | `tables` | how it copies topics, groups and offsets |
-//! | `status` | how far the copies are |
-//! | `role` | whether this broker is master or slave, if a command has changed it |
-//! | `elect`, `hand_over` | how a slave becomes master, and a master a slave |
+//! | `plain` | the replication protocol of RocketMQ 4.9.8, as pure functions |
+//! | `frame` | the replication protocol between mini-MQ brokers, as pure functions |
+//! | `exchange`, `join` | reads and writes its frames; the handshake |
+//! | `slaves` | the connected slaves, and the sends that wait for them |
+//! | `in_sync` | the in-sync set: the slaves that have every acknowledged message; pure functions |
+//! | `port` | the port from which slaves copy the log |
+//! | `feed` | sends them the log |
+//! | `master` | a slave's master: its addresses and state |
+//! | `range` | decides from which offset a slave copies, and whether both logs match |
+//! | `follow`, `copy` | a slave copies the log: retries and restarts; one connection |
+//! | `restore` | a master gets back from a slave what a power cut has removed |
+//! | `tables` | a slave copies topics, groups and offsets |
+//! | `status` | the state of replication for operators |
+//! | `role` | keeps whether this broker is master or slave after a command has changed it |
+//! | `elections` | the role of a broker whose set elects its master |
+//! | `elect`, `hand_over` | a slave becomes master; a master becomes slave |
 
 mod copy;
 mod elect;
+mod elections;
+mod exchange;
 mod feed;
 mod follow;
+mod frame;
 mod hand_over;
+mod in_sync;
+mod join;
 mod master;
 mod plain;
 pub(crate) mod port;
 mod range;
+mod restore;
 mod role;
+#[cfg(test)]
+mod simulated_elections;
+#[cfg(test)]
+mod simulation;
 mod slaves;
 mod status;
 mod tables;
@@ -35,13 +50,25 @@ use bytes::Bytes;
 use minimq_store::{CommitLog, LogRead, PhysicalOffset, StoreError};
 
 pub(crate) use elect::elect_master;
+pub(crate) use elections::Elections;
 pub(crate) use hand_over::hand_over;
 pub use master::{Master, Places};
 pub(crate) use role::Role;
 pub use slaves::{Slave, Slaves};
 pub use status::get as status;
 
-/// The next bytes of the log, at most so many, out of one file; `None`: they are deleted.
+/// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
+const CHUNK_LEN: i64 = 256 << 10;
+
+/// Runs work that waits for the disk on a thread for blocking work.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    let working = tokio::task::spawn_blocking(work);
+    working.await.unwrap_or(Err(StoreError::Closed))
+}
+
+/// Reads at most `most` bytes of the log from offset `at` on, all from one file; `None`: they are deleted.
 async fn read_log(log: &Arc<CommitLog>, at: i64, most: i64) -> Result<Option<Bytes>, StoreError> {
     let from = PhysicalOffset(at);
     let end = log.max_offset().min(log.next_file_start(from));
@@ -49,8 +76,7 @@ async fn read_log(log: &Arc<CommitLog>, at: i64, most: i64) -> Result<Option<Byt
     let read = match log.read(from, len, false)? {
         LogRead::WouldWait => {
             let log = log.clone();
-            let reading = tokio::task::spawn_blocking(move || log.read(from, len, true));
-            reading.await.unwrap_or(Ok(LogRead::Absent))?
+            blocking(move || log.read(from, len, true)).await?
         }
         read => read,
     };

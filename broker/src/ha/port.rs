@@ -1,7 +1,8 @@
-//! The port that slaves copy the log from: the one above `listenPort`, as in RocketMQ 4.9.8.
+//! The port from which slaves copy the log: `listenPort` + 1, as in RocketMQ 4.9.8.
 //!
-//! A broker serves its clients without that port too: two brokers may have neighbouring ports. Which of them starts first does
-//! not matter. A port that no slave has used goes to a broker of this machine that needs it for clients.
+//! Two brokers on one machine may have neighbouring `listenPort`s: the port for slaves of one is then the port for clients of
+//! the other. The broker that needs it for clients gets it, whichever starts first: it asks the other broker over a Unix socket
+//! to release the port. That broker agrees unless a slave has used the port, and goes on serving its clients.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -15,10 +16,10 @@ use tokio::net::{UnixListener, UnixStream};
 use crate::broker::Broker;
 use crate::config::{BrokerConfig, BrokerRole};
 
-/// How long another broker may take to give its port up.
-const GIVES_UP: Duration = Duration::from_secs(1);
+/// How long another broker may take to release its port for slaves.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The port for slaves of a broker whose clients use `port`; 0: any.
+/// The port for slaves of a broker whose clients use `port`; 0: any free port.
 pub(crate) fn port_beside(keys: &BrokerConfig, port: u16) -> u16 {
     if keys.server.listen_port == 0 {
         0
@@ -27,7 +28,7 @@ pub(crate) fn port_beside(keys: &BrokerConfig, port: u16) -> u16 {
     }
 }
 
-/// Binds the port for slaves. Gives which it is, and why no slave can connect if it cannot be had.
+/// Binds the port for slaves. Returns its number, and the listener or the reason why there is none.
 pub(crate) fn listen(keys: &BrokerConfig, port: u16) -> (u16, Result<TcpListener, String>) {
     let beside = port_beside(keys, port);
     if beside == port {
@@ -41,39 +42,37 @@ pub(crate) fn listen(keys: &BrokerConfig, port: u16) -> (u16, Result<TcpListener
     });
     match bound {
         Ok((port, listener)) => (port, Ok(listener)),
-        Err(error) => (beside, Err(without(beside, &error))),
+        Err(error) => (beside, Err(no_port(beside, &error))),
     }
 }
 
-fn without(port: u16, why: &dyn std::fmt::Display) -> String {
-    format!(
-        "no slave can copy this broker: port {port}, the one above listenPort, cannot be had: {why}"
-    )
+fn no_port(port: u16, why: &dyn std::fmt::Display) -> String {
+    format!("no slave can copy this broker: port {port} (listenPort + 1) is not available: {why}")
 }
 
-/// The socket by which brokers of this machine ask for a port; it has a name, but no file.
-fn place(port: u16) -> io::Result<unix::SocketAddr> {
+/// Address of the Unix socket on which a broker takes requests to release `port`. It is abstract: no file is left behind.
+fn release_socket(port: u16) -> io::Result<unix::SocketAddr> {
     unix::SocketAddr::from_abstract_name(format!("minimq/port-for-slaves/{port}"))
 }
 
-/// Has a broker give up `addr` that keeps it for slaves, but has had none.
-pub(crate) async fn free(addr: SocketAddr) {
+/// If another mini-MQ broker holds `addr` as its port for slaves, asks it to release the port, and waits for the answer.
+pub(crate) async fn request_release(addr: SocketAddr) {
     let is_taken = TcpListener::bind(addr).is_err_and(|e| e.kind() == io::ErrorKind::AddrInUse);
     let ask = || {
-        let stream = unix::UnixStream::connect_addr(&place(addr.port())?)?;
+        let stream = unix::UnixStream::connect_addr(&release_socket(addr.port())?)?;
         stream.set_nonblocking(true)?;
         UnixStream::from_std(stream)
     };
     if is_taken && let Ok(mut stream) = ask() {
-        // It ends when the other has decided.
-        let _ = tokio::time::timeout(GIVES_UP, stream.read(&mut [0])).await;
+        // The other broker closes the connection after it has released the port, or refused to.
+        let _ = tokio::time::timeout(RELEASE_TIMEOUT, stream.read(&mut [0])).await;
     }
 }
 
-/// Returns when another broker needs this port and no slave has used it. The other waits until the stream is dropped.
-pub(super) async fn asked_for(broker: &Broker, port: u16) -> UnixStream {
+/// Returns when another broker requests this port and no slave has used it. That broker waits until the stream is dropped.
+pub(super) async fn requested_by_other_broker(broker: &Broker, port: u16) -> UnixStream {
     let listen = || {
-        let listener = unix::UnixListener::bind_addr(&place(port)?)?;
+        let listener = unix::UnixListener::bind_addr(&release_socket(port)?)?;
         listener.set_nonblocking(true)?;
         UnixListener::from_std(listener)
     };
@@ -91,19 +90,19 @@ pub(super) async fn asked_for(broker: &Broker, port: u16) -> UnixStream {
                     return stream;
                 }
             }
-            Err(_) => tokio::time::sleep(GIVES_UP).await,
+            Err(_) => tokio::time::sleep(RELEASE_TIMEOUT).await,
         }
     }
 }
 
-/// Why slaves cannot connect any more.
-pub(super) fn given_up(port: u16) -> String {
-    without(port, &"another broker of this machine needs it for clients")
+/// The reason why slaves cannot connect after another broker got the port.
+pub(super) fn released(port: u16) -> String {
+    no_port(port, &"another broker on this machine uses it for clients")
 }
 
 impl Broker {
-    /// Notes and tells why no slave can connect.
-    pub(crate) fn has_no_slaves(&self, reason: String) {
+    /// Logs why no slave can connect, and keeps the reason for `haStatus`.
+    pub(crate) fn report_no_slave_port(&self, reason: String) {
         let answers = match self.config.get().store.broker_role {
             BrokerRole::SyncMaster => ", and sends are answered with SLAVE_NOT_AVAILABLE",
             _ => "",

@@ -1,9 +1,13 @@
-//! Where a slave begins to copy, and whether its log is its master's: decisions without a connection.
+//! Decides from which offset a slave copies, and whether its log is the beginning of its master's. Pure functions.
 
-/// A slave asks first for so much of what it has, to compare.
+use minimq_store::{Epoch, MOST_EPOCHS, PhysicalOffset, common_point};
+
+use super::frame::MasterLog;
+
+/// A slave first requests this many bytes that it already has, and compares them with its own.
 pub(super) const COMPARED: i64 = 64 * 1024;
 
-/// From the first byte that is kept to the end of a log.
+/// A log, from the first byte that is not deleted to its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Range {
     pub(super) first: i64,
@@ -11,35 +15,48 @@ pub(super) struct Range {
 }
 
 impl Range {
-    fn is_empty(self) -> bool {
+    pub(super) fn is_empty(self) -> bool {
         self.end <= self.first
     }
 }
 
-/// Why a slave's log cannot go on with its master's.
+/// Why a slave's log cannot be continued with its master's. "It" is the master.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Apart {
-    #[error("it has something else at offset {0}")]
-    LookFurther(i64),
-    #[error("it has something else from offset {0} on")]
+pub(super) enum LogMismatch {
+    /// The logs may differ before this offset too: the slave has to compare more.
+    #[error("its log differs from this slave's at offset {0}")]
+    CompareMore(i64),
+    /// Both logs are equal before this offset.
+    #[error("its log differs from this slave's from offset {0} on")]
     Differs(i64),
+    /// The epochs show that the master lost the end of its log.
+    #[error("it lost its log from offset {0} on, which this slave still has")]
+    Lost(i64),
     #[error(
-        "it has other messages than this slave from offset {at} on, {len} bytes: too many to be what a crash takes. Keep this \
-         store if you need its messages, and start the slave with an empty one"
+        "its log differs from this slave's from offset {at} on. That concerns {len} bytes here, more than a crash can explain: one \
+         of both may have the store of another broker set. Check storePathRootDir of both. If the master's is right, keep this store \
+         if you need its messages, and start the slave with an empty one"
     )]
-    Stranger { at: i64, len: i64 },
-    #[error("its log begins at {first}, and the one here ends at {end}")]
+    TooMuch { at: i64, len: i64 },
+    #[error(
+        "its log has nothing in common with this slave's: one of both may have the store of another broker set. Check \
+         storePathRootDir of both. If the master's is right, keep this store if you need its messages, and start the slave with an \
+         empty one"
+    )]
+    Unrelated,
+    #[error("its log begins at {first}, after the end of this slave's log, {end}")]
     Deleted { first: i64, end: i64 },
     #[error(
-        "its log ends at {theirs}, before the one here begins ({first}): it may have lost its disk. Copy this store to it \
+        "its log ends at {theirs}, before this slave's log begins ({first}): it may have lost its disk. Copy this store to it \
          before you do anything else, or start the slave with an empty one if nobody needs these messages"
     )]
     Emptied { theirs: i64, first: i64 },
 }
 
-/// The offset to ask for: 0, whatever there is. `compared` bytes of what both have come first.
-pub(super) fn ask_from(own: Range, theirs: Range, compared: i64) -> Result<i64, Apart> {
-    // RocketMQ takes 0 for "the last file". The first byte of a log is 0 in any case, so a slave can do without it.
+/// The first offset to request, so that the slave gets `compared` bytes that both logs have; 0: the master decides.
+fn first_offset_to_request(own: Range, theirs: Range, compared: i64) -> Result<i64, LogMismatch> {
+    // A RocketMQ master answers 0 with its last file only. So a new slave requests offset 1, and adds the first byte itself:
+    // it is 0 in every log.
     let lowest = own.first.max(theirs.first).max(1);
     if own.is_empty() {
         return Ok(if theirs.end > 0 {
@@ -50,22 +67,84 @@ pub(super) fn ask_from(own: Range, theirs: Range, compared: i64) -> Result<i64, 
     }
     if own.end < theirs.first {
         let (first, end) = (theirs.first, own.end);
-        return Err(Apart::Deleted { first, end });
+        return Err(LogMismatch::Deleted { first, end });
     }
     if theirs.end <= own.first {
         let (theirs, first) = (theirs.end, own.first);
-        return Err(Apart::Emptied { theirs, first });
+        return Err(LogMismatch::Emptied { theirs, first });
     }
     Ok((own.end.min(theirs.end) - compared).max(lowest))
 }
 
-/// Both logs differ at `at`, after they were compared from `from` on.
-pub(super) fn differ(own: Range, from: i64, at: i64, compared: i64) -> Apart {
-    // A few equal bytes prove nothing.
-    if at - from < compared / 2 && from > own.first.max(1) {
-        Apart::LookFurther(from)
-    } else {
-        Apart::Differs(at)
+/// Whether a slave with these epochs has copied the same log as this master has.
+pub(super) fn share_an_epoch(epochs: &[Epoch], master: &MasterLog) -> bool {
+    epochs.iter().any(|epoch| master.epochs.contains(epoch))
+}
+
+/// Where a slave begins to copy, and what it compares.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct CopyStart {
+    /// The slave's log when it connected.
+    pub(super) own: Range,
+    /// The first offset to request; 0: the master decides.
+    pub(super) from: i64,
+    /// How many bytes that both logs have are to be compared.
+    pub(super) compared: i64,
+}
+
+impl CopyStart {
+    /// For a RocketMQ 4.9.8 master, of whose log only the range is known.
+    pub(super) fn by_range(own: Range, theirs: Range, compared: i64) -> Result<Self, LogMismatch> {
+        let from = first_offset_to_request(own, theirs, compared)?;
+        Ok(Self {
+            own,
+            from,
+            compared,
+        })
+    }
+
+    /// For a mini-MQ master. The epochs of both logs show whether the master lost the end of its log.
+    pub(super) fn by_epochs(
+        own: Range,
+        epochs: &[Epoch],
+        master: &MasterLog,
+        compared: i64,
+    ) -> Result<Self, LogMismatch> {
+        let (first, end) = (master.first, master.end);
+        // If no bytes can be compared, only the epochs tell a slave that was away for long from one of another set.
+        let epochs_tell = !epochs.is_empty() && master.epochs.len() < MOST_EPOCHS;
+        if !own.is_empty() && own.end <= first && epochs_tell && !share_an_epoch(epochs, master) {
+            return Err(LogMismatch::Unrelated);
+        }
+        let begin = Self::by_range(own, Range { first, end }, compared)?;
+        let (own_end, end) = (PhysicalOffset(own.end), PhysicalOffset(end));
+        match common_point((epochs, own_end), (&master.epochs, end)) {
+            Some(point) if point < own_end => Err(LogMismatch::Lost(point.get())),
+            _ => Ok(begin),
+        }
+    }
+
+    /// What an empty log gets before the first byte that the master sends: see [`first_offset_to_request`].
+    pub(super) fn first_bytes(&self) -> &'static [u8] {
+        match self.from == 1 && self.own.end == 0 {
+            true => &[0],
+            false => &[],
+        }
+    }
+
+    /// Compares bytes of both logs from offset `at` on.
+    pub(super) fn compare(&self, at: i64, own: &[u8], theirs: &[u8]) -> Result<(), LogMismatch> {
+        if own == theirs {
+            return Ok(());
+        }
+        let equal = own.iter().zip(theirs).take_while(|(a, b)| a == b).count();
+        let at = at + equal as i64;
+        // A few equal bytes may be chance: the logs may differ before the compared part too.
+        if at - self.from < self.compared / 2 && self.from > self.own.first.max(1) {
+            Err(LogMismatch::CompareMore(self.from))
+        } else {
+            Err(LogMismatch::Differs(at))
+        }
     }
 }
 
@@ -78,15 +157,21 @@ mod tests {
     }
 
     #[test]
-    fn a_slave_without_a_log_asks_for_the_whole_one() {
+    fn a_slave_without_a_log_requests_the_whole_log() {
         let empty = range(0, 0);
-        assert_eq!(ask_from(empty, range(0, 0), COMPARED), Ok(0));
-        assert_eq!(ask_from(empty, range(0, 5000), COMPARED), Ok(1));
-        assert_eq!(ask_from(empty, range(4096, 5000), COMPARED), Ok(4096));
+        assert_eq!(first_offset_to_request(empty, range(0, 0), COMPARED), Ok(0));
+        assert_eq!(
+            first_offset_to_request(empty, range(0, 5000), COMPARED),
+            Ok(1)
+        );
+        assert_eq!(
+            first_offset_to_request(empty, range(4096, 5000), COMPARED),
+            Ok(4096)
+        );
     }
 
     #[test]
-    fn a_slave_with_a_log_asks_for_the_end_of_what_both_have() {
+    fn a_slave_with_a_log_first_requests_the_end_of_the_common_part() {
         for (own, theirs, from) in [
             (range(0, 100), range(0, 900), 90),
             (range(0, 900), range(0, 100), 90),
@@ -95,34 +180,68 @@ mod tests {
             (range(0, 100), range(95, 900), 95),
             (range(0, 100), range(100, 900), 100),
         ] {
-            assert_eq!(ask_from(own, theirs, 10), Ok(from), "{own:?} {theirs:?}");
-        }
-    }
-
-    #[test]
-    fn logs_without_a_common_part_are_told_apart() {
-        let away = ask_from(range(0, 100), range(200, 900), 10);
-        assert_eq!(
-            away,
-            Err(Apart::Deleted {
-                first: 200,
-                end: 100
-            })
-        );
-        for (own, theirs) in [(range(0, 100), range(0, 0)), (range(50, 100), range(0, 50))] {
-            let emptied = ask_from(own, theirs, 10).unwrap_err();
-            assert!(
-                matches!(emptied, Apart::Emptied { .. }),
+            assert_eq!(
+                first_offset_to_request(own, theirs, 10),
+                Ok(from),
                 "{own:?} {theirs:?}"
             );
         }
     }
 
     #[test]
-    fn logs_are_the_same_up_to_a_place_only_if_enough_before_it_is_equal() {
-        let own = range(0, 1000);
-        assert_eq!(differ(own, 900, 903, 100), Apart::LookFurther(900));
-        assert_eq!(differ(own, 900, 950, 100), Apart::Differs(950));
-        assert_eq!(differ(own, 1, 3, 1600), Apart::Differs(3));
+    fn logs_without_a_common_part_are_a_mismatch() {
+        let away = first_offset_to_request(range(0, 100), range(200, 900), 10);
+        assert_eq!(
+            away,
+            Err(LogMismatch::Deleted {
+                first: 200,
+                end: 100
+            })
+        );
+        for (own, theirs) in [(range(0, 100), range(0, 0)), (range(50, 100), range(0, 50))] {
+            let emptied = first_offset_to_request(own, theirs, 10).unwrap_err();
+            assert!(
+                matches!(emptied, LogMismatch::Emptied { .. }),
+                "{own:?} {theirs:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_slave_gives_up_its_log_only_for_a_master_of_its_own_set() {
+        let epoch = |mark| Epoch {
+            number: 1,
+            start: PhysicalOffset(0),
+            mark,
+        };
+        let master = MasterLog {
+            first: 200,
+            end: 900,
+            newest_epoch: 1,
+            epochs: vec![epoch(7)],
+        };
+        let start = |end, mark| CopyStart::by_epochs(range(0, end), &[epoch(mark)], &master, 10);
+        assert!(matches!(start(100, 7), Err(LogMismatch::Deleted { .. })));
+        assert_eq!(start(100, 8), Err(LogMismatch::Unrelated));
+        assert_eq!(start(200, 8), Err(LogMismatch::Unrelated));
+        assert!(start(0, 8).is_ok(), "it has nothing to lose");
+    }
+
+    #[test]
+    fn a_difference_counts_as_the_first_only_after_enough_equal_bytes() {
+        let (ours, theirs) = (b"same-ours", b"same-its");
+        let compare = |from, compared, at| {
+            let own = range(0, 1000);
+            let begin = CopyStart {
+                own,
+                from,
+                compared,
+            };
+            assert_eq!(begin.compare(at, ours, ours), Ok(()));
+            begin.compare(at, ours, theirs).unwrap_err()
+        };
+        assert_eq!(compare(900, 100, 900), LogMismatch::CompareMore(900));
+        assert_eq!(compare(900, 100, 945), LogMismatch::Differs(950));
+        assert_eq!(compare(1, 1600, 1), LogMismatch::Differs(6));
     }
 }

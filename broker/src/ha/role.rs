@@ -1,7 +1,8 @@
-//! What `mqadmin electMaster` made of this broker. It counts, and not `brokerRole` and `brokerId` of the configuration, after
-//! restarts too: the file `config/role.properties` keeps it, until the configuration says the same.
+//! The role that `mqadmin electMaster` assigned to this broker. It overrides the configured `brokerRole` and
+//! `brokerId`. The file `config/role.properties` keeps it across restarts, until the configuration matches it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::time::Instant;
 
 use minimq_common::atomic_file::{self, AtomicFileError};
@@ -11,14 +12,19 @@ use parking_lot::Mutex;
 
 use crate::config::{BrokerConfig, BrokerRole};
 
+use super::elections::Elections;
 use super::master::{Master, Places};
 
 const FILE: &str = "config/role.properties";
+/// The file in which a slave saves its master's `brokerRole` and address.
+const MASTER_FILE: &str = "config/master.properties";
+/// The `brokerName` of the set whose messages the store has. A store that was never replicated has no such file.
+const SET_FILE: &str = "config/set.properties";
 const HEAD: &str = "# Written by mqadmin electMaster. It counts more than brokerRole and brokerId of the configuration.
 # To have those count again, delete this file while the broker is stopped.
 ";
 
-/// Why a broker cannot have the role it was given.
+/// Why a role cannot be loaded or saved.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RoleError {
     #[error("cannot read {path}: {source}")]
@@ -31,6 +37,15 @@ pub(crate) enum RoleError {
          brokerRole and brokerId of the configuration count, if no other broker is master in its place"
     )]
     Damaged { path: PathBuf, key: &'static str },
+    #[error(
+        "the store belongs to the broker set {theirs}, but this broker has brokerName={own}: correct storePathRootDir or brokerName, \
+         or use an empty store. To rename the whole set, delete {path} on each of its brokers"
+    )]
+    Foreign {
+        path: PathBuf,
+        theirs: String,
+        own: String,
+    },
     #[error(transparent)]
     Write(#[from] AtomicFileError),
     #[error("cannot remove {path}: {source}")]
@@ -40,36 +55,34 @@ pub(crate) enum RoleError {
     },
 }
 
-/// A role that was given by command.
+/// A role that `mqadmin electMaster` assigned.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Given {
-    /// When, ms since 1970. Of two masters the one that was elected last stays.
+pub(super) struct AssignedRole {
+    /// Time of the election, ms since 1970. Of two masters, the later one wins.
     pub(super) elected: i64,
     pub(super) role: BrokerRole,
     /// `brokerId`.
     pub(super) id: i64,
-    /// Of a slave: where its master is, unless name servers know better.
+    /// On a slave: the master's addresses, until name servers report others.
     pub(super) master: Option<Places>,
-    /// Of a master: the one before, which has not heard of it yet.
+    /// On a master: the old master, if it has not been notified yet.
     pub(super) replaced: Option<Replaced>,
 }
 
-/// A master in whose place another was elected.
+/// A master that an election has replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Replaced {
     /// Where clients reach it.
     pub(super) address: String,
-    /// `brokerId` that it is to have as a slave.
+    /// Its `brokerId` as a slave.
     pub(super) id: i64,
 }
 
-impl Given {
-    /// The key that is missing or wrong, if one is.
+impl AssignedRole {
+    /// The error is the name of a missing or invalid key.
     fn parse(file: &PropertiesFile) -> Result<Self, &'static str> {
         let text = |key: &'static str| file.get(key).map(|text| text.trim().to_owned());
         let number = |key| text(key).and_then(|text| text.parse().ok()).ok_or(key);
-        let role =
-            text("brokerRole").and_then(|text| BrokerRole::parse(&text, Reading::Start).ok());
         let replaced = match text("replaced") {
             Some(address) => Some(Replaced {
                 address,
@@ -80,7 +93,7 @@ impl Given {
         let master = text("masterLogAddr").zip(text("masterAddr"));
         Ok(Self {
             elected: number("elected")?,
-            role: role.ok_or("brokerRole")?,
+            role: role_in(file).ok_or("brokerRole")?,
             id: number("brokerId")?,
             master: master.map(|(log, clients)| Places { log, clients }),
             replaced,
@@ -105,81 +118,154 @@ impl Given {
     }
 }
 
+fn role_in(file: &PropertiesFile) -> Option<BrokerRole> {
+    BrokerRole::parse(file.get("brokerRole")?.trim(), Reading::Start).ok()
+}
+
+/// Refuses the store of another broker set. Its messages would reach the consumers of this one, and the tables of the master would
+/// replace those of the slaves.
+fn check_set(root: &Path, own: &str) -> Result<(), RoleError> {
+    let path = root.join(SET_FILE);
+    match set_in(&path) {
+        Some(theirs) if theirs != own => {
+            let own = own.to_owned();
+            Err(RoleError::Foreign { path, theirs, own })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn set_in(path: &Path) -> Option<String> {
+    let file = PropertiesFile::parse(&std::fs::read(path).ok()?).ok()?;
+    file.get("brokerName").map(str::to_owned)
+}
+
+/// The master that a slave copied last.
+#[derive(Debug, PartialEq, Eq)]
+struct LastMaster {
+    /// The slave inherits this `brokerRole` when it is promoted.
+    role: Option<BrokerRole>,
+    /// Where clients reach it.
+    address: Option<String>,
+}
+
 /// The role of a broker, as far as it differs from its configuration.
 #[derive(Debug)]
 pub(crate) struct Role {
     path: PathBuf,
     /// `brokerRole` and `brokerId` of the configuration.
     configured: (BrokerRole, i64),
-    given: Mutex<Option<Given>>,
-    /// One change at a time.
+    assigned: Mutex<Option<AssignedRole>>,
+    /// `master_path` keeps it across restarts.
+    last_master: Mutex<LastMaster>,
+    master_path: PathBuf,
+    /// The file that names the store's broker set. It is written at most once after a start.
+    set_path: PathBuf,
+    set_noted: Once,
+    /// Serialises role changes.
     pub(super) changing: tokio::sync::Mutex<()>,
-    /// Until when no messages are taken, because a slave is about to take this broker's place.
+    /// Sends are paused until this time, because a slave is about to take over.
     pub(super) paused: Mutex<Option<Instant>>,
 }
 
 impl Role {
-    /// Has the configuration say what the broker was made by command, if it was.
+    /// Loads the assigned role, if any, and applies it to the configuration.
     ///
     /// # Errors
-    /// When the file is there and says nothing that makes sense.
+    /// When the file is unreadable or invalid, or the store belongs to another set.
     pub(crate) fn take_up(config: &Config<BrokerConfig>) -> Result<Self, RoleError> {
         let keys = config.to_arc();
+        check_set(&keys.store.store_path_root_dir, &keys.broker.broker_name)?;
         let path = keys.store.store_path_root_dir.join(FILE);
         let configured = (keys.store.broker_role, keys.broker.broker_id);
-        let given = match std::fs::read(&path) {
+        let assigned = match std::fs::read(&path) {
             Ok(bytes) => {
                 let file = PropertiesFile::parse(&bytes).unwrap_or_default();
-                let given = Given::parse(&file).map_err(|key| {
+                let assigned = AssignedRole::parse(&file).map_err(|key| {
                     let path = path.clone();
                     RoleError::Damaged { path, key }
                 })?;
-                Some(given)
+                Some(assigned)
             }
             Err(source) if source.kind() == std::io::ErrorKind::NotFound => None,
             Err(source) => return Err(RoleError::Read { path, source }),
         };
+        let master_path = keys.store.store_path_root_dir.join(MASTER_FILE);
+        let saved = std::fs::read(&master_path).unwrap_or_default();
+        let saved = PropertiesFile::parse(&saved).unwrap_or_default();
         let role = Self {
+            last_master: Mutex::new(LastMaster {
+                role: role_in(&saved),
+                address: saved.get("masterAddr").map(str::to_owned),
+            }),
+            master_path,
+            set_path: keys.store.store_path_root_dir.join(SET_FILE),
+            set_noted: Once::new(),
             path,
             configured,
-            given: Mutex::default(),
+            assigned: Mutex::default(),
             changing: tokio::sync::Mutex::default(),
             paused: Mutex::default(),
         };
-        if let Some(given) = given {
-            if role.is_needed(&given) {
+        if let Some(assigned) = assigned {
+            if role.is_needed(&assigned) {
                 tracing::warn!(
                     "by mqadmin electMaster this broker has brokerRole={} and brokerId={}, not what its configuration says: \
                      see {}",
-                    given.role.text(),
-                    given.id,
+                    assigned.role.text(),
+                    assigned.id,
                     role.path.display()
                 );
             }
-            role.give(given, config)?;
+            role.assign(assigned, config)?;
         }
         Ok(role)
     }
 
-    /// Whether the configuration alone would make another broker of this one.
-    fn is_needed(&self, given: &Given) -> bool {
-        (given.role, given.id) != self.configured || given.replaced.is_some()
+    /// Starts as a slave until the name servers assign a role. Discards any role from `mqadmin electMaster`.
+    ///
+    /// # Errors
+    /// When the role file cannot be removed, or the store belongs to another set.
+    pub(crate) fn take_up_elected(
+        config: &Config<BrokerConfig>,
+    ) -> Result<(Self, Elections), RoleError> {
+        let keys = config.to_arc();
+        check_set(&keys.store.store_path_root_dir, &keys.broker.broker_name)?;
+        let (role, id) = (keys.store.broker_role, keys.broker.broker_id);
+        let path = keys.store.store_path_root_dir.join(FILE);
+        match std::fs::remove_file(&path) {
+            Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
+                return Err(RoleError::Remove { path, source });
+            }
+            _ => {}
+        }
+        let own = Self::take_up(config)?;
+        config.override_with(|keys| {
+            keys.store.broker_role = BrokerRole::Slave;
+            keys.broker.broker_id = id;
+        });
+        Ok((own, Elections::new(role)))
     }
 
-    /// Gives the broker a role that outlives the process. Requests see it when this returns.
+    /// Whether the file is needed: the role differs from the configuration, or the old master must still be notified.
+    fn is_needed(&self, assigned: &AssignedRole) -> bool {
+        (assigned.role, assigned.id) != self.configured || assigned.replaced.is_some()
+    }
+
+    /// Saves a role and applies it. Requests see it when this returns.
     ///
     /// # Errors
     /// When the file cannot be written; then nothing has changed.
-    pub(super) fn give(
+    pub(super) fn assign(
         &self,
-        mut given: Given,
+        mut assigned: AssignedRole,
         config: &Config<BrokerConfig>,
     ) -> Result<(), RoleError> {
-        if given.role != BrokerRole::Slave {
-            given.role = self.as_master(Some(given.role));
+        if assigned.role != BrokerRole::Slave {
+            assigned.role = self.as_master(Some(assigned.role));
         }
-        if self.is_needed(&given) {
-            atomic_file::write_with_backup(&self.path, given.to_text().as_bytes())?;
+        if self.is_needed(&assigned) {
+            atomic_file::write_with_backup(&self.path, assigned.to_text().as_bytes())?;
         } else if let Err(source) = std::fs::remove_file(&self.path)
             && source.kind() != std::io::ErrorKind::NotFound
         {
@@ -187,30 +273,83 @@ impl Role {
             return Err(RoleError::Remove { path, source });
         }
         config.override_with(|keys| {
-            keys.store.broker_role = given.role;
-            keys.broker.broker_id = given.id;
+            keys.store.broker_role = assigned.role;
+            keys.broker.broker_id = assigned.id;
         });
-        *self.given.lock() = Some(given);
+        *self.assigned.lock() = Some(assigned);
         Ok(())
     }
 
-    /// Where the master of a slave is: as configured, unless a command said so.
+    /// A slave's master: the assigned one, or else the configured one.
     pub(crate) fn master(&self, configured: Option<String>) -> Master {
-        let told = self.given().and_then(|given| given.master);
+        let told = self.assigned().and_then(|assigned| assigned.master);
         told.map_or_else(|| Master::new(configured), Master::at)
     }
 
-    /// How this broker answers as master: as configured, or as the master before did.
-    pub(super) fn as_master(&self, before: Option<BrokerRole>) -> BrokerRole {
+    /// Notes that the store has the messages of the broker set `name`. No broker of another set starts with it from now on.
+    pub(super) fn belongs_to(&self, name: &str) {
+        self.set_noted.call_once(|| {
+            if set_in(&self.set_path).is_some() {
+                return;
+            }
+            let mut text = String::new();
+            append_pair(&mut text, "brokerName", name);
+            if let Err(error) = atomic_file::write_with_backup(&self.set_path, text.as_bytes()) {
+                tracing::warn!(%error, "cannot note to which broker set the store belongs");
+            }
+        });
+    }
+
+    /// Saves the master's address, and the `brokerRole` from its settings.
+    pub(super) fn master_is(&self, address: &str, settings: &PropertiesFile) {
+        let Some(role) = role_in(settings).filter(|role| *role != BrokerRole::Slave) else {
+            return;
+        };
+        let master = LastMaster {
+            role: Some(role),
+            address: Some(address.to_owned()),
+        };
+        let mut known = self.last_master.lock();
+        if *known == master {
+            return;
+        }
+        let mut text = String::new();
+        append_pair(&mut text, "brokerRole", role.text());
+        append_pair(&mut text, "masterAddr", address);
+        match atomic_file::write_with_backup(&self.master_path, text.as_bytes()) {
+            Ok(()) => *known = master,
+            Err(error) => tracing::warn!(%error, "cannot save the master's role and address"),
+        }
+    }
+
+    /// The address of the master that this slave copied last. Name servers forget it when that master is lost.
+    pub(super) fn last_master(&self) -> Option<String> {
+        self.last_master.lock().address.clone()
+    }
+
+    /// The `brokerRole` after a promotion: the configured one, or else that of the last master.
+    pub(super) fn own_kind(&self) -> BrokerRole {
+        self.as_master(self.last_master.lock().role)
+    }
+
+    fn as_master(&self, before: Option<BrokerRole>) -> BrokerRole {
         let known = [Some(self.configured.0), before];
         let mut known = known.into_iter().flatten();
         let master = known.find(|role| *role != BrokerRole::Slave);
         master.unwrap_or(BrokerRole::AsyncMaster)
     }
 
-    /// What it was made by command.
-    pub(super) fn given(&self) -> Option<Given> {
-        self.given.lock().clone()
+    /// Whether `mqadmin electMaster` made this broker master.
+    pub(crate) fn was_elected(&self) -> bool {
+        let assigned = self.assigned.lock();
+        assigned
+            .as_ref()
+            .is_some_and(|assigned| assigned.role != BrokerRole::Slave)
+    }
+
+    /// The assigned role, if any.
+    pub(super) fn assigned(&self) -> Option<AssignedRole> {
+        self.assigned.lock().clone()
     }
 }
 
@@ -220,7 +359,7 @@ mod tests {
 
     use super::*;
 
-    fn config(folder: &std::path::Path, settings: &[&str]) -> Config<BrokerConfig> {
+    fn config(folder: &Path, settings: &[&str]) -> Config<BrokerConfig> {
         let mut sources = Sources::default();
         sources.set_key("storePathRootDir", &folder.display().to_string());
         for pair in settings {
@@ -234,8 +373,8 @@ mod tests {
         (keys.store.broker_role, keys.broker.broker_id)
     }
 
-    fn master() -> Given {
-        Given {
+    fn master() -> AssignedRole {
+        AssignedRole {
             elected: 7,
             role: BrokerRole::SyncMaster,
             id: 0,
@@ -248,27 +387,27 @@ mod tests {
     }
 
     #[test]
-    fn a_role_given_by_command_counts_until_the_configuration_says_the_same() {
+    fn an_assigned_role_is_kept_until_the_configuration_matches_it() {
         let folder = tempfile::tempdir().unwrap();
         let slave = ["brokerRole=SLAVE", "brokerId=3"];
         let first = config(folder.path(), &slave);
         let before = Role::take_up(&first).unwrap();
-        assert_eq!(before.given(), None);
-        before.give(master(), &first).unwrap();
+        assert_eq!(before.assigned(), None);
+        before.assign(master(), &first).unwrap();
         assert_eq!(role(&first), (BrokerRole::SyncMaster, 0));
 
         let again = config(folder.path(), &slave);
         let after = Role::take_up(&again).unwrap();
         assert_eq!(role(&again), (BrokerRole::SyncMaster, 0));
-        assert_eq!(after.given(), Some(master()));
+        assert_eq!(after.assigned(), Some(master()));
 
-        let heard = Given {
+        let heard = AssignedRole {
             replaced: None,
             ..master()
         };
         let changed = config(folder.path(), &["brokerRole=ASYNC_MASTER"]);
         let after = Role::take_up(&changed).unwrap();
-        after.give(heard, &changed).unwrap();
+        after.assign(heard, &changed).unwrap();
         assert_eq!(role(&changed), (BrokerRole::AsyncMaster, 0), "its own kind");
         let back = config(folder.path(), &slave);
         Role::take_up(&back).unwrap();
@@ -276,7 +415,21 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_keeps_the_broker_from_starting_in_a_role_of_chance() {
+    fn a_slave_remembers_its_masters_role_across_restarts() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = config(folder.path(), &["brokerRole=SLAVE", "brokerId=3"]);
+        let before = Role::take_up(&config).unwrap();
+        assert_eq!(before.own_kind(), BrokerRole::AsyncMaster, "not known");
+        for told in ["SYNC_MASTER", "SLAVE", "?"] {
+            let settings = format!("brokerRole={told}\n");
+            before.master_is("m:1", &PropertiesFile::parse(settings.as_bytes()).unwrap());
+        }
+        let after = Role::take_up(&config).unwrap();
+        assert_eq!(after.own_kind(), BrokerRole::SyncMaster);
+    }
+
+    #[test]
+    fn a_damaged_role_file_prevents_the_start() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(FILE);
         std::fs::create_dir(path.parent().unwrap()).unwrap();

@@ -1,32 +1,46 @@
-//! Who copies this broker's log and how much they have; sends that wait until one of them has their messages. Makes no
-//! calls and reads no log.
+//! Tracks the connected slaves, their progress, and the sends that wait for them.
+//!
+//! A send waits for all mini-MQ slaves that are in sync (`in_sync`). Without any, one RocketMQ 4.9.8 slave is enough.
 
-use std::collections::{HashMap, VecDeque};
+mod set;
+mod waiting;
+
+use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
+use minimq_store::{Member, Store};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use crate::config::BrokerConfig;
+
+use super::elections::Agreed;
 use super::status::Flow;
 
-/// Addresses that are remembered. Later ones are not, and connect again only below the log's end at the start.
+use set::Set;
+pub(crate) use waiting::Waiter;
+use waiting::{Over, WaitingSends};
+
+/// Maximum number of connected slaves.
+const MOST_SLAVES: usize = 64;
+/// Maximum number of remembered addresses. Other slaves can resume only below the log's end at the start.
 const KNOWN_ADDRESSES: usize = 1024;
 /// The log names a refused address once in this time.
 const TELL_EVERY: Duration = Duration::from_secs(60);
 /// How long a broker that stops waits for slaves to have its last messages.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// Called once: with `true` as soon as a slave has the message, with `false` when the time is over.
-pub(crate) type Waiter = Box<dyn FnOnce(bool) + Send>;
-
 /// The slaves of this broker.
 #[derive(Debug, Default)]
 pub struct Slaves {
     /// Where the log ended when this broker started, or became master.
     end_at_start: AtomicI64,
+    /// This master accepts no more messages, and slaves that have all of them may take its place.
+    pub(super) steps_down: CancellationToken,
     /// No more is sent to slaves.
     pub(super) ended: CancellationToken,
     state: Mutex<State>,
@@ -39,10 +53,11 @@ pub struct Slaves {
 struct State {
     connected: HashMap<SocketAddr, Slave>,
     addresses: HashMap<IpAddr, Address>,
-    /// Some slave has all of the log below this.
+    /// Some slave of RocketMQ 4.9.8 has all of the log below this.
     acknowledged: i64,
-    /// In the order of their deadlines.
-    waiting: VecDeque<Waiting>,
+    /// The mini-MQ slaves that are in sync.
+    set: Set,
+    waiting: WaitingSends,
 }
 
 impl std::fmt::Debug for State {
@@ -51,6 +66,7 @@ impl std::fmt::Debug for State {
             .debug_struct("State")
             .field("connected", &self.connected)
             .field("acknowledged", &self.acknowledged)
+            .field("set", &self.set)
             .field("waiting", &self.waiting.len())
             .finish_non_exhaustive()
     }
@@ -65,6 +81,19 @@ pub struct Slave {
     pub acknowledged: i64,
     /// How fast it is sent.
     pub flow: Flow,
+    /// Which broker and store it is; `None`: one of RocketMQ 4.9.8, which does not say.
+    pub member: Option<Member>,
+    /// Whether sends wait for it, and it has all that is confirmed.
+    pub in_sync: bool,
+}
+
+/// Why another slave cannot connect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Crowded {
+    #[error("{MOST_SLAVES} slaves are connected already")]
+    TooMany,
+    #[error("another slave with brokerId={0} is connected: give each a number of its own")]
+    SameId(i64),
 }
 
 #[derive(Debug, Default)]
@@ -75,19 +104,16 @@ struct Address {
     told: Option<Instant>,
 }
 
-struct Waiting {
-    end: i64,
-    deadline: Instant,
-    waiter: Waiter,
-}
-
 impl Slaves {
-    /// None yet, of a broker whose log ends there.
-    pub(crate) fn new(end_at_start: i64) -> Self {
-        Self {
-            end_at_start: AtomicI64::new(end_at_start),
+    /// Starts without slaves.
+    pub(crate) fn new(store: &Arc<Store>, keys: &BrokerConfig) -> Self {
+        let slaves = Self {
+            end_at_start: store.log().max_offset().get().into(),
             ..Self::default()
-        }
+        };
+        slaves.state.lock().set = Set::new(store.clone());
+        slaves.pass(keys);
+        slaves
     }
 
     /// This broker becomes master, and its log goes on at `end`.
@@ -100,43 +126,73 @@ impl Slaves {
         self.end_at_start.load(Ordering::Relaxed)
     }
 
-    /// A slave begins: it has the log up to `has` and is sent what lies from `at` on. `false`: there are `most` already.
-    pub(super) fn begin(&self, peer: SocketAddr, has: i64, at: i64, most: usize) -> bool {
+    /// The slaves that are in sync.
+    pub(super) fn in_sync_members(&self) -> Vec<Member> {
+        self.state.lock().set.in_sync().members().collect()
+    }
+
+    /// Adds a slave that copies from `at` on. A RocketMQ 4.9.8 slave already has the log up to `has`.
+    pub(super) fn begin(
+        &self,
+        peer: SocketAddr,
+        member: Option<Member>,
+        has: i64,
+        at: i64,
+    ) -> Result<(), Crowded> {
         let slave = Slave {
             sent: at,
             acknowledged: 0,
             flow: Flow::default(),
+            member,
+            in_sync: false,
         };
         let mut state = self.state.lock();
-        if state.connected.len() >= most {
-            return false;
+        if let Some(member) = member {
+            // A slave that reconnects replaces its old connection.
+            state
+                .connected
+                .retain(|_, other| other.member != Some(member));
+            let mut others = state.connected.values().filter_map(|other| other.member);
+            if others.any(|other| other.broker_id == member.broker_id) {
+                return Err(Crowded::SameId(member.broker_id));
+            }
+        }
+        if state.connected.len() >= MOST_SLAVES {
+            return Err(Crowded::TooMany);
         }
         state.connected.insert(peer, slave);
         drop(state);
-        self.acknowledged(peer, has);
-        true
+        if member.is_none() {
+            self.acknowledged(peer, has, 0);
+        }
+        Ok(())
     }
 
-    /// A slave is gone; whether it was there.
+    /// Removes a slave. Returns whether it was connected.
     pub(super) fn end(&self, peer: SocketAddr) -> bool {
         self.state.lock().connected.remove(&peer).is_some()
     }
 
-    /// Lets slaves get the log up to `end`, but not for long, and ends all connections.
-    pub(crate) async fn finish(&self, end: i64) {
+    /// Waits briefly until slaves have the log up to `end`.
+    pub(super) async fn get_all(&self, end: i64) {
         let lacks = |(_, slave): &(_, Slave)| slave.acknowledged < end;
         let begun = Instant::now();
         while begun.elapsed() < FAREWELL && self.connected().iter().any(lacks) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+    }
+
+    /// Waits briefly until slaves have the log up to `end`, and ends all connections.
+    pub(crate) async fn finish(&self, end: i64) {
+        self.get_all(end).await;
         self.end_all();
     }
 
-    /// Ends all connections, takes no more, and lets nobody wait.
+    /// Ends all connections, accepts no new ones, and fails all waiting sends.
     pub(crate) fn end_all(&self) {
         self.ended.cancel();
-        let left = self.state.lock().take_waiting(|_| true);
-        left.into_iter().for_each(|waiting| (waiting.waiter)(false));
+        let left = self.state.lock().waiting.all();
+        left.tell(false);
     }
 
     /// Whether any slave was sent something since this broker started.
@@ -167,21 +223,63 @@ impl Slaves {
         }
     }
 
-    /// A slave says that it has all below `end`. `false`: it was not sent so much, and the claim counts for nothing.
-    pub(super) fn acknowledged(&self, peer: SocketAddr, end: i64) -> bool {
+    /// A slave says that it has all below `end`, after it got what was sent at `time`. `false`: it was not sent so much, and the
+    /// claim counts for nothing.
+    pub(super) fn acknowledged(&self, peer: SocketAddr, end: i64, time: i64) -> bool {
         let mut state = self.state.lock();
         let slave = state.connected.get_mut(&peer);
         let Some(slave) = slave.filter(|slave| end <= slave.sent) else {
             return false;
         };
         slave.acknowledged = end;
-        if end > state.acknowledged {
-            state.acknowledged = end;
-            let done = state.take_waiting(|waiting| waiting.end <= end);
-            drop(state);
-            done.into_iter().for_each(|waiting| (waiting.waiter)(true));
+        match slave.member {
+            Some(member) => {
+                state.set.promised(member, time);
+                state.set.update(Some((member, end)));
+            }
+            None => state.acknowledged = state.acknowledged.max(end),
         }
+        let done = state.copied();
+        drop(state);
+        done.tell(true);
         true
+    }
+
+    /// Applies the current settings and removes lagging slaves from the in-sync set.
+    pub(super) fn pass(&self, keys: &BrokerConfig) {
+        let mut state = self.state.lock();
+        state.set.configure(keys);
+        state.set.update(None);
+        let done = state.copied();
+        drop(state);
+        done.tell(true);
+    }
+
+    /// The name servers agree on an in-sync set, in which this master has a `brokerId`.
+    pub(super) fn agreed(&self, own_id: i64, agreed: &Agreed) {
+        let mut slaves = agreed.in_sync.clone();
+        slaves.remove(&own_id);
+        let mut state = self.state.lock();
+        state.set.in_sync().agree(agreed.version, slaves);
+        state.set.update(None);
+        let done = state.copied();
+        drop(state);
+        done.tell(true);
+    }
+
+    /// The slaves that this master wants in the in-sync set, and the version that they are to replace.
+    pub(super) fn proposal(&self) -> Option<(i64, BTreeSet<i64>)> {
+        self.state.lock().set.in_sync().propose()
+    }
+
+    /// Whether the name servers still have to agree on what this master proposes.
+    pub(super) fn proposes_change(&self) -> bool {
+        self.state.lock().set.in_sync().proposes_change()
+    }
+
+    /// Consumers see the log up to here; `None`: all of it.
+    pub(super) fn limit(&self) -> Option<i64> {
+        self.state.lock().set.limit()
     }
 
     /// End of what an address was sent since this broker started.
@@ -193,7 +291,7 @@ impl Slaves {
             .map_or(0, |known| known.sent)
     }
 
-    /// Whether the log is to name an address that is refused; if so, it is not for a while.
+    /// Whether to log the refusal of this address. Limits such lines to one per [`TELL_EVERY`].
     pub(super) fn tells(&self, peer: SocketAddr) -> bool {
         let mut state = self.state.lock();
         let Some(address) = state.address(peer) else {
@@ -206,48 +304,44 @@ impl Slaves {
         tells
     }
 
-    /// All that are connected.
+    /// The connected slaves.
     pub fn connected(&self) -> Vec<(SocketAddr, Slave)> {
         let state = self.state.lock();
         let mut all: Vec<_> = state.connected.iter().map(|(a, s)| (*a, *s)).collect();
+        for (_, slave) in &mut all {
+            slave.in_sync = slave.member.is_some_and(|member| state.set.has(member));
+        }
         all.sort_by_key(|(peer, _)| *peer);
         all
     }
 
-    /// Whether a slave is connected and some slave lacks less than `most` bytes below `end`.
+    /// Whether a send is to wait for slaves: mini-MQ slaves count, or one of RocketMQ 4.9.8 lacks less than `most` bytes
+    /// below `end`.
     pub(crate) fn are_near(&self, end: i64, most: i64) -> bool {
         let state = self.state.lock();
-        !state.connected.is_empty() && end - state.acknowledged < most
+        let has_stock = || state.connected.values().any(|slave| slave.member.is_none());
+        state.set.is_waited_for() || has_stock() && end - state.acknowledged < most
     }
 
-    /// Has `waiter` called when a slave has all below `end`, or at the deadline.
+    /// Calls `waiter` when slaves have the log up to `end`, or at the deadline.
     pub(crate) fn wait(&self, end: i64, deadline: Instant, waiter: Waiter) {
         let mut state = self.state.lock();
-        let is_copied = state.acknowledged >= end;
+        let is_copied = state.copied_up_to() >= end;
         if is_copied || self.ended.is_cancelled() {
             drop(state);
             return waiter(is_copied);
         }
-        // At the end, unless the time limit has become shorter.
-        let sooner = |waiting: &Waiting| waiting.deadline <= deadline;
-        let place = state.waiting.iter().rposition(sooner);
-        let place = place.map_or(0, |last| last + 1);
-        let waiting = Waiting {
-            end,
-            deadline,
-            waiter,
-        };
-        state.waiting.insert(place, waiting);
+        let is_first = state.waiting.add(end, deadline, waiter);
         drop(state);
-        if place == 0 {
+        if is_first {
             self.deadlines.notify_one();
         }
     }
 
-    /// Tells those whose time is over, at their deadlines. Never ends.
+    /// Fails waiting sends at their deadlines. Never returns.
     pub(super) async fn expire(&self) {
         loop {
-            let first = self.state.lock().waiting.front().map(|w| w.deadline);
+            let first = self.state.lock().waiting.first_deadline();
             let Some(first) = first else {
                 self.deadlines.notified().await;
                 continue;
@@ -256,9 +350,8 @@ impl Slaves {
                 () = tokio::time::sleep_until(first.into()) => {}
                 () = self.deadlines.notified() => continue,
             }
-            let now = Instant::now();
-            let late = self.state.lock().take_waiting(|w| w.deadline <= now);
-            late.into_iter().for_each(|waiting| (waiting.waiter)(false));
+            let late = self.state.lock().waiting.late(Instant::now());
+            late.tell(false);
         }
     }
 }
@@ -271,11 +364,19 @@ impl State {
         Some(self.addresses.entry(peer.ip()).or_default())
     }
 
-    fn take_waiting(&mut self, is_over: impl Fn(&Waiting) -> bool) -> Vec<Waiting> {
-        let all = std::mem::take(&mut self.waiting);
-        let (over, left) = all.into_iter().partition::<VecDeque<_>, _>(is_over);
-        self.waiting = left;
-        over.into()
+    /// The offset up to which sends count as replicated.
+    fn copied_up_to(&self) -> i64 {
+        if self.set.is_waited_for() {
+            self.set.copied()
+        } else {
+            self.acknowledged
+        }
+    }
+
+    /// Sends whose messages are copied now.
+    fn copied(&mut self) -> Over {
+        let end = self.copied_up_to();
+        self.waiting.copied(end)
     }
 }
 
@@ -305,17 +406,19 @@ mod tests {
     fn a_send_waits_for_the_fastest_slave_and_only_for_what_that_was_sent() {
         let slaves = Slaves::default();
         assert!(!slaves.are_near(10, 1000), "there is none");
-        assert!(slaves.begin(peer(1), 100, 100, 2));
-        assert!(slaves.begin(peer(2), 50, 50, 2));
-        assert!(!slaves.begin(peer(3), 50, 50, 2), "too many");
+        assert_eq!(slaves.begin(peer(1), None, 100, 100), Ok(()));
+        assert_eq!(slaves.begin(peer(2), None, 50, 50), Ok(()));
         assert!(slaves.are_near(1099, 1000));
         assert!(!slaves.are_near(1100, 1000));
         let heard = note(&slaves, 150, FAR);
         let later = note(&slaves, 151, FAR);
-        assert!(!slaves.acknowledged(peer(1), 150), "it was not sent that");
+        assert!(
+            !slaves.acknowledged(peer(1), 150, 0),
+            "it was not sent that"
+        );
         assert_eq!(heard.load(Ordering::SeqCst), 0);
         slaves.sends(peer(2), 150);
-        assert!(slaves.acknowledged(peer(2), 150));
+        assert!(slaves.acknowledged(peer(2), 150, 0));
         assert_eq!(
             (heard.load(Ordering::SeqCst), later.load(Ordering::SeqCst)),
             (1, 0)
@@ -324,9 +427,29 @@ mod tests {
     }
 
     #[test]
+    fn slaves_have_numbers_of_their_own_and_one_that_comes_again_replaces_itself() {
+        let slaves = Slaves::default();
+        let begin = |last, broker_id, store_id| {
+            let member = Member {
+                broker_id,
+                store_id,
+            };
+            slaves.begin(peer(last), Some(member), 0, 0)
+        };
+        assert_eq!(begin(1, 1, 7), Ok(()));
+        assert_eq!(begin(2, 1, 8), Err(Crowded::SameId(1)));
+        assert_eq!(begin(3, 1, 7), Ok(()));
+        assert!(!slaves.end(peer(1)), "its first connection");
+        for last in 4..=u8::try_from(MOST_SLAVES).unwrap() + 2 {
+            assert_eq!(begin(last, last.into(), 7), Ok(()));
+        }
+        assert_eq!(begin(100, 100, 7), Err(Crowded::TooMany));
+    }
+
+    #[test]
     fn an_address_is_known_by_what_it_was_sent_after_it_has_gone() {
         let slaves = Slaves::default();
-        assert!(slaves.begin(peer(1), 0, 0, 1));
+        assert_eq!(slaves.begin(peer(1), None, 0, 0), Ok(()));
         slaves.sends(peer(1), 70);
         assert!(slaves.end(peer(1)) && !slaves.end(peer(1)));
         assert!(slaves.connected().is_empty());

@@ -1,4 +1,4 @@
-//! How far the copies are, for those who run brokers: code 907 (`DefaultHAService` of RocketMQ 5.x), metrics.
+//! The state of replication for operators: request code 907 (`DefaultHAService` of RocketMQ 5.x) and metrics.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,18 +12,19 @@ use crate::request::{Handled, success};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Code 907.
+/// Answers request code 907.
 pub fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(broker.replication().to_wire()))
 }
 
-/// How many bytes go by in a second.
+/// Measures a transfer rate, second by second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Flow {
-    /// Begin of the second that is counted.
+    /// Begin of the current second.
     since: Instant,
+    /// Bytes since then.
     bytes: u64,
-    /// Of the second before.
+    /// Bytes in the second before.
     rate: u64,
 }
 
@@ -54,7 +55,7 @@ impl Flow {
         } else if counted < 2 * SECOND {
             (self.bytes as f64 / counted.as_secs_f64()) as u64
         } else {
-            // What came after the first second would have begun another one.
+            // Any byte after the first second would have begun a new one.
             0
         }
     }
@@ -65,17 +66,18 @@ impl Flow {
     }
 }
 
-/// How the copy of a slave goes.
+/// How far a slave has copied its master.
 #[derive(Debug, Default)]
-pub(super) struct Progress(Mutex<Seen>);
+pub(super) struct Progress(Mutex<CopyState>);
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Seen {
-    /// Where the master's log ended when it was asked last.
+struct CopyState {
+    /// Where the master's log ended when the slave last asked.
     master_end: i64,
-    /// When something came from it, and when it was told how much is here, ms.
+    /// When the slave last received something from the master, ms.
     received_ms: i64,
-    reported_ms: i64,
+    /// When it last sent an acknowledgement, ms.
+    acknowledged_ms: i64,
     flow: Flow,
 }
 
@@ -85,33 +87,37 @@ impl Progress {
     }
 
     pub(super) fn received(&self, bytes: usize, now_ms: i64) {
-        let mut seen = self.0.lock();
-        seen.received_ms = now_ms;
-        seen.flow.add(bytes as u64, Instant::now());
+        let mut state = self.0.lock();
+        state.received_ms = now_ms;
+        state.flow.add(bytes as u64, Instant::now());
     }
 
-    pub(super) fn reported(&self, now_ms: i64) {
-        self.0.lock().reported_ms = now_ms;
+    pub(super) fn acknowledged(&self, now_ms: i64) {
+        self.0.lock().acknowledged_ms = now_ms;
     }
 }
 
 impl Broker {
-    /// How far this master's slaves are, or this slave.
+    /// A master's view of its slaves, or a slave's view of its own copy.
     pub(crate) fn replication(&self) -> HaRuntimeInfo {
         let end = self.store.log().max_offset().get();
         if self.config.get().is_slave() {
-            let seen = *self.master.progress.0.lock();
+            let state = *self.master.progress.0.lock();
             let copy = HaClientRuntimeInfo {
-                last_read_timestamp: seen.received_ms,
-                last_write_timestamp: seen.reported_ms,
+                last_read_timestamp: state.received_ms,
+                last_write_timestamp: state.acknowledged_ms,
                 master_addr: self.master.places().map(|places| places.log),
-                master_flush_offset: seen.master_end.max(end),
+                master_flush_offset: state.master_end.max(end),
                 max_offset: end,
-                transferred_byte_in_second: seen.flow.per_second(),
+                transferred_byte_in_second: state.flow.per_second(),
             };
+            let no_master = copy.master_addr.is_none() && self.elections.is_none();
             return HaRuntimeInfo {
                 ha_client_runtime_info: copy,
-                trouble: self.master.trouble(),
+                trouble: self
+                    .master
+                    .trouble()
+                    .or_else(|| no_master.then(|| super::master::NO_MASTER.to_owned())),
                 ..HaRuntimeInfo::default()
             };
         }
@@ -123,7 +129,7 @@ impl Broker {
                 HaConnectionRuntimeInfo {
                     addr: addr.to_string(),
                     diff,
-                    in_sync: diff < most,
+                    in_sync: slave.in_sync || slave.member.is_none() && diff < most,
                     slave_ack_offset: slave.acknowledged,
                     transfer_from_where: slave.sent,
                     transferred_byte_in_second: slave.flow.per_second(),
@@ -147,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_counted_by_the_second_and_end_when_nothing_comes() {
+    fn the_rate_is_that_of_the_last_second_and_falls_to_zero() {
         let mut flow = Flow::default();
         let at = |ms| flow.since + Duration::from_millis(ms);
         let (early, next, late) = (at(400), at(1000), at(5000));

@@ -1,11 +1,10 @@
-//! A slave copies the tables of its master: topics, groups, how far groups and delayed messages are (`SlaveSynchronize` of
-//! RocketMQ 4.9.8). Unlike there, what the master has deleted is deleted here too.
+//! A slave copies the tables of its master: topics, groups, offsets of groups, offsets of delayed messages (`SlaveSynchronize`
+//! of RocketMQ 4.9.8). Unlike RocketMQ's, it also deletes the topics that the master has deleted.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use minimq_common::config::{Reading, Value};
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::body::{
     BodyError, ConsumerOffsetWrapper, DelayOffsetWrapper, KvTable, SubscriptionGroupConfig,
@@ -17,51 +16,55 @@ use minimq_remoting::CallError;
 use minimq_store::StoreError;
 
 use crate::broker::Broker;
-use crate::config::BrokerRole;
 use crate::saved::Item;
 
-/// Pause after a copy that failed, or before one that a new topic makes necessary.
+/// Pause after a failure, and interval at which the slave looks for messages of new topics.
 const RETRY: Duration = Duration::from_secs(1);
-/// Pause between two copies.
-const EVERY: Duration = Duration::from_secs(10);
+/// Pause between two copies of the tables.
+const COPY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the master may take for a table.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long queues may lag behind the log when a topic's are deleted.
+/// How long the deletion of a topic waits until the dispatcher has caught up with the log.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
+/// Why a table was not copied. "It" is the master.
 #[derive(Debug, thiserror::Error)]
-enum NoTable {
+enum TableError {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error("code {0}: {1}")]
     Refused(i32, String),
-    #[error("the answer is not readable: {0}")]
+    #[error("the answer cannot be read: {0}")]
     Body(#[from] BodyError),
-    #[error("the queues of deleted topics stay: {0}")]
+    #[error("cannot delete the queues of deleted topics: {0}")]
     Store(#[from] StoreError),
+    #[error(
+        "its log ends at {0}, before this slave's log begins: it may have lost its disk, and its tables too"
+    )]
+    Emptied(i64),
 }
 
 impl Broker {
-    /// Copies the tables again and again, until the broker stops or becomes master itself.
+    /// Copies the tables repeatedly until the broker stops or becomes master.
     pub(super) async fn copy_tables(self: Arc<Self>) {
         tokio::select! {
-            () = self.follows_no_more() => {}
+            () = self.stops_following() => {}
             never = self.keep_copying_tables() => match never {},
         }
-        self.name_topics().await;
+        self.add_missing_topics().await;
     }
 
     async fn keep_copying_tables(self: &Arc<Self>) -> Infallible {
-        // Only the first of several failures in a row is told.
+        // Of several failures in a row, only the first is logged.
         let mut failed = false;
         loop {
             let copied = self.copy_tables_once().await;
             match &copied {
-                Err(what) if !failed => {
-                    tracing::warn!("the master's tables are not copied: {what}");
-                    self.name_topics().await;
+                Err(error) if !failed => {
+                    tracing::warn!("cannot copy the master's tables: {error}");
+                    self.add_missing_topics().await;
                 }
-                Ok(()) if failed => tracing::info!("the master's tables are copied again"),
+                Ok(()) if failed => tracing::info!("the master's tables can be copied again"),
                 _ => {}
             }
             failed = copied.is_err();
@@ -71,31 +74,26 @@ impl Broker {
             loop {
                 tokio::time::sleep(RETRY).await;
                 let has_new = self.store.queues().topic_count() > topics;
-                if failed || has_new || begun.elapsed() >= EVERY {
+                if failed || has_new || begun.elapsed() >= COPY_INTERVAL {
                     break;
                 }
             }
         }
     }
 
-    /// Enters topics whose messages came, but not they themselves: the master may be lost, and this store the next master's.
-    async fn name_topics(self: &Arc<Self>) {
+    /// Adds a table entry for each topic that has messages here but no entry yet. If the master is lost before the slave copied
+    /// the entry, and this slave becomes master, the topic can be used.
+    async fn add_missing_topics(self: &Arc<Self>) {
         let broker = self.clone();
-        let naming = tokio::task::spawn_blocking(move || {
-            let store = &broker.store;
-            store
-                .dispatcher()
-                .wait_for(store.log().dispatch_limit(), CATCH_UP);
-            for topic in store.queues().topics() {
+        let adding = tokio::task::spawn_blocking(move || {
+            // Counted in the log: the queues do not have messages yet that consumers may not read.
+            for (topic, count) in broker.store.log_store().queue_counts() {
                 if broker.topics.contains(&topic) || name::is_system_topic(&topic) {
                     continue;
                 }
-                let queues = store.queues().of_topic(&topic);
-                let count = queues.iter().map(|queue| queue.queue_id() + 1).max();
-                let count = count.unwrap_or(1);
                 tracing::info!(
                     topic,
-                    "the master has not told of the topic yet: entered with {count} queues"
+                    "the topic has messages, but the master has not sent its settings yet: added with {count} queues"
                 );
                 let topic = TopicConfig {
                     read_queue_nums: count,
@@ -105,20 +103,32 @@ impl Broker {
                 broker.topics.put(topic, broker.clock.now_ms());
             }
         });
-        if let Err(error) = naming.await {
-            tracing::error!(%error, "topics without an entry were not looked for");
+        if let Err(error) = adding.await {
+            tracing::error!(%error, "cannot look for topics without an entry");
         }
     }
 
     pub(super) async fn copy_tables_once(self: &Arc<Self>) -> Result<(), String> {
         let master = self.master_places().await.clients;
         if master == self.identity.address {
-            return Err(format!("the master is said to be here, at {master}"));
+            return Err(format!(
+                "the address of the master, {master}, is this broker's own"
+            ));
         }
-        // Each for itself: one that fails does not keep the others from being copied.
+        let end = self.copy_log_end(&master).await;
+        if let Err(emptied @ TableError::Emptied(_)) = end {
+            return Err(format!("{master}: {emptied}"));
+        }
+        // Only the logs show that the master is of the same broker set. The tables of another would replace this store's.
+        let patience = if end.is_ok() { TIMEOUT } else { Duration::ZERO };
+        let compared = tokio::time::timeout(patience, self.master.logs_match()).await;
+        if compared.is_err() {
+            return Err(format!("the log of {master} is not being copied"));
+        }
+        // A table that fails does not keep the others from being copied.
         let copied = [
+            ("end of the log", end),
             ("role", self.copy_role(&master).await),
-            ("end of the log", self.ask_for_end(&master).await),
             ("topics", self.copy_topics(&master).await),
             ("groups", self.copy_groups(&master).await),
             ("offsets", self.copy_offsets(&master).await),
@@ -129,27 +139,32 @@ impl Broker {
         })
     }
 
-    async fn table(&self, master: &str, code: i32) -> Result<Command, NoTable> {
+    async fn table(&self, master: &str, code: i32) -> Result<Command, TableError> {
         let answer = self.client.call(master, Command::request(code), TIMEOUT);
         match answer.await? {
             answer if answer.code == response::SUCCESS => Ok(answer),
-            answer => Err(NoTable::Refused(answer.code, answer.remark().to_owned())),
+            answer => Err(TableError::Refused(answer.code, answer.remark().to_owned())),
         }
     }
 
-    /// How much is missing here is shown to those who run the broker.
-    async fn ask_for_end(&self, master: &str) -> Result<(), NoTable> {
+    /// Asks where the master's log ends, which `haStatus` compares with the slave's.
+    async fn copy_log_end(&self, master: &str) -> Result<(), TableError> {
         let answer = self.table(master, request::GET_BROKER_RUNTIME_INFO).await?;
         let figures = KvTable::from_json(&answer.body)?.table;
         let end = figures.get("commitLogMaxOffset");
         if let Some(end) = end.and_then(|end| end.parse().ok()) {
             self.master.progress.master_ends_at(end);
+            let log = self.store.log();
+            let first = log.min_offset().get().max(0);
+            if log.max_offset().get() > first && end <= first {
+                return Err(TableError::Emptied(end));
+            }
         }
         Ok(())
     }
 
-    async fn copy_topics(self: &Arc<Self>, master: &str) -> Result<(), NoTable> {
-        // What a deleted topic left lies below. A topic made anew since has its first message above.
+    async fn copy_topics(self: &Arc<Self>, master: &str) -> Result<(), TableError> {
+        // Messages of a deleted topic lie before this offset. If the topic was created again, its new messages lie after it.
         let end = self.store.log().max_offset().get();
         let answer = self.table(master, request::GET_ALL_TOPIC_CONFIG).await?;
         let (version, topics) = TopicConfig::read(&answer.body)?;
@@ -157,28 +172,35 @@ impl Broker {
         if version == before {
             return Ok(());
         }
-        // A master that lost its table has deleted nothing.
+        // The version counter of a master that lost its table starts again: its missing topics were not deleted.
         if version.counter > before.counter {
-            let gone = known.iter().map(|topic| &topic.topic_name);
-            let gone = gone.filter(|topic| !topics.contains_key(*topic));
-            self.delete_queues(gone.cloned().collect(), end).await?;
+            let deleted = known.iter().map(|topic| &topic.topic_name);
+            let deleted = deleted.filter(|topic| !topics.contains_key(*topic));
+            self.delete_queues(deleted.cloned().collect(), end).await?;
         }
         self.topics.replace(version, topics);
         self.in_background(|broker| broker.topics.save());
         Ok(())
     }
 
-    /// Deletes the queues of topics that have no message behind `end`.
-    async fn delete_queues(self: &Arc<Self>, topics: Vec<String>, end: i64) -> Result<(), NoTable> {
-        let _nothing_arrives = self.master.growing.lock().await;
+    /// Deletes the queues of these topics, except of those with messages after `end`.
+    async fn delete_queues(
+        self: &Arc<Self>,
+        topics: Vec<String>,
+        end: i64,
+    ) -> Result<(), TableError> {
+        let _log_does_not_grow = self.master.growing.lock().await;
         let store = self.store.clone();
         let deleting = tokio::task::spawn_blocking(move || {
-            let arrived = store.log().dispatch_limit();
-            store.dispatcher().wait_for(arrived, CATCH_UP);
+            let end_of_log = store.log().dispatch_limit();
+            store.dispatcher().wait_for(end_of_log, CATCH_UP);
             for topic in topics {
                 let queues = store.queues().of_topic(&topic);
                 if !queues.is_empty() && queues.iter().all(|queue| queue.physical_end() <= end) {
-                    tracing::info!(topic, "the master has deleted the topic: its queues go");
+                    tracing::info!(
+                        topic,
+                        "the master has deleted the topic: deleting its queues"
+                    );
                     store.delete_topic(&topic)?;
                 }
             }
@@ -187,7 +209,7 @@ impl Broker {
         deleting.await.unwrap_or(Ok(()))
     }
 
-    async fn copy_groups(self: &Arc<Self>, master: &str) -> Result<(), NoTable> {
+    async fn copy_groups(self: &Arc<Self>, master: &str) -> Result<(), TableError> {
         let answer = self
             .table(master, request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG)
             .await?;
@@ -199,14 +221,14 @@ impl Broker {
         Ok(())
     }
 
-    async fn copy_offsets(self: &Arc<Self>, master: &str) -> Result<(), NoTable> {
+    async fn copy_offsets(self: &Arc<Self>, master: &str) -> Result<(), TableError> {
         let answer = self.table(master, request::GET_ALL_CONSUMER_OFFSET).await?;
         self.offsets
             .replace_all(ConsumerOffsetWrapper::from_json(&answer.body)?);
         Ok(())
     }
 
-    async fn copy_delay_offsets(self: &Arc<Self>, master: &str) -> Result<(), NoTable> {
+    async fn copy_delay_offsets(self: &Arc<Self>, master: &str) -> Result<(), TableError> {
         let answer = self.table(master, request::GET_ALL_DELAY_OFFSET).await?;
         self.delay
             .replace(DelayOffsetWrapper::from_json(&answer.body)?);
@@ -214,14 +236,13 @@ impl Broker {
         Ok(())
     }
 
-    /// How the master answers sends: in its place this broker would do the same.
-    async fn copy_role(&self, master: &str) -> Result<(), NoTable> {
+    /// Copies the master's `brokerRole`. If this slave is elected, it answers sends in the same way.
+    async fn copy_role(&self, master: &str) -> Result<(), TableError> {
         let answer = self.table(master, request::GET_BROKER_CONFIG).await?;
-        let settings = PropertiesFile::parse(&answer.body).unwrap_or_default();
-        let role = settings.get("brokerRole");
-        if let Some(role) = role.and_then(|role| BrokerRole::parse(role, Reading::Start).ok()) {
-            self.master.set_role(role);
-        }
+        self.role.master_is(
+            master,
+            &PropertiesFile::parse(&answer.body).unwrap_or_default(),
+        );
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Who is connected.
+//! Metrics of connected clients.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

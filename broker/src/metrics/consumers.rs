@@ -1,5 +1,5 @@
-//! How far consumer groups are behind: in all, and in each queue, so that one that is stuck is seen. Groups without a
-//! member are told too, other than by 5.x: nobody is as far behind as they are.
+//! How far consumer groups are behind: in total, and in each queue, so that a single blocked queue is visible. Unlike
+//! 5.x, this includes groups without members, because their lag grows most.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,8 +14,8 @@ use crate::topic::MAX_QUEUES;
 
 use super::{flag, is_system};
 
-/// Finding out when messages were stored may take so long in one look: it can mean reading the disk. The groups whose
-/// turn has not come by then are told without times.
+/// Time limit for finding out when messages were stored, because this may read the disk. The remaining groups are
+/// reported without times.
 const FOR_TIMES: Duration = Duration::from_millis(300);
 
 /// A group in one queue.
@@ -62,8 +62,8 @@ impl Progress {
     }
 }
 
-/// Topic and group of everybody who consumes: of those with offsets, unless they were deleted or subscribe other topics now,
-/// and of those who subscribe.
+/// All pairs of topic and consumer group: those with offsets, unless the group was deleted or has other subscriptions
+/// now, and those with subscriptions.
 fn pairs(broker: &Broker) -> BTreeSet<(String, String)> {
     let offsets = broker.offsets.to_wrapper().offset_table;
     let mut pairs: BTreeSet<(String, String)> = offsets
@@ -83,7 +83,7 @@ fn pairs(broker: &Broker) -> BTreeSet<(String, String)> {
     pairs
 }
 
-/// `timely`: there is time to look for where the group would begin in queues it has no place in yet.
+/// `timely` is true while there is time to find out where the group would start in queues without an offset.
 fn places(broker: &Broker, topic: &str, group: &str, queues: i32, timely: bool) -> Vec<Place> {
     let reader = broker.store.reader();
     let place = |queue_id| {

@@ -12,7 +12,7 @@ use crate::stats::{FINISH_ENDS_S, Kind, SIZE_ENDS, Sizes};
 
 use super::{belongs_to_group, flag, is_system};
 
-/// Who takes delayed messages, as 5.x calls it.
+/// Name of the consumer of delayed messages in 5.x.
 const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
 
 struct In {
@@ -69,7 +69,7 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         "rocketmq_send_to_dlq_messages",
         "Messages that became dead letters",
     )?;
-    // To Prometheus a series that begins with 1 has not increased: those who consume begin with 0.
+    // If a series starts with 1, Prometheus sees no increase. So the series of present consumers start with 0.
     let consuming = broker.stats.sums(Kind::GroupGetNums).into_iter();
     let mut dead: BTreeMap<_, _> = consuming
         .filter(|(key, _)| !belongs_to_group(key))

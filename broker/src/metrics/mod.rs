@@ -69,7 +69,7 @@ fn is_system(topic: &str, group: &str) -> bool {
     name::is_system_topic(topic) || name::is_system_group(group)
 }
 
-/// Retry and dead-letter topics are told with their groups, not as topics.
+/// Retry and dead-letter topics are reported with their groups and not as topics.
 fn belongs_to_group(topic: &str) -> bool {
     topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DLQ_PREFIX)
 }

@@ -16,7 +16,7 @@ pub(crate) struct Starting {
 }
 
 impl Starting {
-    /// The log is being looked at.
+    /// Reports the progress of the log's recovery.
     pub(crate) fn recovers(&self, progress: RecoveryProgress) {
         *self.progress.lock() = Some(progress);
     }
@@ -45,7 +45,7 @@ impl Monitored for Starting {
     }
 }
 
-/// Serves metrics and health, if the keys say so, beginning before the store is open.
+/// Serves metrics and health if configured, already before the store is open.
 pub(crate) fn monitor(
     keys: &BrokerConfig,
     starting: Arc<Starting>,

@@ -1,4 +1,4 @@
-//! The store: what it holds, how far it is behind, what it does and how long that takes.
+//! Metrics of the store: its content, its lag, and the number and duration of its operations.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use super::{count, flag};
 /// As 5.x calls the only kind of store there is here.
 const KIND: [(&str, &str); 2] = [("storage_type", "local"), ("storage_medium", "disk")];
 
-/// Whether the store takes messages: those of producers, or of a slave's master.
+/// Whether the store accepts messages, from producers or from a slave's master.
 pub(super) fn open(broker: &Broker) -> Result<(), AppendError> {
     let gate = broker.store.log_store().gate();
     match broker.config.get().is_slave() {
@@ -93,7 +93,7 @@ fn delayed(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     Ok(())
 }
 
-/// Where the time of sends goes, and what the store counts: what request 28 tells as `send.…` and `store.…`.
+/// How long the stages of sends take, and the counters of the store. Request 28 returns them as `send.…` and `store.…`.
 pub(super) fn stages(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let sends = broker.stats.send.snapshot();
     let of_store = broker.store.log_store().counters().snapshot();

@@ -6,8 +6,7 @@ use crate::broker::Broker;
 use crate::request::Refusal;
 use crate::topic::MAX_QUEUES;
 
-/// Offsets of groups, topics or queues that this broker does not have may take one part in so many of `maxOffsets`; the
-/// rest is kept for its own.
+/// Offsets of groups, topics or queues that this broker does not have may use at most this fraction of `maxOffsets`.
 const UNKNOWN_PART: usize = 10;
 
 impl Broker {

@@ -6,13 +6,13 @@ use minimq_store::{Blocking, GetRequest, NoFilter, QueueOffset};
 
 use crate::broker::Broker;
 
-/// How far back consumers begin with `CONSUME_FROM_TIMESTAMP`. They do not send the time; this is the default of 4.9.8's
-/// `consumeTimestamp`.
+/// How far back consumers start with `CONSUME_FROM_TIMESTAMP`. They do not send the time, so this is the default of
+/// 4.9.8's `consumeTimestamp`.
 const LOOK_BACK_MS: i64 = 30 * 60 * 1000;
 
 impl Broker {
-    /// A group's offset of a queue. If none is stored: where the queue's consumer began, or else where a new consumer would
-    /// begin.
+    /// A group's offset in a queue. If none is stored, this is where the queue's consumer has started, or where a new
+    /// consumer would start.
     pub fn position(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
         let known = self.known_position(group, topic, queue_id);
         known.unwrap_or_else(|| self.begin(group, topic, queue_id))
@@ -25,15 +25,15 @@ impl Broker {
         stored.or_else(|| self.clients.begun_at(group, topic, queue_id))
     }
 
-    /// Where the next pull begins of a group that has consumed a queue up to `consumed`. What a member has pulled and not
-    /// consumed is pulled again once it is gone.
+    /// Where the next pull of a group starts that has consumed a queue up to `consumed`. If a member has left, messages
+    /// that it has pulled but not consumed are pulled again.
     pub fn pulled(&self, group: &str, topic: &str, queue_id: i32, consumed: i64) -> i64 {
         let online = self.clients.is_online(group);
         let pulled = online.then(|| self.stats.pulled_to(group, topic, queue_id));
         pulled.flatten().map_or(consumed, |at| at.max(consumed))
     }
 
-    /// Where a consumer begins that finds no stored offset, as `RebalancePushImpl` of 4.9.8 chooses it.
+    /// Where a consumer without a stored offset starts, as `RebalancePushImpl` of 4.9.8 chooses it.
     pub(crate) fn begin(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
         let reader = self.store.reader();
         let min = reader.min_offset(topic, queue_id).get().max(0);
@@ -51,7 +51,7 @@ impl Broker {
         }
     }
 
-    /// Whether the whole queue is still in memory. A new group then begins at its start.
+    /// Whether the whole queue is still in memory. A new group then starts at its first message.
     pub(super) fn is_young(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
         if reader.min_offset(topic, queue_id).get() > 0 {

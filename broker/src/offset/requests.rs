@@ -53,8 +53,9 @@ pub fn query(cx: &mut RequestContext<'_, '_>, request: Command) {
     }
 }
 
-/// A group without an offset begins at the start of a queue that is still in memory as a whole. Otherwise the client
-/// chooses where it begins. That place is kept, because the client stores no offset until it has consumed a message.
+/// A group without an offset starts at the first message of a queue that is still completely in memory. Otherwise the
+/// client chooses the offset. This start is recorded, because the client stores no offset until it has consumed a
+/// message.
 fn query_unknown(broker: &Arc<Broker>, request: &Command, connection: u64) -> Handled {
     let header: QueryConsumerOffsetRequest<'_> = request.header()?;
     let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);

@@ -22,11 +22,11 @@ type Queues = BTreeMap<i32, i64>;
 pub struct OffsetTable {
     groups: RwLock<Groups>,
     file: SavedFile,
-    /// When the log was last told that an offset was refused, ms since 1970.
+    /// When a refused offset was last logged, ms since 1970.
     told_ms: AtomicI64,
 }
 
-/// Refused offsets are told at most so often, ms.
+/// Minimum interval between log entries about refused offsets, ms.
 const TELL_EVERY_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
@@ -99,7 +99,7 @@ impl OffsetTable {
             .copied()
     }
 
-    /// Sets a group's offset of a queue, whatever it was.
+    /// Sets a group's offset in a queue, forwards or backwards.
     pub fn commit(&self, group: &str, topic: &str, queue_id: i32, offset: i64) {
         if self.update(group, topic, queue_id, offset) {
             return;
@@ -135,7 +135,7 @@ impl OffsetTable {
         true
     }
 
-    /// Whether the log is to be told of a refused offset; if so, it is not for a while.
+    /// Whether a refused offset should be logged now. If so, later ones are not logged for a while.
     pub(super) fn tells_refusal(&self, now_ms: i64) -> bool {
         let told_ms = self.told_ms.load(Ordering::Relaxed);
         let tells = now_ms.abs_diff(told_ms) >= TELL_EVERY_MS;
@@ -208,7 +208,7 @@ impl OffsetTable {
         *self.groups.write() = groups;
     }
 
-    /// Lowers offsets that lie beyond the end of their queue to that end. Gives how many.
+    /// Reduces offsets beyond the end of their queue to that end. Returns how many.
     pub(crate) fn lower_to_ends(&self, end: impl Fn(&str, i32) -> i64) -> usize {
         let mut lowered = 0;
         for (key, queues) in self.to_wrapper().offset_table {

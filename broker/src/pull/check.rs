@@ -190,8 +190,7 @@ fn filter_of_group(
 }
 
 impl Plan {
-    /// Checks a pull that was held as if it came now: meanwhile the broker, the topic, the group or its subscription may
-    /// have changed.
+    /// Checks a held pull again, because the broker, the topic, the group or its subscription may have changed.
     pub(super) fn check_again(
         &mut self,
         broker: &Arc<Broker>,

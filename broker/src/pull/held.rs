@@ -87,8 +87,8 @@ impl HeldPulls {
         queues.entry(held.plan.queue_id).or_default().push(held);
     }
 
-    /// A message arrived: moves the pulls that may match it to `ready`. Gives whether pulls with selectors wait on its
-    /// queue; these are not moved.
+    /// Called for a new message. Moves the pulls that may match it to `ready`. Pulls with selectors are not moved;
+    /// returns whether the queue has any.
     pub(super) fn arrived(
         &self,
         topic: &str,
@@ -143,7 +143,7 @@ impl HeldPulls {
         self.count.fetch_sub(ready.len() - before, Ordering::SeqCst);
     }
 
-    /// Takes the pulls of one queue whose offset lies before `max`.
+    /// Removes the pulls of a queue whose offset is below `max`.
     pub(super) fn take_behind(&self, topic: &str, queue_id: i32, max: i64) -> Vec<Held> {
         let mut topics = self.topics.lock();
         let waiting = topics
@@ -156,7 +156,7 @@ impl HeldPulls {
         taken
     }
 
-    /// Takes the pulls that have timed out, and those that may skip messages.
+    /// Removes the pulls that have timed out, and those that may skip messages.
     pub(super) fn due(&self, now: Instant, max_of: impl Fn(&str, i32) -> i64) -> Vec<Held> {
         self.take(|held| {
             held.deadline <= now

@@ -1,6 +1,6 @@
-//! Pulling: codes 11 and 361 (`PullMessageProcessor` of RocketMQ 4.9.8). `request` takes a pull in, `check` says whether it
-//! is allowed and what it lets pass, `read` reads and answers, `held` keeps pulls that wait for messages, `wake` reads for
-//! them again.
+//! Pulling: codes 11 and 361 (`PullMessageProcessor` of RocketMQ 4.9.8). `request` receives a pull, `check` decides
+//! whether it is allowed and chooses its filter, `read` reads messages and answers, `held` keeps pulls that wait for
+//! messages, `wake` reads again for them.
 
 mod check;
 mod held;

@@ -9,7 +9,7 @@ use minimq_store::GetStatus;
 use crate::filter::PullFilter;
 use crate::stats::GetItems;
 
-/// What is read for a pull, apart from the connection it came on.
+/// The data needed to read messages for a pull, without its connection.
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
     pub(super) group: Arc<str>,
@@ -19,7 +19,7 @@ pub(super) struct Plan {
     pub(super) max_count: usize,
     pub(super) max_bytes: usize,
     pub(super) filter: Arc<PullFilter>,
-    /// Version of the group's subscription that the client knows; `None`: the pull brought its filter along.
+    /// Version of the group's subscription that the client knows; `None` if the pull contains its filter.
     pub(super) sub_version: Option<i64>,
     pub(super) figures: Arc<GetItems>,
     /// Brokers to pull from next: usually, and when this one has much to read.

@@ -101,6 +101,9 @@ impl Plan {
         if code == response::PULL_OFFSET_MOVED {
             if config.is_slave() && !config.store.offset_check_in_slave {
                 (code, suggested) = (response::PULL_RETRY_IMMEDIATELY, normal);
+            } else if self.offset > result.max_offset.get() && broker.awaits_messages() {
+                // The consumer keeps its offset, and tries again after a pause.
+                code = response::SERVICE_NOT_AVAILABLE;
             } else {
                 self.tell_offset_moved(broker, result.next_begin_offset.get());
             }
@@ -141,7 +144,7 @@ impl Plan {
         });
     }
 
-    /// Reads on this thread, which may wait, and answers whatever comes.
+    /// Reads on this thread, which may wait for the disk, and answers.
     pub(super) fn read_and_respond(self, broker: &Arc<Broker>, responder: Responder) {
         match self.read(broker, Blocking::Allowed) {
             Ok(got) => self.respond(broker, responder, &got),

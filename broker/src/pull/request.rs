@@ -1,4 +1,4 @@
-//! A pull as it comes in: it is checked, read and answered, or held until there is something for it.
+//! Receives a pull: checks it, and then reads and answers, or holds it until there are messages.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Answers held pulls: when a message arrives, at their timeout, and when their queue has grown by messages that they skip.
+//! Answers held pulls: when a matching message arrives, at their timeout, and when their queue has grown only by messages that
+//! their filter rejects.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -15,32 +16,41 @@ use crate::config::BrokerConfig;
 
 use super::held::{Held, SqlArrival};
 
-/// How often timeouts are checked.
-const SCAN: Duration = Duration::from_millis(500);
+/// Interval at which timeouts are checked.
+const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Broker {
-    /// Keeps a pull until there is something for it. Messages that arrived meanwhile are not missed.
+    /// Holds a pull until a message for it arrives. If one arrived since the pull looked, the pull is answered at once.
     pub(super) fn hold(self: &Arc<Self>, held: Held, config: &BrokerConfig) {
         if self.stopping.is_cancelled() {
             return self.run_again(held);
         }
         if self.held.len() >= config.max_held_pulls {
             let remark = format!(
-                "{} pulls are held, no more are taken (maxHeldPulls)",
+                "the broker already holds {} pulls (maxHeldPulls)",
                 config.max_held_pulls
             );
             return held.responder.refuse(response::SYSTEM_BUSY, &remark);
         }
         let (topic, queue_id) = (held.plan.topic.clone(), held.plan.queue_id);
         self.held.add(held);
-        let max = self.store.reader().max_offset(&topic, queue_id).get();
+        let max = self.readable_end(&topic, queue_id);
         for held in self.held.take_behind(&topic, queue_id, max) {
             self.run_again(held);
         }
     }
 
-    /// Checks and reads once more and answers with the result, whatever it is, as `PullRequestHoldService` of RocketMQ
-    /// 4.9.8 does.
+    /// Where a queue ends. 0 while the store hides messages that slaves do not have yet: a pull may wait for one of them, and must
+    /// not be answered because the queue is longer than its offset.
+    fn readable_end(&self, topic: &str, queue_id: i32) -> i64 {
+        match self.store.hides_messages() {
+            true => 0,
+            false => self.store.reader().max_offset(topic, queue_id).get(),
+        }
+    }
+
+    /// Checks the pull and reads again, and answers with the result even if no message was found, as `PullRequestHoldService` of
+    /// RocketMQ 4.9.8 does.
     fn run_again(self: &Arc<Self>, held: Held) {
         let Held {
             mut plan,
@@ -66,43 +76,42 @@ impl Broker {
         }
     }
 
-    /// Answers pulls that have timed out; ends when the broker stops.
+    /// Answers pulls at their timeout. Ends when the broker stops.
     pub(crate) async fn answer_due_pulls(self: Arc<Self>) {
         loop {
             tokio::select! {
                 () = self.stopping.cancelled() => return,
-                () = tokio::time::sleep(SCAN) => {}
+                () = tokio::time::sleep(TIMEOUT_CHECK_INTERVAL) => {}
             }
-            let reader = self.store.reader();
-            let due = self.held.due(Instant::now(), |topic, queue_id| {
-                reader.max_offset(topic, queue_id).get()
-            });
+            let end = |topic: &str, queue_id| self.readable_end(topic, queue_id);
+            let due = self.held.due(Instant::now(), end);
             for held in due {
                 self.run_again(held);
             }
         }
     }
 
-    /// Answers all held pulls with what there is: the broker stops.
+    /// Answers all held pulls at once: because the broker stops, or because hidden messages may be read now.
     pub(crate) fn release_pulls(self: &Arc<Self>) {
         for held in self.held.take_all() {
             self.run_again(held);
         }
     }
 
-    /// Forgets the pulls of a closed connection.
+    /// Drops the held pulls of a closed connection.
     pub(crate) fn held_connection_closed(&self, connection: &Connection) {
         self.held.connection_closed(connection.id());
     }
 }
 
+/// What one batch of new messages concerns: pulls to answer, and messages whose properties SQL filters still have to check.
 #[derive(Default)]
 struct Ready {
     pulls: Vec<Held>,
     arrivals: Vec<SqlArrival>,
 }
 
-/// Is told by the store of every message that became readable, and wakes the pulls that wait for it.
+/// The store calls this listener for every message that becomes readable. It answers the pulls that wait for the message.
 pub struct ArrivalListener {
     broker: Weak<Broker>,
     runtime: Handle,
@@ -110,7 +119,7 @@ pub struct ArrivalListener {
 }
 
 impl ArrivalListener {
-    /// Wakes this broker's held pulls, on this runtime.
+    /// Answers the held pulls of `broker` in tasks of `runtime`.
     pub fn new(broker: &Arc<Broker>, runtime: Handle) -> Self {
         Self {
             broker: Arc::downgrade(broker),

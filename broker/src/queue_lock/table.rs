@@ -11,7 +11,7 @@ const LIFE_MS: i64 = 60_000;
 /// One lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueLock {
-    /// Who holds it.
+    /// The client that holds the lock.
     pub client_id: String,
     /// When it was last taken or refreshed, ms since 1970.
     pub refreshed_ms: i64,
@@ -30,7 +30,7 @@ pub struct QueueLocks {
 }
 
 impl QueueLocks {
-    /// Locks the queues that are free, expired or the client's own; gives those that it holds now.
+    /// Locks the queues that are free, expired or already locked by the client. Returns the queues that it holds now.
     pub fn lock(
         &self,
         group: &str,

@@ -6,7 +6,7 @@ use minimq_protocol::body::TopicConfig;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-/// Counts changes, and which of them the name servers know.
+/// Counts changes, and records which of them the name servers know.
 #[derive(Debug, Default)]
 pub struct Registration {
     pub(super) changed: Notify,
@@ -20,7 +20,7 @@ pub struct Registration {
 pub(super) struct News {
     /// Changes so far.
     pub(super) changes: u64,
-    /// The topic that was made or changed, if that was all of the last change.
+    /// The topic that was created or changed, if the last change consists only of that.
     pub(super) topic: Option<Arc<TopicConfig>>,
 }
 
@@ -30,7 +30,7 @@ impl Registration {
         self.add(None);
     }
 
-    /// One topic was made or changed, and nothing else.
+    /// Records that one topic was created or changed.
     pub(crate) fn topic_changed(&self, topic: &Arc<TopicConfig>) {
         self.add(Some(topic.clone()));
     }

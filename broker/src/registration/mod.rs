@@ -1,6 +1,6 @@
-//! Telling every name server who this broker is and what it has: at start, every 30 s, and at once on a change.
+//! Registers this broker and its topics at every name server: at start, every 30 s, and at once after a change.
 
-mod changes;
+pub(crate) mod changes;
 mod name_servers;
 
 use std::collections::BTreeMap;
@@ -15,8 +15,8 @@ use minimq_protocol::body::{
 use minimq_protocol::code::{request, response};
 use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{
-    QueryDataVersionRequest, QueryDataVersionResponse, RegisterBrokerRequest, TAKES_PARTS,
-    UnRegisterBrokerRequest,
+    MASTER_EPOCH, QueryDataVersionRequest, QueryDataVersionResponse, RegisterBrokerRequest,
+    TAKES_PARTS, UnRegisterBrokerRequest,
 };
 use minimq_protocol::perm;
 use tokio::sync::OnceCell;
@@ -33,8 +33,8 @@ pub use changes::Registration;
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Broker {
-    /// Waits until the name servers that are up know of all changes so far, or the broker stops, but not for long: whoever
-    /// made a topic finds it in the next route (as with 4.9.8, which registers before it answers).
+    /// Waits a short time until the reachable name servers know all changes so far. So a client that has created a
+    /// topic finds it in the next route, as with 4.9.8, which registers before it answers.
     pub(crate) async fn name_servers_told(&self) {
         self.told_within(PATIENCE).await;
     }
@@ -48,8 +48,8 @@ impl Broker {
         }
     }
 
-    /// Waits until the name servers were told for the first time, for a hanging one not for long. Whoever asks them then
-    /// finds this broker.
+    /// Waits until the broker is registered for the first time, but only briefly for a name server that hangs.
+    /// Afterwards clients find this broker.
     pub(crate) async fn registered_at_start(self: &Arc<Self>) {
         if self.name_servers().is_empty() {
             tracing::warn!(
@@ -64,7 +64,10 @@ impl Broker {
                 () = broker.check_advertised_address() => {}
             }
         });
-        self.told_within(FIRST_PATIENCE).await;
+        // With elections, the broker registers when the name servers have decided on its role.
+        if self.elections.is_none() {
+            self.told_within(FIRST_PATIENCE).await;
+        }
     }
 
     /// An address that does not answer here will not answer clients either.
@@ -86,13 +89,20 @@ impl Broker {
         );
     }
 
-    /// Tells the name servers, each as soon as it has answered to what it was told before; ends when the broker stops.
-    /// Being there is the first change.
+    /// Keeps all name servers up to date until the broker stops. Each gets its next registration when it has answered
+    /// the previous one. The start counts as the first change.
     pub(crate) async fn keep_registered(self: Arc<Self>) {
         let mut servers = NameServers::default();
         let mut calls = JoinSet::new();
         let mut last_period = Instant::now();
         servers.set(self.name_servers());
+        if let Some(elections) = &self.elections {
+            // Its number in the route depends on its role.
+            tokio::select! {
+                () = self.stopping.cancelled() => return,
+                () = elections.has_role() => {}
+            }
+        }
         loop {
             let news = self.registration.news.lock().clone();
             let now = Instant::now();
@@ -111,7 +121,7 @@ impl Broker {
             let given_up = servers.next_given_up().unwrap_or(next_period);
             tokio::select! {
                 biased;
-                // What changes because the broker stops is not told: it takes itself off the list.
+                // Changes during the stop are not sent, because the broker unregisters itself.
                 () = self.stopping.cancelled() => return,
                 Some(Ok((server, end))) = calls.join_next() => servers.ended(&server, end),
                 () = self.registration.changed.notified() => {}
@@ -172,7 +182,7 @@ impl Broker {
             .ok()
     }
 
-    /// Calls every name server at once; gives the answers.
+    /// Calls every name server at once and returns the answers.
     async fn call_name_servers(self: &Arc<Self>, command: &Command) -> Vec<Command> {
         let mut calls = JoinSet::new();
         for server in self.name_servers() {
@@ -182,19 +192,19 @@ impl Broker {
         calls.join_all().await.into_iter().flatten().collect()
     }
 
-    /// Tells a name server of one topic, or of all that there is. `whole` is made once for all who need it.
+    /// Sends a name server one topic, or all of them. `whole` is computed once for all name servers.
     async fn tell(
         self: Arc<Self>,
         server: String,
         topic: Option<Arc<TopicConfig>>,
         whole: Arc<OnceCell<Command>>,
     ) -> (String, End) {
-        // As it is now: what was deleted meanwhile must not come back.
+        // Uses the present state of the topic, so that a deleted topic does not come back.
         let topic = topic.and_then(|topic| self.topics.get(&topic.topic_name));
         let command = match &topic {
             Some(topic) => self.registration_command(self.topics.part(topic)),
             None => {
-                // With many topics that takes a while.
+                // With many topics, this takes some time.
                 let make = async || {
                     let broker = self.clone();
                     let make = move || broker.registration_command(broker.topics.to_wrapper());
@@ -221,7 +231,9 @@ impl Broker {
             );
         } else if self.config.get().is_slave() {
             // Its topics are a copy of its master's, ordered or not.
-            self.master.heard(&answer);
+            if self.elections.is_none() {
+                self.master.heard(&answer);
+            }
         } else if let Ok(table) = KvTable::from_json(&answer.body) {
             self.take_over_order(topic.as_deref(), &table.table);
         }
@@ -256,7 +268,7 @@ impl Broker {
 
     fn registration_command(&self, mut topics: TopicConfigWrapper) -> Command {
         let config = self.config.to_arc();
-        // Few are sent as they are.
+        // A single topic is not compressed.
         let compressed = config.broker.compressed_register && topics.topic_config_table.len() > 1;
         mask_permissions(&mut topics.topic_config_table, &config);
         let body = RegisterBrokerBody {
@@ -278,12 +290,16 @@ impl Broker {
             compressed,
             body_crc32: body_crc(&bytes),
         };
-        Command::request_with(request::REGISTER_BROKER, &header)
+        let mut command = Command::request_with(request::REGISTER_BROKER, &header)
             .with_ext(TAKES_PARTS, "?")
-            .with_body(bytes)
+            .with_body(bytes);
+        if let (Some(elections), 0) = (&self.elections, header.broker_id) {
+            command = command.with_ext(MASTER_EPOCH, &elections.epoch().to_string());
+        }
+        command
     }
 
-    /// Whether some name server does not know this broker's topics as they are.
+    /// Whether a name server has other versions of this broker's topics.
     async fn version_differs(self: &Arc<Self>) -> bool {
         let own = self.topics.version();
         let identity = &self.identity;
@@ -296,7 +312,7 @@ impl Broker {
         let command =
             Command::request_with(request::QUERY_DATA_VERSION, &header).with_body(own.to_wire());
         let answers = self.call_name_servers(&command).await;
-        // A server that did not answer may have been started anew.
+        // A server that did not answer may have been restarted.
         answers.len() < self.name_servers().len()
             || answers
                 .iter()
@@ -311,7 +327,7 @@ impl Broker {
                 })
     }
 
-    /// Takes this broker out of every name server.
+    /// Removes this broker from every name server.
     pub(crate) async fn unregister(self: &Arc<Self>) {
         let identity = &self.identity;
         let header = UnRegisterBrokerRequest {
@@ -328,7 +344,7 @@ impl Broker {
     }
 }
 
-/// A broker that lacks a permission passes none of it on: each topic gets the broker's.
+/// Removes the permissions that the broker itself lacks from each topic.
 fn mask_permissions(topics: &mut BTreeMap<String, TopicConfig>, config: &BrokerConfig) {
     let broker = config.broker.broker_permission;
     if perm::is_readable(broker) && perm::is_writable(broker) {

@@ -1,4 +1,4 @@
-//! Keeps which changes each name server knows, and which name servers a change waits for. Makes no calls and reads no
+//! Records which changes each name server knows, and for which name servers a change waits. Makes no calls and reads no
 //! clock.
 
 use std::collections::BTreeMap;
@@ -69,8 +69,8 @@ impl NameServers {
         }
     }
 
-    /// Begins a call to each name server that lacks changes and has no call under way. Gives for each whether a
-    /// registration with the last changed topic is enough.
+    /// The name servers to call now: those that lack changes and have no running call. For each, whether a registration with only the last
+    /// changed topic is enough.
     pub(super) fn call(&mut self, changes: u64, now: Instant) -> Vec<(String, bool)> {
         let mut called = Vec::new();
         for (name, server) in &mut self.0 {
@@ -156,7 +156,7 @@ mod tests {
         assert_eq!(names(servers.call(3, later)), "a");
         servers.ended("a", KNOWS);
         assert_eq!(servers.told(3, later), 3);
-        // Back again, it is told what it missed, and counts.
+        // When it is back, it gets the changes that it has missed, and changes wait for it again.
         servers.ended("b", KNOWS);
         assert_eq!(servers.told(3, later), 2);
         assert_eq!(names(servers.call(3, later)), "b");
@@ -190,7 +190,7 @@ mod tests {
         servers.ended("ours", TAKES_PARTS);
         assert_eq!(alone(servers.call(2, now)), [false, true]);
         servers.ended("old", KNOWS);
-        // It was started anew meanwhile.
+        // The name server was restarted in the meantime.
         servers.ended("ours", End::PartRefused);
         assert_eq!(servers.call(2, now), [("ours".to_owned(), false)]);
         servers.ended("ours", TAKES_PARTS);

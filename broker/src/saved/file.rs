@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use minimq_common::atomic_file::{self, AtomicFileError};
 use parking_lot::Mutex;
 
-/// One file, with what was written to it last.
+/// A file and its last written content.
 #[derive(Debug)]
 pub(crate) struct SavedFile {
     path: PathBuf,
@@ -24,7 +24,7 @@ impl SavedFile {
         &self.path
     }
 
-    /// Reads it, or its backup when it is damaged. `None` when there is none.
+    /// Reads the file, or its backup if the file is damaged. `None` if neither exists.
     pub(crate) fn read<V, E: std::fmt::Display>(
         &self,
         parse: impl FnMut(&[u8]) -> Result<V, E>,
@@ -38,8 +38,8 @@ impl SavedFile {
         }))
     }
 
-    /// Writes the result of `content`, unless the file holds it already. `content` is called under the file's lock, so
-    /// that an older state never replaces a newer one.
+    /// Writes the result of `content`, unless the file already has it. `content` is called under the file's lock, so that an older state
+    /// never replaces a newer one.
     pub(crate) fn write(&self, content: impl FnOnce() -> Vec<u8>) -> Result<(), AtomicFileError> {
         let mut written = self.written.lock();
         let bytes = content();

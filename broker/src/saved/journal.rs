@@ -146,7 +146,7 @@ impl Journal {
         Ok(file)
     }
 
-    /// Later changes go to the next journal, whose number this gives.
+    /// Starts the next journal for later changes, and returns its number.
     pub(super) fn begin_next(&mut self) -> u64 {
         self.newest += 1;
         self.file = None;

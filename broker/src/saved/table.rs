@@ -1,8 +1,8 @@
-//! Named items, each change of which is on the disk before it is answered.
+//! A table of named items. Each change is on disk before it is answered.
 //!
-//! Changes are made in memory and gather as lines for the journal; whoever waits for one writes all that have gathered.
-//! Now and then, and at every clean stop, the file is written whole and the journals go. The file and its backup are then
-//! the same, so that either of them and the journals make the table.
+//! Changes are made in memory, and their journal lines are collected. The first task that waits for a change writes all
+//! collected lines. From time to time, and at every clean stop, the whole file is written and the journals are removed.
+//! The file and its backup are then the same, so that the table can be built from either of them and the journals.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
@@ -18,15 +18,15 @@ use parking_lot::{Mutex, RwLock};
 use super::file::SavedFile;
 use super::journal::{Change, Journal, Kind};
 
-/// Writing files whole takes at most one part in so many of the time.
+/// Writing whole files takes at most this fraction of the time.
 const REST: u32 = 20;
 
-/// What a table holds: topics, groups.
+/// An item of a table: a topic or a group.
 pub trait Item: Clone + Debug + Send + Sync + 'static {
     /// The file, below `config/`.
     const FILE: &'static str;
 
-    /// What it is found by.
+    /// The key of the item.
     fn name(&self) -> &str;
 
     /// Reads a table.
@@ -53,7 +53,7 @@ struct Shared<V> {
     made: AtomicU64,
     saved: AtomicU64,
     journal: Mutex<Journal>,
-    /// One task at a time has its changes written; what the others wait for is then written too.
+    /// Only one task at a time writes changes. It also writes those for which the others are waiting.
     turn: tokio::sync::Mutex<()>,
     whole: Mutex<Whole>,
 }
@@ -77,7 +77,7 @@ struct Held<V> {
 #[derive(Debug)]
 struct Whole {
     path: PathBuf,
-    /// What it holds, once it was written.
+    /// The version in the file. `None` before the first write.
     version: Option<DataVersion>,
     /// When it may be written again.
     next: Instant,
@@ -88,10 +88,10 @@ struct Whole {
 pub struct Full;
 
 impl<V: Item> SavedTable<V> {
-    /// What is there from the start, then what the files tell.
+    /// Reads the files. The items `from_the_start` always exist.
     ///
     /// # Errors
-    /// The files cannot be read.
+    /// If the files cannot be read.
     pub fn open(
         root: &Path,
         from_the_start: impl IntoIterator<Item = V>,
@@ -174,7 +174,7 @@ impl<V: Item> SavedTable<V> {
         self.0.table.read().items.len()
     }
 
-    /// Whether there is none.
+    /// Whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -198,10 +198,10 @@ impl<V: Item> SavedTable<V> {
         (version, items.into_iter().map(named).collect())
     }
 
-    /// Adds an item unless there is one of its name. Gives what is there, and whether it is new.
+    /// Adds an item unless one with its name exists. Returns the item in the table, and whether it is new.
     ///
     /// # Errors
-    /// The table has `limit` items or more.
+    /// If the table has `limit` items or more.
     pub fn add(&self, item: V, limit: usize, now_ms: i64) -> Result<(Arc<V>, bool), Full> {
         let mut table = self.0.table.write();
         if let Some(known) = table.items.get(item.name()) {
@@ -215,7 +215,7 @@ impl<V: Item> SavedTable<V> {
         Ok((item, true))
     }
 
-    /// Adds or replaces an item, however many there are.
+    /// Adds or replaces an item without a limit.
     pub fn put(&self, item: V, now_ms: i64) -> Arc<V> {
         let item = Arc::new(item);
         let mut table = self.0.table.write();
@@ -233,9 +233,9 @@ impl<V: Item> SavedTable<V> {
         true
     }
 
-    /// Replaces the items for which `change` gives another; whether there was one.
+    /// Replaces the items for which `change` returns another one. Returns whether there were any.
     pub fn change(&self, change: impl Fn(&V) -> Option<V>, now_ms: i64) -> bool {
-        // The table is not locked while all are looked at.
+        // The table is not locked while all items are checked.
         let (_, mut items) = self.snapshot();
         items.retain(|item| change(item).is_some());
         self.change_these(items.iter().map(|item| item.name()), change, now_ms)
@@ -276,7 +276,7 @@ impl<V: Item> SavedTable<V> {
         self.apply(&mut self.0.table.write(), Kind::Set, &[], now_ms);
     }
 
-    /// One change, made under the table's lock: lines of the journal stand in the order of changes.
+    /// Changes the table under its lock, so that the journal has the changes in the same order.
     fn apply(&self, table: &mut Table<V>, kind: Kind, items: &[Arc<V>], now_ms: i64) {
         let before = table.version;
         table.version = before.next(now_ms);
@@ -297,7 +297,7 @@ impl<V: Item> SavedTable<V> {
         }
     }
 
-    /// Whether these items are on the disk as they are. Two loads if there is nothing to save.
+    /// Whether the present state of these items is on disk. Costs only two atomic reads if everything is saved.
     pub fn is_saved<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> bool {
         let saved = self.0.saved.load(Ordering::Acquire);
         if saved == self.0.made.load(Ordering::Acquire) {
@@ -358,12 +358,12 @@ impl<V: Item> SavedTable<V> {
         Ok(())
     }
 
-    /// Writes the file if it does not hold the table as it is. A failure is logged.
+    /// Writes the file unless it already has the present state. An error is logged.
     pub fn save(&self) {
         log(self.save_whole(&mut self.0.whole.lock()));
     }
 
-    /// As [`SavedTable::save`], unless that took much of the time of late.
+    /// As [`SavedTable::save`], unless recent saves took too much time.
     pub fn save_in_time(&self) {
         let mut whole = self.0.whole.lock();
         if Instant::now() >= whole.next {
@@ -376,9 +376,9 @@ impl<V: Item> SavedTable<V> {
             return Ok(());
         }
         let begun = Instant::now();
-        // Nothing is left that the next journal would tell once more.
+        // Writes the collected lines first, so that they are not repeated in the next journal.
         self.save_changes()?;
-        // Changes from here on go to the next journal, which stays: nobody waits for the file.
+        // Later changes go to the next journal, which is kept. So changes need not wait for the file.
         let next = self.0.journal.lock().begin_next();
         let (version, items) = self.to_map();
         let content = V::write(version, items, true);

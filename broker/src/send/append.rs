@@ -1,4 +1,4 @@
-//! All sends of one read: stored under one hold of the append lock, answered together.
+//! All sends of one read are stored under one hold of the append lock and answered together.
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -8,6 +8,7 @@ use minimq_protocol::RequestId;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{SendMessageRefusal, SendMessageResponse};
 use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
+use minimq_protocol::name::SCHEDULE_TOPIC;
 use minimq_remoting::{Answers, DeferredAnswers};
 use minimq_store::{
     AppendError, AppendMessage, AppendOutcome, AppendResult, Appended, FlushOutcome, RoomTicket,
@@ -189,7 +190,7 @@ fn busy(store: &Store, config: &BrokerConfig) -> Option<Refusal> {
     })
 }
 
-/// Counts what was stored: sends one after the other to the same queue together.
+/// Counts what was stored. Consecutive sends to one topic are counted together; only delayed messages are counted by queue.
 fn count(broker: &Broker, counted: &mut PutCache, plans: &[Plan<'_>], outcomes: &[AppendOutcome]) {
     let mut run: Option<StoredMessages<'_>> = None;
     let mut rest = outcomes;
@@ -206,7 +207,7 @@ fn count(broker: &Broker, counted: &mut PutCache, plans: &[Plan<'_>], outcomes: 
         match &mut run {
             Some(run)
                 if run.topic == plan.topic
-                    && run.queue_id == plan.queue_id
+                    && (run.queue_id == plan.queue_id || run.topic != SCHEDULE_TOPIC)
                     && run.ordered == plan.ordered =>
             {
                 run.calls += 1;
@@ -249,7 +250,7 @@ async fn append_all(
             .await
             .is_err()
         {
-            // The store gives up on the same terms, with the path and the reason.
+            // The store returns the same error, with path and reason, when its time limit is over.
             let rest = messages.get(outcomes.len()..).unwrap_or_default();
             tokio::task::block_in_place(|| broker.store.append_blocking(rest, outcomes));
             return;
@@ -268,7 +269,7 @@ async fn room(broker: &Arc<Broker>, ticket: RoomTicket) {
     .await;
 }
 
-/// The answer to a send all of whose messages are stored, and the end of the last of them in the log.
+/// The answer to a send whose messages are all stored, and the end of the last one in the log.
 fn stored(
     broker: &Broker,
     id: RequestId,
@@ -366,8 +367,8 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// Sends whose topics were just made. Who gets the answer finds the topic in the next route, and after a crash; others
-    /// on the same connection do not wait for that.
+    /// Answers sends whose topics were just created. Before the answer, the topic is on disk and known to the name
+    /// servers. Other sends on the same connection do not wait for that.
     async fn for_topics(self, broker: Arc<Broker>) {
         let (saved, ()) = tokio::join!(broker.topics.saved(), broker.name_servers_told());
         match saved {
@@ -425,7 +426,7 @@ impl Waiting {
         broker.slaves.wait(end, deadline, Box::new(waiter));
     }
 
-    /// Something was not done in time. What is said of slaves wins over what is said of the disk.
+    /// Something was not done in time. A result about slaves replaces one about the disk.
     fn is_late(&mut self, late: i32) {
         for (code, _) in &mut self.all {
             if *code != response::SLAVE_NOT_AVAILABLE {

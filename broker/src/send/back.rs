@@ -13,19 +13,11 @@ use crate::broker::Broker;
 use crate::request::{Handled, Refusal, success};
 use crate::topic::retry_topic_flag;
 
-use super::plan::group_missing;
+use super::plan::{RECONSUME_LIMIT_VERSION, first_topic, group_missing};
 use super::properties::with_properties;
 use super::store::{append_refusal, copy_of, store_one};
 
 const READ_WRITE: i32 = perm::READ | perm::WRITE;
-/// First version whose `maxReconsumeTimes` counts (V3_4_9).
-const RECONSUME_LIMIT_VERSION: i32 = 121;
-
-/// The topic that a message was sent to before it came to a retry topic.
-pub(super) fn first_topic<'m>(properties: Properties<'m>, topic: &'m str) -> &'m str {
-    properties.get(property::RETRY_TOPIC).unwrap_or(topic)
-}
-
 /// Code 36.
 pub fn send_back(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: ConsumerSendMsgBackRequest<'_> = request.header()?;

@@ -67,7 +67,7 @@ pub(super) struct Plan<'c> {
     pub(super) sys_flag: i32,
     /// Where its properties lie in the scratch buffer.
     pub(super) properties: Range<usize>,
-    /// Queue told to the sender.
+    /// The queue in the answer to the sender.
     pub(super) answered_queue_id: i32,
     pub(super) waits: bool,
     /// Consumed in order with others.

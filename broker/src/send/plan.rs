@@ -18,13 +18,12 @@ use crate::config::BrokerConfig;
 use crate::request::Refusal;
 use crate::topic::Wanted;
 
-use super::back::first_topic;
 use super::collected::Plan;
 use super::properties::rewrite;
 use super::store::illegal_message;
 
 /// First version whose `maxReconsumeTimes` counts (V3_4_9).
-const RECONSUME_LIMIT_VERSION: i32 = 121;
+pub(super) const RECONSUME_LIMIT_VERSION: i32 = 121;
 
 /// What all plans of one read share.
 pub(super) struct Planner<'p> {
@@ -34,7 +33,7 @@ pub(super) struct Planner<'p> {
     pub(super) now_ms: i64,
     /// The topic of the last send that may be sent to: the next one is likely to have the same.
     pub(super) last_topic: Option<Arc<TopicConfig>>,
-    /// The topic that was looked for last was made, or is being made by somebody else.
+    /// The last requested topic was just created, or another task is creating it.
     pub(super) made_topic: bool,
 }
 
@@ -189,7 +188,7 @@ impl Planner<'_> {
             (property::REAL_TOPIC, real.as_ref()),
             (property::REAL_QID, real_queue.as_str()),
         ];
-        // A retried half message of old clients comes with a delay level and is an ordinary message.
+        // Old clients send retried half messages with a delay level. These are ordinary messages.
         let is_retry = plan.header.reconsume_times.unwrap_or(0) > 0 && found.delay_level > 0;
         if found.is_half && !is_retry {
             if self.config.broker.reject_transaction_message {
@@ -225,7 +224,7 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    /// A message sent to a retry topic too often goes to the dead letters instead.
+    /// A message that was sent to a retry topic too often becomes a dead letter.
     fn dead_letter(&self, plan: &mut Plan<'_>, group: &str, version: i32) -> Result<(), Refusal> {
         let settings = self
             .broker
@@ -317,7 +316,12 @@ impl Planner<'_> {
     }
 }
 
-/// The refusal for a group that is not there and does not appear by itself.
+/// The topic to which a message was originally sent, before it came to a retry topic.
+pub(super) fn first_topic<'m>(properties: Properties<'m>, topic: &'m str) -> &'m str {
+    properties.get(property::RETRY_TOPIC).unwrap_or(topic)
+}
+
+/// The refusal for a group that does not exist and is not created automatically.
 pub(crate) fn group_missing(broker: &Broker, group: &str) -> Refusal {
     let remark = format!(
         "subscription group not exist, {group} \nSee http://rocketmq.apache.org/docs/faq/ for further details."

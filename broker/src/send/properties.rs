@@ -33,7 +33,10 @@ pub(crate) fn rewrite(
 ) -> Result<Rewritten, Refusal> {
     let begin = buffer.len();
     let (mut waits, mut is_half, mut ordered, mut delay) = (true, false, false, None);
-    for piece in text.split(|byte| *byte == PAIR_SEPARATOR) {
+    let mut start = 0;
+    for end in memchr::memchr_iter(PAIR_SEPARATOR, text).chain([text.len()]) {
+        let piece = text.get(start..end).unwrap_or_default();
+        start = end + 1;
         let Some(at) = piece.iter().position(|byte| *byte == NAME_SEPARATOR) else {
             continue;
         };

@@ -1,5 +1,5 @@
-//! The reply of a request-reply call: codes 324 and 325 (`ReplyMessageProcessor` of RocketMQ 4.9.8). It is pushed to
-//! the client that asked (code 326) and, by `storeReplyMessageEnable`, stored in the reply topic.
+//! The reply of a request-reply call: codes 324 and 325 (`ReplyMessageProcessor` of RocketMQ 4.9.8). It is sent to the
+//! requesting client (code 326) and, with `storeReplyMessageEnable`, stored in the reply topic.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use super::plan::Planner;
 use super::properties::rewrite;
 use super::store::store_one;
 
-/// How long the client that asked may take.
+/// Time limit for the requesting client.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Message id of a reply that was pushed and not stored.
 const NOT_STORED: &str = "0";
@@ -110,7 +110,7 @@ struct Reply<'r> {
 }
 
 impl Reply<'_> {
-    /// Gives it to the client that asked.
+    /// Sends the reply to the requesting client.
     async fn push(&self) -> Result<(), String> {
         let text = self.header.properties.unwrap_or_default();
         let properties = Properties::new(text);
@@ -169,7 +169,7 @@ impl Reply<'_> {
         }
     }
 
-    /// Stores it in its topic; a failure is told nobody but the log, as in 4.9.8.
+    /// Stores the reply in its topic. A failure is only logged, as in 4.9.8.
     fn store(&self) -> Option<AppendResult> {
         let header = &self.header;
         let cluster = (property::CLUSTER, self.broker.identity.cluster.as_str());

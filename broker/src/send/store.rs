@@ -1,4 +1,4 @@
-//! Storing messages that the broker itself makes, and what is said of a message that is not stored.
+//! Stores messages of the broker itself, and makes the answers for messages that could not be stored.
 
 use std::net::SocketAddr;
 
@@ -84,7 +84,7 @@ pub(crate) fn store_here(
     }
 }
 
-/// Code 13 as Java says it.
+/// Code 13, with the text of the Java broker.
 pub(super) fn illegal_message(config: &BrokerConfig) -> Refusal {
     let remark = format!(
         "the message is illegal, maybe msg body or properties length not matched. msg body length limit {}B, msg properties length limit 32KB.",
@@ -93,7 +93,7 @@ pub(super) fn illegal_message(config: &BrokerConfig) -> Refusal {
     Refusal::new(response::MESSAGE_ILLEGAL, remark)
 }
 
-/// Code and remark for a message that was not stored, with the true cause behind.
+/// Code and remark for a message that was not stored. The remark ends with the real cause.
 pub(crate) fn append_refusal(config: &BrokerConfig, error: &AppendError) -> Refusal {
     match error {
         AppendError::BodyTooLong { .. }

@@ -8,7 +8,7 @@ use minimq_protocol::name;
 
 use super::{Item, Kind, MessageType, Puts, Sizes, Stats};
 
-/// Most names that a connection remembers; then it forgets all and begins again.
+/// Maximum number of names that a connection remembers. If there are more, it forgets all of them.
 const MAX_NAMES: usize = 4000;
 
 #[derive(Debug)]
@@ -54,7 +54,7 @@ pub struct PutCache {
 }
 
 impl PutCache {
-    /// Counts messages whose type and single sizes are not known.
+    /// Counts messages whose type and individual sizes are unknown.
     pub fn count(&mut self, stats: &Stats, stored: &Stored<'_>) {
         let mut sizes = Sizes::default();
         let average = stored.bytes / stored.count.max(1);
@@ -147,12 +147,12 @@ pub struct GetItems {
 }
 
 impl GetItems {
-    /// The next pull begins here.
+    /// Records where the next pull starts.
     pub fn pulled_to(&self, offset: i64) {
         self.pulled.store(offset, Ordering::Relaxed);
     }
 
-    /// A read took so long.
+    /// Records how long a read took.
     pub fn took(&self, ms: i64) {
         self.latency.add(ms, 1);
     }
@@ -163,7 +163,7 @@ fn queue_key(group: &str, topic: &str, queue_id: i32) -> String {
 }
 
 impl Stats {
-    /// Where a group's next pull from a queue begins; `None` if it has not pulled since the start.
+    /// Where a group's next pull from a queue starts; `None` if it has not pulled since the broker was started.
     pub fn pulled_to(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let pulled = self.pulled.get(&queue_key(group, topic, queue_id))?;
         Some(pulled.load(Ordering::Relaxed))
@@ -188,7 +188,7 @@ pub struct GetCache {
 }
 
 impl GetCache {
-    /// Where the pulls of a group from a queue are counted; `by_queue`: latency of each queue apart.
+    /// The counters for pulls of a group from a queue. With `by_queue`, the latency is measured for each queue.
     pub fn items(
         &mut self,
         stats: &Stats,

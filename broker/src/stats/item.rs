@@ -1,4 +1,4 @@
-//! One thing counted, and its figures over a minute, an hour and a day.
+//! One counter, and its statistics over a minute, an hour and a day.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use minimq_protocol::body::BrokerStatsItem;
 use parking_lot::Mutex;
 
-/// What figures span.
+/// The period that statistics cover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Period {
     /// Samples of 10 s.
@@ -18,7 +18,7 @@ pub enum Period {
 }
 
 impl Period {
-    /// Time between two samples, ms, and samples kept.
+    /// Returns the interval between samples in ms, and the number of samples to keep.
     fn shape(self) -> (i64, usize) {
         match self {
             Self::Minute => (10_000, 7),
@@ -44,13 +44,13 @@ pub struct Item {
 }
 
 impl Item {
-    /// Adds.
+    /// Adds to the counter.
     pub fn add(&self, value: i64, times: i64) {
         self.value.fetch_add(value, Ordering::Relaxed);
         self.times.fetch_add(times, Ordering::Relaxed);
     }
 
-    /// All that was added.
+    /// The total so far.
     pub fn sum(&self) -> i64 {
         self.value.load(Ordering::Relaxed)
     }

@@ -1,8 +1,8 @@
-//! What went through the broker: counts and sizes by topic, group and queue over a minute, an hour and a day
-//! (`BrokerStatsManager` of RocketMQ 4.9.8), and the figures of the store for request 28 ([`StoreFigures`]).
+//! Counts and sizes of messages by topic, group and queue, for the last minute, hour and day (`BrokerStatsManager` of
+//! RocketMQ 4.9.8), and the statistics of the store for request 28 ([`StoreFigures`]).
 //!
 //! Counters are atomics, and all messages of a read are added at once. Each connection remembers its counters
-//! ([`PutCache`], [`GetCache`]), so a name is looked up, under a lock, only when it is new to the connection.
+//! ([`PutCache`], [`GetCache`]), so a name is only looked up, under a lock, when it is new to the connection.
 
 mod cache;
 mod item;
@@ -33,14 +33,14 @@ pub use store_figures::{Rate, StoreFigures, Totals};
 pub use table::Table;
 pub use transactions::{Ending, FINISH_ENDS_S, Transactions};
 
-/// Group under whose name delayed messages are taken.
+/// Group under which delayed messages are counted when they are delivered.
 const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
 /// Most keys of one kind; all further ones share a counter that is not shown.
 const MAX_KEYS: usize = 500_000;
 
 macro_rules! kinds {
     ($($(#[doc = $doc:literal])+ $kind:ident = $name:literal,)*) => {
-        /// What is counted; the name is the one tools ask by.
+        /// What is counted. Tools use these names in their requests.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Kind { $($(#[doc = $doc])+ $kind,)* }
 
@@ -55,17 +55,17 @@ kinds! {
     TopicPutNums = "TOPIC_PUT_NUMS",
     /// Their bytes.
     TopicPutSize = "TOPIC_PUT_SIZE",
-    /// Messages given, by `topic@group`.
+    /// Messages sent to consumers, by `topic@group`.
     GroupGetNums = "GROUP_GET_NUMS",
     /// Their bytes.
     GroupGetSize = "GROUP_GET_SIZE",
-    /// Messages given back, by `topic@group`.
+    /// Messages that consumers sent back, by `topic@group`.
     SendBackNums = "SNDBCK_PUT_NUMS",
     /// Messages that became dead letters, by `topic@group`; 5.x has this name.
     DeadLetters = "SNDBCK2DLQ_TIMES",
     /// Messages stored, by cluster.
     BrokerPutNums = "BROKER_PUT_NUMS",
-    /// Messages given, by cluster.
+    /// Messages sent to consumers, by cluster.
     BrokerGetNums = "BROKER_GET_NUMS",
     /// Time of a read, ms, by `queueId@topic@group` or `topic@group`.
     GroupGetLatency = "GROUP_GET_LATENCY",
@@ -117,7 +117,7 @@ pub struct Stats {
     pub transactions: Table<Transactions>,
     /// Rates and times of the store.
     pub store: StoreFigures,
-    /// Where the time of sends goes.
+    /// How long the stages of sends take.
     pub send: SendStages,
 }
 
@@ -158,7 +158,7 @@ impl Stats {
         &self.kinds[kind as usize]
     }
 
-    /// The item of a key, made if it is new.
+    /// The item of a key. Created if it does not exist.
     pub fn item(&self, kind: Kind, key: &str) -> Arc<Item> {
         if let Some(known) = self.table(kind).read().get(key) {
             return known.clone();
@@ -188,14 +188,14 @@ impl Stats {
         })
     }
 
-    /// Messages a group takes of a topic a second, over the last minute.
+    /// Messages that a group has pulled from a topic per second, during the last minute.
     pub fn group_tps(&self, topic: &str, group: &str) -> f64 {
         let items = self.table(Kind::GroupGetNums).read();
         let item = items.get(format!("{topic}@{group}").as_str());
         item.map_or(0.0, |item| item.figures(Period::Minute).tps)
     }
 
-    /// A message was given back.
+    /// Counts a message that a consumer sent back.
     pub fn sent_back(&self, topic: &str, group: &str) {
         self.item(Kind::SendBackNums, &format!("{topic}@{group}"))
             .add(1, 1);
@@ -232,7 +232,7 @@ impl Stats {
         }
     }
 
-    /// Counts what goes into the queue of a delay level.
+    /// Counts messages that are added to the queue of a delay level.
     fn delayed(&self, topic: &str, queue_id: i32, count: i64, bytes: i64) {
         if topic != name::SCHEDULE_TOPIC {
             return;
@@ -257,12 +257,12 @@ impl Stats {
         }
     }
 
-    /// Drops what was counted for a topic.
+    /// Removes the statistics of a topic.
     pub fn topic_deleted(&self, topic: &str) {
         self.drop_keys(|key| key.split('@').any(|part| part == topic));
     }
 
-    /// Drops what was counted for a group.
+    /// Removes the statistics of a group.
     pub fn group_deleted(&self, group: &str) {
         self.drop_keys(|key| key.rsplit_once('@').is_some_and(|(_, last)| last == group));
     }
@@ -287,7 +287,7 @@ impl Stats {
     /// Takes a sample of every item.
     pub fn sample(&self, period: Period, now_ms: i64) {
         for table in &self.kinds {
-            // Taken out first: a new name must not wait for all samples.
+            // The list is copied first, so that creating an item does not wait for all samples.
             let items: Vec<Arc<Item>> = table.read().values().cloned().collect();
             for item in items {
                 item.sample(period, now_ms);

@@ -1,9 +1,10 @@
-//! Stored messages of a topic by type and size, as RocketMQ 5.x tells them (`BrokerMetricsManager` of RocketMQ 5.3.3).
+//! Stored messages of a topic by type and size, for the metrics of RocketMQ 5.x (`BrokerMetricsManager` of RocketMQ
+//! 5.3.3).
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Upper ends of the size classes, bytes; one class more is for what is larger.
+/// Upper limits of the size classes, bytes. A further class has all larger messages.
 pub const SIZE_ENDS: [i32; 6] = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
 const CLASSES: usize = SIZE_ENDS.len() + 1;
 
@@ -33,7 +34,7 @@ impl MessageType {
 /// Messages by the size of their records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// Messages of each class; none is counted twice.
+    /// Number of messages in each class. Each message is only in one class.
     pub classes: [u64; CLASSES],
     /// Bytes of all of them.
     pub bytes: u64,

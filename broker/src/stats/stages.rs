@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// One read in so many is timed, so that the cost for each message is negligible.
+/// One in this many reads is timed, so that the cost for each message is negligible.
 const TIME_ONE_IN: u32 = 32;
 
 /// Sums over the reads that were timed.
@@ -33,7 +33,7 @@ impl SendStages {
     }
 }
 
-/// Times some reads of one connection. A stage ends where the next begins.
+/// Times some reads of a connection. Each stage ends where the next one starts.
 #[derive(Debug, Default)]
 pub struct ReadTimer {
     reads: u32,
@@ -50,7 +50,7 @@ struct Running {
 }
 
 impl ReadTimer {
-    /// A read begins: frames are cut and looked at.
+    /// Starts the stage in which frames are parsed.
     pub fn begin(&mut self) {
         self.reads = self.reads.wrapping_add(1);
         self.running = self.reads.is_multiple_of(TIME_ONE_IN).then(|| Running {
@@ -77,7 +77,7 @@ impl ReadTimer {
         self.running = None;
     }
 
-    /// The read holds so many messages sent.
+    /// Sets the number of messages in the read.
     pub fn messages(&mut self, count: usize) {
         if let Some(running) = &mut self.running {
             running.messages = count;

@@ -1,4 +1,4 @@
-//! Rates and times of putting and getting, for request 28 (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//! Rates and latencies of the store's writes and reads, for request 28 (`AdminBrokerProcessor` of RocketMQ 4.9.8).
 
 use std::collections::VecDeque;
 use std::fmt::Write;
@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// Seconds of which counts are kept: the longest rate spans 600.
+/// How many seconds of counts are kept. The longest rate covers 600 s.
 const KEPT_SECONDS: usize = 601;
-/// Upper ends of the time classes, ms, with their names.
+/// Upper bounds of the latency buckets in ms, with their names.
 const CLASSES: [(u64, &str); 13] = [
     (0, "[<=0ms]"),
     (10, "[0~10ms]"),
@@ -25,9 +25,9 @@ const CLASSES: [(u64, &str); 13] = [
     (10_000, "[5~10s]"),
     (u64::MAX, "[10s~]"),
 ];
-/// Steps of a doubling in the fine classes.
+/// Number of fine buckets per power of two.
 const STEPS: u64 = 8;
-/// Fine classes: up to 2^40 µs.
+/// Number of fine buckets; they reach 2^40 µs.
 const FINE: usize = 40 * STEPS as usize;
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -39,7 +39,7 @@ struct Second {
     given: u64,
 }
 
-/// Rates shown.
+/// The rates that request 28 reports.
 #[derive(Debug, Clone, Copy)]
 pub enum Rate {
     /// Messages stored.
@@ -50,14 +50,14 @@ pub enum Rate {
     Missed,
     /// All gets.
     Gets,
-    /// Messages given.
+    /// Messages sent to consumers.
     Given,
 }
 
 #[derive(Debug)]
 struct History {
     seconds: VecDeque<Second>,
-    /// Day of the last look, counted from 1970 in local time.
+    /// Day to whose start the totals at midnight belong, counted from 1970 in local time.
     day: i64,
     put_at_midnight: [u64; 2],
     given_at_midnight: [u64; 2],
@@ -71,7 +71,7 @@ struct Minute {
     fine: Vec<u64>,
 }
 
-/// Figures of the store. Counting adds to atomics, once a read of a connection.
+/// Statistics of the store. The counters are atomics, updated once for each read from a connection.
 #[derive(Debug)]
 pub struct StoreFigures {
     found: AtomicU64,
@@ -87,9 +87,9 @@ pub struct StoreFigures {
 /// Totals at the last two midnights and now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Totals {
-    /// At the midnight before yesterday ended.
+    /// At the start of yesterday.
     pub yesterday: u64,
-    /// At the last midnight.
+    /// At the start of today.
     pub today: u64,
     /// Now.
     pub now: u64,
@@ -110,7 +110,7 @@ fn fine_class(micros: u64) -> usize {
     (((doubling - 2) * STEPS + step) as usize).min(FINE - 1)
 }
 
-/// The upper end of a fine class, µs.
+/// The upper bound of a fine bucket, µs.
 fn fine_end(class: usize) -> u64 {
     let class = class as u64;
     if class < STEPS {
@@ -141,7 +141,7 @@ impl StoreFigures {
         }
     }
 
-    /// Messages were put; it took so long.
+    /// Records how long it took to store messages.
     pub fn put_took(&self, messages: u64, time: Duration) {
         let ms = time.as_millis() as u64;
         let class = CLASSES.iter().position(|(end, _)| ms <= *end).unwrap_or(0);
@@ -152,7 +152,7 @@ impl StoreFigures {
         raise(&self.put_longest_ms, ms as i64);
     }
 
-    /// A get found messages, or none.
+    /// Records a read of a queue, with the number of messages found.
     pub fn get_took(&self, messages: usize, time: Duration) {
         if messages > 0 {
             self.found.fetch_add(1, Ordering::Relaxed);
@@ -163,7 +163,7 @@ impl StoreFigures {
         raise(&self.get_longest_ms, time.as_millis() as i64);
     }
 
-    /// Once a second.
+    /// Takes a sample; called once a second.
     pub(super) fn tick(&self, now_ms: i64, put: u64) {
         let given = self.given.load(Ordering::Relaxed);
         let mut history = self.history.lock();
@@ -224,7 +224,7 @@ impl StoreFigures {
         totals(self.history.lock().put_at_midnight, now)
     }
 
-    /// Messages given until the midnights and now.
+    /// Messages sent to consumers until the last midnights and until now.
     pub fn given_totals(&self) -> Totals {
         let now = self.given.load(Ordering::Relaxed);
         totals(self.history.lock().given_at_midnight, now)
@@ -240,7 +240,7 @@ impl StoreFigures {
         self.get_longest_ms.load(Ordering::Relaxed)
     }
 
-    /// Puts of the last whole minute by their time; `None` in the first.
+    /// Number of stored messages in the last full minute, by duration. `None` during the first minute.
     pub fn put_distribution(&self) -> Option<String> {
         let history = self.history.lock();
         let minute = history.last_minute.as_ref()?;
@@ -252,7 +252,7 @@ impl StoreFigures {
         Some(text)
     }
 
-    /// The time within which this share (0 to 1) of the puts of the last minute were done, ms.
+    /// The latency of the last minute's puts at this quantile (0 to 1), ms.
     pub fn put_latency_ms(&self, share: f64) -> f64 {
         let history = self.history.lock();
         let counts: Vec<u64> = match &history.last_minute {

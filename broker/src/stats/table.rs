@@ -7,7 +7,8 @@ use parking_lot::RwLock;
 
 use super::MAX_KEYS;
 
-/// Counters of one kind by name. What comes beyond `MAX_KEYS` names is counted together and never told.
+/// Counters of one kind by name. If there are more than `MAX_KEYS` names, the others share one counter that is not
+/// reported.
 #[derive(Debug, Default)]
 pub struct Table<T> {
     known: RwLock<HashMap<Box<str>, Arc<T>>>,
@@ -15,7 +16,7 @@ pub struct Table<T> {
 }
 
 impl<T: Default> Table<T> {
-    /// The counters of a name, made if it is new.
+    /// The counters of a name. Created if they do not exist.
     pub fn of(&self, name: &str) -> Arc<T> {
         if let Some(known) = self.known.read().get(name) {
             return known.clone();
@@ -32,7 +33,7 @@ impl<T: Default> Table<T> {
         self.known.read().get(name).cloned()
     }
 
-    /// All of them. Nobody waits for what is done with them.
+    /// All counters. The table is not locked while the result is used.
     pub fn all(&self) -> Vec<(Box<str>, Arc<T>)> {
         let known = self.known.read();
         known.iter().map(|(n, t)| (n.clone(), t.clone())).collect()

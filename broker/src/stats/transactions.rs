@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-/// Upper ends of the classes of times, s; one class more is for what takes longer.
+/// Upper limits of the time classes, s. A further class has all longer times.
 pub const FINISH_ENDS_S: [u64; 6] = [5, 60, 600, 3600, 43_200, 86_400];
 
 /// How a transaction ended.
@@ -10,9 +10,9 @@ pub const FINISH_ENDS_S: [u64; 6] = [5, 60, 600, 3600, 43_200, 86_400];
 pub enum Ending {
     /// Its message can be consumed.
     Commit,
-    /// Its message is gone.
+    /// The message was rolled back.
     Rollback,
-    /// Nobody decided it.
+    /// The transaction was never decided.
     GivenUp,
 }
 
@@ -22,19 +22,19 @@ pub struct Transactions {
     open: AtomicI64,
     /// Rolled back.
     pub rolled_back: AtomicU64,
-    /// Committed, by the time since the message was made.
+    /// Committed transactions, by the time since their message was stored.
     pub committed: [AtomicU64; FINISH_ENDS_S.len() + 1],
     /// Sum of these times, s.
     pub seconds: AtomicU64,
 }
 
 impl Transactions {
-    /// A half message came.
+    /// Counts a new half message.
     pub fn begun(&self) {
         self.open.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A transaction ended whose message was made so long ago, ms; `counted`: it began since the start.
+    /// Counts the end of a transaction whose half message was stored `age_ms` ago. `counted`: its start was counted.
     pub fn ended(&self, ending: Ending, age_ms: i64, counted: bool) {
         if counted {
             self.open.fetch_sub(1, Ordering::Relaxed);

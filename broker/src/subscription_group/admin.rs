@@ -1,4 +1,4 @@
-//! Changing, listing, deleting and telling one group on request: codes 200, 201, 207, and 352 of RocketMQ 5.x.
+//! Requests to change, list, delete and show groups: codes 200, 201, 207, and 352 of RocketMQ 5.x.
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use super::auto_create::too_many;
 pub fn update_and_create(broker: &Arc<Broker>, request: &Command) -> Handled {
     broker.refuse_on_slave()?;
     let group = SubscriptionGroupConfig::from_json(&request.body)
-        .map_err(|error| Refusal::error(format!("the body is no consumer group: {error}")))?;
+        .map_err(|error| Refusal::error(format!("the body is not a consumer group: {error}")))?;
     if group.group_name.is_empty() {
         return Err(Refusal::error(
-            "the body is no consumer group: groupName is missing",
+            "the body is not a consumer group: groupName is missing",
         ));
     }
     if !(0..=MAX_QUEUES).contains(&group.retry_queue_nums) {
@@ -44,8 +44,8 @@ pub fn update_and_create(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request))
 }
 
-/// Gives a group's retry topic, if it is there, as many queues as the group is to have. It never loses any here:
-/// messages may wait in them.
+/// Adds queues to a group's retry topic, if it exists, to match the group's setting. Never removes any, because they
+/// may contain messages.
 fn add_queues(broker: &Arc<Broker>, retry_topic: &str, queues: i32) -> Result<(), Refusal> {
     let Some(known) = broker.topics.get(retry_topic) else {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Consumer groups that come into being when a consumer first uses them.
+//! Creates consumer groups when a consumer first uses them.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::broker::Broker;
 use crate::request::Refusal;
 
 impl Broker {
-    /// A group; one that does not exist is created with the defaults, if that is allowed. `None`: see [`Broker::no_group`].
+    /// The group. Created with default settings if it does not exist and may be created. `None`: see `Broker::no_group`.
     pub fn group_or_create(self: &Arc<Self>, group: &str) -> Option<Arc<SubscriptionGroupConfig>> {
         if let Some(known) = self.groups.get(group) {
             return Some(known);

@@ -1,5 +1,5 @@
-//! Creating, changing, deleting and telling one topic on request: codes 17 and 215 (`AdminBrokerProcessor` of RocketMQ
-//! 4.9.8), 351 (of 5.x).
+//! Requests to create, change, delete and show topics: codes 17 and 215 (`AdminBrokerProcessor` of RocketMQ 4.9.8), and
+//! 351 of 5.x.
 
 use std::sync::Arc;
 
@@ -95,7 +95,7 @@ pub fn delete(broker: &Arc<Broker>, request: &Command) -> Handled {
     broker.store.delete_topic(header.topic).map_err(|error| {
         Refusal::error(format!("the topic is deleted, its queues are not: {error}"))
     })?;
-    // A topic made anew begins at 0: offsets of the old one would lie beyond its end.
+    // A new topic starts at offset 0. Offsets of the old one would be beyond its end.
     broker.offsets.remove_topic(header.topic);
     if broker.config.get().broker.auto_delete_unused_stats {
         broker.stats.topic_deleted(header.topic);

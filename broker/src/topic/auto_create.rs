@@ -16,7 +16,7 @@ const UNIT: i32 = 1;
 /// Bit of `topicSysFlag`: has a unit subscription.
 const UNIT_SUBSCRIPTION: i32 = 2;
 
-/// What a send says of a topic that may have to be created.
+/// The data in a send about a topic that may have to be created.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
     /// The topic.
@@ -30,10 +30,10 @@ pub struct Wanted<'a> {
 }
 
 impl Broker {
-    /// The topic of a send, made if it may be.
+    /// The topic of a send. Created if it does not exist and may be created.
     ///
     /// # Errors
-    /// It may not be made, or there are as many topics as allowed.
+    /// The topic may not be created, or the limit of topics is reached.
     pub fn topic_for_send(
         self: &Arc<Self>,
         wanted: Wanted<'_>,
@@ -77,11 +77,11 @@ impl Broker {
         })
     }
 
-    /// The topic, made with these settings if it is not there. It may not be on the disk yet: see
+    /// The topic. Created with these settings if it does not exist. Then it may not be on disk yet: see
     /// [`SavedTable::is_saved`](crate::saved::SavedTable::is_saved).
     ///
     /// # Errors
-    /// There are as many topics as allowed.
+    /// The limit of topics is reached.
     pub fn topic_or_create(
         self: &Arc<Self>,
         topic: &str,
@@ -102,7 +102,7 @@ impl Broker {
         })
     }
 
-    fn add_topic(&self, topic: TopicConfig) -> Result<Arc<TopicConfig>, Refusal> {
+    pub(super) fn add_topic(&self, topic: TopicConfig) -> Result<Arc<TopicConfig>, Refusal> {
         self.refuse_on_slave()?;
         let limit = self.config.get().max_topics;
         let (topic, new) = self

@@ -1,4 +1,6 @@
-//! Chooses the queue of a message whose sender does not: always one that consumers read.
+//! Chooses the queue of a message if its sender did not. It is always one that consumers read.
+
+use std::sync::Arc;
 
 use minimq_protocol::body::TopicConfig;
 use minimq_protocol::name;
@@ -8,7 +10,7 @@ use crate::broker::Broker;
 use crate::request::Refusal;
 
 impl Broker {
-    /// A queue for a message that names none.
+    /// Chooses a queue for a message without a queue id.
     pub fn any_queue(&self, topic: &TopicConfig) -> i32 {
         read_queue(topic, self.random_below(topic.write_queue_nums))
     }
@@ -16,14 +18,32 @@ impl Broker {
     /// The queue of a message that was delayed or part of a transaction: the one chosen when it was sent or, if the topic
     /// no longer has that queue, another.
     pub fn queue_now(&self, topic: &str, chosen: i32) -> i32 {
-        let topic = self.topics.get(topic);
-        topic.map_or(chosen, |topic| read_queue(&topic, chosen))
+        let known = self.topics.get(topic);
+        let known = known.or_else(|| self.topic_of_lost_master(topic, chosen));
+        known.map_or(chosen, |topic| read_queue(&topic, chosen))
     }
 
-    /// A group's retry topic keeps the queues in which messages wait: nobody would read them otherwise.
+    /// Creates an entry for a topic that has messages but no entry. The former master may have been lost before its slave copied the entry.
+    /// Without it, consumers would not find the message.
+    fn topic_of_lost_master(&self, topic: &str, queue_id: i32) -> Option<Arc<TopicConfig>> {
+        if !self.role.was_elected() {
+            return None;
+        }
+        let usual = self.config.get().broker.default_topic_queue_nums;
+        let usual = i32::try_from(usual).unwrap_or(MAX_QUEUES);
+        let queues = queue_id.saturating_add(1).max(usual).clamp(1, MAX_QUEUES);
+        let topic = TopicConfig {
+            read_queue_nums: queues,
+            write_queue_nums: queues,
+            ..TopicConfig::new(topic)
+        };
+        self.add_topic(topic).ok()
+    }
+
+    /// Makes sure that a group's retry topic keeps the queues with unread messages.
     ///
     /// # Errors
-    /// `queues` are fewer than that.
+    /// If `queues` is lower than that.
     pub(super) fn keep_unread_retries(&self, topic: &str, queues: i32) -> Result<(), Refusal> {
         let group = name::group_of_retry_topic(topic);
         let (Some(group), Some(known)) = (group, self.topics.get(topic)) else {

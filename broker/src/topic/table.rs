@@ -71,7 +71,7 @@ impl TopicTable {
         }
     }
 
-    /// Takes over the name servers' table of ordered topics; whether anything changed.
+    /// Applies the name servers' table of ordered topics. Returns whether anything has changed.
     pub fn set_ordered(&self, ordered: impl Fn(&str) -> bool, now_ms: i64) -> bool {
         self.change(with_order(ordered), now_ms)
     }

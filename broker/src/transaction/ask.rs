@@ -17,8 +17,8 @@ use super::half;
 const TRIES: usize = 3;
 
 impl Broker {
-    /// Asks one producer of the message's group about the copy of a half message that was just stored. What reaches
-    /// nobody is asked again in the next round.
+    /// Asks one producer of the message's group about the copy of a half message that was just stored. If no producer
+    /// can be reached, the next round asks again.
     pub(super) fn ask_producer(
         &self,
         message: &MessageView,

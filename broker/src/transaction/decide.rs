@@ -8,7 +8,7 @@ use super::half;
 /// Settings and time of a round.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Rules {
-    /// When the round began.
+    /// When the round started.
     pub(super) start_ms: i64,
     /// Now.
     pub(super) now_ms: i64,
@@ -20,7 +20,7 @@ pub(super) struct Rules {
     pub(super) max_age_ms: i64,
 }
 
-/// What a half message says about its checks.
+/// The age and the checks of a half message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Half {
     pub(super) born_ms: i64,
@@ -33,13 +33,13 @@ pub(super) struct Half {
 /// What is to be done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decision {
-    /// Put it aside: it is too old, or its producer was asked too often.
+    /// Discard it, because it is too old or its producer was asked too often.
     Discard,
     /// Store it again at the end of the queue and ask its producer.
     Ask,
     /// Store it again at the end of the queue: its own immunity time is not over.
     Wait,
-    /// It and all messages behind it are too young: the round ends here.
+    /// This message and all later ones are too young, so the round ends.
     End,
 }
 

@@ -27,12 +27,12 @@ struct End {
     commit: bool,
     /// Texts of the message to be stored, if it is a commit.
     properties: Vec<u8>,
-    /// Where it goes: its own topic, or that of delayed messages.
+    /// The topic under which it will be stored: its own topic, or that of delayed messages.
     topic: String,
     queue_id: i32,
 }
 
-/// Does and answers what was collected. Waits for room on this thread, as sends of the broker's own do.
+/// Executes and answers the collected requests. Blocks this thread if the log has to wait for its next file.
 pub fn end_collected(broker: &Arc<Broker>, ends: &mut Ends, answers: &mut Answers<'_>) {
     answers.answers_to(request::END_TRANSACTION);
     let commands = std::mem::take(&mut ends.commands);
@@ -103,7 +103,7 @@ fn plan(broker: &Broker, config: &BrokerConfig, command: &Command) -> Result<Opt
     Ok(Some(end))
 }
 
-/// The half message at a place of the log. One that lies elsewhere than among half messages is none.
+/// Reads the half message at an offset of the log. Refuses other messages.
 fn read(broker: &Broker, at: i64) -> Result<MessageView, Refusal> {
     let missing = || Refusal::error("Find prepared transaction message failed");
     let reader = broker.store.reader();
@@ -159,7 +159,7 @@ impl End {
     }
 }
 
-/// Stores the commits, then the op messages of all that succeeded. Gives the refusal of each that did not.
+/// Stores the committed messages, then the op messages of those that succeeded. Returns the refusals of the others.
 fn store(
     broker: &Arc<Broker>,
     config: &BrokerConfig,

@@ -21,7 +21,7 @@ pub(super) fn number(properties: Properties<'_>, name: &str) -> Option<i64> {
     properties.get(name)?.trim().parse().ok()
 }
 
-/// The topic and queue a half message is meant for.
+/// The topic and queue to which a half message will be committed.
 pub(super) fn real_queue<'m>(properties: Properties<'m>) -> Option<(&'m str, i32)> {
     let topic = properties.get(property::REAL_TOPIC)?;
     Some((topic, properties.get(property::REAL_QID)?.parse().ok()?))

@@ -1,8 +1,8 @@
-//! Transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8). A half message lies in
-//! `RMQ_SYS_TRANS_HALF_TOPIC` (the send puts it there), visible to nobody. Its producer ends it ([`end`]): a commit
-//! stores it again under its own topic, and either way an *op message* marks the half message as done. The producer is
-//! asked about messages that are not ended ([`round`]); after too many questions they are put aside in
-//! `TRANS_CHECK_MAX_TIME_TOPIC`, from where request 323 brings them back.
+//! Transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8). Half messages are stored in
+//! `RMQ_SYS_TRANS_HALF_TOPIC`, where consumers do not see them. The producer ends a transaction (`end`). A commit
+//! stores the message again under its own topic. After a commit or rollback, an *op message* marks the half message as
+//! done. The producer is asked about half messages without an op message (`round`). After too many questions they are
+//! moved to `TRANS_CHECK_MAX_TIME_TOPIC`, from where request 323 can bring them back.
 
 mod ask;
 mod decide;

@@ -1,4 +1,4 @@
-//! A half message that was put aside comes back: code 323 (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//! Brings back a half message that was discarded: code 323 (`AdminBrokerProcessor` of RocketMQ 4.9.8).
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ pub fn resume(broker: &Arc<Broker>, request: &Command) -> Handled {
         .ok_or_else(|| failed(format!("there is no message {text}")))?;
     if ![name::TRANS_CHECK_MAX_TIME_TOPIC, name::TRANS_HALF_TOPIC].contains(&message.topic()) {
         return Err(failed(format!(
-            "message {text} lies in {}: it is no half message that was put aside",
+            "message {text} lies in {}: it is not a discarded half message",
             message.topic()
         )));
     }

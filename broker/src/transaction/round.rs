@@ -1,11 +1,11 @@
-//! Rounds over the half messages that are not ended (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8). A round
-//! begins at the first such message and ends at the first that is too young. Each message in between is skipped if an
-//! op message marks it, or put aside, or stored again at the end of the queue while its producer is asked. Progress is
-//! kept in the offset table under group `CID_RMQ_SYS_TRANS`.
+//! Rounds over half messages that are not ended (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8). A round starts
+//! at the first such message and ends at the first one that is too young. A message in between is skipped if it has an
+//! op message. Otherwise it is discarded, or stored again at the end of the queue while its producer is asked. Progress
+//! is stored in the offset table under the group `CID_RMQ_SYS_TRANS`.
 //!
-//! Different from 4.9.8: before a producer is asked, all op messages are read, including those that came during the round;
-//! a message with an immunity time of its own uses up no check while it waits; an op message for a half message ends its
-//! copies too.
+//! Differences from 4.9.8: before a producer is asked, all op messages are read, including those that arrived during
+//! the round. A message with its own immunity time uses no check while it waits. An op message for a half message also
+//! ends its copies.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::stats::Ending;
 use super::decide::{Decision, Half, Rules};
 use super::half;
 
-/// Longest round; the rest is for the next.
+/// Time limit for a round. The next one continues.
 const LONGEST: Duration = Duration::from_secs(60);
 /// Messages read at once.
 const BATCH: usize = 32;
@@ -139,7 +139,7 @@ impl Round<'_> {
         }
     }
 
-    /// Reads messages of a queue; gives where to go on, `None` when there is nothing more.
+    /// Reads messages of a queue. Returns where to continue; `None` if there are no more messages.
     fn read(&self, topic: &str, queue_id: i32, from: i64, out: &mut Vec<Bytes>) -> Option<i64> {
         let request = GetRequest {
             topic,
@@ -204,7 +204,7 @@ impl Round<'_> {
         let half = Half::of(message, rules.immunity_ms);
         let decision = half.decide(&rules);
         if matches!(decision, Decision::Ask | Decision::Discard) {
-            // It may have been ended since the round began.
+            // The message may have been ended during the round.
             self.read_ops(queue_id);
             if self.is_done(message) {
                 return Step::Next;
@@ -255,7 +255,7 @@ impl Round<'_> {
         }
     }
 
-    /// Its own immunity is longer than its place in the queue allows: a copy takes a place behind.
+    /// Its own immunity time is longer than it can stay at the start of the queue, so a copy is stored at the end.
     fn wait(&self, queue_id: i32, message: &MessageView) -> Step {
         let old = message.properties();
         let known = half::number(old, property::TRAN_PREPARED_QUEUE_OFFSET);
@@ -293,13 +293,13 @@ impl Round<'_> {
         }
     }
 
-    /// Notes how far the round came.
+    /// Stores the progress of the round.
     fn commit(&self, queue_id: i32, half_before: i64, op_before: i64) {
         let group = name::TRANS_CONSUMER_GROUP;
         let offsets = &self.broker.offsets;
         if self.half != half_before {
-            // What was passed lives on as a copy, an op message or a committed message behind it: these must not be
-            // lost to a power cut that the table of offsets outlives.
+            // The processed messages continue as copies, op messages or committed messages later in the log. These must
+            // be on disk before the offset table, or a power cut could lose them.
             if let Err(error) = self.broker.store.log_store().flush() {
                 tracing::error!(%error, "the progress of the round is not noted; the next one looks again");
                 return;

@@ -19,8 +19,9 @@ impl Asker {
     }
 }
 
-/// Half messages of which a copy waits for the end of its own immunity time, by the queue offset of the original.
-/// Progress does not pass their op messages. In memory only: after a restart the producer may be asked once too often.
+/// Half messages whose copy waits for the end of its own immunity time, by the queue offset of the original. Progress
+/// does not pass their op messages. This is only in memory: after a restart, a producer may be asked once more than
+/// necessary.
 #[derive(Debug, Default)]
 pub struct CopiesWaiting {
     pub(super) first_of: Mutex<HashSet<i64>>,

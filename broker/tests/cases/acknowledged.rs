@@ -1,5 +1,4 @@
-//! What was acknowledged is there: under synchronous flush, across the ends of files, with consumers and a broker that
-//! come and go.
+//! Every acknowledged message is delivered: with synchronous flush, when the log begins a new file, and when consumers crash.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +13,7 @@ use crate::support::*;
 
 const QUEUES: i32 = 4;
 
-/// A producer that keeps `in_flight` sends under way until it has sent `count`, or its connection ends.
+/// A producer that sends `count` messages with `in_flight` sends at a time. It stops early if its connection ends.
 async fn produce(
     addr: std::net::SocketAddr,
     name: String,
@@ -52,7 +51,7 @@ async fn produce(
     }
 }
 
-/// Pulls every queue to its end, one connection.
+/// Pulls every queue to its end over one connection.
 async fn drain(broker: &TestBroker, group: &str, ledger: &Mutex<Ledger>) {
     let mut wire = broker.connect().await;
     for queue in 0..QUEUES {
@@ -137,9 +136,9 @@ async fn synchronous_flush_answers_every_send_of_many_producers() {
     no_faults(&ledger, &["G"]);
 }
 
-/// Files of 256 KiB: the log goes on to the next one every 60 messages.
+/// Files of 256 KiB, so that the log begins a new one every 60 messages.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_message_is_lost_at_the_border_of_two_log_files() {
+async fn no_message_is_lost_at_the_end_of_a_log_file() {
     for flush in ["flushDiskType=ASYNC_FLUSH", "flushDiskType=SYNC_FLUSH"] {
         let mut broker = TestBroker::start_with(&["mappedFileSizeCommitLog=262144", flush]).await;
         let ledger = produce_with(&broker, 4, 150, 4_000).await;
@@ -153,7 +152,7 @@ async fn no_message_is_lost_at_the_border_of_two_log_files() {
     }
 }
 
-/// A consumer of one group that commits now and then, crashes now and then, and begins again at what was committed.
+/// A consumer that commits and crashes at intervals. After a crash it continues at its last committed offset.
 async fn consume(
     addr: std::net::SocketAddr,
     group: &'static str,
@@ -174,7 +173,7 @@ async fn consume(
                 group,
                 suspend_ms: Some(500),
                 max_count: 10,
-                // What was got in the last turns is not yet committed when it crashes.
+                // The messages of the last pulls are not committed when it crashes.
                 commit: turn.is_multiple_of(3).then_some(offset),
                 ..Pull::new("T", queue, offset)
             };
@@ -190,10 +189,10 @@ async fn consume(
     }
 }
 
-/// Consumers that crash and return, and one that lags: every group gets everything, in order. As long as
-/// `MINIMQ_SOAK_S` says, otherwise a short while.
+/// Some consumers crash and restart, another one is slow. Every group gets all messages in order. `MINIMQ_SOAK_S` sets the duration in
+/// seconds.
 #[tokio::test(flavor = "multi_thread")]
-async fn consumers_that_crash_and_return_miss_no_message() {
+async fn consumers_that_crash_and_restart_miss_no_message() {
     let soak = std::env::var("MINIMQ_SOAK_S")
         .ok()
         .and_then(|s| s.parse().ok());

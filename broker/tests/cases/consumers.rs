@@ -13,9 +13,9 @@ fn subscribed<'a>(topics: &'a [(&'a str, &'a str)]) -> Consumer<'a> {
     }
 }
 
-/// Members that subscribe differently replace each other's subscription; both stay members.
+/// If members have different subscriptions, each heartbeat replaces the subscription of the group. All remain members.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_heartbeat_decides_what_a_group_subscribes_to() {
+async fn the_last_heartbeat_determines_the_subscription_of_a_group() {
     let broker = TestBroker::start().await;
     let (mut a, mut b) = (broker.connect().await, broker.connect().await);
     for topic in ["G1", "G2"] {
@@ -47,7 +47,7 @@ async fn the_last_heartbeat_decides_what_a_group_subscribes_to() {
     assert!(body.contains("\"a\"") && body.contains("\"b\""), "{body}");
 }
 
-/// Members are told of changes, once for both that come together; a closed connection is a change too.
+/// Members are notified when others join or leave, also by a closed connection. Two changes at the same time cause one notification.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_are_notified_when_others_join_or_leave() {
     let broker = TestBroker::start().await;
@@ -88,7 +88,7 @@ async fn locked(wire: &mut Wire, client: &str, group: &str) -> usize {
     body["lockOKMQSet"].as_array().unwrap().len()
 }
 
-/// A queue has one owner in a group, and only the owner gives it back.
+/// A queue has one owner in each group, and only the owner can unlock it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_lock_has_one_owner_in_each_group() {
     let broker = TestBroker::start().await;
@@ -111,7 +111,7 @@ async fn a_queue_lock_has_one_owner_in_each_group() {
     }
 }
 
-/// Requests of one connection take effect in the order they were written, without waiting for each other's answers.
+/// Requests of one connection take effect in their order, even if the client does not wait for the answers in between.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn lock_and_unlock_requests_of_a_connection_keep_their_order() {
     let broker = TestBroker::start().await;

@@ -1,7 +1,7 @@
-//! What must hold whatever happens: every acknowledged message reaches every group at least once, and a queue's
-//! messages come in the order in which they were acknowledged to their producer.
+//! Checks two invariants: every acknowledged message is delivered to every group at least once, and the messages of a queue are delivered
+//! in the order in which they were acknowledged to their producer.
 //!
-//! A test notes what was acknowledged and what was delivered; [`Ledger::faults`] says what does not fit.
+//! A test records acknowledgements and deliveries in a [`Ledger`]. [`Ledger::faults`] lists all violations.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,17 +10,17 @@ pub type Queue = (String, i32);
 
 #[derive(Debug, Default)]
 pub struct Ledger {
-    /// Offset → body, of each queue.
+    /// Body by offset, for each queue.
     acknowledged: BTreeMap<Queue, BTreeMap<i64, String>>,
-    /// Last offset acknowledged to a producer on a queue.
+    /// The last offset that was acknowledged to each producer on each queue.
     last_of_producer: HashMap<(String, Queue), i64>,
-    /// What a group got of a queue, in order.
+    /// The messages that each group got from each queue, in order.
     delivered: BTreeMap<(String, Queue), Vec<(i64, String)>>,
     faults: Vec<String>,
 }
 
 impl Ledger {
-    /// A send of `producer` was answered with success.
+    /// Records an acknowledged send of `producer`.
     pub fn acknowledged(&mut self, producer: &str, queue: &Queue, offset: i64, body: &str) {
         let known = self
             .acknowledged
@@ -43,7 +43,7 @@ impl Ledger {
         *last = offset;
     }
 
-    /// A consumer of `group` got a message.
+    /// Records a delivery to a consumer of `group`.
     pub fn delivered(&mut self, group: &str, queue: &Queue, offset: i64, body: &str) {
         self.delivered
             .entry((group.to_owned(), queue.clone()))
@@ -51,12 +51,12 @@ impl Ledger {
             .push((offset, body.to_owned()));
     }
 
-    /// How many messages were acknowledged.
+    /// Number of acknowledged messages.
     pub fn count(&self) -> usize {
         self.acknowledged.values().map(BTreeMap::len).sum()
     }
 
-    /// Everything that must not be.
+    /// All violations.
     pub fn faults(&self, groups: &[&str]) -> Vec<String> {
         let mut faults = self.faults.clone();
         for group in groups {
@@ -77,7 +77,7 @@ impl Ledger {
             }
         }
         for ((group, queue), got) in &self.delivered {
-            // Repeats are allowed; what comes for the first time comes behind everything before it.
+            // Redeliveries are allowed. The first deliveries must be in order.
             let mut highest = -1;
             let mut bodies: HashMap<i64, &str> = HashMap::new();
             for (offset, body) in got {

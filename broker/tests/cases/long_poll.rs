@@ -1,4 +1,4 @@
-//! Pulls that wait: who is woken by a message, and when the others are answered.
+//! Held pulls: which ones a new message answers, and when the others are answered.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ const CONNECTIONS: usize = 20;
 const QUEUES: usize = 8;
 const TAGS: usize = 10;
 
-/// Which pulls wait where: number `i` waits on queue `i % 8` for tag `i % 10`, every 13th for all tags.
+/// Pull number `i` waits on queue `i % 8` for tag `i % 10`; every 13th pull waits for all tags.
 fn subscription(i: usize) -> String {
     if i.is_multiple_of(13) {
         "*".to_owned()
@@ -20,7 +20,7 @@ fn subscription(i: usize) -> String {
     }
 }
 
-/// Of 10,000 held pulls one message wakes exactly those that wait for it.
+/// A message answers exactly those of 10,000 held pulls that it matches.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_wakes_exactly_the_pulls_it_matches() {
     let pulls = 10_000;
@@ -64,7 +64,7 @@ async fn a_message_wakes_exactly_the_pulls_it_matches() {
                     expected.swap_remove(at);
                     assert_eq!(pulled.bodies(), ["wake"]);
                 }
-                // After five seconds the others of the queue are told to move on.
+                // After five seconds the other pulls of the queue are answered with the new offset, since the queue has grown.
                 None => assert!(
                     pulled.code == response::PULL_RETRY_IMMEDIATELY
                         && begin.elapsed() > Duration::from_secs(5),
@@ -83,9 +83,9 @@ async fn a_message_wakes_exactly_the_pulls_it_matches() {
     println!("{matching} of {pulls} woken in {:?}", sent.elapsed());
 }
 
-/// A pull whose time is up is answered 19; a closed connection leaves nothing behind.
+/// A pull is answered with code 19 at its timeout. The pulls of a closed connection are dropped.
 #[tokio::test(flavor = "multi_thread")]
-async fn held_pulls_end_at_their_timeout_or_with_their_connection() {
+async fn held_pulls_end_at_their_timeout_or_when_their_connection_closes() {
     let broker = TestBroker::start().await;
     let mut wire = broker.connect().await;
     ok(&wire.create_topic("T", 4, 4, 6).await);
@@ -116,7 +116,7 @@ async fn hold(broker: &TestBroker, wire: &mut Wire, pull: Pull<'_>) -> i32 {
     opaque
 }
 
-/// What the group subscribes to when the pull is answered counts, not what it did when the pull came.
+/// A held pull is answered according to the group's subscription at that moment, not to the one when the pull arrived.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_held_pull_is_answered_by_the_current_subscription() {
     let broker = TestBroker::start().await;
@@ -139,7 +139,7 @@ async fn a_held_pull_is_answered_by_the_current_subscription() {
     };
     let opaque = hold(&broker, &mut pulling, by_heartbeat).await;
     ok(&wire.call(&heartbeat("B", 2)).await);
-    // The second wakes the pull.
+    // The second message matches the subscription with which the pull came, and ends its wait.
     for tag in ["B", "A"] {
         let properties = format!("TAGS\u{1}{tag}");
         let send = Send::new("T", 0, tag.as_bytes());
@@ -149,9 +149,9 @@ async fn a_held_pull_is_answered_by_the_current_subscription() {
     assert_eq!((pulled.bodies(), pulled.next), (vec!["B".into()], 2));
 }
 
-/// Whoever may not pull any more gets no message that his pull waited for.
+/// If the group, topic or client is no longer allowed to consume, a held pull is refused instead of answered with messages.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_held_pull_is_refused_once_a_new_one_would_be() {
+async fn a_held_pull_is_refused_if_a_new_one_would_be_refused() {
     let broker = TestBroker::start().await;
     let (mut wire, mut pulling) = (broker.connect().await, broker.connect().await);
     for (topic, code, remark) in [
@@ -186,7 +186,7 @@ async fn a_held_pull_is_refused_once_a_new_one_would_be() {
     }
 }
 
-/// A pull held while messages arrive for it at the same time never sleeps over one.
+/// A pull is answered even if its message arrives at the moment when the broker begins to hold the pull.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_arrives_while_a_pull_begins_to_wait_wakes_it() {
     let broker = TestBroker::start().await;

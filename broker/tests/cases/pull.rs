@@ -175,7 +175,7 @@ async fn filtered_pulls_make_progress() {
 
 /// A pull whose commit bit is set commits its group's offset; one without does not.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pull_commits_the_offset_it_brings() {
+async fn a_pull_commits_the_offset_that_it_contains() {
     let broker = TestBroker::start().await;
     let mut wire = broker.connect().await;
     fill(&mut wire, &broker, "T", 3, b"m").await;

@@ -1,5 +1,5 @@
-//! Requests recorded between stock clients and brokers, sent to ours byte for byte: the answer's code and the names of
-//! its fields must be ones that were recorded for that request.
+//! Sends recorded requests of stock clients to our broker, byte for byte. The answer must have a code and field names that were recorded
+//! for this request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -28,23 +28,23 @@ fn left_out(entry: &serde_json::Value) -> Option<&'static str> {
     }
 }
 
-/// Where the code differs from the recorded one on purpose or by the state of the recorded cluster.
+/// Requests whose answer may have another code: on purpose, or because the recorded cluster was in another state.
 fn state_dependent(code: i32) -> bool {
     match code {
-        // The member, offset, message, subscription or expression it names was there or was not.
+        // The request names a member, offset, message, subscription or expression that may or may not exist here.
         11 | 12 | 14 | 36 | 37 | 38 | 203 | 204 | 222 | 223 | 323 | 324 | 325 => true,
-        // Brokers of 4.9.8 refuse it, those of 4.2 take it, as ours.
+        // Brokers of 4.9.8 refuse this request. Ours accepts it, like those of 4.2.
         301 => true,
         _ => false,
     }
 }
 
-/// What it names (a half message, the client that asked) was there when it was recorded, and was refused never.
+/// The request names something that only existed during the recording, such as a half message or a client. Here it may be refused.
 fn refused_here(answer: &Command, code: i64) -> bool {
     matches!(code, 37 | 323 | 324 | 325) && answer.code == 1 && !answer.remark().is_empty()
 }
 
-/// Who is a member comes first, what removes something last.
+/// Requests that register members come first, and those that delete something last.
 fn phase(entry: &serde_json::Value) -> u8 {
     match entry["requestCode"].as_i64() {
         Some(34) => 0,
@@ -78,7 +78,7 @@ fn index() -> Vec<serde_json::Value> {
 async fn recorded_requests_get_answers_with_the_recorded_fields() {
     let index = index();
     let mut recorded: BTreeMap<i64, BTreeSet<Shape>> = BTreeMap::new();
-    // Request code and fields → codes it was answered with.
+    // The recorded answer codes, by request code and fields.
     let mut answered: BTreeMap<(i64, String), BTreeSet<i32>> = BTreeMap::new();
     for entry in index.iter().filter(|e| e["direction"] == "response") {
         let request = entry["requestCode"].as_i64().unwrap();
@@ -104,7 +104,7 @@ async fn recorded_requests_get_answers_with_the_recorded_fields() {
     let mut replayed = 0;
     let mut replay: Vec<_> = index.iter().filter(|e| left_out(e).is_none()).collect();
     replay.sort_by_key(|entry| phase(entry));
-    // Members stay as long as their connection.
+    // Members remain registered while their connection is open.
     let mut members = broker.connect().await;
     for entry in replay {
         let file = entry["file"].as_str().unwrap();
@@ -120,7 +120,7 @@ async fn recorded_requests_get_answers_with_the_recorded_fields() {
         replayed += 1;
         let undecided = request.code == 37 && request.ext.get("commitOrRollback") == Some("0");
         if request.is_oneway() || undecided {
-            // The next request on the connection is answered: it was taken and nothing came back.
+            // If the next request on the connection is answered first, the broker has accepted this one without answering.
             ok(&wire.send(&Send::new("TopicA", 0, b"m")).await);
             continue;
         }
@@ -150,7 +150,7 @@ async fn recorded_requests_get_answers_with_the_recorded_fields() {
     assert!(replayed >= 250, "{replayed}");
 }
 
-/// The accounts that the recorded requests were signed for, with rights to what they use.
+/// The accounts that signed the recorded requests, with the permissions that these need.
 const ACCOUNTS: &str = "
 accounts:
   - accessKey: GoldAdminAK
@@ -182,7 +182,7 @@ async fn recorded_signatures_are_accepted_and_forged_ones_refused() {
                 .is_some_and(|to| to.starts_with("broker-c"))
         })
         .collect();
-    // The recorded order, one encoding after the other: the topic, sends, pull, accounts.
+    // In the recorded order, first with one header encoding and then with the other: topic, sends, pull, accounts.
     let order = [17, 310, 11, 50, 51, 52, 53];
     signed.sort_by_key(|entry| {
         let code = entry["requestCode"].as_i64().unwrap();
@@ -208,9 +208,9 @@ async fn recorded_signatures_are_accepted_and_forged_ones_refused() {
         let short_key = request.code == 50 && request.ext.get("accessKey") == Some("x");
         let expected: &[i32] = match request.code {
             50 if short_key => &[209],
-            // Recorded with another secret than the account's, and refused.
+            // This request was signed with a wrong secret key, and refused.
             310 if request.ext.get("a") == Some("PGacl2") => &[1],
-            // The queue of this pull was sent to in one of the two recordings.
+            // Only one of the two recordings has a message in the queue of this pull.
             11 => &[0, 19],
             _ => &[0],
         };
@@ -225,7 +225,7 @@ async fn recorded_signatures_are_accepted_and_forged_ones_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn recorded_calls_reach_the_client_and_its_recorded_answers_come_back() {
+async fn recorded_calls_reach_the_client_and_its_answers_are_returned() {
     let index = index();
     for serialize in ["json", "rocketmq"] {
         for name in [
@@ -235,7 +235,7 @@ async fn recorded_calls_reach_the_client_and_its_recorded_answers_come_back() {
             let broker = TestBroker::start().await;
             let mut asking = broker.connect().await;
             ok(&asking.create_topic("TopicA", 1, 1, 6).await);
-            // The call names the message at the begin of the log.
+            // The request names the first message of the log.
             ok(&asking.send(&Send::new("TopicA", 0, b"the message")).await);
             let bytes = frame_bytes(&format!("{name}.{serialize}.request.java.bin"));
             let request = frame::parse(bytes.clone()).unwrap();

@@ -1,4 +1,4 @@
-//! What a send stores, and what it is answered.
+//! What a send stores, and how it is answered.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt;
 
 use crate::support::*;
 
-/// Levels beyond the last count as the last, 0 and less are no delay, what is no number is refused.
+/// Delay levels above the highest count as the highest. 0 and negative levels mean no delay. A level that is not a number is refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn delay_levels_out_of_range_do_not_lose_messages() {
     let broker = TestBroker::start().await;
@@ -41,7 +41,7 @@ async fn delay_levels_out_of_range_do_not_lose_messages() {
     assert_eq!(number(&next, "queueOffset"), 2);
 }
 
-/// Properties may have 32,767 bytes as they are stored, the cluster's name included: alone and in a batch.
+/// The stored properties, which include the cluster's name, may have 32,767 bytes, in single messages and in batches.
 #[tokio::test(flavor = "multi_thread")]
 async fn properties_of_the_greatest_length_are_stored() {
     let broker = TestBroker::start().await;
@@ -66,7 +66,7 @@ async fn properties_of_the_greatest_length_are_stored() {
     assert_eq!(lengths.collect::<Vec<_>>(), [32_767, 32_767]);
 }
 
-/// Every message of a batch keeps its own properties, with and without a separator at their end.
+/// Each message of a batch keeps its own properties, whether or not they end with a separator.
 #[tokio::test(flavor = "multi_thread")]
 async fn batched_messages_keep_their_own_properties() {
     let broker = TestBroker::start().await;
@@ -104,12 +104,12 @@ async fn batched_messages_keep_their_own_properties() {
             assert_eq!(message.message_id().to_string(), ids[i]);
             assert!(message.body_crc_holds());
         }
-        // The checksum without its top bit, as Java stores it.
+        // Java stores the checksum without its highest bit.
         assert_eq!(pulled.messages[0].body_crc(), 1_059_720_136);
     }
 }
 
-/// While a topic shrinks, its old queues stay readable as long as the settings say.
+/// When a topic gets fewer queues, the removed ones can still be read if it has more read queues than write queues.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_loses_its_write_queues_before_its_read_queues() {
     let broker = TestBroker::start().await;
@@ -134,7 +134,7 @@ async fn a_topic_loses_its_write_queues_before_its_read_queues() {
     assert_eq!(pulled.code, response::SYSTEM_ERROR, "{}", pulled.remark);
 }
 
-/// The limit is the body's; an empty body is a message. The limit changes at run time.
+/// The size limit applies to the body, which may be empty. It can be changed at run time.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_size_limit_is_that_of_the_body() {
     let broker = TestBroker::start().await;
@@ -156,7 +156,7 @@ async fn the_size_limit_is_that_of_the_body() {
     has_code(&refused, response::MESSAGE_ILLEGAL);
 }
 
-/// A topic's name has at most 127 characters of a small set, for creation and for sends.
+/// A topic name may have 127 letters, digits and certain other characters. Creating a topic and sending to it check the same rules.
 #[tokio::test(flavor = "multi_thread")]
 async fn topic_names_are_checked_alike_when_created_and_sent_to() {
     let broker = TestBroker::start().await;
@@ -174,7 +174,7 @@ async fn topic_names_are_checked_alike_when_created_and_sent_to() {
     }
 }
 
-/// Sends that come in one piece are each checked against their own topic.
+/// Several sends that arrive together are each checked against their own topic.
 #[tokio::test(flavor = "multi_thread")]
 async fn sends_to_several_topics_in_one_write_do_not_share_checks() {
     let broker = TestBroker::start().await;
@@ -208,7 +208,7 @@ async fn sends_to_several_topics_in_one_write_do_not_share_checks() {
     broker.until_readable("narrow", 0, 1).await;
 }
 
-/// A synchronous master without a slave stores and says so at once.
+/// A synchronous master without a slave stores the message, and reports at once that there is no slave.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_synchronous_master_without_slaves_answers_that_no_slave_is_available() {
     let broker = TestBroker::start_with(&["brokerRole=SYNC_MASTER"]).await;
@@ -230,7 +230,7 @@ async fn a_synchronous_master_without_slaves_answers_that_no_slave_is_available(
     assert_eq!(wire.pull(&Pull::new("T", 0, 0)).await.messages.len(), 2);
 }
 
-/// One-way sends are stored and nothing comes back.
+/// One-way sends are stored without an answer.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_way_sends_are_stored_without_an_answer() {
     let broker = TestBroker::start().await;
@@ -246,7 +246,7 @@ async fn one_way_sends_are_stored_without_an_answer() {
     assert_eq!(number(&answer, "queueOffset"), 10);
 }
 
-/// Messages are dispatched after their answers were written, and also when there is nobody left to answer.
+/// Messages are dispatched after their answers are written. They are also dispatched if the sender has disconnected before.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer() {
     let broker = TestBroker::start().await;
@@ -254,7 +254,7 @@ async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer()
     ok(&wire.create_topic("T", 1, 1, 6).await);
     for _ in 0..100 {
         let mut gone = broker.connect().await;
-        // Closing with answers unread resets the connection.
+        // Closing a socket with unread answers resets the connection.
         gone.write(&Send::new("T", 0, b"m").command()).await;
         gone.write(&Send::new("T", 0, b"m").command()).await;
         drop(gone);
@@ -270,7 +270,7 @@ async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer()
     assert_eq!(readable, stored);
 }
 
-/// A message given back comes again in the retry topic, and at last among the dead letters.
+/// A message that a consumer sends back is delivered again through the retry topic. In the end it becomes a dead letter.
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_sent_back_are_retried_and_then_become_dead_letters() {
     let broker = TestBroker::start_with(&["messageDelayLevel=0s 0s 0s 0s 0s"]).await;

@@ -1,4 +1,4 @@
-//! A broker in this process on a free port with a store of its own, requests to it, and a socket that speaks frames.
+//! A broker in this process with a free port and its own store; requests to it; and a client that reads and writes plain frames.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use minimq_protocol::{Command, sys_flag::pull as pull_flag};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Longer than any answer takes.
+/// Longer than any answer should take.
 pub const LONG: Duration = Duration::from_secs(20);
 
-/// A broker `b0` of cluster `C1`.
+/// The broker `b0` of cluster `C1`.
 pub struct TestBroker {
     running: Option<Running>,
     folder: minimq_common::temporary::TemporaryFolder,
@@ -31,7 +31,7 @@ impl TestBroker {
         Self::start_with(&[]).await
     }
 
-    /// With settings `key=value` of its own.
+    /// Starts it with additional settings `key=value`.
     pub async fn start_with(settings: &[&str]) -> Self {
         let mut broker = Self {
             running: None,
@@ -64,7 +64,7 @@ impl TestBroker {
         self.running = Some(Broker::start(config, |_| {}).await.unwrap());
     }
 
-    /// Stops it and starts it again on the same store.
+    /// Stops the broker and starts it again with the same store.
     pub async fn restart(&mut self) {
         self.stop().await;
         self.open().await;
@@ -82,7 +82,7 @@ impl TestBroker {
         &self.running.as_ref().unwrap().broker
     }
 
-    /// How many connections are open.
+    /// Number of open connections.
     pub fn connections(&self) -> usize {
         self.running.as_ref().unwrap().server().connection_count()
     }
@@ -91,7 +91,7 @@ impl TestBroker {
         Wire::connect(self.addr()).await
     }
 
-    /// Waits until so many messages of a queue can be pulled.
+    /// Waits until a queue has this many messages.
     pub async fn until_readable(&self, topic: &str, queue_id: i32, count: i64) {
         until("all messages can be pulled", || {
             let reader = self.state().store.reader();
@@ -101,7 +101,7 @@ impl TestBroker {
     }
 }
 
-/// A connection that speaks frames and nothing else.
+/// A plain connection that sends and receives frames.
 pub struct Wire {
     pub stream: TcpStream,
     buffer: BytesMut,
@@ -119,7 +119,7 @@ impl Wire {
         }
     }
 
-    /// Writes a request, with an opaque of its own, which is given back.
+    /// Sends a request with a new request number, and returns that number.
     pub async fn write(&mut self, command: &Command) -> i32 {
         self.opaque += 1;
         let mut command = command.clone();
@@ -128,7 +128,7 @@ impl Wire {
         self.opaque
     }
 
-    /// The next frame; `None` when the broker has closed.
+    /// The next frame. `None` if the broker has closed the connection.
     pub async fn next(&mut self) -> Option<Command> {
         let next = async {
             loop {
@@ -146,7 +146,7 @@ impl Wire {
             .expect("an answer, or the end, within 20 s")
     }
 
-    /// A request and its answer. Requests that the broker sends meanwhile are passed over.
+    /// Sends a request and returns its answer. Skips requests that the broker sends in between.
     pub async fn call(&mut self, command: &Command) -> Command {
         let opaque = self.write(command).await;
         self.answer(opaque).await
@@ -162,7 +162,7 @@ impl Wire {
         }
     }
 
-    /// Whether nothing comes for so long.
+    /// Whether the broker sends nothing for this long.
     pub async fn is_silent(&mut self, time: Duration) -> bool {
         let mut byte = [0; 1];
         self.buffer.is_empty()
@@ -191,7 +191,7 @@ impl Wire {
         self.call(&request).await
     }
 
-    /// One consumer of a group, subscribed to topics with an expression each.
+    /// One consumer of a group, with its subscriptions: topics and expressions.
     pub async fn heartbeat(&mut self, client: &str, consumer: &Consumer<'_>) -> Command {
         let body = consumer.heartbeat(client);
         self.call(&Command::request(request::HEART_BEAT).with_body(body))
@@ -205,7 +205,7 @@ impl Wire {
     }
 }
 
-/// A consumer as heartbeats tell of it.
+/// The data of a consumer in heartbeats.
 #[derive(Clone, Copy)]
 pub struct Consumer<'a> {
     pub group: &'a str,
@@ -243,16 +243,16 @@ impl Consumer<'_> {
     }
 }
 
-/// One send.
+/// A send request.
 #[derive(Clone, Copy)]
 pub struct Send<'a> {
     pub topic: &'a str,
     pub queue_id: i32,
     pub body: &'a [u8],
     pub properties: &'a str,
-    /// The body is a batch, and the code is that of batches.
+    /// Whether this is a batch, which has its own request code.
     pub batch: bool,
-    /// Times the message was consumed before.
+    /// How often the message was consumed before.
     pub reconsumed: i32,
 }
 
@@ -314,7 +314,7 @@ pub fn batch_body(messages: &[(&[u8], &str)]) -> Vec<u8> {
     out
 }
 
-/// One pull; brings its subscription along unless it is `None`.
+/// A pull request. It contains the subscription unless that is `None`.
 #[derive(Clone, Copy)]
 pub struct Pull<'a> {
     pub group: &'a str,
@@ -323,9 +323,9 @@ pub struct Pull<'a> {
     pub offset: i64,
     pub max_count: i32,
     pub subscription: Option<&'a str>,
-    /// Waits so long for messages.
+    /// How long the broker may hold the pull.
     pub suspend_ms: Option<i64>,
-    /// Commits this offset.
+    /// The offset to commit with the pull.
     pub commit: Option<i64>,
 }
 
@@ -366,7 +366,7 @@ impl<'a> Pull<'a> {
     }
 }
 
-/// What a pull brought.
+/// The answer of a pull.
 #[derive(Debug)]
 pub struct Pulled {
     pub code: i32,
@@ -409,7 +409,7 @@ impl Pulled {
     }
 }
 
-/// An ext field as a number.
+/// A header field as a number.
 pub fn number(answer: &Command, field: &str) -> i64 {
     let value = answer.ext.get(field);
     value

@@ -120,7 +120,7 @@ async fn a_signature_covers_account_fields_and_body() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rights_are_those_of_topic_and_group_with_defaults() {
+async fn permissions_of_topics_and_groups_have_defaults() {
     let broker = start(ACCOUNTS).await;
     for topic in ["TPUB", "TSUB", "TBOTH", "TDENY"] {
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Settings, tables, progress, deletions, calls passed on, our own requests.
+//! Administrative requests: settings, tables, progress, deletions, requests that are forwarded to clients, and mini-MQ's own requests.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::*;
@@ -110,7 +110,7 @@ async fn a_changed_setting_takes_effect_at_once() {
     broker.stop().await;
 }
 
-/// Writes a frame by hand and reads the one that is answered.
+/// Sends a frame over a plain socket, and returns the answer.
 async fn raw(addr: &str, header: &str, body: &str) -> Command {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut frame = Vec::new();
@@ -127,7 +127,7 @@ async fn raw(addr: &str, header: &str, body: &str) -> Command {
     minimq_protocol::frame::parse(answer.into()).unwrap()
 }
 
-/// Names of the processes that this one has started, but the `tar` of the tests beside this one.
+/// Names of this process's children, except `tar`, which other tests start.
 fn children() -> Vec<String> {
     let threads = std::fs::read_dir("/proc/self/task").unwrap();
     let ids: String = threads
@@ -140,7 +140,7 @@ fn children() -> Vec<String> {
         .collect()
 }
 
-/// CVE-2023-33246: what is sent by the exploits that were published.
+/// CVE-2023-33246: the requests of the published exploits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn published_exploits_change_nothing_and_are_logged() {
     let lines = crate::support::warnings();
@@ -183,14 +183,14 @@ async fn published_exploits_change_nothing_and_are_logged() {
     assert_eq!(settings(&broker).await, before);
     assert!(!file.exists() && !mark.exists());
     let started = children();
-    // Before a process that was just forked has its name, it has that of this one.
+    // A new child has this process's name until it starts its program.
     let own = std::fs::read_to_string("/proc/self/comm").unwrap();
     assert!(started.iter().all(|name| *name == own), "{started:?}");
     broker.stop().await;
 }
 
-/// 4.9.8 starts filter servers through a shell, 5 s after its start and every 30 s, with `rocketmqHome` in the command.
-/// `MINIMQ_SOAK_S` says for how long it is watched, up to 60 s.
+/// RocketMQ 4.9.8 starts filter servers through a shell, 5 s after its start and then every 30 s, and `rocketmqHome` is part of the
+/// command. `MINIMQ_SOAK_S` sets how long the test watches for that, up to 60 s.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_setting_starts_a_process() {
     let soak = std::env::var("MINIMQ_SOAK_S").map_or(6, |text| text.parse().unwrap());
@@ -434,7 +434,7 @@ async fn the_trace_topic_exists_when_its_key_is_set() {
             topic.map(|t| (t.write_queue_nums, t.perm)),
             made.then_some((1, 6))
         );
-        // What tells clients whether to trace, and the traces themselves.
+        // The setting that clients read to decide about traces, and the traces themselves.
         let sent = broker.send("T", &[], "x").await;
         assert_eq!(sent.ext.get("TRACE_ON"), Some("true"));
         let sent = broker
@@ -591,7 +591,7 @@ async fn a_topic_that_a_send_makes_is_on_disk_before_the_send_is_acknowledged() 
     for n in 0..20 {
         let topic = format!("Made-{n}");
         broker.send(&topic, &[], "x").await;
-        // In topics.json, or in the journal beside it.
+        // In `topics.json`, or in its journal.
         let files = std::fs::read_dir(&config).unwrap().flatten();
         let mut saved = files.filter_map(|file| std::fs::read_to_string(file.path()).ok());
         assert!(

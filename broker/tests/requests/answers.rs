@@ -1,11 +1,11 @@
-//! Every request code of the broker answers whatever its fields are, and soon.
+//! The broker answers every request code quickly, whatever the fields contain.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 
 use crate::support::{Harness, send_request};
 
-/// Codes the broker serves, with the names of their fields. [`request::END_TRANSACTION`], which may stay silent, apart.
+/// All request codes of the broker with their field names, except [`request::END_TRANSACTION`], which may get no answer.
 pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (
         request::SEND_MESSAGE,
@@ -225,7 +225,7 @@ async fn every_code_answers_requests_with_missing_or_absurd_fields() {
             broker.call(command).await;
         }
     }
-    // It may stay silent, and goes on.
+    // The broker may give no answer, but must continue to work.
     for value in ABSURD {
         let mut end = Command::request(request::END_TRANSACTION);
         for field in [
@@ -285,7 +285,7 @@ async fn too_many_queues_are_refused() {
         let refused = broker.call(group).await.code == 1;
         assert_eq!(refused, write != "1");
     }
-    // What an older file may hold is walked up to the limit.
+    // A file of an older release may contain a larger number of queues. They are only visited up to the limit.
     let walked = minimq_protocol::body::TopicConfig {
         read_queue_nums: i32::MAX,
         write_queue_nums: i32::MAX,

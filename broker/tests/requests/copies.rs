@@ -1,4 +1,4 @@
-//! A slave of this project beside its master, and beside one that sends what a Java master has sent.
+//! A mini-MQ slave that copies a mini-MQ master, or the recorded data of a Java master.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,14 +12,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use crate::slaves::{blocks_in, recorded};
-use crate::support::{Harness, TIMEOUT, send_request, until};
+use crate::support::{Harness, TIMEOUT, send_request, until, warnings};
 
-/// A name server that knows one master, and may be a master's port for clients too.
+/// A fake name server that knows one master. It also plays the master's port for clients.
 #[derive(Clone, Default)]
 pub(crate) struct NameServer {
-    /// Where its slaves copy the log, and its clients connect.
+    /// The master's addresses for slaves and for clients.
     pub(crate) master: Arc<Mutex<Option<(String, String)>>>,
-    /// What it says of its log.
+    /// The range of the log that it reports.
     pub(crate) figures: Arc<Mutex<KvTable>>,
 }
 
@@ -62,8 +62,8 @@ impl NameServer {
 }
 
 pub(crate) const SLAVE: [&str; 2] = ["brokerRole=SLAVE", "brokerId=1"];
-/// Small files, so that a few messages need several.
-const FILES: &str = "mappedFileSizeCommitLog=65536";
+/// Small log files, so that a few messages fill several of them.
+pub(crate) const FILES: &str = "mappedFileSizeCommitLog=65536";
 
 pub(crate) fn end(broker: &Harness) -> i64 {
     broker.broker.store.log().max_offset().get()
@@ -74,7 +74,7 @@ pub(crate) async fn has_all(slave: &Harness, master: &Harness) {
     assert!(bytes(slave) == bytes(master), "the logs differ");
 }
 
-/// The whole log, as far as it is kept.
+/// The whole log, except deleted files.
 fn bytes(broker: &Harness) -> Vec<u8> {
     let log = broker.broker.store.log();
     let files = log.file_list().into_iter();
@@ -91,7 +91,7 @@ fn bytes(broker: &Harness) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_copies_log_and_tables_and_serves_them() {
     let (_server, name_server) = NameServer::default().start();
-    // It comes first, and waits.
+    // The slave starts before its master, and waits for it.
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, &name_server]).await;
     let master = Harness::start(&[FILES, &name_server]).await;
     master.create_topic("T", 2).await;
@@ -113,7 +113,7 @@ async fn a_slave_copies_log_and_tables_and_serves_them() {
     })
     .await;
 
-    // It takes nothing itself.
+    // The slave refuses messages from producers.
     let refused = slave.call(send_request("T", &[], "x")).await;
     assert_eq!(
         refused.code,
@@ -126,7 +126,7 @@ async fn a_slave_copies_log_and_tables_and_serves_them() {
     assert_eq!(refused.code, response::SERVICE_NOT_AVAILABLE);
     assert!(slave.broker.topics.get("NEW").is_none());
 
-    // Both are started again, and go on.
+    // Both are restarted, and continue.
     let slave = slave.restart().await;
     assert_eq!(slave.messages("T", 13).await.len(), 7);
     let master = master.restart().await;
@@ -147,7 +147,7 @@ async fn a_topic_that_the_master_deletes_is_deleted_on_its_slave() {
         master.send(topic, &[], "second").await;
     }
     has_all(&slave, &master).await;
-    // Tables are copied at a start.
+    // The slave copies the tables when it starts.
     let slave = slave.restart().await;
     until("the topics", async || slave.broker.topics.contains("GONE")).await;
     for topic in ["GONE", "ANEW"] {
@@ -210,9 +210,9 @@ async fn a_slave_that_becomes_the_master_delivers_delayed_messages_once() {
     master.stop().await;
 }
 
-/// What a Java master sent.
+/// The recorded data of a Java master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slave_copies_what_a_java_master_sends() {
+async fn a_slave_copies_the_log_of_a_java_master() {
     let sent = recorded("conn1.master-to-slave.bin");
     let log: Vec<u8> = blocks_in(&sent)
         .into_iter()
@@ -234,8 +234,9 @@ async fn a_slave_copies_what_a_java_master_sends() {
     ];
     let slave = Harness::start(&settings).await;
     let (mut stream, _) = port.accept().await.unwrap();
+    assert_eq!(stream.read_i64().await.unwrap(), -1, "not decided yet");
     assert_eq!(stream.read_i64().await.unwrap(), 0, "it has nothing");
-    // Cut anywhere, as a network does.
+    // Sent in pieces of various lengths, as a network may deliver it.
     for piece in sent.chunks(777) {
         stream.write_all(piece).await.unwrap();
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -251,7 +252,7 @@ async fn a_slave_copies_what_a_java_master_sends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slave_puts_aside_what_its_master_lost_and_follows_it() {
+async fn a_slave_saves_messages_that_its_master_lost_and_follows_it() {
     let (_server, name_server) = NameServer::default().start();
     let master = Harness::start(&[&name_server]).await;
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
@@ -259,7 +260,7 @@ async fn a_slave_puts_aside_what_its_master_lost_and_follows_it() {
     let common = end(&master);
     master.send("T", &[], "only the slave will have it").await;
     has_all(&slave, &master).await;
-    // The master loses its last message, and writes others there.
+    // The master loses its last message, and stores others at its offset.
     let master = master.cut_at(common, &[&name_server]).await;
     let before = bytes(&slave);
     for _ in 0..3 {
@@ -275,4 +276,45 @@ async fn a_slave_puts_aside_what_its_master_lost_and_follows_it() {
     has_all(&slave, &master).await;
     slave.stop().await;
     master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_slave_copies_a_master_whose_first_messages_are_deleted() {
+    let (_server, name_server) = NameServer::default().start();
+    let master = Harness::start(&[FILES, &name_server]).await;
+    master.create_topic("T", 1).await;
+    let body = "x".repeat(9000);
+    for _ in 0..20 {
+        master.send("T", &[], &body).await;
+    }
+    let deleted = master.broker.store.log().delete_oldest_file().unwrap();
+    assert!(deleted.is_some());
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, &name_server]).await;
+    has_all(&slave, &master).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_lost_its_disk_does_not_empty_the_tables_of_its_slave() {
+    warnings();
+    let (_server, name_server) = NameServer::default().start();
+    let master = Harness::start(&[&name_server]).await;
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
+    master.create_topic("T", 1).await;
+    master.send("T", &[], "x").await;
+    master.broker.offsets.commit("G", "T", 0, 1);
+    has_all(&slave, &master).await;
+    // The slave copies the tables when it starts.
+    let slave = slave.restart().await;
+    let copied = async || slave.broker.offsets.get("G", "T", 0) == Some(1);
+    until("the offset", copied).await;
+    master.stop().await;
+    let _emptied = Harness::start(&[&name_server]).await;
+    let slave = slave.restart().await;
+    until("the slave sees it", async || {
+        let warnings = warnings().lock().unwrap();
+        let what = "lost its disk, and its tables too";
+        warnings.iter().any(|warning| warning.contains(what))
+    })
+    .await;
+    assert_eq!(slave.broker.offsets.get("G", "T", 0), Some(1));
 }

@@ -1,4 +1,4 @@
-//! Limits on topics, groups and offsets, and what is on the disk when a request for a new one is answered.
+//! Limits for topics, groups and offsets. A new topic or group is on disk before the request is answered.
 
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::Command;
@@ -31,14 +31,14 @@ fn commit(group: &str, topic: &str, queue_id: i32, offset: i64) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_limit_of_topics_holds_for_every_kind_and_is_named() {
+async fn the_limit_of_topics_applies_to_every_kind_and_the_refusal_names_it() {
     let broker = Harness::start(&[]).await;
     let limit = broker.broker.topics.len() + 1;
     set(&broker, format!("maxTopics={limit}")).await;
     let sent = broker.send("LAST", &[], "x").await;
     let offset_id = sent.ext.get("msgId").unwrap();
     let physical = i64::from_str_radix(&offset_id[offset_id.len() - 16..], 16).unwrap();
-    // A consumer can go on; only what it gives back is refused.
+    // The consumer can continue. Only messages that it sends back are refused.
     let beat = broker
         .heartbeat(&consumer("G", "LAST", ("TAG", "*"), 1))
         .await;
@@ -65,7 +65,7 @@ async fn the_limit_of_topics_holds_for_every_kind_and_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_limit_of_groups_is_named_in_the_refusal() {
+async fn a_refusal_names_the_limit_of_groups() {
     let broker = Harness::start(&[]).await;
     broker.send("T", &[], "x").await;
     broker.messages("T", 0).await;
@@ -81,10 +81,10 @@ async fn the_limit_of_groups_is_named_in_the_refusal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offsets_of_unknown_groups_are_kept_but_leave_room_for_consumers() {
+async fn offsets_of_unknown_groups_are_stored_up_to_a_part_of_the_limit() {
     let broker = Harness::start(&["maxOffsets=30"]).await;
     let code = async |request| broker.call(request).await.code;
-    // A tool sets where a group begins, before it was ever started.
+    // A tool can set the offsets of a group that has never been started.
     assert_eq!(code(commit("Later", "T", 3, 7)).await, 0);
     assert_eq!(broker.broker.offsets.get("Later", "T", 3), Some(7));
     for (group, topic, queue, part) in [
@@ -137,7 +137,7 @@ async fn offsets_of_unknown_groups_are_kept_but_leave_room_for_consumers() {
     broker.stop().await;
 }
 
-/// After a crash nobody could read what lies in a topic that is not in the table.
+/// After a crash, the messages of a topic that is missing in the table could not be read.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_topic_or_group_survives_a_crash_right_after_the_answer() {
     let broker = Harness::start(&[]).await;
@@ -184,9 +184,9 @@ async fn a_topic_that_cannot_be_saved_is_not_acknowledged() {
     broker.stop().await;
 }
 
-/// Releases before the journals, and RocketMQ's tools, read these files alone.
+/// Releases without journals, and RocketMQ's tools, only read these files.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_of_an_older_release_opens_and_stays_readable_for_it_after_a_clean_stop() {
+async fn a_store_of_an_older_release_opens_and_the_older_release_can_read_it_after_a_clean_stop() {
     let topic = r#"
 		"Old":{
 			"order":true,

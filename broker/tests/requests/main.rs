@@ -4,6 +4,8 @@ mod access;
 mod administration;
 mod answers;
 mod copies;
+mod epochs;
+mod in_sync;
 mod limits;
 mod newer_tools;
 #[path = "../../../tests/support/ports.rs"]

@@ -10,7 +10,7 @@ use minimq_protocol::header::{
 use crate::support::{Harness, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_settings_of_one_topic_are_told_or_that_there_is_none() {
+async fn the_settings_of_a_topic_are_returned_or_an_error_if_it_does_not_exist() {
     let broker = Harness::start(&[]).await;
     broker.create_topic("Asked", 3).await;
     let ask = async |topic: &str| {
@@ -35,7 +35,7 @@ async fn the_settings_of_one_topic_are_told_or_that_there_is_none() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_settings_of_one_group_are_told_or_that_there_is_none() {
+async fn the_settings_of_a_group_are_returned_or_an_error_if_it_does_not_exist() {
     let broker = Harness::start(&[]).await;
     let group = SubscriptionGroupConfig {
         retry_max_times: 3,
@@ -62,7 +62,7 @@ async fn the_settings_of_one_group_are_told_or_that_there_is_none() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn how_far_a_group_has_pulled_is_told_while_it_has_members() {
+async fn the_pull_progress_of_a_group_is_returned_while_it_has_members() {
     let broker = Harness::start(&[]).await;
     broker.create_topic("T", 1).await;
     broker.register_consumer("G", "T", ("TAG", "*"), 1).await;

@@ -94,7 +94,7 @@ async fn a_group_without_offsets_is_shown_and_can_be_moved() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lag_of_a_member_without_offsets_counts_from_where_it_began() {
+async fn the_lag_of_a_member_without_offsets_counts_from_its_start() {
     // No queue counts as being in memory: new groups begin at its end.
     let broker = Harness::start(&["accessMessageInMemoryMaxRatio=0"]).await;
     broker.create_topic("T", 1).await;

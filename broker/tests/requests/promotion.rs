@@ -6,7 +6,8 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{ElectMasterRequest, ElectMasterResponse};
 
-use crate::copies::{NameServer, SLAVE, has_all};
+use crate::copies::{NameServer, SLAVE, end, has_all};
+use crate::in_sync::{Slave, in_sync};
 use crate::support::{Harness, TIMEOUT, send_request, until};
 
 async fn elect(slave: &Harness, force: bool) -> Command {
@@ -26,15 +27,12 @@ async fn texts(broker: &Harness, topic: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slave_takes_the_place_of_a_lost_master_and_goes_on_where_that_was() {
+async fn a_slave_replaces_a_lost_master_and_continues_its_work() {
     let (_server, name_server) = NameServer::default().start();
     let delays = "messageDelayLevel=4s";
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], delays, &name_server]).await;
     let master = Harness::start(&["brokerRole=SYNC_MASTER", delays, &name_server]).await;
-    until("a slave", async || {
-        master.broker.slaves.connected().len() == 1
-    })
-    .await;
+    in_sync(&master, 1).await;
     for text in ["0", "1", "2"] {
         master.send("T", &[], text).await;
     }
@@ -84,7 +82,7 @@ async fn a_slave_takes_the_place_of_a_lost_master_and_goes_on_where_that_was() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_that_is_there_hands_over_and_follows() {
+async fn a_running_master_hands_over_and_becomes_a_slave() {
     let (_server, name_server) = NameServer::default().start();
     let master = Harness::start(&[&name_server]).await;
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
@@ -124,7 +122,7 @@ async fn a_master_that_is_there_hands_over_and_follows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_that_cannot_hand_over_stays_unless_the_slave_is_forced() {
+async fn a_master_that_cannot_hand_over_stays_master_unless_the_slave_is_forced() {
     // It stands for a master of 4.9.8, which does not know the request.
     let stock = NameServer::default();
     let (server, name_server) = stock.start();
@@ -149,5 +147,69 @@ async fn a_master_that_cannot_hand_over_stays_unless_the_slave_is_forced() {
     assert_eq!(elect(&slave, true).await.code, 0);
     slave.send("T", &[], "x").await;
     assert_eq!(texts(&slave, "T").await, ["x"]);
+    slave.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_topic_is_found_though_its_messages_were_not_shown_yet() {
+    let (_server, name_server) = NameServer::default().start();
+    let settings = [
+        "brokerRole=SYNC_MASTER",
+        "slaveTimeout=100",
+        "haMaxTimeSlaveNotCatchup=600000",
+        &name_server,
+    ];
+    let master = Harness::start(&settings).await;
+    // Until this one has a message, no consumer sees it.
+    let mut slow = Slave::join(&master, 2).await;
+    slow.receive(end(&master)).await;
+    slow.acknowledge().await;
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
+    in_sync(&master, 2).await;
+    let sent = master.call(send_request("NEW", &[], "x")).await;
+    assert_eq!(sent.code, response::FLUSH_SLAVE_TIMEOUT);
+    has_all(&slave, &master).await;
+    assert!(slave.broker.store.queues().of_topic("NEW").is_empty());
+    master.stop().await;
+
+    let elected = elect(&slave, true).await;
+    assert_eq!(elected.code, 0, "{}", elected.remark());
+    assert!(slave.broker.topics.contains("NEW"));
+    until("the message", async || texts(&slave, "NEW").await == ["x"]).await;
+    slave.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_that_never_knew_a_master_is_promoted_only_by_force() {
+    let (_server, name_server) = NameServer::default().start();
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
+    let status = slave
+        .call(Command::request(request::GET_BROKER_HA_STATUS))
+        .await;
+    assert!(String::from_utf8_lossy(&status.body).contains("where its master is"));
+    let refused = elect(&slave, false).await;
+    assert_eq!(refused.code, response::SYSTEM_ERROR);
+    assert!(refused.remark().contains("--force"), "{}", refused.remark());
+    assert_eq!(elect(&slave, true).await.code, 0);
+    slave.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_that_restarted_without_its_master_knows_whom_it_replaces() {
+    let names = NameServer::default();
+    let (_server, name_server) = names.start();
+    let master = Harness::start(&[&name_server]).await;
+    let address = master.broker.identity.address.clone();
+    master.create_topic("T", 1).await;
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
+    until("the tables", async || slave.broker.topics.contains("T")).await;
+    master.stop().await;
+    *names.master.lock().unwrap() = None;
+
+    let slave = slave.restart().await;
+    let elected = elect(&slave, false).await;
+    assert_eq!(elected.code, 0, "{}", elected.remark());
+    let header: ElectMasterResponse<'_> = elected.header().unwrap();
+    assert_eq!(header.old_master, Some(&*address));
     slave.stop().await;
 }

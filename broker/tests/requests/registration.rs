@@ -1,4 +1,4 @@
-//! What name servers are told of the broker: at its start, at once on a change, and when it goes. The VIP port.
+//! Registration at name servers: when the broker starts, changes and stops. Also the VIP port.
 
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ use tokio::net::TcpStream;
 
 use crate::support::{Harness, TIMEOUT, new_client, pull_request, send_request, until};
 
-/// A name server that takes everything and remembers it.
+/// A fake name server that accepts and records all requests.
 #[derive(Clone, Default)]
 struct NameServer {
     received: Arc<Mutex<Vec<Command>>>,
@@ -61,12 +61,12 @@ impl NameServer {
             .spawn()
     }
 
-    /// From now on it says that it does not know the broker as it is.
+    /// From now on it reports that it has an old version of the broker's topics.
     fn forget(&self) {
         self.forgets.store(true, Ordering::Relaxed);
     }
 
-    /// From now on it takes requests and answers none.
+    /// From now on it accepts requests without answering.
     fn hang(&self) {
         self.hangs.store(true, Ordering::Relaxed);
     }
@@ -80,7 +80,7 @@ impl NameServer {
             .collect()
     }
 
-    /// The newest registration.
+    /// The last registration that it got.
     fn registered(&self) -> RegisterBrokerBody {
         let all = self.received.lock().unwrap();
         let last = all
@@ -102,10 +102,10 @@ impl NameServer {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn name_servers_are_told_of_the_start_of_changes_and_of_the_stop() {
+async fn name_servers_are_notified_of_start_changes_and_stop() {
     let servers = [NameServer::default(), NameServer::default()];
     let handles: Vec<ServerHandle> = servers.iter().map(NameServer::start).collect();
-    // One takes connections and never answers, one is not there: the others are told all the same.
+    // One name server never answers, and another one does not run. The broker still registers at the others.
     let hangs = TcpListener::bind("127.0.0.1:0").unwrap();
     let gone = TcpListener::bind("127.0.0.1:0").unwrap();
     let list = format!(
@@ -131,7 +131,7 @@ async fn name_servers_are_told_of_the_start_of_changes_and_of_the_stop() {
             ("b0", "C1", 0)
         );
         assert_eq!(header.broker_addr, broker.addr);
-        // Slaves find the log where they are told.
+        // The registration contains the address from which slaves copy the log.
         TcpStream::connect(header.ha_server_addr).await.unwrap();
         assert_eq!(
             header.body_crc32,
@@ -141,7 +141,8 @@ async fn name_servers_are_told_of_the_start_of_changes_and_of_the_stop() {
         assert!(server.filter_servers().is_empty());
     }
 
-    // A new topic is told before its maker hears that it is there: made by a tool, by a send, for a group's retries.
+    // A new topic is registered before the request that creates it is answered. The request may come from a tool, a producer, or a new
+    // group that needs a retry topic.
     broker.create_topic("NEW", 1).await;
     broker.send("BY_SEND", &[], "x").await;
     let heartbeat =
@@ -153,7 +154,7 @@ async fn name_servers_are_told_of_the_start_of_changes_and_of_the_stop() {
             assert_eq!(server.permission(topic), Some(6), "{topic}");
         }
     }
-    // A filter server that comes, and one that goes: soon.
+    // The broker registers again soon after a filter server has started or stopped.
     let (filter_server, _) = new_client();
     let header = RegisterFilterServerRequest {
         filter_server_addr: "127.0.0.1:7777",
@@ -175,7 +176,7 @@ async fn name_servers_are_told_of_the_start_of_changes_and_of_the_stop() {
     })
     .await;
 
-    // A broker that lacks a permission passes none of it on.
+    // If the broker itself has no write permission, its topics are registered without it.
     let update = Command::request(request::UPDATE_BROKER_CONFIG).with_body("brokerPermission=4");
     assert_eq!(broker.call(update).await.code, 0);
     until("the permission", async || {
@@ -203,9 +204,9 @@ async fn name_servers_are_told_of_the_start_of_changes_and_of_the_stop() {
     }
 }
 
-/// A start does not wait for a name server that hangs as long as a registration may take.
+/// A name server that does not answer delays the start less than the time limit of a registration.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_server_that_hangs_does_not_keep_the_broker_from_starting() {
+async fn a_name_server_that_hangs_does_not_delay_the_start_of_the_broker() {
     let hangs = TcpListener::bind("127.0.0.1:0").unwrap();
     let list = format!("namesrvAddr={}", hangs.local_addr().unwrap());
     let settings = [list.as_str(), "registerBrokerTimeoutMills=600000"];
@@ -215,7 +216,7 @@ async fn a_name_server_that_hangs_does_not_keep_the_broker_from_starting() {
     broker.stop().await;
 }
 
-/// A stock client gives up after 3 s and sends again: the message would be stored twice.
+/// A stock client gives up after 3 s and sends the message again, so it would be stored twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_name_server_that_hangs_delays_no_first_message_and_no_first_heartbeat() {
     let servers = [NameServer::default(), NameServer::default()];
@@ -227,7 +228,7 @@ async fn a_name_server_that_hangs_delays_no_first_message_and_no_first_heartbeat
     let [up, hangs] = &servers;
     hangs.hang();
 
-    // On one connection: what was sent to a known topic does not wait for the other's.
+    // On the same connection, a message to a known topic does not wait for the one that creates a topic.
     let mut first = send_request("FIRST", &[], "x");
     let mut old = send_request("OLD", &[], "x");
     (first.opaque, old.opaque) = (1, 2);
@@ -263,7 +264,7 @@ async fn a_name_server_that_hangs_delays_no_first_message_and_no_first_heartbeat
     }
 }
 
-/// With thousands of topics, telling all of them for each new one would take most of the time.
+/// With thousands of topics it would take too long to register all of them for each new one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_new_topic_is_sent_to_a_name_server_that_accepts_it() {
     let servers = [NameServer::default(), NameServer::default()];
@@ -296,8 +297,8 @@ async fn only_the_new_topic_is_sent_to_a_name_server_that_accepts_it() {
     }
 }
 
-/// With `forceRegister=false` the name servers are asked first, and told only if one does not know the topics as they
-/// are.
+/// With `forceRegister=false` the broker first asks the name servers for their version of the topics, and registers only if one has an old
+/// version.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn name_servers_with_the_current_version_get_no_new_registration_unless_forced() {
     let servers = [NameServer::default(), NameServer::default()];
@@ -334,7 +335,7 @@ async fn name_servers_with_the_current_version_get_no_new_registration_unless_fo
     })
     .await;
     assert_eq!(counts(request::QUERY_DATA_VERSION), [2, 2]);
-    // A change is told unasked.
+    // After a change the broker registers without asking.
     broker.create_topic("NEW", 1).await;
     assert_eq!(counts(request::REGISTER_BROKER), [3, 3]);
     assert_eq!(counts(request::QUERY_DATA_VERSION), [2, 2]);
@@ -344,7 +345,7 @@ async fn name_servers_with_the_current_version_get_no_new_registration_unless_fo
     }
 }
 
-/// A free port whose neighbour two below is free as well.
+/// A free port whose second lower neighbour is free too.
 fn two_ports() -> u16 {
     for _ in 0..1000 {
         let main = TcpListener::bind("127.0.0.1:0").unwrap();

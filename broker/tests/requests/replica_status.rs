@@ -1,4 +1,4 @@
-//! What masters and slaves tell those who run them, and brokers whose port for slaves is taken.
+//! What masters and slaves report to operators, and what happens if the port for slaves is in use.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::HaRuntimeInfo;
@@ -18,7 +18,7 @@ async fn status(broker: &Harness) -> HaRuntimeInfo {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn master_and_slave_tell_how_far_the_copy_is() {
+async fn master_and_slave_report_the_progress_of_the_copy() {
     let (_server, name_server) = NameServer::default().start();
     let master = Harness::start(&[&name_server]).await;
     for _ in 0..20 {
@@ -48,6 +48,12 @@ async fn master_and_slave_tell_how_far_the_copy_is() {
     );
     assert_eq!((told.in_sync_slave_nums, copy.in_sync), (1, true));
 
+    // The slave notes the time after it has sent its word.
+    until("the time of that word", async || {
+        let copy = status(&slave).await.ha_client_runtime_info;
+        copy.last_write_timestamp > 0
+    })
+    .await;
     let told = status(&slave).await;
     let copy = &told.ha_client_runtime_info;
     assert_eq!((told.master, told.trouble), (false, None));
@@ -89,12 +95,12 @@ async fn a_master_tells_what_a_slave_lacks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_whose_port_for_slaves_is_taken_serves_clients_and_tells() {
+async fn a_master_whose_port_for_slaves_is_taken_serves_clients_and_reports_it() {
     for (role, code) in [
         ("ASYNC_MASTER", response::SUCCESS),
         ("SYNC_MASTER", response::SLAVE_NOT_AVAILABLE),
     ] {
-        // For VIP clients, clients and slaves.
+        // Ports for VIP clients, clients and slaves.
         let port = ports::free(4) + 2;
         let _other = TcpListener::bind(("127.0.0.1", port + 1)).await.unwrap();
         let (role, listen) = (format!("brokerRole={role}"), format!("listenPort={port}"));

@@ -1,5 +1,5 @@
-//! A master as its slaves see it: what they are sent, who is refused, and which sends wait for them. The slaves here are
-//! sockets that speak the protocol of 4.9.8; one sends what a Java slave has sent.
+//! A master with slaves that use the protocol of RocketMQ 4.9.8: which data they get, which slaves are refused, and which sends wait for
+//! them. The slaves are plain sockets; one sends the recorded data of a Java slave.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,13 +12,13 @@ use tokio::net::TcpStream;
 
 use crate::support::{Harness, TIMEOUT, send_request, until};
 
-/// What a Java master and its slave sent each other.
+/// The recorded connection between a Java master and its slave.
 pub(crate) fn recorded(file: &str) -> Vec<u8> {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/ha");
     std::fs::read(Path::new(folder).join(file)).unwrap()
 }
 
-/// Blocks of the log that a master sent, without its signs of life.
+/// The blocks that a master sent, without heartbeats.
 pub(crate) fn blocks_in(mut sent: &[u8]) -> Vec<(i64, Vec<u8>)> {
     let mut blocks = Vec::new();
     while let Some((head, behind)) = sent.split_first_chunk::<12>() {
@@ -32,7 +32,7 @@ pub(crate) fn blocks_in(mut sent: &[u8]) -> Vec<(i64, Vec<u8>)> {
     blocks
 }
 
-/// A slave's connection.
+/// The connection of a slave.
 struct Slave(TcpStream);
 
 impl Slave {
@@ -44,7 +44,7 @@ impl Slave {
         )
     }
 
-    /// Connects and says how far its log goes.
+    /// Connects and requests the log from this offset on.
     async fn begin(broker: &Harness, end: i64) -> Self {
         let mut slave = Self::connect(broker).await;
         slave.has(end).await;
@@ -55,7 +55,7 @@ impl Slave {
         self.0.write_all(&end.to_be_bytes()).await.unwrap();
     }
 
-    /// The next block; `None`: the master has closed the connection.
+    /// The next block. `None` if the master has closed the connection.
     async fn block(&mut self) -> Option<(i64, Vec<u8>)> {
         tokio::time::timeout(TIMEOUT, async {
             let at = self.0.read_i64().await.ok()?;
@@ -68,7 +68,7 @@ impl Slave {
         .unwrap()
     }
 
-    /// Reads the log up to `end`, and says after each block that it has it.
+    /// Reads the log up to `end`, and acknowledges each block.
     async fn follow(&mut self, end: i64) -> (i64, Vec<u8>) {
         let (begin, mut log) = self.block().await.unwrap();
         while begin + (log.len() as i64) < end {
@@ -83,7 +83,7 @@ impl Slave {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_java_slave_gets_what_its_java_master_sent_it() {
+async fn a_java_slave_gets_the_data_that_a_java_master_sent() {
     let blocks = blocks_in(&recorded("conn1.master-to-slave.bin"));
     let folder = TemporaryFolder::new().unwrap();
     let files = folder.path().join("store/commitlog");
@@ -100,7 +100,7 @@ async fn a_java_slave_gets_what_its_java_master_sent_it() {
     let mut slave = Slave::connect(&master).await;
     slave.0.write_all(begin).await.unwrap();
     for (at, bytes) in &blocks {
-        // The master gets its messages one by one, as it did.
+        // The master gets its messages one by one, as in the recording.
         if *at > 0 {
             let at = PhysicalOffset(*at);
             while let Appended::Waiting(ticket) = log_store.append_records(at, bytes).unwrap() {
@@ -124,7 +124,7 @@ async fn a_java_slave_gets_what_its_java_master_sent_it() {
     .await;
     drop(slave);
 
-    // It comes again, has all, and is told that the master is there.
+    // It connects again without lacking anything, and gets a heartbeat.
     let mut slave = Slave::connect(&master).await;
     let said = recorded("conn2.slave-to-master.bin");
     slave.0.write_all(&said).await.unwrap();
@@ -135,9 +135,14 @@ async fn a_java_slave_gets_what_its_java_master_sent_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slave_gets_new_messages_and_one_without_a_log_begins_with_the_last_file() {
+async fn a_slave_gets_new_messages_and_an_empty_one_starts_with_the_last_file() {
     let master = Harness::start(&["mappedFileSizeCommitLog=65536"]).await;
     let mut first = Slave::begin(&master, 0).await;
+    // The master has to see its request while the log has one file.
+    until("a slave", async || {
+        master.broker.slaves.connected().len() == 1
+    })
+    .await;
     let body = "x".repeat(20_000);
     for _ in 0..5 {
         master.send("T", &[], &body).await;
@@ -147,7 +152,7 @@ async fn a_slave_gets_new_messages_and_one_without_a_log_begins_with_the_last_fi
     assert!(end > 65_536);
     let (begin, copy) = first.follow(end).await;
     assert_eq!((begin, copy.len() as i64), (0, end));
-    // A block does not go beyond its file.
+    // A block never contains data of two files.
     let mut second = Slave::begin(&master, 0).await;
     let (begin, last_file) = second.follow(end).await;
     assert_eq!(begin, 65_536);
@@ -169,7 +174,7 @@ async fn a_slave_whose_copy_may_differ_is_sent_nothing() {
         let mut slave = Slave::begin(&master, asked).await;
         assert_eq!(slave.block().await, None, "{asked}");
     }
-    // It has more than the log had at the start, and did not get it from here.
+    // The slave has more than the master's log had at its start, and did not get it from this master.
     master.send("T", &[], "after").await;
     let now = master.broker.store.log().max_offset().get();
     let mut stranger = Slave::begin(&master, now).await;
@@ -177,11 +182,11 @@ async fn a_slave_whose_copy_may_differ_is_sent_nothing() {
     let mut slave = Slave::begin(&master, end).await;
     assert_eq!(slave.follow(now).await.0, end);
     drop(slave);
-    // Now the address is known to have it.
+    // Now the master knows that it has sent this data to the slave's address.
     let mut slave = Slave::begin(&master, now).await;
     master.send("T", &[], "more").await;
     assert_eq!(slave.block().await.map(|(at, _)| at), Some(now));
-    // What was never a log is no slave's either, and does not keep it from being served.
+    // A connection that sends something else than offsets gets nothing.
     let mut scan = Slave::connect(&master).await;
     scan.0.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
     assert_eq!(scan.block().await, None);
@@ -205,7 +210,7 @@ async fn with_access_control_only_listed_addresses_copy_the_log() {
     }
 }
 
-/// What a synchronous master answers, without a slave, with a silent one and with one that confirms.
+/// The answers of a synchronous master without a slave, with a silent one, and with one that acknowledges.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_synchronous_master_answers_when_the_fastest_slave_has_the_message() {
     for flush in ["ASYNC_FLUSH", "SYNC_FLUSH"] {
@@ -222,7 +227,7 @@ async fn a_synchronous_master_answers_when_the_fastest_slave_has_the_message() {
         })
         .await;
         assert_eq!(call("it says nothing").await, response::FLUSH_SLAVE_TIMEOUT);
-        // Who claims to have what it was not sent is no slave.
+        // A slave that acknowledges data which it was not sent is disconnected.
         slow.has(1 << 40).await;
         while slow.block().await.is_some() {}
 
@@ -243,17 +248,17 @@ async fn a_synchronous_master_answers_when_the_fastest_slave_has_the_message() {
             slaves.iter().any(|(_, slave)| slave.acknowledged == end)
         })
         .await;
-        // With time enough, whatever else the machine does.
+        // With a long time limit, so that a busy machine does not matter.
         let set = minimq_protocol::Command::request(25).with_body("slaveTimeout=20000");
         assert_eq!(master.call(set).await.code, 0);
         for _ in 0..20 {
             assert_eq!(call("one has it").await, response::SUCCESS);
         }
-        // Who does not wait is not kept waiting either.
+        // Sends that do not ask for a slave's copy are answered at once.
         let unhurried = send_request("T", &[("WAIT", "false")], "x");
         assert_eq!(master.call(unhurried).await.code, response::SUCCESS);
         let end = master.broker.store.log().max_offset().get();
-        // It gets what there is before the broker is gone.
+        // The slave gets the last messages before the broker stops.
         master.stop().await;
         assert_eq!(copies.await.unwrap(), end);
     }
@@ -265,17 +270,21 @@ async fn a_slave_that_is_far_behind_or_silent_does_not_count() {
         "brokerRole=SYNC_MASTER",
         "slaveTimeout=50",
         "haSlaveFallbehindMax=5000",
-        "haHousekeepingInterval=300",
+        "haHousekeepingInterval=600000",
     ];
     let master = Harness::start(&settings).await;
     master.create_topic("T", 1).await;
-    let slave = Slave::begin(&master, 0).await;
+    let mut slave = Slave::begin(&master, 0).await;
     until("a slave", async || {
         master.broker.slaves.connected().len() == 1
     })
     .await;
     let large = send_request("T", &[], &"x".repeat(6000));
     assert_eq!(master.call(large).await.code, response::SLAVE_NOT_AVAILABLE);
+    // The new limit counts from the slave's next word.
+    let set = minimq_protocol::Command::request(25).with_body("haHousekeepingInterval=300");
+    assert_eq!(master.call(set).await.code, 0);
+    slave.has(0).await;
     until("the end of its silence", async || {
         master.broker.slaves.connected().is_empty()
     })

@@ -128,7 +128,7 @@ async fn strings_names_and_comments_follow_java() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_error_is_no_match_and_the_queue_goes_on() {
+async fn an_error_counts_as_no_match_and_the_queue_continues() {
     let broker = with_message(&[("b", "abc"), ("a", "5")]).await;
     broker.send("T", &[("b", "6")], "second").await;
     not_matching_first(&broker, &["b > 5 OR a = 7", "NOT (b > 7)", "a > b"]).await;
@@ -214,7 +214,7 @@ async fn literals_have_limits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_does_not_compile_is_refused_everywhere() {
+async fn invalid_expressions_are_refused_everywhere() {
     let broker = with_message(&[("a", "5")]).await;
     let bad = [
         "",
@@ -278,7 +278,7 @@ async fn expressions_nested_too_deep_or_too_long_are_refused_everywhere_with_the
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn switched_off_filters_are_refused_by_the_name_of_their_key() {
+async fn the_refusal_of_disabled_filters_names_their_key() {
     let broker = Harness::start(&["enablePropertyFilter=false"]).await;
     broker.send("T", &[], "x").await;
     for answer in [
@@ -299,7 +299,7 @@ async fn switched_off_filters_are_refused_by_the_name_of_their_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn registered_filters_are_kept_and_their_bits_stored() {
+async fn registered_filters_and_their_bits_are_stored() {
     let broker =
         Harness::start(&["enableCalcFilterBitMap=true", "enableConsumeQueueExt=true"]).await;
     broker.create_topic("T", 1).await;

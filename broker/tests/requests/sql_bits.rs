@@ -1,5 +1,5 @@
-//! Bits of registered filters in the queue's extension: a pull passes over what they rule out, and over nothing else.
-//! `filterSupportRetry`.
+//! Precomputed results of SQL filters, which are stored as bits in the queue's extension file. A pull skips the messages that they exclude,
+//! and no others. Also `filterSupportRetry`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::support::{Harness, pull_request, records, until};
 
 const ON: [&str; 2] = ["enableCalcFilterBitMap=true", "enableConsumeQueueExt=true"];
 
-/// Says of every message that no filter takes it.
+/// Changes the stored bits so that no filter matches any message.
 struct NoBits(usize);
 
 impl FilterBits for NoBits {
@@ -31,7 +31,7 @@ async fn stored(broker: &Harness, topic: &str, count: i64) {
     .await;
 }
 
-/// Pulls from the start, by what the group's heartbeat said; gives code, bodies, and where to go on.
+/// Pulls from the first message on, with the subscription of the group's heartbeat. Returns code, bodies and next offset.
 async fn by_heartbeat(broker: &Harness, topic: &str) -> (i32, Vec<String>, i64) {
     let mut pull = pull_request("G", topic, 0, ("", ""));
     pull.ext.set("sysFlag", "0");
@@ -44,7 +44,7 @@ async fn by_heartbeat(broker: &Harness, topic: &str) -> (i32, Vec<String>, i64) 
     (answer.code, bodies, header.next_begin_offset)
 }
 
-/// Waits until what is stored from now on is later than what was registered before.
+/// Waits until new messages have a later timestamp than the registered filters.
 async fn next_millisecond(broker: &Harness) {
     let now_ms = broker.broker.clock.now_ms();
     until("the next millisecond", async || {
@@ -86,7 +86,7 @@ async fn stored_bits_are_used_only_for_the_filter_they_were_computed_for() {
         .register_consumer("G", "T", ("SQL92", "a > 1"), 5)
         .await;
     next_millisecond(&broker).await;
-    // Bits that lie show where bits are looked at.
+    // The wrong bits show whether a pull uses them.
     broker
         .broker
         .store
@@ -109,13 +109,13 @@ async fn stored_bits_are_used_only_for_the_filter_they_were_computed_for() {
         "an expression of the pull's own"
     );
     assert_eq!(found("OTHER", "a > 1").await, 1, "a group without a filter");
-    // The group subscribes anew: the bits are those of another expression.
+    // The group subscribes with another expression, so the bits do not belong to it.
     broker
         .register_consumer("G", "T", ("SQL92", "a > 1 OR a > 0"), 6)
         .await;
     assert_eq!(by_heartbeat(&broker, "T").await.1, ["two"]);
 
-    // And bits of another length are those of other parameters.
+    // Bits of another length were computed with other parameters.
     broker
         .broker
         .store
@@ -160,7 +160,7 @@ async fn retried_messages_are_filtered_by_the_filter_of_their_first_topic_when_t
     }
 }
 
-/// Topic and group of each filter of the recorded store, and its expression.
+/// Topic, group and expression of each filter in the recorded store.
 const RECORDED: [(&str, &str, &str); 4] = [
     ("StoreA", "CGsql1", "n > 10 AND color = 'red'"),
     (
@@ -180,7 +180,7 @@ const RECORDED: [(&str, &str, &str); 4] = [
     ),
 ];
 
-/// Every message of a queue with the bits stored beside its entry.
+/// All messages of a queue with their stored bits.
 fn messages_and_bits(broker: &Harness, topic: &str, queue_id: i32) -> Vec<(MessageView, Vec<u8>)> {
     let store = &broker.broker.store;
     let queue = store.queues().get(topic, queue_id).unwrap();

@@ -94,7 +94,7 @@ async fn spans(broker: &Harness, name: &str, key: &str) -> [(i64, f64, f64); 3] 
 
 /// Hours pass by the time that is given to the samples.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_hour_and_a_day_are_counted_apart_from_the_minute() {
+async fn hour_and_day_are_counted_separately_from_the_minute() {
     const TEN_MINUTES: i64 = 600_000;
     const HOUR: i64 = 3_600_000;
     let broker = Harness::start(&[]).await;

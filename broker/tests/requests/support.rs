@@ -121,8 +121,9 @@ fn copy_folder(from: &Path, to: &Path) {
         let target = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
             copy_folder(&entry.path(), &target);
-        } else {
-            std::fs::copy(entry.path(), target).unwrap();
+        } else if let Err(error) = std::fs::copy(entry.path(), target) {
+            // The running broker may have renamed a temporary file.
+            assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{error}");
         }
     }
 }
@@ -170,15 +171,19 @@ impl Harness {
         Self::start_with(folder, settings).await
     }
 
-    /// What a power cut leaves that reached the log at `end`: another broker, with other settings, on a copy of the
-    /// store as it lies there now, without the log from there on.
+    /// Simulates a power cut: starts another broker, with other settings, on a copy of the store whose log is cut at
+    /// `end`.
     pub(crate) async fn cut_at(self, end: i64, settings: &[&str]) -> Self {
         let folder = TemporaryFolder::new().unwrap();
         copy_folder(self.folder.path(), folder.path());
-        let log = folder.path().join("store/commitlog/00000000000000000000");
-        let mut bytes = std::fs::read(&log).unwrap();
-        bytes[usize::try_from(end).unwrap()..].fill(0);
-        std::fs::write(&log, bytes).unwrap();
+        for file in std::fs::read_dir(folder.path().join("store/commitlog")).unwrap() {
+            let path = file.unwrap().path();
+            let base: i64 = path.file_name().unwrap().to_str().unwrap().parse().unwrap();
+            let mut bytes = std::fs::read(&path).unwrap();
+            let kept = usize::try_from(end - base).unwrap_or(0).min(bytes.len());
+            bytes[kept..].fill(0);
+            std::fs::write(&path, bytes).unwrap();
+        }
         assert!(
             folder.path().join("store/abort").exists(),
             "it was running when it was cut"
@@ -391,7 +396,7 @@ impl tracing::Subscriber for Warnings {
     fn exit(&self, _span: &tracing::span::Id) {}
 }
 
-/// Waits until something is so.
+/// Waits until a condition holds.
 pub(crate) async fn until(what: &str, mut so: impl AsyncFnMut() -> bool) {
     let begun = Instant::now();
     while !so().await {

@@ -134,7 +134,7 @@ async fn a_rollback_that_crashed_before_its_op_message_stays_invisible() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_whose_producer_never_answers_is_put_aside_after_the_last_check() {
+async fn a_message_whose_producer_never_answers_is_discarded_after_the_last_check() {
     let broker = start(&QUICK).await;
     broker.register_producer(GROUP, "producer-1").await;
     // With a delay level: it takes no effect before a commit, in a copy neither.

@@ -81,7 +81,7 @@ pub(crate) async fn arrived(broker: &Harness, topic: &str, offset: i64) -> Messa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_end_must_name_group_queue_offset_and_place_of_its_half_message() {
+async fn ending_a_transaction_needs_group_queue_offset_and_log_offset_of_the_half_message() {
     let broker = start(&[]).await;
     let sent = half(&broker, &[]).await;
     let off_by_one = |queue, physical| Half {
@@ -314,7 +314,7 @@ async fn an_undecided_message_is_checked_and_the_answer_ends_its_newest_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_undecided_message_is_put_aside_and_can_be_resumed() {
+async fn an_undecided_message_is_discarded_and_can_be_resumed() {
     let broker = start(&QUICK).await;
     half(&broker, &[]).await;
     let aside = arrived(&broker, name::TRANS_CHECK_MAX_TIME_TOPIC, 0).await;
@@ -339,7 +339,7 @@ async fn an_undecided_message_is_put_aside_and_can_be_resumed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_immunity_time_of_a_message_is_kept_and_ending_its_first_copy_ends_it() {
+async fn the_immunity_time_of_a_message_applies_and_ending_its_first_copy_ends_it() {
     let broker = start(&QUICK).await;
     let sent = half(
         &broker,

@@ -1,4 +1,4 @@
-//! What the log tells of mistakes that nobody else would notice.
+//! Warnings in the broker's log about mistakes that would otherwise go unnoticed.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
@@ -7,7 +7,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use crate::support::{Harness, consumer, new_client, until, warnings};
 
-/// Waits for a line that holds all of these.
+/// Waits for a log line that contains all these words.
 async fn logged(parts: &[&str]) {
     until("the line in the log", async || {
         let lines = warnings().lock().unwrap();
@@ -18,7 +18,7 @@ async fn logged(parts: &[&str]) {
     .await;
 }
 
-/// A connection from another address of this machine.
+/// Connects from another address of this machine.
 async fn from_elsewhere(broker: &str) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
@@ -32,7 +32,7 @@ async fn a_client_id_used_at_two_addresses_is_logged() {
     let mut beat = consumer("Twins", "T", ("TAG", "*"), 1);
     beat.client_id = "twin-id".into();
     assert_eq!(broker.heartbeat(&beat).await.code, 0);
-    // Again, and by another connection from the same address: that is how clients come back.
+    // No warning if the client sends another heartbeat, or connects again from the same address.
     assert_eq!(broker.heartbeat(&beat).await.code, 0);
     let (again, _received) = new_client();
     let request = Command::request(request::HEART_BEAT).with_body(beat.to_wire());
@@ -65,11 +65,11 @@ async fn members_that_subscribe_differently_are_logged_and_listed() {
     broker.stop().await;
 }
 
-/// The address told to clients is tried once by the broker itself, beside the start. It may be a host's name.
+/// After its start, the broker connects once to the address that it advertises to clients. The address may be a host name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_advertised_address_that_does_not_answer_is_logged() {
     let lines = warnings();
-    // Nobody is there to register with, which is no reason not to look.
+    // The broker checks its address even without a name server.
     let nobody = "namesrvAddr=127.0.0.1:1";
     let good = Harness::start(&[nobody, "brokerIP1=localhost"]).await;
     assert!(good.broker.identity.address.starts_with("localhost:"));

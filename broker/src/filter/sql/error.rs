@@ -38,10 +38,10 @@ pub enum SelectorError {
         /// Byte offset of its begin.
         at: usize,
     },
-    /// Another token than the grammar wants here.
+    /// The grammar expects another token here.
     #[error("expected {expected} at byte {at}, found {found}")]
     Unexpected {
-        /// What the grammar wants.
+        /// The expected token.
         expected: &'static str,
         /// The token found, or "the end".
         found: String,

@@ -6,10 +6,10 @@ use std::cmp::Ordering;
 use super::number;
 use super::parser::{Constant, Expression, Order};
 
-/// Why an expression has no value for a message; at delivery that is "no match".
+/// Why an expression cannot be evaluated for a message. A pull treats this as "no match".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EvaluationError {
-    /// A property compared with a number does not read as one of that number's type.
+    /// A property is compared with a number, but cannot be parsed as that number's type.
     #[error("a property's text is no {0}")]
     NotANumber(&'static str),
     /// A boolean on the left compared with a text on the right.
@@ -121,7 +121,7 @@ fn equal<'p>(
     })
 }
 
-/// Numbers and texts in order; `None` with a NULL on either side (booleans are refused when compiling).
+/// Orders two numbers or texts. Returns `None` if either is NULL. The compiler has refused booleans.
 fn compare(left: Value<'_>, right: Value<'_>) -> Outcome<Option<Ordering>> {
     Ok(Some(match (left, right) {
         (Value::Text(left), Value::Text(right)) => double_order(double(left)?, double(right)?),
@@ -143,7 +143,7 @@ fn compare(left: Value<'_>, right: Value<'_>) -> Outcome<Option<Ordering>> {
     }))
 }
 
-/// A number against a text read as that number's type.
+/// Compares a number with a text, which is parsed as that number's type.
 fn number_order(number: Value<'_>, text: &str) -> Outcome<Option<Ordering>> {
     Ok(match number {
         Value::Int(n) => {

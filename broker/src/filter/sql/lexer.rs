@@ -1,5 +1,5 @@
-//! Text to tokens, longest match first as the original's generated scanner does. Lazy: what stands
-//! behind the token just asked for has not been looked at.
+//! Splits text into tokens. The longest match wins, as in the original's generated scanner. Only reads as far as tokens
+//! are requested.
 
 use super::error::SelectorError;
 use super::number;

@@ -35,8 +35,8 @@ impl PartialEq for Selector {
 }
 
 impl Selector {
-    /// Compiles `text`. What stands behind a complete selector is refused (`a = 1 LIKE 'x'`, `a = 1 adn b = 2`);
-    /// RocketMQ's `SelectorParser` does not read it, so that a slip of the pen lets too much or too little pass.
+    /// Compiles `text`. Text after a complete selector is refused (`a = 1 LIKE 'x'`, `a = 1 adn b = 2`). RocketMQ's
+    /// `SelectorParser` ignores it, so that a typing error lets wrong messages pass.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         if text.len() > MAX_LENGTH {
             return Err(SelectorError::TooLong(text.len()));
@@ -68,7 +68,8 @@ impl Selector {
         self.evaluate(lookup) == Ok(Some(true))
     }
 
-    /// As [`Selector::matches`], on a message's properties text, in which only what the selector asks for is looked for.
+    /// As [`Selector::matches`], for the text of a message's properties. Only searches for properties that the selector
+    /// needs.
     pub fn matches_properties(&self, properties: Properties<'_>) -> bool {
         let found = self.names.of(properties.as_bytes());
         self.matches(|name| found.get(name))

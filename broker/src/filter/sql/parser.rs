@@ -153,7 +153,7 @@ impl Parser<'_> {
         self.token == Token::End || rest.starts_with("--") || self.is_number_suffix(rest)
     }
 
-    /// `f` or `d` directly behind the last number, as Java writes them: RocketMQ never read them, and they change nothing.
+    /// `f` or `d` directly after the last number, as Java writes them. RocketMQ ignores them.
     fn is_number_suffix(&self, rest: &str) -> bool {
         let before = self.lexer.text.as_bytes().get(self.at.wrapping_sub(1));
         before.is_some_and(u8::is_ascii_digit) && matches!(rest.trim_end(), "f" | "F" | "d" | "D")

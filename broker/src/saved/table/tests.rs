@@ -92,7 +92,7 @@ fn a_clean_stop_leaves_only_the_file_that_every_release_reads() {
     assert_eq!(content(&open(&folder)), content(&table));
 }
 
-/// The file is written whole while changes go on; a crash may come anywhere in between.
+/// The file is written while changes continue. The crash can happen at any time.
 #[test]
 fn a_crash_while_the_file_is_written_loses_no_change() {
     let folder = TemporaryFolder::new().unwrap();
@@ -138,7 +138,7 @@ fn a_torn_end_or_a_damaged_line_loses_no_other_change() {
     fs::write(&path, &bytes).unwrap();
     let read = open(&folder);
     assert_eq!(content(&read), content(&table));
-    // What is changed now does not stand behind the torn end.
+    // A new change must not be written after the torn end.
     read.put(topic("D", 1), 8);
     read.save_changes().unwrap();
     assert_eq!(content(&open(&folder)), content(&read));
@@ -148,7 +148,7 @@ fn a_torn_end_or_a_damaged_line_loses_no_other_change() {
     assert_eq!(content(&open(&folder)).0, "A 1, C 1, D 1, System 16");
 }
 
-/// Another release, which knows no journals, went on from the file that a crash had left.
+/// An older release without journals has continued with the file that a crash had left.
 #[test]
 fn changes_do_not_undo_what_an_older_release_wrote() {
     let folder = TemporaryFolder::new().unwrap();
@@ -190,7 +190,7 @@ fn changes_that_could_not_be_written_are_written_with_the_next() {
     assert_eq!(content(&open(&folder)), content(&table));
 }
 
-/// While the disk is slow, changes gather; who has nothing to do with them does not wait.
+/// While the disk is slow, changes are collected. Tasks that need no change do not wait.
 #[test]
 fn one_write_saves_all_changes_made_while_the_disk_was_slow() {
     let folder = TemporaryFolder::new().unwrap();

@@ -1,0 +1,78 @@
+//! Reads and writes frames on a connection between a slave and its master.
+
+use std::io::{self, IoSlice};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use super::frame::{BadFrame, Frame};
+
+/// Why the connection failed. "It" is the other side.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectionError {
+    #[error("it closed the connection")]
+    Closed,
+    #[error("the connection failed: {0}")]
+    Io(#[from] io::Error),
+    #[error("it sent nothing for {0:?} (haHousekeepingInterval)")]
+    Silent(Duration),
+    #[error(transparent)]
+    BadFrame(#[from] BadFrame),
+    #[error("it did not send {0}, but something else")]
+    Unexpected(&'static str),
+}
+
+/// Appends the bytes that arrive next to `buffer`. The other side has to send some within `limit`.
+pub(super) async fn read(
+    reading: &mut (impl AsyncRead + Unpin),
+    buffer: &mut BytesMut,
+    limit: Duration,
+) -> Result<(), ConnectionError> {
+    buffer.reserve(1024);
+    let read = tokio::time::timeout(limit, reading.read_buf(buffer));
+    match read.await.map_err(|_| ConnectionError::Silent(limit))?? {
+        0 => Err(ConnectionError::Closed),
+        _ => Ok(()),
+    }
+}
+
+/// Reads frames; holds the received bytes of a frame that is not complete yet.
+#[derive(Debug, Default)]
+pub(super) struct FrameReader(BytesMut);
+
+impl FrameReader {
+    /// The next frame. The other side has to send something at least every `limit`. Cancelling the future loses no bytes.
+    pub(super) async fn next(
+        &mut self,
+        reading: &mut (impl AsyncRead + Unpin),
+        limit: Duration,
+    ) -> Result<Frame, ConnectionError> {
+        loop {
+            if let Some(frame) = Frame::decode(&mut self.0)? {
+                return Ok(frame);
+            }
+            read(reading, &mut self.0, limit).await?;
+        }
+    }
+}
+
+/// Writes a frame.
+pub(super) async fn send(writing: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io::Result<()> {
+    let (header, payload) = frame.encode();
+    write_all(writing, &mut [&header[..], &payload].map(IoSlice::new)).await
+}
+
+/// Writes all slices with as few system calls as possible. The first slice must not be empty.
+pub(super) async fn write_all(
+    writing: &mut (impl AsyncWrite + Unpin),
+    mut rest: &mut [IoSlice<'_>],
+) -> io::Result<()> {
+    while !rest.is_empty() {
+        match writing.write_vectored(rest).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => IoSlice::advance_slices(&mut rest, written),
+        }
+    }
+    Ok(())
+}

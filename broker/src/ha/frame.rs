@@ -1,0 +1,299 @@
+//! The frames of the replication protocol between two mini-MQ brokers: encoding and decoding.
+//!
+//! The slave first requests offset −1. A RocketMQ 4.9.8 master ignores that and waits for another offset; a mini-MQ master
+//! answers with a [`Greeting`], and both continue with frames. All numbers are big-endian:
+//!
+//! | at | bytes | header |
+//! |---|---|---|
+//! | 0 | 4 | length of the payload, at most 1 MiB |
+//! | 4 | 4 | kind |
+//! | 8 | 24 | three numbers, a, b and c |
+//! | 32 | 4 | CRC-32 of the payload |
+//! | 36 | 4 | CRC-32 of bytes 0 to 36 |
+//!
+//! | kind | from | a | b | c | payload |
+//! |---|---|---|---|---|---|
+//! | 1 [`Join`] | slave | | | | its name, account and signature |
+//! | 2 [`MasterLog`] | master | first byte of the log | its end | | epochs |
+//! | 3 [`Frame::StartAt`] | slave | first offset that it wants | | | |
+//! | 4 [`Data`] | master | offset | confirmed offset | time | a part of the log; empty: a heartbeat |
+//! | 5 [`Frame::Ack`] | slave | end of its log | | time of the last data | |
+//! | 6 [`Frame::Refuse`] | master | | | | why the slave is refused |
+//! | 7 [`Frame::StepDown`] | master | | | | |
+//! | 8 [`Frame::Restore`] | master | | | | |
+//!
+//! Times are ms since the start of the master's machine.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use minimq_protocol::acl_signature::Proof;
+use minimq_store::{Epoch, MOST_EPOCHS, Member, PhysicalOffset};
+
+/// Longest payload.
+pub(super) const LONGEST_PAYLOAD: usize = 1 << 20;
+/// Longest text within a payload.
+const LONGEST_TEXT: usize = 1024;
+const HEADER_LEN: usize = 40;
+
+/// Random bytes that the slave signs, so that a recorded signature is useless.
+pub(super) type Challenge = [u8; 32];
+
+/// The answer of a mini-MQ master to the offset −1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Greeting {
+    pub(super) challenge: Challenge,
+}
+
+impl Greeting {
+    /// Encoded length.
+    pub(super) const LEN: usize = 42;
+    const BEGIN: [u8; 10] = *b"MINIMQHA\0\x01";
+
+    pub(super) fn encode(&self) -> [u8; Self::LEN] {
+        let mut bytes = [0; Self::LEN];
+        let (begin, challenge) = bytes.split_at_mut(Self::BEGIN.len());
+        begin.copy_from_slice(&Self::BEGIN);
+        challenge.copy_from_slice(&self.challenge);
+        bytes
+    }
+
+    /// `None` if the bytes are not a greeting, or one of an unknown version.
+    pub(super) fn decode(bytes: &[u8; Self::LEN]) -> Option<Self> {
+        let challenge = bytes.strip_prefix(&Self::BEGIN)?.try_into().ok()?;
+        Some(Self { challenge })
+    }
+}
+
+/// A slave's request to copy the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Join {
+    pub(super) member: Member,
+    /// The newest epoch that the slave knows.
+    pub(super) newest_epoch: i64,
+    /// `brokerName`, which must be the master's.
+    pub(super) broker_name: String,
+    /// The slave's account; empty without access control.
+    pub(super) access_key: String,
+}
+
+/// What a master says about its log: its range and its epochs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct MasterLog {
+    pub(super) first: i64,
+    pub(super) end: i64,
+    pub(super) newest_epoch: i64,
+    pub(super) epochs: Vec<Epoch>,
+}
+
+/// A part of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Data {
+    pub(super) at: i64,
+    /// Consumers may see the log up to here.
+    pub(super) confirmed: i64,
+    /// When it was sent.
+    pub(super) time: i64,
+    pub(super) bytes: Bytes,
+}
+
+/// Every message after the greeting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Frame {
+    /// With the account's signature of [`Join::signed`].
+    Join(Join, Proof),
+    MasterLog(MasterLog),
+    /// The slave wants the log from this offset on.
+    StartAt(i64),
+    Data(Data),
+    /// The slave has the log up to `end`. `time` is that of the last [`Data`].
+    Ack {
+        end: i64,
+        time: i64,
+    },
+    /// The master refuses the slave, for this reason.
+    Refuse(String),
+    /// The master accepts no more messages, and the slave has all: it may become master at once.
+    StepDown,
+    /// Answers [`Join`] after a power cut of the master. From here on the roles are reversed: the slave describes its log, sends
+    /// what the master asks for, and ends with [`Frame::StepDown`].
+    Restore,
+}
+
+/// The received bytes are not a frame. Where the next frame begins is unknown, so the connection has to be closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum BadFrame {
+    #[error("the network changed bytes: the checksum of a frame's {0} is wrong")]
+    Checksum(&'static str),
+    #[error("a frame announces {0} bytes, more than the {LONGEST_PAYLOAD} that are allowed")]
+    Length(usize),
+    #[error("a frame of kind {0} has an invalid payload, or the kind is unknown")]
+    Content(u32),
+}
+
+impl Join {
+    /// The bytes that the slave signs.
+    pub(super) fn signed(&self, challenge: &Challenge) -> Vec<u8> {
+        [&challenge[..], &self.encode()].concat()
+    }
+
+    fn encode(&self) -> BytesMut {
+        let mut payload = BytesMut::new();
+        payload.put_u128(self.member.store_id);
+        payload.put_i64(self.member.broker_id);
+        payload.put_i64(self.newest_epoch);
+        put_text(&mut payload, &self.broker_name);
+        put_text(&mut payload, &self.access_key);
+        payload
+    }
+
+    fn decode(payload: &mut &[u8]) -> Option<Self> {
+        Some(Self {
+            member: Member {
+                store_id: payload.try_get_u128().ok()?,
+                broker_id: payload.try_get_i64().ok()?,
+            },
+            newest_epoch: payload.try_get_i64().ok()?,
+            broker_name: get_text(payload)?,
+            access_key: get_text(payload)?,
+        })
+    }
+}
+
+impl Frame {
+    /// Header and payload.
+    pub(super) fn encode(&self) -> ([u8; HEADER_LEN], Bytes) {
+        let (kind, a, b, c, payload) = match self {
+            Self::Join(join, proof) => {
+                let mut payload = join.encode();
+                payload.put_slice(proof);
+                (1, 0, 0, 0, payload.freeze())
+            }
+            Self::MasterLog(log) => {
+                let mut payload = BytesMut::new();
+                payload.put_i64(log.newest_epoch);
+                for epoch in &log.epochs {
+                    payload.put_i64(epoch.number);
+                    payload.put_i64(epoch.start.get());
+                    payload.put_u64(epoch.mark);
+                }
+                (2, log.first, log.end, 0, payload.freeze())
+            }
+            Self::StartAt(at) => (3, *at, 0, 0, Bytes::new()),
+            Self::Data(data) => (4, data.at, data.confirmed, data.time, data.bytes.clone()),
+            Self::Ack { end, time } => (5, *end, 0, *time, Bytes::new()),
+            Self::Refuse(why) => (
+                6,
+                0,
+                0,
+                0,
+                Bytes::copy_from_slice(cut_short(why).as_bytes()),
+            ),
+            Self::StepDown => (7, 0, 0, 0, Bytes::new()),
+            Self::Restore => (8, 0, 0, 0, Bytes::new()),
+        };
+        (header(kind, [a, b, c], &payload), payload)
+    }
+
+    /// Takes the first frame out of the received bytes; `None` until it has arrived completely.
+    pub(super) fn decode(received: &mut BytesMut) -> Result<Option<Self>, BadFrame> {
+        let Some(head) = received.first_chunk::<HEADER_LEN>() else {
+            return Ok(None);
+        };
+        let mut fields = &head[..];
+        let (len, kind) = (fields.get_u32() as usize, fields.get_u32());
+        let numbers = [(); 3].map(|()| fields.get_i64());
+        let (payload_sum, sum) = (fields.get_u32(), fields.get_u32());
+        if sum != crc32fast::hash(&head[..HEADER_LEN - 4]) {
+            return Err(BadFrame::Checksum("header"));
+        }
+        if len > LONGEST_PAYLOAD {
+            return Err(BadFrame::Length(len));
+        }
+        if received.len() < HEADER_LEN + len {
+            received.reserve(HEADER_LEN + len - received.len());
+            return Ok(None);
+        }
+        received.advance(HEADER_LEN);
+        let payload = received.split_to(len).freeze();
+        if payload_sum != crc32fast::hash(&payload) {
+            return Err(BadFrame::Checksum("payload"));
+        }
+        Self::of(kind, numbers, payload)
+            .map(Some)
+            .ok_or(BadFrame::Content(kind))
+    }
+
+    fn of(kind: u32, [a, b, c]: [i64; 3], payload: Bytes) -> Option<Self> {
+        let mut rest = &payload[..];
+        Some(match kind {
+            1 => Self::Join(Join::decode(&mut rest)?, rest.try_into().ok()?),
+            2 => Self::MasterLog(MasterLog {
+                first: a,
+                end: b,
+                newest_epoch: rest.try_get_i64().ok()?,
+                epochs: get_epochs(rest)?,
+            }),
+            3 => Self::StartAt(a),
+            4 => Self::Data(Data {
+                at: a,
+                confirmed: b,
+                time: c,
+                bytes: payload,
+            }),
+            5 => Self::Ack { end: a, time: c },
+            6 => Self::Refuse(cut_short(&String::from_utf8_lossy(rest)).to_owned()),
+            7 => Self::StepDown,
+            8 => Self::Restore,
+            _ => return None,
+        })
+    }
+}
+
+fn header(kind: u32, numbers: [i64; 3], payload: &[u8]) -> [u8; HEADER_LEN] {
+    let mut bytes = [0; HEADER_LEN];
+    let mut out = &mut bytes[..];
+    out.put_u32(u32::try_from(payload.len()).unwrap_or(u32::MAX));
+    out.put_u32(kind);
+    numbers.into_iter().for_each(|number| out.put_i64(number));
+    out.put_u32(crc32fast::hash(payload));
+    let sum = crc32fast::hash(&bytes[..HEADER_LEN - 4]);
+    bytes[HEADER_LEN - 4..].copy_from_slice(&sum.to_be_bytes());
+    bytes
+}
+
+fn cut_short(text: &str) -> &str {
+    &text[..text.floor_char_boundary(LONGEST_TEXT)]
+}
+
+fn put_text(out: &mut BytesMut, text: &str) {
+    let text = cut_short(text);
+    out.put_u16(text.len() as u16);
+    out.put_slice(text.as_bytes());
+}
+
+fn get_text(bytes: &mut &[u8]) -> Option<String> {
+    let len = usize::from(bytes.try_get_u16().ok()?);
+    let (text, rest) = bytes.split_at_checked(len)?;
+    *bytes = rest;
+    String::from_utf8(text.to_vec()).ok()
+}
+
+/// Decodes the epochs of a log; `None` unless their numbers rise and their offsets do not fall.
+fn get_epochs(mut bytes: &[u8]) -> Option<Vec<Epoch>> {
+    let mut epochs: Vec<Epoch> = Vec::new();
+    while bytes.has_remaining() {
+        let epoch = Epoch {
+            number: bytes.try_get_i64().ok()?,
+            start: PhysicalOffset(bytes.try_get_i64().ok()?),
+            mark: bytes.try_get_u64().ok()?,
+        };
+        let follows = |last: &Epoch| last.number < epoch.number && last.start <= epoch.start;
+        if epochs.len() == MOST_EPOCHS || !epochs.last().is_none_or(follows) {
+            return None;
+        }
+        epochs.push(epoch);
+    }
+    Some(epochs)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,223 @@
+//! The handshake between a mini-MQ slave and its mini-MQ master: the slave proves who it is, the master describes its log, and
+//! the slave says from which offset on it wants the log.
+
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use minimq_protocol::acl_signature::Proof;
+use minimq_store::{Member, StoreError, StoreRole};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::net::tcp::{ReadHalf, WriteHalf};
+
+use crate::broker::Broker;
+
+use super::blocking;
+use super::exchange::{ConnectionError, FrameReader, send};
+use super::frame::{Challenge, Frame, Greeting, Join, MasterLog};
+
+/// A mini-MQ master answers the offset −1 at once, a RocketMQ 4.9.8 master never. After this time the slave assumes the latter.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the other side may take for each step of the handshake.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why the handshake failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum JoinError {
+    #[error(transparent)]
+    Connection(#[from] ConnectionError),
+    /// The reason, which the master also sends to the slave.
+    #[error("{0}")]
+    Refused(String),
+    #[error("it had a power cut, and first gets the end of its log back from its slaves")]
+    MasterRestores,
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl From<std::io::Error> for JoinError {
+    fn from(error: std::io::Error) -> Self {
+        Self::Connection(error.into())
+    }
+}
+
+fn challenge() -> Challenge {
+    let mut challenge = Challenge::default();
+    for part in challenge.chunks_exact_mut(8) {
+        // The standard library takes its keys from the system's source of random numbers.
+        let random = RandomState::new().build_hasher().finish();
+        part.copy_from_slice(&random.to_ne_bytes());
+    }
+    challenge
+}
+
+impl Broker {
+    /// The slave's side. Returns what the master says about its log; `None`: it is a RocketMQ 4.9.8 master, which waits for an
+    /// offset.
+    pub(super) async fn join(
+        &self,
+        stream: &mut TcpStream,
+    ) -> Result<Option<MasterLog>, JoinError> {
+        stream.write_all(&(-1_i64).to_be_bytes()).await?;
+        match tokio::time::timeout(GREETING_TIMEOUT, stream.peek(&mut [0])).await {
+            Err(_) => return Ok(None),
+            Ok(Ok(0)) => return Err(ConnectionError::Closed.into()),
+            Ok(peeked) => _ = peeked?,
+        }
+        let mut greeting = [0; Greeting::LEN];
+        let reading = tokio::time::timeout(TIMEOUT, stream.read_exact(&mut greeting));
+        reading
+            .await
+            .map_err(|_| ConnectionError::Silent(TIMEOUT))??;
+        let greeting =
+            Greeting::decode(&greeting).ok_or(ConnectionError::Unexpected("a greeting"))?;
+        let store = self.store.clone();
+        let part = blocking(move || store.log_store().take_part(StoreRole::Slave)).await?;
+        let account = self.account.as_ref();
+        let join = Join {
+            member: Member {
+                broker_id: self.identity.id,
+                store_id: part.store_id,
+            },
+            newest_epoch: part.newest_seen,
+            broker_name: self.identity.name.clone(),
+            access_key: account.map_or_else(String::new, |a| a.access_key().to_owned()),
+        };
+        let proof = account.map_or(Proof::default(), |account| {
+            account.prove(&join.signed(&greeting.challenge))
+        });
+        send(stream, &Frame::Join(join, proof)).await?;
+        match FrameReader::default().next(stream, TIMEOUT).await? {
+            Frame::MasterLog(log) => Ok(Some(log)),
+            Frame::Refuse(why) => Err(JoinError::Refused(why)),
+            Frame::Restore => Err(JoinError::MasterRestores),
+            _ => Err(ConnectionError::Unexpected("what its log contains").into()),
+        }
+    }
+
+    /// The master's side. Returns the offset from which on the slave wants the log; a refused slave is told why.
+    pub(super) async fn admit(
+        &self,
+        peer: SocketAddr,
+        (reading, writing): (&mut ReadHalf<'_>, &mut WriteHalf<'_>),
+        received: &mut FrameReader,
+    ) -> Result<i64, JoinError> {
+        let admitted = self.shake_hands(peer, reading, writing, received).await;
+        if let Err(JoinError::Refused(why)) = &admitted {
+            send(writing, &Frame::Refuse(why.clone())).await?;
+        }
+        admitted
+    }
+
+    async fn shake_hands(
+        &self,
+        peer: SocketAddr,
+        reading: &mut ReadHalf<'_>,
+        writing: &mut WriteHalf<'_>,
+        received: &mut FrameReader,
+    ) -> Result<i64, JoinError> {
+        let challenge = challenge();
+        writing.write_all(&Greeting { challenge }.encode()).await?;
+        let Frame::Join(join, proof) = received.next(reading, TIMEOUT).await? else {
+            return Err(ConnectionError::Unexpected("its name and account").into());
+        };
+        self.check(peer, &join, &challenge, &proof)
+            .map_err(JoinError::Refused)?;
+        let store = self.store.clone();
+        let part = blocking(move || store.log_store().take_part(StoreRole::Master)).await?;
+        let is_outdated = match self.elections {
+            Some(_) => join.newest_epoch > part.newest_seen,
+            None => part.is_outdated_by(join.newest_epoch),
+        };
+        if is_outdated && self.elections.is_some() {
+            return Err(JoinError::Refused(format!(
+                "the slave knows epoch {}, and the master's is {}: it had a configured role before, or belongs to another set. If its \
+                 messages are of this set, run mqadmin electMaster -b {}: the next epoch is above both",
+                join.newest_epoch, part.newest_seen, self.identity.name
+            )));
+        }
+        if is_outdated {
+            return Err(JoinError::Refused(format!(
+                "a slave was promoted to master after {}, whose epoch is {}; this slave knows epoch {}. Stop the old master, and \
+                 start it with brokerRole=SLAVE and a brokerId of its own",
+                self.identity.address, part.newest_seen, join.newest_epoch
+            )));
+        }
+        if self.must_restore() {
+            let is_it = |member: &Member| member.store_id == join.member.store_id;
+            if part.in_sync.is_empty() || part.in_sync.iter().any(is_it) {
+                return Err(JoinError::MasterRestores);
+            }
+            let ids: Vec<_> = part.in_sync.iter().map(|member| member.broker_id).collect();
+            return Err(JoinError::Refused(format!(
+                "the master had a power cut, and needs its last messages from a slave that was in sync (brokerId {ids:?}): start \
+                 one with its store. If all of them are lost, set minInSyncReplicas=1 on the master until this slave is in sync"
+            )));
+        }
+        let log = self.store.log();
+        let master_log = self.describe_log(StoreRole::Master).await?;
+        send(writing, &Frame::MasterLog(master_log)).await?;
+        let Frame::StartAt(at) = received.next(reading, TIMEOUT).await? else {
+            return Err(ConnectionError::Unexpected("the offset to begin with").into());
+        };
+        let (first, end) = (log.min_offset().get().max(0), log.max_offset().get());
+        if !(first..=end).contains(&at) {
+            return Err(JoinError::Refused(format!(
+                "the slave requests offset {at}, but the master's log goes from {first} to {end}"
+            )));
+        }
+        self.role.belongs_to(&self.identity.name);
+        self.slaves
+            .begin(peer, Some(join.member), at, at)
+            .map_err(|crowded| JoinError::Refused(crowded.to_string()))?;
+        Ok(at)
+    }
+
+    /// The range and the epochs of this broker's log.
+    pub(super) async fn describe_log(&self, role: StoreRole) -> Result<MasterLog, StoreError> {
+        let (store, log) = (self.store.clone(), self.store.log());
+        let part = blocking(move || store.log_store().take_part(role)).await?;
+        Ok(MasterLog {
+            first: log.min_offset().get().max(0),
+            end: log.max_offset().get(),
+            newest_epoch: part.newest_seen,
+            epochs: part.epochs,
+        })
+    }
+
+    /// Checks account, role and broker name. The error tells the slave why it is refused.
+    fn check(
+        &self,
+        peer: SocketAddr,
+        join: &Join,
+        challenge: &Challenge,
+        proof: &Proof,
+    ) -> Result<(), String> {
+        if let Some(access) = &self.access
+            && !access.is_white_listed(peer.ip())
+            && !access.is_proved_admin(&join.access_key, &join.signed(challenge), proof)
+        {
+            return Err(format!(
+                "access control is on, and the slave does not use an admin account of the master (accessKey={}): set \
+                 accessKey and secretKey on the slave, or add {} to globalWhiteRemoteAddresses on the master",
+                join.access_key,
+                peer.ip()
+            ));
+        }
+        let own = &self.identity;
+        if self.config.get().is_slave() || self.slaves.steps_down.is_cancelled() {
+            return Err(format!(
+                "the broker at {} is a slave, not a master",
+                own.address
+            ));
+        }
+        if join.broker_name != own.name {
+            return Err(format!(
+                "the slave has brokerName={}, the master {}: they must be the same",
+                join.broker_name, own.name
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,214 @@
+//! After a power cut, a master with a configured role gets the end of its log back from a slave.
+//!
+//! With `ASYNC_FLUSH` a power cut removes messages from the master that it had acknowledged because its slaves had them. If it
+//! just went on, the slaves would remove them too. So a `SYNC_MASTER` with `minInSyncReplicas` above 1 admits no slave at
+//! first, and therefore accepts no messages. It asks the slaves of its last in-sync set what they have, and copies from the one
+//! that has most, with the roles on that connection reversed.
+//!
+//! Elected sets need none of this: the name servers elect a broker that lost nothing.
+
+use std::time::Duration;
+
+use minimq_store::{Beginning, Epoch, PhysicalOffset, StoreError, StoreRole, common_point};
+use parking_lot::Mutex;
+use tokio::net::TcpStream;
+
+use crate::broker::Broker;
+use crate::config::BrokerRole;
+
+use super::copy::{CopyError, LogCopy, TIMEOUT};
+use super::exchange::{ConnectionError, FrameReader, send};
+use super::frame::{Data, Frame, MasterLog};
+use super::range::{COMPARED, CopyStart, Range};
+use super::{CHUNK_LEN, blocking, read_log};
+
+/// After the first slave has connected, the master waits this long for others, which try once a second. The first one may
+/// have lost power too. Shorter than [`TIMEOUT`], for which a slave waits.
+const GATHER: Duration = Duration::from_secs(3);
+
+/// What the slaves offer to their master.
+#[derive(Debug, Default)]
+pub(super) struct Offers {
+    /// The log that continues the master's furthest, and the connection to its slave.
+    best: Mutex<Option<(MasterLog, TcpStream)>>,
+    /// Held by the task that gathers offers and then copies.
+    restoring: tokio::sync::Mutex<()>,
+}
+
+/// Ranks a slave's log; `None` if it does not continue the master's. A longer log of an older epoch ends with messages that
+/// were never acknowledged, so the epoch counts first.
+fn rank(own: (&[Epoch], PhysicalOffset), theirs: &MasterLog) -> Option<(i64, i64)> {
+    let end = PhysicalOffset(theirs.end);
+    let continues = end > own.1 && common_point(own, (&theirs.epochs, end)) == Some(own.1);
+    let last = theirs.epochs.iter().rfind(|epoch| epoch.start < end)?;
+    continues.then_some((last.number, theirs.end))
+}
+
+impl Broker {
+    /// Whether this master has to ask its slaves for the end of its log before it admits them.
+    pub(super) fn must_restore(&self) -> bool {
+        let keys = &self.config.get().store;
+        self.elections.is_none()
+            && keys.broker_role == BrokerRole::SyncMaster
+            && keys.min_in_sync_replicas > 1
+            && self
+                .store
+                .log_store()
+                .epochs()
+                .is_some_and(|own| !own.intact)
+    }
+
+    /// Whether consumers may already have read messages that are not in the queues of this master yet.
+    pub(crate) fn awaits_messages(&self) -> bool {
+        self.must_restore() || self.store.dispatcher().position().get() < self.slaves.end_at_start()
+    }
+
+    /// Saves which slaves are in sync: after a power cut, only they are sure to have all acknowledged messages. Waits for the disk.
+    pub(super) fn save_in_sync_set(&self) -> Result<(), StoreError> {
+        if self.elections.is_some() || self.config.get().is_slave() || self.must_restore() {
+            return Ok(());
+        }
+        let log_store = self.store.log_store();
+        // This master has gone on, so there is nothing to restore later.
+        log_store.note_intact()?;
+        let mut members = self.slaves.in_sync_members();
+        members.sort_by_key(|member| member.broker_id);
+        // A master alone acknowledges nothing, so the last set still has everything.
+        if members.is_empty() || log_store.epochs().is_none_or(|own| own.in_sync == members) {
+            return Ok(());
+        }
+        log_store.update_epochs(|own| own.in_sync = members)
+    }
+
+    /// The master's side: takes the offer of one slave. The task of the first one also copies from the best.
+    pub(super) async fn restore(
+        &self,
+        mut stream: TcpStream,
+        offers: &Offers,
+    ) -> Result<(), CopyError> {
+        send(&mut stream, &Frame::Restore)
+            .await
+            .map_err(ConnectionError::from)?;
+        let Frame::MasterLog(theirs) = FrameReader::default().next(&mut stream, TIMEOUT).await?
+        else {
+            return Err(ConnectionError::Unexpected("what its log contains").into());
+        };
+        let own = self.describe_log(StoreRole::Master).await?;
+        {
+            let rank = |log| rank((&own.epochs, PhysicalOffset(own.end)), log);
+            let mut best = offers.best.lock();
+            if rank(&theirs) > best.as_ref().and_then(|(log, _)| rank(log)) {
+                *best = Some((theirs, stream));
+            }
+        }
+        let Ok(_alone) = offers.restoring.try_lock() else {
+            return Ok(());
+        };
+        // Another task may have finished since this slave's handshake. Waiting again would keep the slave out of sync.
+        if !self.must_restore() {
+            offers.best.lock().take();
+            return Ok(());
+        }
+        tokio::time::sleep(GATHER).await;
+        let best = offers.best.lock().take();
+        if let Some((theirs, stream)) = best.filter(|_| self.must_restore()) {
+            self.copy_back(theirs, stream).await?;
+        }
+        let store = self.store.clone();
+        blocking(move || store.log_store().note_intact()).await?;
+        // Slaves that came during the copy connect again.
+        offers.best.lock().take();
+        Ok(())
+    }
+
+    async fn copy_back(&self, theirs: MasterLog, stream: TcpStream) -> Result<(), CopyError> {
+        let MasterLog {
+            first, end, epochs, ..
+        } = self.describe_log(StoreRole::Master).await?;
+        let start = CopyStart::by_epochs(Range { first, end }, &epochs, &theirs, COMPARED)?;
+        let Err(ended) = LogCopy::new(self, start, theirs.end, Some(theirs))
+            .run(stream)
+            .await;
+        // Also after an error: the copy has replaced the epochs by the slave's, and new messages need one of their own.
+        let store = self.store.clone();
+        blocking(move || store.log_store().begin_epoch(Beginning::Start)).await?;
+        let new_end = self.store.log().max_offset().get();
+        self.slaves.begin_at(new_end);
+        let CopyError::SteppedDown = ended else {
+            return Err(ended);
+        };
+        tracing::warn!(
+            "a power cut had removed the log from offset {end} to {new_end}: copied it back from a slave"
+        );
+        Ok(())
+    }
+
+    /// The slave's side: describes its log, and sends it if the master wants it. The master closes the connection in any case.
+    pub(super) async fn offer_log(&self, stream: &mut TcpStream) -> Result<(), CopyError> {
+        let (mut reading, mut writing) = stream.split();
+        let mut write = async move |frame: Frame| {
+            let written = tokio::time::timeout(TIMEOUT, send(&mut writing, &frame)).await;
+            Ok::<(), ConnectionError>(written.map_err(|_| ConnectionError::Silent(TIMEOUT))??)
+        };
+        let own = self.describe_log(StoreRole::Slave).await?;
+        let end = own.end;
+        write(Frame::MasterLog(own)).await?;
+        let mut frames = FrameReader::default();
+        let Ok(Frame::StartAt(mut at @ 0..)) = frames.next(&mut reading, TIMEOUT).await else {
+            return Ok(());
+        };
+        let sending = async {
+            while at < end {
+                let bytes = read_log(self.store.log(), at, CHUNK_LEN).await?;
+                let bytes = bytes.ok_or(CopyError::Deleted(at))?;
+                let len = bytes.len() as i64;
+                write(Frame::Data(Data {
+                    at,
+                    confirmed: 0,
+                    time: 0,
+                    bytes,
+                }))
+                .await?;
+                at += len;
+            }
+            Ok(write(Frame::StepDown).await?)
+        };
+        // Closing with unread acknowledgements would reset the connection before the master has read everything.
+        let acknowledgements = async { while frames.next(&mut reading, TIMEOUT).await.is_ok() {} };
+        tokio::join!(sending, acknowledgements).0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_log_that_continues_the_masters_counts_and_the_newer_epoch_wins() {
+        let epoch = |number, start| Epoch {
+            number,
+            start: PhysicalOffset(start),
+            mark: 7,
+        };
+        // The power cut has removed all of epoch 2; epoch 3 began at the start after it.
+        let own = [epoch(1, 0), epoch(2, 100), epoch(3, 100)];
+        let rank = |own_end, epochs: &[Epoch], end| {
+            let theirs = MasterLog {
+                first: 0,
+                end,
+                newest_epoch: 2,
+                epochs: epochs.to_vec(),
+            };
+            rank((&own, PhysicalOffset(own_end)), &theirs)
+        };
+        assert!(rank(100, &own[..2], 130) > rank(100, &own[..1], 150));
+        assert!(rank(100, &own[..2], 140) > rank(100, &own[..2], 130));
+        assert_eq!(rank(100, &own[..2], 100), None, "it has nothing more");
+        assert_eq!(rank(100, &[epoch(9, 0)], 150), None, "it is of another set");
+        assert_eq!(
+            rank(110, &own[..2], 130),
+            None,
+            "the master has written since"
+        );
+    }
+}

@@ -1,0 +1,256 @@
+//! A mini-MQ slave and its mini-MQ master: they compare the epochs of their logs, and the slave has to authenticate.
+
+use minimq_common::temporary::TemporaryFolder;
+use minimq_store::Beginning;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::copies::{FILES, NameServer, SLAVE, end, has_all};
+use crate::support::{Harness, TIMEOUT, send_request, signed, until};
+
+/// Waits until the slave reports an error that contains these words.
+async fn trouble(slave: &Harness, words: &[&str]) {
+    let mut last = None;
+    until(&words.join(", "), async || {
+        last = slave.broker.master.trouble();
+        let text = last.as_deref().unwrap_or_default();
+        words.iter().all(|word| text.contains(word))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_follows_a_master_that_lost_more_than_one_log_file() {
+    let (_server, name_server) = NameServer::default().start();
+    let master = Harness::start(&[FILES, &name_server]).await;
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, &name_server]).await;
+    master.send("T", &[], "both have it").await;
+    let common = end(&master);
+    let body = "x".repeat(20_000);
+    for _ in 0..12 {
+        master.send("T", &[], &body).await;
+    }
+    has_all(&slave, &master).await;
+    let [(_, known)] = master.broker.slaves.connected()[..] else {
+        panic!("one slave");
+    };
+    assert!(known.member.is_some(), "it is of this kind");
+    let lost = end(&master) - common;
+    assert!(lost > 3 * 65_536, "{lost}");
+
+    let master = master.cut_at(common, &[FILES, &name_server]).await;
+    for _ in 0..2 {
+        master.send("T", &[], "only the master has it").await;
+    }
+    slave.broker.registration.changed();
+    let differs = slave.broker.start_again.cancelled();
+    tokio::time::timeout(TIMEOUT, differs).await.unwrap();
+    let kept = slave.folder.path().join(format!("store/cut/{common:020}"));
+    assert_eq!(std::fs::metadata(kept).unwrap().len(), lost as u64);
+    let slave = slave.restart().await;
+    has_all(&slave, &master).await;
+    let epochs = |broker: &Harness| broker.broker.store.log_store().epochs().unwrap().epochs;
+    assert_eq!(epochs(&slave), epochs(&master));
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_gets_acknowledged_messages_back_from_its_slave_after_a_power_cut() {
+    let (first, other) = (NameServer::default(), NameServer::default());
+    let (_server, name_server) = first.start();
+    let settings = [
+        FILES,
+        &name_server,
+        "brokerRole=SYNC_MASTER",
+        "minInSyncReplicas=2",
+    ];
+    let accepts = async |master: &Harness| {
+        let gate = master.broker.store.log_store().gate();
+        until("a slave in sync", async || gate.refusal().is_none()).await;
+    };
+    let master = Harness::start(&settings).await;
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, &name_server]).await;
+    accepts(&master).await;
+    master.send("T", &[], "on disk").await;
+    let flushed = end(&master);
+    for _ in 0..8 {
+        master.send("T", &[], &"x".repeat(20_000)).await;
+    }
+    let acknowledged = end(&master);
+
+    let log_store = master.broker.store.log_store();
+    until("a saved in-sync set", async || {
+        log_store.epochs().unwrap().in_sync.len() == 1
+    })
+    .await;
+    // The slave does not find the new port of its master until the test tells it.
+    let (_other_server, other_name_server) = other.start();
+    let settings = [FILES, &other_name_server, settings[2], settings[3]];
+    // A start notes this when the machine has another boot id.
+    log_store
+        .update_epochs(|epochs| epochs.intact = false)
+        .unwrap();
+    let master = master.cut_at(flushed, &settings).await;
+    let empty = Harness::start(&[SLAVE[0], "brokerId=2", FILES, &other_name_server]).await;
+    trouble(
+        &empty,
+        &["power cut", "brokerId [1]", "minInSyncReplicas=1"],
+    )
+    .await;
+    empty.stop().await;
+    assert_eq!(master.call(send_request("T", &[], "early")).await.code, 14);
+    let pulled = master.pull("T", 9, ("TAG", "*")).await;
+    assert_eq!(pulled.code, 14, "the consumer's offset is not moved");
+
+    *first.master.lock().unwrap() = other.master.lock().unwrap().clone();
+    slave.broker.registration.changed();
+    accepts(&master).await;
+    assert_eq!(end(&master), acknowledged);
+    assert!(
+        !slave.broker.start_again.is_cancelled(),
+        "the slave has cut its log"
+    );
+    master.send("T", &[], "after the cut").await;
+    has_all(&slave, &master).await;
+    until("all messages in their queue", async || {
+        master.messages("T", 0).await.len() == 10
+    })
+    .await;
+    let epochs = |broker: &Harness| broker.broker.store.log_store().epochs().unwrap().epochs;
+    assert_eq!(epochs(&slave), epochs(&master));
+    assert_eq!(epochs(&master).last().unwrap().start.get(), acknowledged);
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_that_lost_its_page_cache_lacks_nothing_after_it_has_caught_up() {
+    let (_server, name_server) = NameServer::default().start();
+    let master = Harness::start(&[&name_server]).await;
+    master.send("T", &[], "one").await;
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
+    has_all(&slave, &master).await;
+    let log_store = slave.broker.store.log_store();
+    log_store
+        .update_epochs(|epochs| epochs.intact = false)
+        .unwrap();
+    let slave = slave.restart().await;
+    until("an intact store", async || {
+        slave.broker.store.log_store().epochs().unwrap().intact
+    })
+    .await;
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_access_control_a_slave_proves_an_admin_account() {
+    let (_server, name_server) = NameServer::default().start();
+    let folder = TemporaryFolder::new().unwrap();
+    std::fs::create_dir(folder.path().join("conf")).unwrap();
+    let rules = "accounts:\n  - {accessKey: replica, secretKey: 'replica-secret', admin: true}\n  \
+                 - {accessKey: someone, secretKey: 'replica-secret', admin: false}\n";
+    std::fs::write(folder.path().join("conf/plain_acl.yml"), rules).unwrap();
+    let master = Harness::start_in(folder, &["aclEnable=true", &name_server]).await;
+    let send = signed(send_request("T", &[], "x"), "replica", "replica-secret");
+    assert_eq!(master.call(send).await.code, 0);
+    for (key, secret) in [
+        ("", ""),
+        ("someone", "replica-secret"),
+        ("replica", "another-secret"),
+    ] {
+        let account = [format!("accessKey={key}"), format!("secretKey={secret}")];
+        let mut settings = vec![SLAVE[0], SLAVE[1], &name_server];
+        if !key.is_empty() {
+            settings.extend(account.iter().map(String::as_str));
+        }
+        let stranger = Harness::start(&settings).await;
+        let named = format!("accessKey={key})");
+        trouble(&stranger, &[&named, "globalWhiteRemoteAddresses"]).await;
+        assert_eq!(end(&stranger), 0);
+        stranger.stop().await;
+    }
+    let account = ["accessKey=replica", "secretKey=replica-secret"];
+    let settings = [SLAVE[0], SLAVE[1], account[0], account[1], &name_server];
+    let slave = Harness::start(&settings).await;
+    has_all(&slave, &master).await;
+    // The slave also signs its requests for the tables.
+    until("the topic", async || slave.broker.topics.contains("T")).await;
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_is_told_why_it_is_refused() {
+    let (_server, name_server) = NameServer::default().start();
+    let master = Harness::start(&[&name_server]).await;
+    let start = async |settings: &[&str]| {
+        let mut all = vec![SLAVE[0], &name_server];
+        all.extend(settings);
+        Harness::start(&all).await
+    };
+    let other = start(&["brokerId=1", "brokerName=other"]).await;
+    trouble(&other, &["brokerName=other", "b0"]).await;
+    other.stop().await;
+
+    master.send("T", &[], "x").await;
+    let slave = start(&["brokerId=1"]).await;
+    has_all(&slave, &master).await;
+    let double = start(&["brokerId=1"]).await;
+    trouble(&double, &["brokerId=1", "number of its own"]).await;
+    double.stop().await;
+
+    // This slave was promoted before, and now connects as a slave to the old master that it replaced.
+    slave
+        .broker
+        .store
+        .log_store()
+        .begin_epoch(Beginning::Promotion(1))
+        .unwrap();
+    let slave = slave.restart().await;
+    trouble(&slave, &["promoted", "brokerRole=SLAVE"]).await;
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_does_not_copy_the_tables_of_a_master_of_another_set() {
+    let (_server, name_server) = NameServer::default().start();
+    let master = Harness::start(&[&name_server]).await;
+    master.send("T", &[], "x").await;
+    let other = Harness::start(&[SLAVE[0], "brokerId=2", "brokerName=other", &name_server]).await;
+    trouble(&other, &["brokerName=other"]).await;
+    // A slave that starts later shows that there was time for a copy.
+    let slave = Harness::start(&[SLAVE[0], "brokerId=1", &name_server]).await;
+    until("the topic", async || slave.broker.topics.contains("T")).await;
+    assert!(!other.broker.topics.contains("T"));
+    for broker in [other, slave, master] {
+        broker.stop().await;
+    }
+}
+
+/// Invalid data, as a port scan or a broken slave might send it after the offset with which mini-MQ slaves begin.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn invalid_connections_get_nothing_of_the_log() {
+    let master = Harness::start(&[]).await;
+    master.send("T", &[], "secret").await;
+    for nonsense in [
+        &[0; 32][..],
+        &[255; 64],
+        b"GET / HTTP/1.1\r\n\r\n------------------",
+    ] {
+        let address = &master.broker.identity.ha_address;
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        stream.write_all(&(-1_i64).to_be_bytes()).await.unwrap();
+        stream.read_exact(&mut [0; 42]).await.unwrap();
+        stream.write_all(nonsense).await.unwrap();
+        let mut heard = Vec::new();
+        let reading = stream.read_to_end(&mut heard);
+        // The connection may also end with a reset.
+        let _ = tokio::time::timeout(TIMEOUT, reading).await.unwrap();
+        assert_eq!(heard, b"", "a greeting is all it gets");
+        assert!(master.broker.slaves.connected().is_empty());
+    }
+    master.stop().await;
+}
