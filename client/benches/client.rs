@@ -1,12 +1,14 @@
-//! What the client itself costs, measured against a cluster that is up (`NAMESRV_ADDR`, or 127.0.0.1:9876):
+//! Measures the client with a running cluster (`NAMESRV_ADDR`, or 127.0.0.1:9876):
 //!
 //! `cargo bench -p minimq-client -- send|batched|consume|idle|latency|wake [SECONDS]`
 //!
-//! `send`: 1 KiB messages, 512 under way, on one connection: rate and processor time (`HEADERS=ROCKETMQ`: binary ones).
-//! `batched`: the same, 4096 under way, put together by size and time. `consume`: what was sent in so many seconds, by a
-//! handler that is ready at once. `wake`: a plain socket plays the whole cluster;
-//! from its answer to a pull it held, to the handler. `idle`: a consumer of 100 queues that
-//! gets nothing. `latency`: one message at a time, from the send to the handler.
+//! * `send`: rate and processor time of sending 1 KiB messages, 512 in flight on one connection. `HEADERS=ROCKETMQ`: binary headers
+//! * `batched`: the same with automatic batches, and 4096 messages in flight
+//! * `consume`: sends for the given seconds, then measures how fast a handler that does nothing consumes these messages
+//! * `idle`: processor time of a consumer of 100 empty queues
+//! * `latency`: time from the send to the handler, one message at a time
+//! * `wake`: the client's share of that latency, from the answer to a held pull until the handler runs. It needs no cluster: a socket in
+//!   this process takes its place
 
 mod stub;
 
@@ -25,7 +27,7 @@ use parking_lot::Mutex;
 const UNDER_WAY: u32 = 512;
 const TASKS: u32 = 4;
 
-/// Processor time of this process so far, seconds.
+/// Processor time that this process has used, seconds.
 fn cpu() -> Result<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
@@ -44,7 +46,7 @@ fn threads() -> Result<String> {
     Ok(line.context("no line Threads")?.to_owned())
 }
 
-/// A topic of this run's own.
+/// A new topic for this run.
 async fn topic(client: &Client, queues: i32) -> Result<String> {
     let topic = format!("client-bench-{}-{queues}", std::process::id());
     let admin = client.admin();
@@ -65,7 +67,7 @@ async fn topic(client: &Client, queues: i32) -> Result<String> {
     bail!("no route of {topic}")
 }
 
-/// Sends, so many under way, until `end`; how many messages that were.
+/// Sends until `end`, with `under_way` messages in flight. Returns the number of messages.
 async fn many<F>(send: impl Fn() -> F, under_way: usize, end: Instant) -> minimq_client::Result<u64>
 where
     F: Future<Output = minimq_client::Result<SendReceipt>>,
@@ -225,7 +227,7 @@ async fn latency(client: &Client, seconds: Duration) -> Result<()> {
     let mut n = 1;
     while Instant::now() < end {
         n += 1;
-        // The pull is held again by then: what is measured is the wake-up.
+        // After this pause the next pull is held, so that only the wake-up is measured.
         tokio::time::sleep(Duration::from_millis(2)).await;
         let begun = Instant::now();
         one_way_trip(&producer, &topic, &arrived, n).await?;

@@ -1,4 +1,4 @@
-//! Many messages with few requests: batches made by hand, and batches made by size and time.
+//! Sends many messages with few requests: in explicit batches, and in automatic ones by size and time.
 
 mod common;
 

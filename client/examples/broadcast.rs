@@ -19,7 +19,7 @@ async fn main() -> anyhow::Result<()> {
 
     let mut members = Vec::new();
     for member in 1..=3 {
-        // One machine would have one folder; three members in one process need one each.
+        // Members store their offsets in files. Several members on one machine need different folders.
         let names = producing.name_servers().join(";");
         let client = Client::builder()
             .name_servers(names)

@@ -1,4 +1,4 @@
-//! A message that is delivered a second later than one sent after it.
+//! A delayed message is delivered one second after it was sent, and so after a message that was sent later.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! One end of a pair with a stock client: `interop NAMESRV pair-send|pair-receive... topic=NAME`. `tests/interop` runs it.
+//! Exchanges messages with a stock client: `interop NAMESRV pair-send|pair-receive... topic=NAME`. `tests/interop` runs it.
 
 mod common;
 
@@ -11,7 +11,7 @@ use minimq_client::{Client, Delivery, Filter, Message, PushConsumer};
 
 const COUNT: usize = 20;
 
-/// Every fifth one is long, and so compressed.
+/// Every fifth body is long, so that it is compressed.
 fn body(n: usize) -> String {
     match n % 5 {
         0 => format!("press {n}, ").repeat(2_000),
@@ -33,7 +33,7 @@ async fn send(client: &Client, topic: &str) -> Result<()> {
     Ok(())
 }
 
-/// What came, by the property `n`.
+/// The received messages by their property `n`.
 type Inbox = Arc<Mutex<BTreeMap<usize, Vec<Delivery>>>>;
 
 async fn consume(client: &Client, topic: &str, tags: &str) -> Result<(PushConsumer, Inbox)> {

@@ -1,4 +1,4 @@
-//! Messages when we want them: poll, commit, seek, pause.
+//! The application asks for messages itself: poll, commit, seek, pause.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! Messages of one order keep their order, however often a handler fails.
+//! Messages with the same key are consumed in order, even if a handler fails.
 
 mod common;
 

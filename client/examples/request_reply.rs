@@ -1,4 +1,4 @@
-//! A question by message, and its answer.
+//! Sends a request as a message, and waits for the reply.
 
 mod common;
 
@@ -8,7 +8,7 @@ use minimq_client::{Filter, Message};
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    // Two programs in one: who answers, and who asks.
+    // Usually these are two programs: one answers requests, the other sends them.
     let (answering, asking) = (common::client().await?, common::client().await?);
     let topic = common::own("questions");
     let producer = answering.producer("answers-producer").build().await?;

@@ -1,4 +1,4 @@
-//! A consumer that wants messages by their properties. The broker has to allow it (`enablePropertyFilter=true`).
+//! A consumer that selects messages by their properties. The broker needs `enablePropertyFilter=true`.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! Messages as a stream, each acknowledged when it is done.
+//! Reads messages as a stream, and acknowledges each after processing it.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! A consumer that wants two of three tags.
+//! A consumer that subscribes to two of three tags.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! Three transactions: one commits, one rolls back, one leaves it to the checker. Consumers see the committed ones only.
+//! Three transactions: one commits, one rolls back, and the checker decides about the third. Consumers only get committed messages.
 
 mod common;
 
@@ -13,7 +13,7 @@ async fn main() -> anyhow::Result<()> {
     let producer = client.producer(common::own("transaction-producer"));
     let producer = producer
         .transaction_checker(|message| async move {
-            // A real checker looks into the database in which the transaction was made.
+            // A real checker looks up the transaction in the application's database.
             println!("the broker asks about {:?}", message.body());
             TransactionState::Commit
         })

@@ -1,5 +1,5 @@
-//! A filter of our own as WebAssembly: it keeps messages with a body of even length. It runs on the filter servers beside the
-//! brokers, of which there must be one (`mqfiltersrv`).
+//! A consumer with a WebAssembly filter, which keeps messages with a body of even length. The filter runs on a filter server
+//! (`mqfiltersrv`), so each broker needs one.
 
 mod common;
 
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use minimq_client::{Filter, Message};
 
-/// `number(8, out)` writes the length of the plain body.
+/// `number(8, out)` writes the length of the uncompressed body.
 const EVEN_LENGTH: &str = r#"(module
   (import "minimq" "number" (func $number (param i32 i32) (result i32)))
   (memory (export "memory") 1)

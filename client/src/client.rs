@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::SerializeType;
-use minimq_remoting::{ClientConfig, ClientTls, Credentials, RequestSigner};
+use minimq_remoting::{Client as Remoting, ClientConfig, ClientTls, Credentials, RequestSigner};
 
 use crate::admin::Admin;
 use crate::consumer::{PullConsumerBuilder, PushConsumerBuilder};
@@ -15,6 +15,7 @@ use crate::error::{Error, Result};
 use crate::name_servers::{NameServers, fetch_endpoint};
 use crate::producer::ProducerBuilder;
 use crate::random;
+use crate::requests::BrokerRequests;
 use crate::settings::Settings;
 
 /// Builder of a [`Client`].
@@ -166,13 +167,17 @@ impl ClientBuilder {
                 .map(|account| Arc::new(account) as Arc<dyn RequestSigner>),
             ..ClientConfig::default()
         };
-        let core = Core::start(
+        let requests = Arc::new(BrokerRequests::default());
+        let remoting = Remoting::with_requests(remoting, requests.clone())?;
+        let core = Core::new(
             self.settings,
             name_servers,
             format!("{shown}@{instance}"),
             ip,
             remoting,
-        )?;
+        );
+        requests.serve(&core);
+        core.start();
         Ok(Client { core })
     }
 }

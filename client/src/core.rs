@@ -1,7 +1,7 @@
 //! The shared state of a [`Client`](crate::Client): requests, producers and consumers, heartbeats (`MQClientInstance`
 //! of RocketMQ 4.9.8) and periodic tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -18,7 +18,7 @@ use minimq_protocol::header::UnregisterClientRequest;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::unique_key::UniqueKeyGenerator;
 use minimq_protocol::{Command, name};
-use minimq_remoting::{Client as Remoting, ClientConfig};
+use minimq_remoting::Client as Remoting;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -27,13 +27,17 @@ use crate::error::{Error, Result};
 use crate::filter::Upload;
 use crate::name_servers::{NameServers, fetch_endpoint};
 use crate::random;
-use crate::requests::BrokerRequests;
 use crate::route_table::RouteTable;
 use crate::settings::Settings;
-use crate::trace;
 
 /// Shortest time between two heartbeats that were requested by events.
 const HEARTBEAT_GAP: Duration = Duration::from_millis(200);
+/// Time limit of an upload, during which the server compiles the filter.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// Part of the remark with which a filter server says that it is still compiling.
+const UPLOAD_AGAIN: &str = "upload again";
+/// Prefix of the groups of producers that send traces.
+pub(crate) const TRACE_GROUP_PREFIX: &str = "_INNER_TRACE_PRODUCER-";
 
 /// The interface between a consumer and the client.
 pub(crate) trait ConsumerMember: Send + Sync {
@@ -96,18 +100,16 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    pub(crate) fn start(
+    pub(crate) fn new(
         settings: Settings,
         name_servers: NameServers,
         client_id: String,
         ip: IpAddr,
-        remoting: ClientConfig,
-    ) -> Result<Arc<Self>> {
-        let requests = Arc::new(BrokerRequests::default());
-        let remoting = Remoting::with_requests(remoting, requests.clone())?;
+        remoting: Remoting,
+    ) -> Arc<Self> {
         let salt = random::bits() as u32;
         let zone = minimq_protocol::time_zone::local();
-        let core = Arc::new(Self {
+        Arc::new(Self {
             settings,
             client_id,
             remoting,
@@ -122,10 +124,13 @@ impl Core {
             heartbeat_wanted: Arc::default(),
             closed: AtomicBool::new(false),
             stopping: CancellationToken::new(),
-        });
-        requests.serve(&core);
-        let weak = Arc::downgrade(&core);
-        let stopping = core.stopping.clone();
+        })
+    }
+
+    /// Starts the periodic tasks.
+    pub(crate) fn start(self: &Arc<Self>) {
+        let weak = Arc::downgrade(self);
+        let stopping = self.stopping.clone();
         tokio::spawn(
             stopping
                 .clone()
@@ -136,10 +141,9 @@ impl Core {
                 .clone()
                 .run_until_cancelled_owned(send_heartbeats(weak.clone())),
         );
-        if core.settings.endpoint.is_some() {
+        if self.settings.endpoint.is_some() {
             tokio::spawn(stopping.run_until_cancelled_owned(ask_endpoint(weak)));
         }
-        Ok(core)
     }
 
     /// Adds the client's namespace to a name.
@@ -202,8 +206,40 @@ impl Core {
             .iter()
             .flat_map(|consumer| consumer.uploads())
             .collect();
-        // `to_all` logs errors, so they are ignored here. A new subscription checks its filter itself.
-        join_all(uploads.iter().map(|upload| upload.to_all(self))).await;
+        // `upload_to_all` logs errors, so they are ignored here. A new subscription checks its filter itself.
+        join_all(uploads.iter().map(|upload| self.upload_to_all(upload))).await;
+    }
+
+    /// Uploads the filter to every filter server of the topic. Failures are logged, and the next heartbeat tries
+    /// again. Returns an error if all filter servers of a broker refuse the filter, because then no message of that
+    /// broker could be pulled.
+    pub(crate) async fn upload_to_all(&self, upload: &Upload) -> Result<()> {
+        let Some(route) = self.routes.get(&upload.topic) else {
+            return Ok(());
+        };
+        let table = &route.data.filter_server_table;
+        let servers: BTreeSet<&String> = table.values().flatten().collect();
+        let refusals = join_all(servers.into_iter().map(|addr| async move {
+            let error = self.upload_to(upload, addr).await.err()?;
+            tracing::warn!(%addr, topic = upload.topic, filter = upload.name, %error, "the filter upload failed");
+            is_final(&error).then_some((addr, error))
+        }));
+        let refusals: BTreeMap<&String, Error> = refusals.await.into_iter().flatten().collect();
+        let all_refuse = |servers: &&Vec<String>| {
+            !servers.is_empty() && servers.iter().all(|addr| refusals.contains_key(addr))
+        };
+        let refused = table.values().find(all_refuse).and_then(|all| all.first());
+        match refused.and_then(|addr| refusals.get(addr)) {
+            Some(refusal) => Err(refusal.clone()),
+            None => Ok(()),
+        }
+    }
+
+    /// Uploads the filter to one filter server.
+    pub(crate) async fn upload_to(&self, upload: &Upload, addr: &str) -> Result<()> {
+        self.call(addr, upload.request(), UPLOAD_TIMEOUT)
+            .await
+            .map(drop)
     }
 
     /// As [`heartbeat`](Self::heartbeat), without the filters.
@@ -326,7 +362,7 @@ impl Core {
             let producers: Vec<_> = self
                 .producers
                 .iter()
-                .filter(|one| one.key().contains(trace::GROUP_PREFIX) == tracing)
+                .filter(|one| one.key().contains(TRACE_GROUP_PREFIX) == tracing)
                 .map(|one| one.value().clone())
                 .collect();
             join_all(producers.into_iter().map(|one| one.stop())).await;
@@ -352,6 +388,12 @@ pub(crate) fn succeeded(addr: &str, answer: Command) -> Result<Command> {
         code: answer.code,
         remark: answer.remark().to_owned(),
     })
+}
+
+/// Whether a filter server refuses the filter itself. Returns false if the server is busy, cannot be reached, or is
+/// still compiling.
+fn is_final(error: &Error) -> bool {
+    matches!(error, Error::Refused { code: response::SYSTEM_ERROR, remark, .. } if !remark.contains(UPLOAD_AGAIN))
 }
 
 async fn refresh_routes(core: Weak<Core>) {

@@ -1,28 +1,19 @@
-//! Filters of subscriptions, and how WebAssembly filters are uploaded to filter servers (`FilterAPI` of RocketMQ
+//! Filters of subscriptions, and the request that uploads a WebAssembly filter (`FilterAPI` of RocketMQ
 //! 4.9.8).
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use minimq_protocol::Command;
 use minimq_protocol::body::SubscriptionData;
-use minimq_protocol::code::{request, response};
+use minimq_protocol::code::request;
 use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::RegisterMessageFilterClassRequest;
 use minimq_protocol::subscription::TagExpression;
 
 use crate::clock::now_ms;
-use crate::core::Core;
 use crate::error::{Error, Result};
-
-/// Time limit of an upload, during which the server compiles the filter.
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Part of the remark with which a filter server says that it is still compiling.
-const UPLOAD_AGAIN: &str = "upload again";
 
 /// Selects the messages of a topic that a consumer gets. All members of a group must use the same filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -202,45 +193,13 @@ impl Subscription {
 #[derive(Debug, Clone)]
 pub(crate) struct Upload {
     group: String,
-    topic: String,
-    name: String,
+    pub(crate) topic: String,
+    pub(crate) name: String,
     module: Bytes,
 }
 
 impl Upload {
-    /// Uploads the filter to every filter server of the topic. Failures are logged, and the next heartbeat tries
-    /// again. Returns an error if all filter servers of a broker refuse the filter, because then no message of that
-    /// broker could be pulled.
-    pub(crate) async fn to_all(&self, core: &Core) -> Result<()> {
-        let Some(route) = core.routes.get(&self.topic) else {
-            return Ok(());
-        };
-        let table = &route.data.filter_server_table;
-        let servers: BTreeSet<&String> = table.values().flatten().collect();
-        let refusals = join_all(servers.into_iter().map(|addr| async move {
-            let error = self.to(core, addr).await.err()?;
-            tracing::warn!(%addr, topic = self.topic, filter = self.name, %error, "the filter was not taken");
-            is_final(&error).then_some((addr, error))
-        }));
-        let refusals: BTreeMap<&String, Error> = refusals.await.into_iter().flatten().collect();
-        let all_refuse = |servers: &&Vec<String>| {
-            !servers.is_empty() && servers.iter().all(|addr| refusals.contains_key(addr))
-        };
-        let refused = table.values().find(all_refuse).and_then(|all| all.first());
-        match refused.and_then(|addr| refusals.get(addr)) {
-            Some(refusal) => Err(refusal.clone()),
-            None => Ok(()),
-        }
-    }
-
-    /// Uploads the filter to one filter server.
-    pub(crate) async fn to(&self, core: &Core, addr: &str) -> Result<()> {
-        core.call(addr, self.request(), UPLOAD_TIMEOUT)
-            .await
-            .map(drop)
-    }
-
-    fn request(&self) -> Command {
+    pub(crate) fn request(&self) -> Command {
         let header = RegisterMessageFilterClassRequest {
             consumer_group: &self.group,
             topic: &self.topic,
@@ -250,12 +209,6 @@ impl Upload {
         Command::request_with(request::REGISTER_MESSAGE_FILTER_CLASS, &header)
             .with_body(self.module.clone())
     }
-}
-
-/// Whether a filter server refuses the filter itself. Returns false if the server is busy, cannot be reached, or is
-/// still compiling.
-fn is_final(error: &Error) -> bool {
-    matches!(error, Error::Refused { code: response::SYSTEM_ERROR, remark, .. } if !remark.contains(UPLOAD_AGAIN))
 }
 
 #[cfg(test)]

@@ -164,7 +164,7 @@ impl Message {
         }
         if let Some(key) = &self.key_with_blank {
             return refuse(
-                format!("the key \"{key}\" holds a blank, which separates keys: replace the blank, or add each key by itself")
+                format!("the key \"{key}\" contains a space, which separates keys: replace the space, or add each key by itself")
                     .into(),
             );
         }
@@ -173,7 +173,7 @@ impl Message {
             .iter()
             .any(|text| text.contains(['\u{1}', '\u{2}']))
         {
-            return refuse("tag and keys must not hold the characters 1 and 2".into());
+            return refuse("tag and keys must not contain the characters 1 and 2".into());
         }
         Ok(())
     }
@@ -247,7 +247,7 @@ mod tests {
         assert!(refused(Message::new("t", "x").tag("\u{2}")));
         let blank = Message::new("t", "x").key("a").key("order 17").key("b");
         let error = blank.check(10).unwrap_err().to_string();
-        assert!(error.contains("\"order 17\" holds a blank"), "{error}");
+        assert!(error.contains("\"order 17\" contains a space"), "{error}");
         assert!(!refused(
             Message::new("t", "x").tag("a").key("k").property("a", "b")
         ));

@@ -14,43 +14,69 @@ use minimq_protocol::{Command, Header};
 use crate::core::Core;
 use crate::error::{Error, Result};
 
+/// Which broker answers a question about a queue.
+#[derive(Clone, Copy)]
+pub(crate) enum Source {
+    /// For the position of a consumer: a slave may be far behind.
+    Master,
+    /// A slave, while there is no master.
+    Any,
+}
+
 impl Core {
-    /// Sends a request to the master of a queue. Returns its address and the answer.
-    async fn ask_master<'a>(
+    /// Sends a request to a broker of a queue. Returns its address and the answer.
+    async fn ask_about<'a>(
         &self,
+        source: Source,
         queue: &MessageQueue,
         code: i32,
         header: &impl Header<'a>,
         timeout: Duration,
     ) -> Result<(String, Command)> {
-        let addr = self.master(&queue.topic, &queue.broker_name).await?;
+        let addr = match source {
+            Source::Master => self.master(&queue.topic, &queue.broker_name).await?,
+            Source::Any => {
+                self.master_or_slave(&queue.topic, &queue.broker_name)
+                    .await?
+            }
+        };
         let request = Command::request_with(code, header);
         let answer = self.call(&addr, request, timeout).await?;
         Ok((addr, answer))
     }
 
     /// The offset after the last message of a queue (30).
-    pub(crate) async fn max_offset(&self, queue: &MessageQueue, timeout: Duration) -> Result<i64> {
+    pub(crate) async fn max_offset(
+        &self,
+        source: Source,
+        queue: &MessageQueue,
+        timeout: Duration,
+    ) -> Result<i64> {
         let header = GetMaxOffsetRequest {
             topic: &queue.topic,
             queue_id: queue.queue_id,
             bname: Some(&queue.broker_name),
         };
         let (addr, answer) = self
-            .ask_master(queue, request::GET_MAX_OFFSET, &header, timeout)
+            .ask_about(source, queue, request::GET_MAX_OFFSET, &header, timeout)
             .await?;
         Ok(read::<GetMaxOffsetResponse>(&addr, &answer)?.offset)
     }
 
     /// The first offset of a queue (31).
-    pub(crate) async fn min_offset(&self, queue: &MessageQueue, timeout: Duration) -> Result<i64> {
+    pub(crate) async fn min_offset(
+        &self,
+        source: Source,
+        queue: &MessageQueue,
+        timeout: Duration,
+    ) -> Result<i64> {
         let header = GetMinOffsetRequest {
             topic: &queue.topic,
             queue_id: queue.queue_id,
             bname: Some(&queue.broker_name),
         };
         let (addr, answer) = self
-            .ask_master(queue, request::GET_MIN_OFFSET, &header, timeout)
+            .ask_about(source, queue, request::GET_MIN_OFFSET, &header, timeout)
             .await?;
         Ok(read::<GetMinOffsetResponse>(&addr, &answer)?.offset)
     }
@@ -58,6 +84,7 @@ impl Core {
     /// Offset of the first message of a queue stored at or after a time, ms since 1970 (29).
     pub(crate) async fn offset_at(
         &self,
+        source: Source,
         queue: &MessageQueue,
         timestamp: i64,
         timeout: Duration,
@@ -70,7 +97,13 @@ impl Core {
             bname: Some(&queue.broker_name),
         };
         let (addr, answer) = self
-            .ask_master(queue, request::SEARCH_OFFSET_BY_TIMESTAMP, &header, timeout)
+            .ask_about(
+                source,
+                queue,
+                request::SEARCH_OFFSET_BY_TIMESTAMP,
+                &header,
+                timeout,
+            )
             .await?;
         Ok(read::<SearchOffsetResponse>(&addr, &answer)?.offset)
     }

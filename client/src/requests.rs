@@ -64,7 +64,7 @@ impl ServerRequests for BrokerRequests {
     fn closed(&self, connection: &Connection, reason: &CloseReason) {
         match reason {
             CloseReason::Silent { .. } => {
-                tracing::warn!(peer = %connection.peer(), %reason, "the connection is made anew")
+                tracing::warn!(peer = %connection.peer(), %reason, "reconnecting")
             }
             _ => tracing::debug!(peer = %connection.peer(), %reason, "connection ended"),
         }

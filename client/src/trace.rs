@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::clock::now_ms;
-use crate::core::Core;
+use crate::core::{Core, TRACE_GROUP_PREFIX};
 use crate::error::Result;
 use crate::hooks::{
     ConsumeHook, Consuming, HandlerEnd, MessageKind, SendHook, Sending, Sent, TransactionEnd,
@@ -33,8 +33,6 @@ const MAX_MESSAGE: usize = 128_000;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a shutdown waits until the last records are sent.
 const LAST: Duration = Duration::from_millis(500);
-/// Prefix of the groups of producers that send traces.
-pub(crate) const GROUP_PREFIX: &str = "_INNER_TRACE_PRODUCER-";
 const FIELD: char = '\u{1}';
 const RECORD: char = '\u{2}';
 
@@ -85,7 +83,7 @@ impl Tracer {
         let plain = core.unwrap(group).replace('%', "-");
         let producer = ProducerBuilder::new(
             core.clone(),
-            format!("{GROUP_PREFIX}{plain}-{kind}-{count}"),
+            format!("{TRACE_GROUP_PREFIX}{plain}-{kind}-{count}"),
         )
         .timeout(TIMEOUT)
         .max_message_size(MAX_MESSAGE)

@@ -1,4 +1,4 @@
-//! Messages put together by size, number and time: which leave together, and what their senders hear.
+//! Automatic batches: when they are sent, which messages they contain, and what their senders get.
 
 mod support;
 
@@ -18,7 +18,7 @@ use support::fake::{Fake, Reply};
 
 /// Far longer than any of these tests takes.
 const LONG: Duration = Duration::from_secs(60);
-/// A batch that waits for whatever else may end it.
+/// A batch that is never full and never due, so that only other events send it.
 const NEVER: Batching = Batching {
     max_bytes: 1 << 20,
     max_messages: 1000,
@@ -40,7 +40,7 @@ fn message(body: &str) -> Message {
     Message::new("topic", body.to_owned())
 }
 
-/// Sends at once, in this order.
+/// Starts all these sends in this order.
 async fn send(
     producer: &Producer,
     messages: Vec<Message>,
@@ -48,7 +48,7 @@ async fn send(
     join_all(messages.into_iter().map(|one| producer.send_batched(one))).await
 }
 
-/// Topic and bodies of each batch that came so far.
+/// Topic and bodies of each batch that the server has received.
 fn batches(fake: &Fake) -> Vec<(String, Vec<String>)> {
     let bodies = |batch: &Command| {
         let text = |body: &[u8]| String::from_utf8(body.to_vec()).unwrap();
@@ -80,7 +80,7 @@ async fn a_batch_is_full_with_exactly_its_bytes() {
     )
     .await;
     let record = fake.requests(request::SEND_BATCH_MESSAGE)[0].body.len() / 2;
-    // So many of four messages leave before the end.
+    // How many of four messages are sent before the shutdown.
     for (more, at_once) in [(0, 3), (1, 3), (record - 1, 3), (record, 4)] {
         let before = sizes(&fake).len();
         let batching = Batching {
@@ -100,7 +100,7 @@ async fn a_batch_is_full_with_exactly_its_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_bigger_than_a_batch_goes_alone_behind_what_waits() {
+async fn a_message_larger_than_a_batch_is_sent_alone_after_the_waiting_ones() {
     let (fake, client) = start().await;
     let batching = Batching {
         max_bytes: 1000,
@@ -115,7 +115,7 @@ async fn a_message_bigger_than_a_batch_goes_alone_behind_what_waits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_gives_up_waiting_does_not_take_the_message_back() {
+async fn a_message_is_sent_even_if_its_sender_stops_waiting() {
     let (fake, client) = start().await;
     let given_up = |producer: &Producer, body: &str| {
         assert!(
@@ -130,7 +130,7 @@ async fn who_gives_up_waiting_does_not_take_the_message_back() {
     let (sent, ()) = tokio::join!(first.send_batched(message("two")), first.shutdown());
     assert_eq!(sent.unwrap().queue_offset, 1);
     assert_eq!(sizes(&fake), [2]);
-    // Nor does the end of the producer.
+    // They are also sent if the producer is dropped.
     let second = producer(&client, "dropped", NEVER).await;
     given_up(&second, "three");
     given_up(&second, "four");
@@ -139,7 +139,7 @@ async fn who_gives_up_waiting_does_not_take_the_message_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_message_of_a_batch_hears_why_it_was_refused() {
+async fn each_message_of_a_refused_batch_gets_the_error() {
     let (fake, client) = start().await;
     let three = Batching {
         max_messages: 3,
@@ -159,7 +159,7 @@ async fn each_message_of_a_batch_hears_why_it_was_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_with_one_message_fails_no_other() {
+async fn an_invalid_message_does_not_fail_others() {
     let (fake, client) = start().await;
     let two = Batching {
         max_messages: 2,
@@ -195,7 +195,7 @@ async fn what_is_wrong_with_one_message_fails_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_and_ways_of_waiting_have_batches_of_their_own() {
+async fn messages_of_other_topics_or_wait_settings_use_other_batches() {
     let (fake, client) = start().await;
     let three = Batching {
         max_messages: 3,
@@ -245,7 +245,7 @@ async fn topics_and_ways_of_waiting_have_batches_of_their_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_receipt_names_the_messages_own_ids() {
+async fn a_receipt_contains_the_ids_of_its_message() {
     let (fake, client) = start().await;
     let three = Batching {
         max_messages: 3,
@@ -300,7 +300,7 @@ async fn senders_wait_while_too_much_waits() {
         let before = sizes(&fake).len();
         let messages: Vec<_> = (0..7).map(|n| message(&n.to_string())).collect();
         let sent = send(&producer, messages).await;
-        // On a busy machine the second batch may begin so late that it has time left when the first gives up. Then again.
+        // On a busy machine the second batch may begin so late that it is not due together with the first one. Then try again.
         if sizes(&fake).len() == before + 1 {
             break sent.into_iter().map(Result::unwrap_err).collect();
         }
@@ -314,12 +314,29 @@ async fn senders_wait_while_too_much_waits() {
     let crowded = |error: &Error| matches!(error, Error::Timeout { .. });
     assert!(errors[2..6].iter().all(crowded), "{errors:?}");
     assert!(errors[6].to_string().contains("room"), "{errors:?}");
-    // There is room again, and each batch that leaves makes as much as it took.
+    // Each batch that is sent makes room for as many messages as it contains.
     fake.script(request::SEND_BATCH_MESSAGE, |_| Reply::Usual);
     for _ in 0..10 {
         let sent = send(&producer, vec![message("x"), message("y")]).await;
         assert!(sent.iter().all(Result::is_ok), "{sent:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batches_leave_in_the_order_in_which_they_were_completed() {
+    let (fake, client) = start().await;
+    let two = Batching {
+        max_messages: 2,
+        ..NEVER
+    };
+    let builder = client.producer("ordered").batching(two).max_in_flight(1);
+    let producer = builder.timeout(LONG).build().await.unwrap();
+    let bodies: Vec<_> = (0..400).map(|n| n.to_string()).collect();
+    // Room for four messages: the others wait for it, in order too.
+    let sent = send(&producer, bodies.iter().map(|body| message(body)).collect()).await;
+    assert!(sent.iter().all(Result::is_ok), "{sent:?}");
+    let arrived = batches(&fake).into_iter().flat_map(|(_, bodies)| bodies);
+    assert_eq!(arrived.collect::<Vec<_>>(), bodies);
 }
 
 struct Panics;
@@ -331,7 +348,7 @@ impl SendHook for Panics {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_for_a_batch_hears_of_its_end_even_if_a_hook_panics() {
+async fn senders_get_the_result_of_a_batch_even_if_a_hook_panics() {
     let (_fake, client) = start().await;
     let two = Batching {
         max_messages: 2,
@@ -347,7 +364,7 @@ async fn who_waits_for_a_batch_hears_of_its_end_even_if_a_hook_panics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_open_leaves_when_nobody_can_join_it() {
+async fn an_open_batch_is_sent_when_no_message_can_be_added() {
     let (fake, client) = start().await;
     let builder = client.producer("full").max_in_flight(1);
     let two = Batching {
@@ -355,8 +372,8 @@ async fn what_is_open_leaves_when_nobody_can_join_it() {
         ..NEVER
     };
     let producer = builder.batching(two).build().await.unwrap();
-    // Room for four, each in a topic of its own, so that no batch is full. They leave because a fifth waits. The sixth
-    // comes when there is room again, and fills a batch with the fifth.
+    // There is room for four messages. Each has its own topic, so no batch is full; they are sent because a fifth message waits for
+    // room. The sixth is sent when there is room again, and fills a batch together with the fifth.
     let [first @ .., fifth, sixth] =
         [0, 1, 2, 3, 4, 4].map(|n| Message::new(format!("topic-{n}"), "x"));
     let others = async {

@@ -1,4 +1,4 @@
-//! How clients come to their cluster: accounts, TLS, header encodings, namespaces, name servers from an endpoint.
+//! Connecting to a cluster: accounts, TLS, header encodings, namespaces, name server addresses from an HTTP endpoint.
 
 mod support;
 
@@ -55,7 +55,7 @@ async fn signed_requests_are_served_and_others_are_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_goes_over_tls_and_in_both_header_encodings() {
+async fn all_requests_work_over_tls_and_with_both_header_encodings() {
     let settings = [("tls.server.mode", "enforcing")];
     let cluster = Cluster::start_with(&settings).await;
     let plain = cluster.client().await;
@@ -87,8 +87,8 @@ async fn everything_goes_over_tls_and_in_both_header_encodings() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_does_not_answer_a_connection_is_given_up_after_the_time_set() {
-    // Nobody takes connections off its list: further ones get no answer at all.
+async fn connecting_ends_at_the_connect_timeout() {
+    // The test accepts no connections, so the kernel does not answer further ones when its queue is full.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let full = socket.listen(1).unwrap();
@@ -112,7 +112,7 @@ async fn who_does_not_answer_a_connection_is_given_up_after_the_time_set() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn those_who_need_the_same_route_wait_for_a_silent_name_server_together() {
+async fn concurrent_requests_for_a_route_wait_once_for_a_silent_name_server() {
     let fake = Fake::start("broker-a").await;
     let builder = fake.client_builder();
     let client = fake.client_of(builder.request_timeout(Duration::from_millis(200)));

@@ -1,4 +1,4 @@
-//! What each setting of a consumer does, seen from the server that it pulls from.
+//! The effect of each consumer setting, as a server sees it.
 
 mod support;
 
@@ -34,7 +34,7 @@ fn queue(id: i32) -> MessageQueue {
     MessageQueue::new(TOPIC, "broker-a", id)
 }
 
-/// The pulls of queue 0 so far.
+/// All pulls of queue 0 so far.
 fn pulls(fake: &Fake) -> Vec<Command> {
     let own = |pull: &Command| {
         pull.ext.get("topic") == Some(TOPIC) && pull.ext.get("queueId") == Some("0")
@@ -43,20 +43,20 @@ fn pulls(fake: &Fake) -> Vec<Command> {
     all.filter(own).collect()
 }
 
-/// Lets some time pass, as time passes here: by requests and their answers.
+/// Gives the client time to send further requests: waits for some requests and answers.
 async fn a_while(client: &Client) {
     for _ in 0..200 {
         client.route(TOPIC).await.unwrap();
     }
 }
 
-/// A success with that header, as a script gives it.
+/// A scripted success with this header.
 fn header(header: impl Header<'static> + 'static) -> Reply {
     Reply::With(Box::new(move |done| done.with_header(&header)))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_group_begins_at_the_end_at_the_beginning_or_at_a_time() {
+async fn a_new_group_starts_at_the_end_at_the_first_message_or_at_a_time() {
     let (fake, client) = start().await;
     fake.script(request::QUERY_CONSUMER_OFFSET, |_| {
         Reply::Refusal(response::QUERY_NOT_FOUND, "no offset of this group")
@@ -92,7 +92,7 @@ async fn a_new_group_begins_at_the_end_at_the_beginning_or_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_whose_offset_is_not_known_for_sure_does_not_begin() {
+async fn a_group_does_not_start_while_its_offset_is_unknown() {
     let (fake, client) = start().await;
     let refused = Arc::new(AtomicUsize::new(0));
     let count = refused.clone();
@@ -114,7 +114,7 @@ async fn a_group_whose_offset_is_not_known_for_sure_does_not_begin() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pulls_ask_for_as_much_and_wait_as_long_as_is_set() {
+async fn pulls_use_the_configured_size_and_waiting_time() {
     let (fake, client) = start().await;
     let consumer = reading(&client, "asking", TOPIC)
         .pull_batch(7)
@@ -135,7 +135,8 @@ async fn pulls_ask_for_as_much_and_wait_as_long_as_is_set() {
     }
 }
 
-/// A queue with more than enough messages, whose handlers wait: how many of them are held, and how many handlers run.
+/// Offers a consumer more messages than its limits allow, with handlers that wait. Returns how many messages it holds, and how many
+/// handlers run.
 async fn held(limits: impl FnOnce(Limited) -> Limited) -> (usize, usize) {
     let (fake, client) = start().await;
     let gate = Arc::new(Semaphore::new(0));
@@ -155,7 +156,7 @@ async fn held(limits: impl FnOnce(Limited) -> Limited) -> (usize, usize) {
     let bodies = ["a body of twenty byte"; 4];
     let mut delivered = 0;
     fake.first("a pull", request::PULL_MESSAGE, |_| true).await;
-    // As long as it pulls it gets four more.
+    // Each pull gets four more messages.
     loop {
         eventually("all are held", async || consumer.unfinished() == delivered).await;
         a_while(&client).await;
@@ -167,7 +168,7 @@ async fn held(limits: impl FnOnce(Limited) -> Limited) -> (usize, usize) {
         assert!(delivered < 200, "nothing holds it back");
     }
     let seen = (consumer.unfinished(), running.load(Ordering::SeqCst));
-    // It goes on where it was when there is room again.
+    // It continues when there is room again.
     gate.add_permits(1000);
     eventually("it pulls on", async || {
         pulls(&fake).len() * 4 == delivered + 4
@@ -183,19 +184,19 @@ async fn held(limits: impl FnOnce(Limited) -> Limited) -> (usize, usize) {
 struct Limited(minimq_client::PushConsumerBuilder);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_number_of_messages_holds_pulls_back() {
+async fn pulls_pause_at_the_maximum_number_of_messages() {
     let limits = |limited: Limited| Limited(limited.0.max_held_messages(10).concurrency(3));
     assert_eq!(held(limits).await, (12, 3));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_bytes_of_messages_hold_pulls_back() {
+async fn pulls_pause_at_the_maximum_size_of_messages() {
     let limits = |limited: Limited| Limited(limited.0.max_held_bytes(21 * 15).concurrency(2));
     assert_eq!(held(limits).await, (16, 2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_distance_of_messages_holds_pulls_back() {
+async fn pulls_pause_at_the_maximum_span_of_offsets() {
     let limits = |limited: Limited| Limited(limited.0.max_span(17).concurrency(1));
     assert_eq!(held(limits).await, (20, 1));
 }
@@ -217,7 +218,7 @@ async fn a_paused_queue_is_not_pulled_and_nothing_is_lost() {
     assert_eq!(poll().await, [0, 1]);
     eventually("a pull waits", async || pulls(&fake).len() == 2).await;
     consumer.pause(&own).unwrap();
-    // What a pull under way brings is still returned; then there is no other.
+    // The messages of the running pull are still returned. There is no further pull.
     fake.deliver(TOPIC, &["2", "3"]).await;
     assert_eq!(poll().await, [2, 3]);
     a_while(&client).await;
@@ -233,7 +234,7 @@ async fn a_paused_queue_is_not_pulled_and_nothing_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_suspended_consumer_pulls_nothing_until_it_goes_on() {
+async fn a_suspended_consumer_pulls_nothing_until_it_is_resumed() {
     let (fake, client) = start().await;
     let seen = Seen::default();
     let consumer =
@@ -264,7 +265,7 @@ fn commits(fake: &Fake) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_are_committed_by_time_on_demand_and_at_the_end() {
+async fn offsets_are_committed_regularly_on_demand_and_at_shutdown() {
     let (fake, client) = start().await;
     let run = async |every| {
         let seen = Seen::default();
@@ -296,7 +297,7 @@ async fn offsets_are_committed_by_time_on_demand_and_at_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shutdown_waits_for_handlers_as_long_as_is_set() {
+async fn a_shutdown_waits_for_handlers_up_to_its_time_limit() {
     let (fake, client) = start().await;
     let gate = Arc::new(Semaphore::new(0));
     let run = async |drain| {
@@ -328,7 +329,7 @@ async fn a_shutdown_waits_for_handlers_as_long_as_is_set() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_application_hears_which_queues_it_has() {
+async fn the_application_is_notified_of_its_queues() {
     let (fake, client) = start().await;
     type Heard = Mutex<Vec<(String, Vec<i32>)>>;
     let heard: Arc<Heard> = Arc::default();
@@ -346,7 +347,7 @@ async fn the_application_hears_which_queues_it_has() {
         own.map(|(_, ids)| ids.clone()).unwrap_or_default()
     };
     eventually("it has all", async || last() == [0, 1, 2, 3]).await;
-    // Greater than any address: the other one gets the second half.
+    // This client id sorts after any address, so the other member gets the second half.
     fake.members(&[client.client_id(), "~"]);
     eventually("it has half of them", async || last() == [0, 1]).await;
     fake.member(client.client_id());
@@ -364,7 +365,7 @@ async fn the_application_hears_which_queues_it_has() {
     consumer.shutdown().await;
 }
 
-/// Rooms are told by what stands before the `@` of a broker's name and behind that of a client id.
+/// The machine room is the part before the `@` in a broker name, and the part after it in a client id.
 struct ByName;
 
 impl Rooms for ByName {

@@ -1,4 +1,4 @@
-//! Consumers against a real broker: order, retries, sharing out, restarts, filters, polling.
+//! Consumers with a real broker: order, retries, rebalancing, restarts, filters, polling.
 
 mod support;
 
@@ -13,7 +13,7 @@ use support::applications::{counting, producer, reading, writing};
 use support::{Cluster, Seen, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ordered_consumption_keeps_order_through_failures() {
+async fn ordered_consumption_keeps_the_order_after_failures() {
     let cluster = Cluster::start().await;
     cluster.topic("ordered", 4).await;
     let client = cluster.client().await;
@@ -69,7 +69,7 @@ async fn ordered_consumption_keeps_order_through_failures() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failed_messages_come_again_and_rejected_ones_do_not() {
+async fn failed_messages_are_delivered_again_and_rejected_ones_are_not() {
     let cluster = Cluster::start().await;
     cluster.topic("retries", 2).await;
     let client = cluster.client().await;
@@ -224,7 +224,7 @@ async fn a_broker_that_restarts_under_traffic_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn filters_let_through_what_they_say() {
+async fn filters_pass_the_matching_messages() {
     let cluster = Cluster::start().await;
     cluster.topic("filtered", 2).await;
     let client = cluster.client().await;
@@ -265,7 +265,7 @@ async fn filters_let_through_what_they_say() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_filter_loses_nothing_that_the_pull_under_way_would_pass_over() {
+async fn a_changed_filter_also_applies_to_messages_of_the_running_pull() {
     let cluster = Cluster::start().await;
     cluster.topic("changing", 1).await;
     let client = cluster.client().await;
@@ -282,7 +282,7 @@ async fn a_changed_filter_loses_nothing_that_the_pull_under_way_would_pass_over(
         .subscribe("changing", Filter::tags("b"))
         .await
         .unwrap();
-    // The broker held a pull by the first filter, which the last message wakes.
+    // The broker holds a pull with the first filter. This message ends it.
     send("b", "second").await;
     send("a", "third").await;
     eventually("the second comes", async || seen.len() == 2).await;
@@ -291,7 +291,7 @@ async fn a_changed_filter_loses_nothing_that_the_pull_under_way_would_pass_over(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn broadcast_reaches_everybody_and_goes_on_where_it_was() {
+async fn broadcast_reaches_all_members_and_continues_at_the_stored_offset() {
     let cluster = Cluster::start().await;
     cluster.topic("news", 2).await;
     let client = cluster.client().await;
@@ -407,7 +407,8 @@ async fn dropped_handles_leave_their_groups() {
         })
         .await;
     }
-    // The group is free at once, and an end that is still under way does not take the new member out.
+    // The group can be used again at once. The old member's unregistration, which may still be running, does not remove the new
+    // member.
     let first = counting(&client, "push", "dropped", Filter::all(), &Seen::default()).await;
     first.shutdown().await;
     let second = counting(&client, "push", "dropped", Filter::all(), &Seen::default()).await;

@@ -1,5 +1,5 @@
-//! How handles end: by a shutdown, by being dropped, by the end of the runtime. No task is left, nothing panics, and what
-//! was under way is lost for nobody else.
+//! Clients, producers and consumers end by a shutdown, by being dropped, or with their runtime. In each case no task remains, nothing
+//! panics, and no message is lost for other members.
 
 mod support;
 
@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 const LONG: Duration = Duration::from_secs(60);
 const TOPIC: &str = "topic";
 
-/// Counts the panics of this process from the first call on.
+/// Number of panics in this process since the first call.
 fn panics() -> usize {
     static COUNT: AtomicUsize = AtomicUsize::new(0);
     static ONCE: std::sync::Once = std::sync::Once::new();
@@ -39,7 +39,7 @@ fn tasks() -> usize {
         .num_alive_tasks()
 }
 
-/// One of everything, at work.
+/// A client with a running producer and consumer of every kind.
 struct Everything {
     client: Client,
     producer: minimq_client::Producer,
@@ -108,7 +108,7 @@ impl Everything {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whatever_is_dropped_leaves_no_task_behind() {
+async fn dropped_handles_leave_no_task_running() {
     assert_eq!(panics(), 0);
     let fake = Fake::start("broker-a").await;
     let before = tasks();
@@ -117,7 +117,7 @@ async fn whatever_is_dropped_leaves_no_task_behind() {
         let gate = all.gate.clone();
         assert!(tasks() > before + 10);
         match way {
-            // The client first, or last; in order; from a thread of its own.
+            // Dropped in different orders, and on another thread.
             0 => {
                 drop(all.client);
                 drop((all.stream, all.polled, all.filtered));
@@ -139,7 +139,7 @@ async fn whatever_is_dropped_leaves_no_task_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_consumer_that_goes_while_it_takes_its_first_queues_leaves_none_behind() {
+async fn a_consumer_that_stops_during_its_first_assignment_keeps_no_queue() {
     let fake = Fake::start("broker-a").await;
     let before = tasks();
     let client = fake.client().await;
@@ -147,7 +147,7 @@ async fn a_consumer_that_goes_while_it_takes_its_first_queues_leaves_none_behind
         let group = format!("short-{round}");
         let polled = client.pull_consumer(&group).subscribe(TOPIC, "*");
         let polled = polled.start().await.unwrap();
-        // At another moment each time.
+        // At a different moment in each round.
         let wanted = [
             request::GET_CONSUMER_LIST_BY_GROUP,
             request::LOCK_BATCH_MQ,
@@ -179,7 +179,7 @@ fn handles_may_outlive_their_runtime() {
         (Everything::start(&fake).await, fake)
     });
     first.shutdown_timeout(LONG);
-    // From another runtime they are errors, not panics, and nothing waits for ever.
+    // Calls from another runtime return errors. They do not panic or wait forever.
     let short = Duration::from_millis(200);
     runtime().block_on(async {
         let send = tokio::time::timeout(LONG, all.producer.send(Message::new(TOPIC, "x")));
@@ -196,7 +196,7 @@ fn handles_may_outlive_their_runtime() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wait_that_is_given_up_loses_no_message() {
+async fn a_cancelled_wait_loses_no_message() {
     let fake = Fake::start("broker-a").await;
     let client = fake.client().await;
     let queue = MessageQueue::new(TOPIC, "broker-a", 0);
@@ -205,7 +205,7 @@ async fn a_wait_that_is_given_up_loses_no_message() {
     let mut stream = consumer.messages();
     let mut offsets = Vec::new();
     for round in 0..20 {
-        // Given up while nothing is there, and at any moment while something comes.
+        // Cancelled while there is no message, and at various moments while one arrives.
         assert!(stream.next().now_or_never().is_none());
         fake.deliver(TOPIC, &["x"]).await;
         while offsets.len() <= round {
@@ -234,7 +234,7 @@ async fn a_wait_that_is_given_up_loses_no_message() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_send_that_is_given_up_gives_its_place_back() {
+async fn a_cancelled_send_releases_its_permit() {
     let fake = Fake::start("broker-a").await;
     let client = fake.client().await;
     let mut waits = 5;
@@ -262,12 +262,12 @@ async fn a_send_that_is_given_up_gives_its_place_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_shutdown_everything_says_so() {
+async fn after_a_shutdown_every_call_returns_an_error() {
     let fake = Fake::start("broker-a").await;
     let all = Everything::start(&fake).await;
     all.gate.add_permits(1000);
     all.client.shutdown().await;
-    // Again, and each for itself: nothing is left to do.
+    // A second shutdown of each has nothing to do.
     all.client.shutdown().await;
     all.producer.shutdown().await;
     all.concurrent.shutdown().await;
@@ -297,7 +297,7 @@ async fn after_a_shutdown_everything_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_joined_again_while_it_is_left_is_known_to_the_brokers() {
+async fn a_group_that_is_joined_again_while_leaving_is_known_to_the_brokers() {
     let fake = Fake::start("broker-a").await;
     let client = fake.client_of(fake.client_builder().heartbeat(LONG)).await;
     let join = async || reading(&client, "again", TOPIC).run(|_| async {}).await;
@@ -307,13 +307,13 @@ async fn a_group_joined_again_while_it_is_left_is_known_to_the_brokers() {
     eventually("it says that it leaves", async || fake.waiting() == 1).await;
     let again = join().await.unwrap();
     let beats = || fake.requests(request::HEART_BEAT).len();
-    // Those that the new member brings about come within 200 ms of each other.
+    // The new member causes several heartbeats, less than 200 ms apart.
     let mut before = 0;
     while before != beats() {
         before = beats();
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    // The broker forgets the group only now.
+    // Only now the broker removes the group.
     fake.answer_one();
     eventually("it is told of the group again", async || beats() > before).await;
     leaving.await.unwrap();

@@ -1,4 +1,4 @@
-//! Every example runs against a cluster, shows what it is for, and ends by itself.
+//! Runs every example with a cluster. Each must print something and end by itself.
 
 mod support;
 
@@ -24,7 +24,7 @@ const NAMES: [&str; 12] = [
     "wasm_filter",
 ];
 
-/// Examples are built with the tests, into a folder beside theirs.
+/// Path of an example's program. Cargo builds examples together with the tests, in a neighbouring folder.
 fn program(name: &str) -> PathBuf {
     let own = std::env::current_exe().unwrap();
     let target = own.ancestors().nth(2).unwrap();
@@ -74,7 +74,7 @@ fn every_example_is_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_example_shows_its_point_and_ends() {
+async fn every_example_succeeds_and_ends() {
     let cluster = Cluster::start().await;
     let filter_server = cluster.filter_server().await;
     for name in NAMES {

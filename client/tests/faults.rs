@@ -1,5 +1,5 @@
-//! Faults under traffic: connections cut in mid-answer, swallowed or slow, brokers and name servers that go and come back,
-//! consumers that come and go. Whatever happens, what was acknowledged is delivered.
+//! Faults under traffic: connections that are cut, silent or slow; brokers and name servers that restart; consumers that join and
+//! leave. Every acknowledged message is delivered in the end.
 
 mod support;
 
@@ -13,7 +13,7 @@ use support::invariants::{Invariants, one_owner_each};
 use support::proxy::{Fault, Proxy};
 use support::{Cluster, eventually};
 
-/// Sends until told to stop.
+/// Sends messages until it is stopped.
 struct Traffic {
     stop: Arc<AtomicBool>,
     sending: tokio::task::JoinHandle<()>,
@@ -58,7 +58,7 @@ async fn consumer(client: &Client, topic: &str, invariants: &Invariants) -> Push
         .unwrap()
 }
 
-/// Waits until some more messages have gone all the way.
+/// Waits until new messages are sent and delivered.
 async fn flows(invariants: &Invariants) {
     let (acknowledged, delivered) = (invariants.acknowledged(), invariants.delivered());
     eventually("messages flow", async || {
@@ -68,7 +68,7 @@ async fn flows(invariants: &Invariants) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_that_is_cut_slow_swallowed_or_refused_loses_nothing() {
+async fn a_cut_slow_silent_or_refused_connection_loses_nothing() {
     let (cluster, proxy) = Cluster::start_behind_proxy().await;
     cluster.topic("cut", 4).await;
     let invariants = Invariants::default();
@@ -77,7 +77,7 @@ async fn a_connection_that_is_cut_slow_swallowed_or_refused_loses_nothing() {
     let other = cluster.client().await;
     let traffic = Traffic::start(producer(&other).await, "cut", &invariants);
     flows(&invariants).await;
-    // Cut wherever it comes: in the length, in a header, in a record.
+    // The cut may be within the length of a frame, a header or a record.
     for bytes in [1, 3, 4, 30, 150, 700, 3000] {
         proxy.set(Fault::CutAfter(bytes));
         tokio::time::sleep(Duration::from_millis(150)).await;
@@ -100,7 +100,7 @@ async fn a_connection_that_is_cut_slow_swallowed_or_refused_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_that_died_without_a_word_is_made_anew() {
+async fn a_connection_that_died_silently_is_replaced() {
     let (cluster, proxy) = Cluster::start_behind_proxy().await;
     cluster.topic("stale", 2).await;
     let invariants = Invariants::default();
@@ -114,7 +114,7 @@ async fn a_connection_that_died_without_a_word_is_made_anew() {
     let other = quick().await;
     let traffic = Traffic::start(producer(&other).await, "stale", &invariants);
     flows(&invariants).await;
-    // What is open now is dead from here on, and nobody says so.
+    // From now on the open connections are dead, but are not closed.
     proxy.set(Fault::Stale);
     flows(&invariants).await;
     traffic.end().await;
@@ -123,7 +123,7 @@ async fn a_connection_that_died_without_a_word_is_made_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_is_busy_for_longer_than_requests_may_take_keeps_its_clients() {
+async fn a_broker_that_is_busy_for_longer_than_the_request_timeout_keeps_its_clients() {
     let (cluster, proxy) = Cluster::start_behind_proxy().await;
     cluster.topic("busy", 1).await;
     let client = cluster
@@ -163,7 +163,7 @@ async fn a_broker_that_is_busy_for_longer_than_requests_may_take_keeps_its_clien
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_is_killed_and_comes_back_gets_its_consumers_back() {
+async fn consumers_continue_after_a_broker_was_killed_and_restarted() {
     let (mut cluster, proxy) = Cluster::start_behind_proxy().await;
     cluster.topic("killed", 4).await;
     let invariants = Invariants::default();
@@ -173,7 +173,7 @@ async fn a_broker_that_is_killed_and_comes_back_gets_its_consumers_back() {
     let traffic = Traffic::start(producer(&other).await, "killed", &invariants);
     for _ in 0..2 {
         flows(&invariants).await;
-        // For its clients a kill: connections end with answers under way, and nothing is told.
+        // For clients this looks like a killed broker: connections end, and answers are lost.
         proxy.set(Fault::Down);
         cluster.stop_broker().await;
         cluster.start_broker().await;
@@ -187,7 +187,7 @@ async fn a_broker_that_is_killed_and_comes_back_gets_its_consumers_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_comes_back_at_another_address_is_found() {
+async fn a_broker_that_restarts_with_another_address_is_found() {
     let mut cluster = Cluster::start().await;
     cluster.topic("moved", 4).await;
     let invariants = Invariants::default();
@@ -207,7 +207,7 @@ async fn a_broker_that_comes_back_at_another_address_is_found() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_name_servers_everything_known_goes_on() {
+async fn without_name_servers_known_topics_can_be_used() {
     let mut cluster = Cluster::start().await;
     cluster.topic("names", 2).await;
     let invariants = Invariants::default();
@@ -222,7 +222,7 @@ async fn without_name_servers_everything_known_goes_on() {
     flows(&invariants).await;
     cluster.stop_name_server().await;
     flows(&invariants).await;
-    // A new member needs a route; it comes with the name server, and with the broker's registration at that.
+    // A new consumer needs a route. There is none until the name server is back and the broker has registered.
     let waiting = cluster.client().await;
     assert!(waiting.route("names").await.is_err());
     cluster.start_name_server().await;
@@ -237,7 +237,7 @@ async fn without_name_servers_everything_known_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_server_that_swallows_everything_is_left_for_the_next() {
+async fn a_silent_name_server_is_replaced_by_the_next() {
     let cluster = Cluster::start().await;
     cluster.topic("hole", 1).await;
     let target = cluster.name_server_addr().parse().unwrap();
@@ -260,7 +260,7 @@ async fn a_name_server_that_swallows_everything_is_left_for_the_next() {
         })
         .await;
     }
-    // One alone, whose connection died without a word.
+    // The only name server, whose connection is dead but not closed.
     let alone = Client::builder()
         .name_servers(second.addr().to_string())
         .request_timeout(Duration::from_millis(500))
@@ -277,7 +277,7 @@ async fn a_name_server_that_swallows_everything_is_left_for_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn twenty_consumers_that_come_and_go_share_every_queue() {
+async fn twenty_consumers_that_start_and_stop_share_every_queue() {
     let cluster = Cluster::start().await;
     cluster.topic("churn", 16).await;
     let invariants = Invariants::default();
@@ -292,7 +292,7 @@ async fn twenty_consumers_that_come_and_go_share_every_queue() {
         let client = cluster.client().await;
         consumers.push(consumer(&client, "churn", &invariants).await);
         clients.push(client);
-        // Every third one leaves again: half of these in order, half dropped.
+        // Every third consumer leaves again: half of them by a shutdown, half by being dropped.
         if n % 3 == 2 {
             let leaving = consumers.remove(0);
             if n % 2 == 0 {
@@ -313,7 +313,7 @@ async fn twenty_consumers_that_come_and_go_share_every_queue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ordered_handlers_never_run_side_by_side_while_queues_change_hands() {
+async fn ordered_handlers_never_run_concurrently_while_queues_change_their_owner() {
     let cluster = Cluster::start().await;
     cluster.topic("orderly", 6).await;
     let invariants = Invariants::default();

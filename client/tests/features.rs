@@ -1,4 +1,4 @@
-//! What applications rely on, one test a feature, against a real broker.
+//! One test for each feature, with a real broker.
 
 mod support;
 
@@ -17,7 +17,7 @@ use support::applications::{reading, writing};
 use support::{Cluster, Seen, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_broker_asks_the_checker_about_transactions_left_open() {
+async fn the_checker_decides_about_open_transactions() {
     let settings = [
         ("transactionTimeOut", "100"),
         ("transactionCheckInterval", "100"),
@@ -68,7 +68,7 @@ async fn the_broker_asks_the_checker_about_transactions_left_open() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_gets_its_reply_or_ends_in_time() {
+async fn a_request_gets_its_reply_or_times_out() {
     let cluster = Cluster::start().await;
     cluster.topic("questions", 1).await;
     let client = cluster.client().await;
@@ -104,7 +104,7 @@ async fn a_request_gets_its_reply_or_ends_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hooks_see_and_forbid_and_traces_tell_of_everything() {
+async fn hooks_can_refuse_messages_and_traces_contain_all_messages() {
     #[derive(Default, Clone)]
     struct Log(Arc<Mutex<Vec<String>>>);
     impl SendHook for Log {
@@ -155,7 +155,7 @@ async fn hooks_see_and_forbid_and_traces_tell_of_everything() {
     );
     eventually("it is consumed", async || log.0.lock().len() == 2).await;
     assert_eq!(*log.0.lock(), ["sent hooked true", "consumed 1 Done"]);
-    // The end of the client sends what was written down.
+    // The shutdown sends the recorded traces.
     client.shutdown().await;
     let reader = cluster.client().await;
     let found: Arc<Mutex<Vec<Vec<String>>>> = Arc::default();
@@ -231,7 +231,7 @@ async fn every_compression_is_read_by_every_consumer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_handler_that_takes_too_long_is_stopped_and_its_message_comes_again() {
+async fn a_handler_is_stopped_at_its_time_limit_and_its_message_is_delivered_again() {
     let cluster = Cluster::start().await;
     cluster.topic("slow", 1).await;
     let client = cluster.client().await;
@@ -296,7 +296,7 @@ async fn batches_of_a_handler_end_one_by_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_begins_where_it_is_told() {
+async fn a_group_begins_at_the_configured_position() {
     let cluster = Cluster::start().await;
     cluster.topic("begin", 1).await;
     let client = cluster.client().await;
@@ -321,7 +321,7 @@ async fn a_group_begins_where_it_is_told() {
         .unwrap();
     eventually("the new one comes", async || seen.count("new") == 1).await;
     consumer.shutdown().await;
-    // A young queue is read from its first message on by every group (the broker says so); that group goes on where it was.
+    // Brokers make every new group read a young queue from its first message on. This group has an offset, so it continues there.
     let again = Seen::default();
     let consumer = reading(&client, "begin-consumer", "begin")
         .run(writing(&again))
@@ -334,7 +334,7 @@ async fn a_group_begins_where_it_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_suspended_consumer_rests_and_goes_on() {
+async fn a_suspended_consumer_pauses_and_continues() {
     let cluster = Cluster::start().await;
     cluster.topic("rest", 1).await;
     let client = cluster.client().await;
@@ -365,7 +365,7 @@ async fn a_suspended_consumer_rests_and_goes_on() {
             .map(|(_, state)| state.last_pull_timestamp)
             .next()
     };
-    // The pull under way ends within 200 ms; then the time of the last one stays.
+    // The running pull ends within 200 ms. After that, the time of the last pull does not change.
     let last = Mutex::new((None, 0));
     eventually("no more pulls", async || {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -435,7 +435,7 @@ async fn tools_see_the_state_and_run_the_handler() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sends_wait_for_their_turn_instead_of_piling_up() {
+async fn sends_above_the_limit_wait_for_a_permit() {
     let cluster = Cluster::start().await;
     cluster.topic("turns", 1).await;
     let client = cluster.client().await;
@@ -458,7 +458,7 @@ async fn sends_wait_for_their_turn_instead_of_piling_up() {
     for send in sends {
         send.await.unwrap().unwrap();
     }
-    // Shut down with sends under way: each ends, stored or refused.
+    // During a shutdown each running send ends: its message is stored or refused.
     let last = (0..20).map(|n| {
         let producer = producer.clone();
         tokio::spawn(async move { producer.send(Message::new("turns", format!("{n}"))).await })
@@ -472,7 +472,7 @@ async fn sends_wait_for_their_turn_instead_of_piling_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn full_queues_hold_pulls_back_and_nothing_sticks() {
+async fn pulls_pause_for_full_queues_and_continue_afterwards() {
     let cluster = Cluster::start().await;
     cluster.topic("full", 2).await;
     let client = cluster.client().await;
@@ -498,7 +498,7 @@ async fn full_queues_hold_pulls_back_and_nothing_sticks() {
         })
         .await
         .unwrap();
-    // A pull of four may come while four are held, so eight a queue at most.
+    // A pull may add four messages to a queue that already has four, so there are at most eight per queue.
     eventually("queues are full", async || consumer.unfinished() >= 10).await;
     assert!(consumer.unfinished() <= 16, "{}", consumer.unfinished());
     gate.add_permits(60);
@@ -507,7 +507,7 @@ async fn full_queues_hold_pulls_back_and_nothing_sticks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_fails_is_passed_over() {
+async fn a_failing_broker_is_avoided() {
     let mut cluster = Cluster::start().await;
     cluster.start_second_broker().await;
     let client = cluster.client().await;
@@ -534,7 +534,7 @@ async fn a_broker_that_fails_is_passed_over() {
     }
 }
 
-/// Everything can be held across an await on any thread.
+/// All types can be used across an await on any thread.
 #[test]
 fn handles_and_futures_are_send() {
     fn send_sync<T: Send + Sync>() {}

@@ -1,4 +1,4 @@
-//! WASM filters through real filter servers: uploads, fail-over, and consumers that have none.
+//! WebAssembly filters with real filter servers: uploads, failover, and consumers without a filter server.
 
 mod support;
 
@@ -45,7 +45,7 @@ fn even(upto: usize) -> BTreeSet<usize> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filter_is_uploaded_before_the_first_pull_and_to_servers_that_come_later() {
+async fn a_filter_is_uploaded_before_the_first_pull_and_to_new_servers() {
     let cluster = Cluster::start().await;
     cluster.topic("even", 2).await;
     let first = cluster.filter_server().await;
@@ -58,7 +58,7 @@ async fn a_filter_is_uploaded_before_the_first_pull_and_to_servers_that_come_lat
     let own = figures.filters.iter().find(|one| one.topic == "even");
     let own = own.expect("it was uploaded");
     assert_eq!(own.consumer_group, "filter-consumer");
-    // A second one joins, the first one goes: nothing is lost, nothing passes that should not.
+    // A second filter server starts and the first one stops. No message is lost, and only matching messages pass.
     let second = cluster.filter_server().await;
     eventually("both are in the route", async || {
         let route = client.route("even").await.unwrap();
@@ -80,7 +80,7 @@ async fn a_filter_is_uploaded_before_the_first_pull_and_to_servers_that_come_lat
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_filter_server_nothing_moves_and_nothing_is_lost() {
+async fn without_a_filter_server_messages_remain_in_the_queue() {
     let cluster = Cluster::start().await;
     cluster.topic("none", 1).await;
     let client = cluster.client().await;
@@ -137,7 +137,7 @@ async fn a_filter_can_be_a_file_and_a_missing_file_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filter_server_that_forgot_gets_the_filter_again_at_once() {
+async fn a_restarted_filter_server_gets_the_filter_again_at_once() {
     let cluster = Cluster::start().await;
     cluster.topic("again", 1).await;
     let server = cluster.filter_server().await;
@@ -147,7 +147,7 @@ async fn a_filter_server_that_forgot_gets_the_filter_again_at_once() {
     let consumer = consume(&client, "again", Filter::wasm(EVEN), &seen).await;
     send(&client, "again", 1..5).await;
     eventually("it filters", async || lengths(&seen) == even(5)).await;
-    // The same address, an empty memory: `upload first` is its answer to pulls.
+    // It has the same address, but no filter, so it answers pulls with `upload first`.
     server.stop(Duration::ZERO).await;
     let server = cluster.filter_server_at(port).await;
     send(&client, "again", 5..9).await;
@@ -157,7 +157,7 @@ async fn a_filter_server_that_forgot_gets_the_filter_again_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_subscribes_with_a_module_that_is_refused_learns_why() {
+async fn subscribing_with_an_invalid_module_returns_the_reason() {
     let cluster = Cluster::start().await;
     cluster.topic("broken", 1).await;
     let server = cluster.filter_server().await;
@@ -173,7 +173,7 @@ async fn who_subscribes_with_a_module_that_is_refused_learns_why() {
     let builder = client.pull_consumer("filter-consumer");
     let started = builder.subscribe("broken", broken()).start().await;
     is_refusal(started.unwrap_err());
-    // The group is free for a better one; a refused change leaves its filter in use.
+    // The group can subscribe with a valid filter. A refused change of the filter has no effect.
     let seen = Seen::default();
     let consumer = consume(&client, "broken", Filter::wasm(EVEN), &seen).await;
     let changed = consumer.subscribe("broken", broken()).await;

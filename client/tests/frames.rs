@@ -1,5 +1,5 @@
-//! What goes over the wire, byte for byte, beside what the stock Java client sends for the same calls.
-//! The order of header fields in a map means nothing and differs between its runs; ids and times differ of course.
+//! Compares each request byte by byte with that of the stock Java client for the same call. The order of header fields, ids and times
+//! may differ, as they do between runs of the Java client.
 
 mod support;
 
@@ -16,7 +16,7 @@ use support::applications::reading;
 use support::eventually;
 use support::fake::Fake;
 
-/// A frame of the stock client: the bytes and what they say.
+/// A frame of the stock client: its bytes, and the decoded request.
 fn golden(name: &str) -> (Bytes, Command) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../tests/golden/frames")
@@ -26,7 +26,7 @@ fn golden(name: &str) -> (Bytes, Command) {
     (bytes, command)
 }
 
-/// Our request as the stock client's: its number, its language, its order of fields, its values of the fields named.
+/// Adapts our request to the stock client's: request number, language, order of fields, and the values of the given fields.
 fn adapted(ours: &Command, stock: &Command, differing: &[&str]) -> Command {
     let mut command = ours.clone();
     command.opaque = stock.opaque;
@@ -58,7 +58,8 @@ fn assert_same(ours: &Command, frame: &str, differing: &[&str]) {
     assert_eq!(own.to_frame(), without_encoding(&bytes), "{frame}");
 }
 
-/// The frame without the member that names the encoding, which the length words name already and ours leave out.
+/// Removes the JSON member for the header encoding. The stock client sends it, although the frame's length field has the same
+/// information.
 fn without_encoding(frame: &Bytes) -> Vec<u8> {
     let member = br#""serializeTypeCurrentRPC":"JSON","#;
     let Some(at) = frame.windows(member.len()).position(|part| part == member) else {
@@ -73,12 +74,12 @@ fn without_encoding(frame: &Bytes) -> Vec<u8> {
     rest
 }
 
-/// A JSON body without what differs from run to run.
+/// A JSON body without the values that differ between runs.
 fn comparable(body: &[u8], client_id: &str) -> String {
     let text = String::from_utf8(body.to_vec()).unwrap();
     let mut text = text
         .replace(client_id, "ID")
-        // Ours has no producer of its own that is always there.
+        // The stock client always has an internal producer; ours has none.
         .replace(r#"{"groupName":"CLIENT_INNER_PRODUCER"}"#, "");
     while let Some(at) = text.find(r#""subVersion":1"#) {
         let digits = at + r#""subVersion":"#.len();
@@ -98,7 +99,7 @@ fn assert_same_body(ours: &Command, client_id: &str, frame: &str, stock_id: &str
     assert!(ours.ext.is_empty(), "{:?}", ours.ext);
 }
 
-/// A consumer whose messages pass a filter server.
+/// A consumer with a WebAssembly filter.
 async fn filtered(client: &Client, filter: Filter) -> PushConsumer {
     reading(client, "CGfilter", "FilterF")
         .subscribe("FilterF", filter)
@@ -206,13 +207,13 @@ async fn the_same_with_json_headers() {
     let sent = fake
         .first("a send", request::SEND_MESSAGE_V2, |_| true)
         .await;
-    // The broker of that recording has another name.
+    // The broker has another name in that recording.
     assert_same(&sent, frame, &["g", "i", "n"]);
     producer.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn broadcast_and_polled_consumers_introduce_themselves_alike() {
+async fn broadcast_and_polled_consumers_send_the_recorded_heartbeats() {
     let fake = Fake::start("broker-a").await;
     let client = fake.client().await;
     let dir = tempfile::tempdir().unwrap();
@@ -300,7 +301,7 @@ async fn messages_with_and_without_properties() {
             .nth(before)
             .unwrap();
         assert_same(&sent, frame, &["g", "i"]);
-        // Properties come in any order; the unique key is another, of the same form.
+        // Properties may have another order, and the unique key another value.
         let pairs = |command: &Command| {
             let text = command.ext.get("i").unwrap().to_owned();
             let mut pairs: Vec<(String, String)> = Properties::new(&text)
@@ -362,7 +363,7 @@ async fn a_trace_has_the_fields_of_the_stock_client() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn locks_are_asked_for_and_given_back() {
+async fn queues_are_locked_and_unlocked() {
     let fake = Fake::start("broker-a").await;
     let client = fake.client().await;
     let id = client.client_id().to_owned();
@@ -419,7 +420,7 @@ async fn filters_are_uploaded_with_every_heartbeat() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filter_that_is_still_compiled_is_uploaded_again_until_it_is_taken() {
+async fn a_filter_is_uploaded_again_until_the_server_has_compiled_it() {
     let fake = Fake::start("broker-f").await;
     fake.refuse_uploads(6);
     let client = fake.client().await;
@@ -430,7 +431,7 @@ async fn a_filter_that_is_still_compiled_is_uploaded_again_until_it_is_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_filter_server_the_consumer_waits_and_does_not_spin() {
+async fn without_a_filter_server_the_consumer_waits_between_attempts() {
     let fake = Fake::start("broker-f").await;
     fake.filters(false);
     let client = fake.client().await;

@@ -1,4 +1,4 @@
-//! How handlers end, and what follows: hooks, deliveries again, dead letters.
+//! The results of handlers and their consequences: hooks, redeliveries, dead letters.
 
 mod support;
 
@@ -19,7 +19,7 @@ fn text(message: &Delivery) -> String {
     String::from_utf8(message.body().to_vec()).unwrap()
 }
 
-/// How many dead letters a group has.
+/// Number of a group's dead letters.
 async fn dead_letters(client: &Client, group: &str) -> i64 {
     let stats = client.admin().topic_stats(&format!("%DLQ%{group}")).await;
     stats.map_or(0, |stats| {
@@ -31,7 +31,7 @@ async fn dead_letters(client: &Client, group: &str) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ordered_message_that_failed_often_enough_becomes_a_dead_letter() {
+async fn an_ordered_message_becomes_a_dead_letter_after_too_many_failures() {
     let cluster = Cluster::start().await;
     cluster.topic("stuck", 1).await;
     let client = cluster.client().await;
@@ -77,7 +77,7 @@ async fn an_ordered_message_that_failed_often_enough_becomes_a_dead_letter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_that_failed_often_enough_becomes_a_dead_letter() {
+async fn a_message_becomes_a_dead_letter_after_too_many_failures() {
     let settings = [(
         "messageDelayLevel",
         "1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s",
@@ -107,7 +107,7 @@ async fn a_message_that_failed_often_enough_becomes_a_dead_letter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_suspended_queue_rests_as_long_as_its_handler_says() {
+async fn a_queue_pauses_for_the_time_that_its_handler_returns() {
     let cluster = Cluster::start().await;
     cluster.topic("rests", 1).await;
     let client = cluster.client().await;
@@ -115,7 +115,7 @@ async fn a_suspended_queue_rests_as_long_as_its_handler_says() {
     producer.send(Message::new("rests", "x")).await.unwrap();
     let times: Arc<Mutex<Vec<std::time::Instant>>> = Arc::default();
     let log = times.clone();
-    // Its own rest would be an hour.
+    // The default pause is an hour in this test.
     let consumer =
         reading(&client, "rests-consumer", "rests").suspend_for(Duration::from_secs(3600));
     let consumer = consumer
@@ -137,7 +137,7 @@ async fn a_suspended_queue_rests_as_long_as_its_handler_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hooks_are_told_how_handlers_ended_in_the_order_they_were_added() {
+async fn hooks_get_the_results_of_handlers_in_the_order_of_their_registration() {
     #[derive(Clone, Default)]
     struct Log(Arc<Mutex<Vec<String>>>);
     struct Named(&'static str, Log);
@@ -187,7 +187,7 @@ async fn hooks_are_told_how_handlers_ended_in_the_order_they_were_added() {
         })
         .collect();
     assert_eq!(*log.0.lock(), expected);
-    // Those that did not work went back to the broker.
+    // Failed messages were sent back to the broker.
     eventually("three came back", async || {
         fake.requests(request::CONSUMER_SEND_MSG_BACK).len() == 3
     })
@@ -196,7 +196,7 @@ async fn hooks_are_told_how_handlers_ended_in_the_order_they_were_added() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hooks_are_told_how_transactions_ended() {
+async fn hooks_get_the_results_of_transactions() {
     #[derive(Clone, Default)]
     struct Log(Arc<Mutex<Vec<(String, TransactionState, bool)>>>);
     impl SendHook for Log {
@@ -245,7 +245,7 @@ async fn hooks_are_told_how_transactions_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_more_handlers_run_at_a_time_than_allowed() {
+async fn the_number_of_concurrent_handlers_is_limited() {
     let cluster = Cluster::start().await;
     cluster.topic("crowd", 4).await;
     let client = cluster.client().await;
@@ -276,7 +276,7 @@ async fn no_more_handlers_run_at_a_time_than_allowed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delivery_tells_all_there_is_to_know() {
+async fn a_delivery_has_all_data_of_its_message() {
     let cluster = Cluster::start().await;
     cluster.topic("told", 1).await;
     let client = cluster.client().await;
@@ -325,7 +325,7 @@ async fn a_delivery_tells_all_there_is_to_know() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_that_would_become_too_large_is_left_out() {
+async fn a_message_whose_body_would_become_too_large_is_skipped() {
     let cluster = Cluster::start().await;
     cluster.topic("bombs", 1).await;
     let client = cluster.client_builder().max_plain_body(50_000);
@@ -343,7 +343,7 @@ async fn a_body_that_would_become_too_large_is_left_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn handlers_that_wait_for_nothing_share_a_task() {
+async fn handlers_that_never_wait_share_a_task() {
     let fake = Fake::start("broker-a").await;
     let client = fake.client().await;
     let tasks: Arc<Mutex<Vec<tokio::task::Id>>> = Arc::default();
@@ -353,7 +353,7 @@ async fn handlers_that_wait_for_nothing_share_a_task() {
         async move { log.lock().push(tokio::task::id()) }
     });
     let consumer = consumer.await.unwrap();
-    // Not all do: one that was interrupted is taken for slow.
+    // Not all of them do: a handler that the system has interrupted seems slow, and gets its own task.
     eventually("some share one", async || {
         tasks.lock().clear();
         fake.deliver("topic", &["x"; 10]).await;
@@ -367,7 +367,7 @@ async fn handlers_that_wait_for_nothing_share_a_task() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn handlers_that_hold_their_thread_up_run_on_several() {
+async fn blocking_handlers_run_on_several_threads() {
     let fake = Fake::start("broker-a").await;
     let client = fake.client().await;
     let (running, most, ended) = (

@@ -1,5 +1,4 @@
-//! Options whose effect only the server sees: how often something is done, how long an answer is awaited, and with which
-//! certificates the two sides meet.
+//! Options whose effect only a server sees: intervals, time limits of requests, and certificates.
 
 mod support;
 
@@ -19,14 +18,14 @@ const LONG: Duration = Duration::from_secs(3600);
 const SHORT: Duration = Duration::from_millis(20);
 const TOPIC: &str = "topic";
 
-/// The pulls of queue 0 so far.
+/// Number of pulls of queue 0 so far.
 fn pulls(fake: &Fake) -> usize {
     let all = fake.requests(request::PULL_MESSAGE).into_iter();
     all.filter(|pull| pull.ext.get("topic") == Some(TOPIC) && pull.ext.get("queueId") == Some("0"))
         .count()
 }
 
-/// Waits until ten requests of that code have come: with the period that is the default, minutes would pass.
+/// Waits for ten requests with this code. With the default interval this would take minutes.
 async fn ten(fake: &Fake, code: i32) {
     eventually("it is done again and again", async || {
         fake.requests(code).len() >= 10
@@ -51,7 +50,7 @@ async fn after_messages_the_next_pull_waits_for_the_pause() {
         if pause == SHORT {
             eventually("it is pulled again", async || pulls(&fake) == 2).await;
         } else {
-            // As many requests as would bring the next pull, were it not paused.
+            // Without the pause, the next pull would arrive during these requests.
             for _ in 0..30 {
                 client.route(TOPIC).await.unwrap();
             }
@@ -62,7 +61,7 @@ async fn after_messages_the_next_pull_waits_for_the_pause() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queues_are_shared_out_as_often_as_is_set_without_any_notice() {
+async fn queues_are_assigned_again_at_the_configured_interval() {
     let fake = Fake::start("broker-a").await;
     let client = fake.client_of(fake.client_builder()).await;
     let consumer = reading(&client, "balancing", TOPIC)
@@ -71,7 +70,7 @@ async fn queues_are_shared_out_as_often_as_is_set_without_any_notice() {
         .await
         .unwrap();
     ten(&fake, request::GET_CONSUMER_LIST_BY_GROUP).await;
-    // What a round finds counts: another member takes half of the queues.
+    // Another member joins. The next assignment leaves half of the queues to it.
     let own = client.client_id().to_owned();
     let most = || consumer.assignment().len();
     eventually("all are here", async || most() == 5).await;
@@ -81,7 +80,7 @@ async fn queues_are_shared_out_as_often_as_is_set_without_any_notice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_hear_of_a_client_as_often_as_is_set() {
+async fn heartbeats_are_sent_at_the_configured_interval() {
     let fake = Fake::start("broker-a").await;
     let client = fake.client_of(fake.client_builder().heartbeat(SHORT)).await;
     let producer = client.producer("beating").build().await.unwrap();
@@ -90,7 +89,7 @@ async fn brokers_hear_of_a_client_as_often_as_is_set() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn routes_are_asked_for_as_often_as_is_set() {
+async fn routes_are_fetched_at_the_configured_interval() {
     let fake = Fake::start("broker-a").await;
     let builder = fake.client_builder().route_refresh(SHORT);
     let client = fake.client_of(builder).await;
@@ -100,7 +99,7 @@ async fn routes_are_asked_for_as_often_as_is_set() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_is_awaited_for_the_time_set() {
+async fn requests_time_out_after_the_configured_time() {
     let fake = Fake::start("broker-a").await;
     fake.script(request::GET_ROUTEINFO_BY_TOPIC, |_| Reply::Wait);
     let builder = fake.client_builder();
@@ -108,7 +107,7 @@ async fn an_answer_is_awaited_for_the_time_set() {
     let builder = builder.request_timeout(time);
     let error = fake.client_of(builder).await.route(TOPIC).await;
     let error = error.unwrap_err();
-    // What connecting took is taken off.
+    // The time limit includes connecting.
     let awaited = match &error {
         Error::NameServers {
             source: CallError::Timeout { timeout, .. },
@@ -119,7 +118,7 @@ async fn an_answer_is_awaited_for_the_time_set() {
     assert!(awaited <= time, "{error}");
 }
 
-/// Signs keys of servers and clients; all are PEM files in a folder.
+/// A private certificate authority. All keys and certificates are PEM files in a folder.
 struct Authority {
     folder: tempfile::TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -153,7 +152,7 @@ impl Authority {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_sides_show_certificates_of_an_authority_of_ones_own() {
+async fn client_and_server_use_certificates_of_a_private_authority() {
     let (own, other) = (Authority::new(), Authority::new());
     let [key_path, cert_path] = own.sign("server");
     let tls = ServerTls {

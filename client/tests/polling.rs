@@ -12,7 +12,7 @@ use support::{Cluster, eventually};
 
 const WAIT: Duration = Duration::from_secs(20);
 
-/// A topic of so many queues with so many messages in each.
+/// Creates a topic with this many queues, and this many messages in each.
 async fn filled(cluster: &Cluster, client: &Client, topic: &str, queues: i32, messages: i64) {
     cluster.topic(topic, queues).await;
     let producer = producer(client, "polling-producer").await;
@@ -72,7 +72,7 @@ async fn a_polled_consumer_commits_and_seeks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_commits_only_what_was_acknowledged() {
+async fn a_stream_commits_only_acknowledged_messages() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     filled(&cluster, &client, "stream", 1, 5).await;
@@ -100,7 +100,7 @@ async fn a_stream_commits_only_what_was_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_poll_finishes_the_one_before_and_the_shutdown_the_last() {
+async fn each_poll_finishes_the_previous_messages_and_a_shutdown_the_last_ones() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     filled(&cluster, &client, "auto", 1, 10).await;
@@ -125,7 +125,7 @@ async fn each_poll_finishes_the_one_before_and_the_shutdown_the_last() {
     assert_eq!(stored.unwrap(), Some(6));
     let consumer = start().await;
     assert_eq!(offsets(&consumer.poll(WAIT).await.unwrap()), [6, 7, 8]);
-    // Dropped it ends in the same way, but what was not finished by a poll comes again.
+    // Dropping a consumer does not commit the messages of the last poll, so they are delivered again.
     drop(consumer);
     eventually("it has left", async || {
         let broker = cluster.broker_addr();
@@ -139,7 +139,7 @@ async fn each_poll_finishes_the_one_before_and_the_shutdown_the_last() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queues_can_be_assigned_anew_and_looked_up() {
+async fn queues_can_be_assigned_again_and_listed() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     filled(&cluster, &client, "given", 3, 4).await;
@@ -160,7 +160,7 @@ async fn queues_can_be_assigned_anew_and_looked_up() {
         consumer.assignment() == [queue(1), queue(2)]
     })
     .await;
-    // Of several messages of one millisecond any may be found.
+    // If several messages have the same millisecond, the search may return any of them.
     let before = polled[0].stored_ms() - 1;
     let first = consumer.offset_for_time(&queue(0), before).await;
     assert_eq!(first.unwrap(), 0);
@@ -201,9 +201,9 @@ async fn topics_can_be_subscribed_to_while_running() {
     consumer.shutdown().await;
 }
 
-/// A seek commits the new offset, then goes on there: what changes in between must not keep it waiting.
+/// A seek commits the new offset, and then continues there. It must also end if the queue is released in between.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_seek_ends_although_its_queue_is_taken_away_meanwhile() {
+async fn a_seek_ends_even_if_its_queue_is_released_meanwhile() {
     let fake = Fake::start("broker-a").await;
     let client = fake.client().await;
     let queue = MessageQueue::new("sought", "broker-a", 0);
@@ -233,7 +233,7 @@ async fn a_seek_ends_although_its_queue_is_taken_away_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_seek_in_a_queue_that_is_gone_meanwhile_says_so() {
+async fn a_seek_returns_an_error_if_its_queue_was_released() {
     let fake = Fake::start("broker-a").await;
     let client = fake.client().await;
     let queue = MessageQueue::new("sought", "broker-a", 0);
@@ -256,7 +256,7 @@ async fn a_seek_in_a_queue_that_is_gone_meanwhile_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn seeks_end_while_queues_are_shared_out_all_the_time() {
+async fn seeks_end_during_continuous_rebalancing() {
     let fake = Fake::start("broker-a").await;
     let client = fake.client().await;
     let queue = MessageQueue::new("sought", "broker-a", 0);
@@ -281,8 +281,7 @@ async fn seeks_end_while_queues_are_shared_out_all_the_time() {
     consumer.shutdown().await;
 }
 
-/// A broker that says of every message that it is on disk knows no young queues, which all groups read from the first
-/// message on.
+/// Every new group reads a young queue from its first message on. With `accessMessageInMemoryMaxRatio=0` no queue counts as young.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_group_begins_at_the_end() {
     let cluster = Cluster::start_with(&[("accessMessageInMemoryMaxRatio", "0")]).await;

@@ -1,4 +1,4 @@
-//! What each setting of a producer does, seen from the server that gets its requests.
+//! The effect of each producer setting, as a server sees it.
 
 mod support;
 
@@ -25,7 +25,7 @@ fn message(body: &str) -> Message {
     Message::new("topic", body.to_owned())
 }
 
-/// A field of a send, by the letter it has on the wire.
+/// A header field of a send request. The names are single letters.
 fn field<'a>(send: &'a Command, letter: &str) -> &'a str {
     send.ext.get(letter).unwrap()
 }
@@ -39,7 +39,7 @@ fn sends(fake: &Fake) -> Vec<Command> {
     fake.requests(request::SEND_MESSAGE_V2)
 }
 
-/// Sends one message and gives what came of it and how many attempts the server saw.
+/// Sends one message. Returns the result, and the number of attempts that the server saw.
 async fn attempts(
     fake: &Fake,
     builder: ProducerBuilder,
@@ -55,7 +55,7 @@ async fn attempts(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_attempt_that_takes_too_long_is_followed_by_another() {
+async fn a_send_that_times_out_is_attempted_again() {
     let (fake, client) = start().await;
     let mut first = true;
     fake.script(request::SEND_MESSAGE_V2, move |_| {
@@ -75,7 +75,7 @@ async fn an_attempt_that_takes_too_long_is_followed_by_another() {
         .map(|send| property(send, "UNIQ_KEY"))
         .collect();
     assert_eq!(keys.len(), 1, "the same message: {keys:?}");
-    // Without it one attempt may take all the time there is.
+    // Without this setting one attempt may take all the time.
     fake.script(request::SEND_MESSAGE_V2, |_| Reply::Wait);
     let short = client.producer("short").timeout(Duration::from_millis(100));
     let (sent, count) = attempts(&fake, short).await;
@@ -89,7 +89,7 @@ async fn an_attempt_that_takes_too_long_is_followed_by_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unconfirmed_message_is_sent_again_only_if_that_is_wanted() {
+async fn an_unconfirmed_message_is_sent_again_only_if_configured() {
     let (fake, client) = start().await;
     let unconfirmed = [
         (response::FLUSH_DISK_TIMEOUT, SendStatus::FlushTimeout),
@@ -116,7 +116,7 @@ async fn an_unconfirmed_message_is_sent_again_only_if_that_is_wanted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_message_is_tried_again_so_often_and_after_the_codes_that_are_set() {
+async fn a_refused_message_is_sent_again_according_to_the_settings() {
     let (fake, client) = start().await;
     let producer = || client.producer("again").timeout(LONG);
     for (code, again) in [
@@ -141,7 +141,7 @@ async fn a_refused_message_is_tried_again_so_often_and_after_the_codes_that_are_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_one_broker_refuses_another_one_stores() {
+async fn a_message_refused_by_one_broker_is_sent_to_another() {
     let (fake, client) = start().await;
     let other = Fake::start("broker-b").await;
     fake.beside(&other);
@@ -157,14 +157,37 @@ async fn what_one_broker_refuses_another_one_stores() {
         assert_eq!(receipt.queue.broker_name, "broker-b");
     }
     assert!(!sends(&fake).is_empty(), "both were tried");
-    // A message that must go to a queue goes nowhere else.
+    // A message for a certain queue is not sent to another broker.
     let error = producer.send_to(&queues[0], message("x")).await;
     let error = error.unwrap_err();
     assert_eq!(error.code(), Some(response::SERVICE_NOT_AVAILABLE));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_more_sends_are_under_way_than_allowed() {
+async fn a_send_waits_until_the_new_master_takes_it() {
+    let (fake, client) = start().await;
+    let producer = client.producer("patient").retries(0).timeout(LONG);
+    let producer = producer.build().await.unwrap();
+    let queues = producer.queues("topic").await.unwrap();
+    for remark in [
+        "This broker is a slave (brokerRole): its master takes the messages",
+        "the broker at b:1 becomes master in the place of this one",
+    ] {
+        let mut refusals = 0;
+        fake.script(request::SEND_MESSAGE_V2, move |_| {
+            refusals += 1;
+            match refusals {
+                ..5 => Reply::Refusal(response::SERVICE_NOT_AVAILABLE, remark),
+                _ => Reply::Usual,
+            }
+        });
+        // A message for a certain queue waits too, since nothing was stored.
+        producer.send_to(&queues[0], message("x")).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_number_of_concurrent_sends_is_limited() {
     let (fake, client) = start().await;
     fake.script(request::SEND_MESSAGE_V2, |_| Reply::Wait);
     let producer = client.producer("bounded").max_in_flight(3).timeout(LONG);
@@ -185,7 +208,7 @@ async fn no_more_sends_are_under_way_than_allowed() {
     for task in tasks {
         task.await.unwrap().unwrap();
     }
-    // Who waits in vain is told what for.
+    // The error names the limit for which the send has waited.
     let full = client.producer("full").max_in_flight(1);
     let full = full.timeout(Duration::from_millis(200)).build().await;
     let full = full.unwrap();
@@ -205,7 +228,7 @@ async fn no_more_sends_are_under_way_than_allowed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_given_together_go_as_one_at_size_number_or_time() {
+async fn a_batch_is_sent_at_its_maximum_size_number_or_time() {
     let (fake, client) = start().await;
     let batches = || fake.requests(request::SEND_BATCH_MESSAGE).len();
     let many = |producer: minimq_client::Producer, count: usize| async move {
@@ -231,7 +254,7 @@ async fn messages_given_together_go_as_one_at_size_number_or_time() {
     };
     many(with("number", by_number).await, 15).await;
     assert_eq!(batches(), 3);
-    // 174 bytes each with their properties: five in a batch.
+    // With properties each message has 174 bytes, so five fit into a batch.
     let by_size = Batching {
         max_bytes: 1000,
         ..never
@@ -239,7 +262,7 @@ async fn messages_given_together_go_as_one_at_size_number_or_time() {
     let producer = with("size", by_size).await;
     let waiting = tokio::spawn(many(producer.clone(), 20));
     eventually("full ones go", async || batches() >= 3 + 3).await;
-    // What is left waits for its time, or for the end: a shutdown sends it.
+    // The remaining messages are sent when they are due, or by the shutdown.
     producer.shutdown().await;
     waiting.await.unwrap();
     let by_time = Batching {
@@ -249,14 +272,14 @@ async fn messages_given_together_go_as_one_at_size_number_or_time() {
     let before = batches();
     many(with("time", by_time).await, 3).await;
     assert_eq!(batches(), before + 1);
-    // One alone goes as it is.
+    // A single message is not sent as a batch.
     assert!(sends(&fake).is_empty());
     many(with("alone", by_time).await, 1).await;
     assert_eq!((batches(), sends(&fake).len()), (before + 1, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shutdown_sends_what_waits_for_its_batch() {
+async fn a_shutdown_sends_open_batches() {
     let (fake, client) = start().await;
     let batching = Batching {
         linger: LONG,
@@ -284,7 +307,7 @@ async fn a_shutdown_sends_what_waits_for_its_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shutdown_waits_for_the_sends_under_way() {
+async fn a_shutdown_waits_for_running_sends() {
     let (fake, client) = start().await;
     fake.script(request::SEND_MESSAGE_V2, |_| Reply::Wait);
     let producer = client.producer("last").timeout(LONG).build().await.unwrap();
@@ -313,7 +336,7 @@ async fn a_shutdown_waits_for_the_sends_under_way() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_does_not_exist_gets_the_queues_that_are_set() {
+async fn a_new_topic_gets_the_configured_number_of_queues() {
     let (fake, client) = start().await;
     fake.script(request::GET_ROUTEINFO_BY_TOPIC, |command| {
         match command.ext.get("topic") {
@@ -326,7 +349,7 @@ async fn a_topic_that_does_not_exist_gets_the_queues_that_are_set() {
     producer.send(message("x")).await.unwrap();
     assert_eq!(producer.queues("topic").await.unwrap().len(), 2);
     assert_eq!(field(&sends(&fake)[0], "d"), "2");
-    // Where no broker makes topics, it is an error that says so.
+    // If no broker creates topics, the error says so.
     fake.script(request::GET_ROUTEINFO_BY_TOPIC, |_| {
         Reply::Refusal(response::TOPIC_NOT_EXIST, "no such topic")
     });
@@ -339,7 +362,7 @@ async fn a_topic_that_does_not_exist_gets_the_queues_that_are_set() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_carries_what_it_was_given() {
+async fn a_message_arrives_with_all_its_data() {
     let (fake, client) = start().await;
     let producer = client.producer("carrier").build().await.unwrap();
     let full = message("x").tag("t").key("k1").key("k2").flag(7);
@@ -366,10 +389,10 @@ async fn a_message_carries_what_it_was_given() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bodies_are_compressed_from_the_size_that_is_set_and_where_it_helps() {
+async fn bodies_are_compressed_above_the_configured_size_if_they_become_smaller() {
     let (fake, client) = start().await;
     let zeros = |length: usize| Message::new("topic", vec![0; length]);
-    // Numbers that no compression makes shorter.
+    // Random bytes, which no compression makes shorter.
     let mut state = 1u64;
     let noise: Vec<u8> = (0..500)
         .map(|_| {
@@ -398,7 +421,7 @@ async fn bodies_are_compressed_from_the_size_that_is_set_and_where_it_helps() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_warm_up_a_send_asks_nobody_else() {
+async fn after_a_warm_up_a_send_needs_no_other_request() {
     let (fake, client) = start().await;
     let producer = client.producer("warm").build().await.unwrap();
     producer.warm_up(&["topic"]).await.unwrap();
@@ -440,7 +463,7 @@ async fn a_delay_level_that_the_broker_does_not_have_is_refused() {
         assert!(!error.is_retryable() && error.never_sent());
     }
     assert_eq!(sends(&fake).len(), before);
-    // Started again with more; one that does not tell its levels.
+    // The broker restarts with more levels. Another one does not report its levels.
     has_levels(60);
     send(60).await.unwrap();
     fake.script(request::GET_BROKER_CONFIG, |_| {

@@ -1,4 +1,4 @@
-//! Every way of sending, and what consumers get of it.
+//! Every way of sending, and the messages that consumers get.
 
 mod support;
 
@@ -106,7 +106,7 @@ async fn every_kind_of_send_arrives_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_sent_is_an_error_that_says_so() {
+async fn an_invalid_message_returns_a_clear_error() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     let producer = client

@@ -1,4 +1,4 @@
-//! Consumers and slaves: who reads where.
+//! Consumers that read from slaves.
 
 mod support;
 
@@ -15,7 +15,7 @@ async fn send(client: &Client, count: usize) {
     }
 }
 
-/// Waits until the slave has so many messages, and their topic.
+/// Waits until the slave has this many messages and their topic.
 async fn has_copied(slave: &Running, count: i64) {
     eventually("the slave has all", async || {
         let queues = slave.broker.store.queues().of_topic("orders");
@@ -25,7 +25,7 @@ async fn has_copied(slave: &Running, count: i64) {
     .await;
 }
 
-/// How many messages a broker gave to consumers.
+/// Number of messages that consumers got from a broker.
 async fn given(client: &Client, broker: &Running) -> i64 {
     let figures = client.admin().broker_runtime(broker.advertised()).await;
     figures.unwrap()["msgGetTotalTodayNow"].parse().unwrap()
@@ -49,7 +49,7 @@ async fn consumers_read_from_a_slave_while_its_master_is_away() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_master_sends_consumers_that_are_far_behind_to_its_slave() {
-    // Whatever is not the newest message counts as far behind.
+    // With this setting every consumer counts as far behind, unless it reads the newest message.
     let settings = [
         ("slaveReadEnable", "true"),
         ("accessMessageInMemoryMaxRatio", "0"),

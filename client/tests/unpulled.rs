@@ -79,7 +79,7 @@ impl Ends {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_restarts_moves_and_outages_every_queue_is_pulled_in_time() {
+async fn every_queue_is_pulled_in_time_after_restarts_moves_and_outages() {
     let mut cluster = Cluster::start().await;
     let names = cluster.name_server_addr();
     let mut ends = Ends::start(&cluster, "restarts", &names).await;
@@ -102,7 +102,7 @@ async fn after_restarts_moves_and_outages_every_queue_is_pulled_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_that_die_without_a_word_keep_no_queue_unpulled() {
+async fn all_queues_are_pulled_after_connections_died_silently() {
     let (cluster, proxy) = Cluster::start_behind_proxy().await;
     let (target, any) = (cluster.name_server_addr(), "127.0.0.1:0".parse().unwrap());
     let names = Proxy::start(any, target.parse().unwrap()).await;

@@ -1,5 +1,5 @@
-//! A cluster of one plain, blocking socket: enough of name server and broker for one consumer of one queue. It holds
-//! pulls and says when it answers them.
+//! A minimal name server and broker with one queue, for one consumer. It uses blocking sockets, holds pulls, and returns the time at
+//! which it answers them.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -22,11 +22,11 @@ use minimq_protocol::message::RecordFields;
 use minimq_protocol::{Command, crc};
 use parking_lot::Mutex;
 
-/// The topic it has, with one queue.
+/// Its only topic, with one queue.
 pub(crate) const TOPIC: &str = "stub";
 const LONGEST: usize = 1 << 20;
 
-/// A pull that waits, and where its answer is written to.
+/// A held pull, and the connection for its answer.
 type Held = Arc<Mutex<Option<(Command, TcpStream)>>>;
 
 pub(crate) struct Stub {
@@ -53,12 +53,12 @@ impl Stub {
         Ok(stub)
     }
 
-    /// Who is the member of every group.
+    /// Sets the client id that is listed as the only member of every group.
     pub(crate) fn member(&self, client_id: &str) {
         *self.members.lock() = vec![client_id.to_owned()];
     }
 
-    /// Answers the pull that waits with one message; when that was written. None while no pull waits.
+    /// Answers the held pull with one message, and returns the time of the answer. `None` if no pull is held.
     pub(crate) fn deliver(&self) -> Result<Option<Instant>> {
         let Some((pull, mut stream)) = self.held.lock().take() else {
             return Ok(None);
@@ -102,7 +102,7 @@ fn record(offset: i64) -> Result<Bytes> {
     Ok(fields.encode()?)
 }
 
-/// Answers what comes on one connection until it ends.
+/// Answers the requests of one connection until it ends.
 fn serve(mut stream: TcpStream, addr: SocketAddr, members: &Mutex<Vec<String>>, held: &Held) {
     let _ = stream.set_nodelay(true);
     let (mut buffer, mut some) = (BytesMut::new(), [0; 4096]);

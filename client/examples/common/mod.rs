@@ -1,4 +1,4 @@
-//! What the examples share: the cluster's address, names that are new with each run, waiting with an end.
+//! Shared by the examples: the client, names that are new in each run, and waiting with a time limit.
 #![allow(dead_code, unreachable_pub)]
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Result, bail};
 use minimq_client::{Client, StartFrom};
 
-/// A client of `NAMESRV_ADDR`, or of a cluster on this machine. Its log goes to standard error: there stands why a handler
-/// failed, or why nothing arrives.
+/// A client for the cluster at `NAMESRV_ADDR`, or on this machine. The client's log goes to standard error. It shows, for example, why
+/// a handler failed.
 pub async fn client() -> Result<Client> {
-    // Some examples have several clients.
+    // Fails for the second client of an example, which does no harm.
     let _ = tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .try_init();
@@ -24,15 +24,15 @@ pub fn now_ms() -> i64 {
         .map_or(0, |since| since.as_millis() as i64)
 }
 
-/// A name of this run's own, so that an example finds nothing of the run before.
+/// A name that is new in each run, so that an example does not get messages of an earlier run.
 pub fn own(name: &str) -> String {
     format!("{name}-{}-{}", std::process::id(), now_ms())
 }
 
-/// Consumes everything of this run's topic.
+/// Consumes the whole topic, which is new in each run.
 pub const START: StartFrom = StartFrom::Beginning;
 
-/// Waits until something holds, at most 30 s.
+/// Waits for a condition, at most 30 s.
 pub async fn wait_for(what: &str, mut holds: impl FnMut() -> bool) -> Result<()> {
     for _ in 0..3000 {
         if holds() {

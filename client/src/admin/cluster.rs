@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::Command;
-use minimq_protocol::body::{ClusterInfo, HaRuntimeInfo, KvTable};
+use minimq_protocol::body::{BrokerReplicasInfo, ClusterInfo, HaRuntimeInfo, KvTable};
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
-    AddWritePermOfBrokerRequest, AddWritePermOfBrokerResponse, WipeWritePermOfBrokerRequest,
-    WipeWritePermOfBrokerResponse,
+    AddWritePermOfBrokerRequest, AddWritePermOfBrokerResponse, ElectMemberRequest,
+    GetMetaDataResponse, WipeWritePermOfBrokerRequest, WipeWritePermOfBrokerResponse,
 };
 
 use super::{Admin, body, header};
@@ -63,6 +63,47 @@ impl Admin {
             .call(addr, Command::request(request::GET_BROKER_HA_STATUS))
             .await?;
         body(addr, &answer, HaRuntimeInfo::from_json)
+    }
+
+    /// The address of the name server that leads those that agree on masters, if there is one (1005). The others, and
+    /// those of RocketMQ 4.x, do not know the request.
+    pub async fn leading_name_server(&self, name_server: &str) -> Result<Option<String>> {
+        let request = Command::request(request::CONTROLLER_GET_METADATA_INFO);
+        let answer = self.call(name_server, request).await?;
+        let metadata: GetMetaDataResponse<'_> = header(name_server, &answer)?;
+        Ok(metadata.controller_leader_address.map(Into::into))
+    }
+
+    /// Masters and in-sync sets of these broker names, or of all if there are none (1006). Only the
+    /// [leading name server](Self::leading_name_server) answers.
+    pub async fn in_sync_sets(
+        &self,
+        leader: &str,
+        brokers: &[String],
+    ) -> Result<BrokerReplicasInfo> {
+        let names = minimq_protocol::json::encode(&brokers.to_vec(), BrokerReplicasInfo::WIRE);
+        let request = Command::request(request::CONTROLLER_GET_SYNC_STATE_DATA).with_body(names);
+        let answer = self.call(leader, request).await?;
+        body(leader, &answer, BrokerReplicasInfo::from_json)
+    }
+
+    /// Has the [leading name server](Self::leading_name_server) elect another master of a broker set (31022): the broker with
+    /// this `brokerId`, or the one that lacks least. A master that is there hands over first. With `force` the broker may lack
+    /// acknowledged messages, which are lost then.
+    pub async fn elect_member(
+        &self,
+        leader: &str,
+        broker_name: &str,
+        broker_id: Option<i64>,
+        force: bool,
+    ) -> Result<()> {
+        let header = ElectMemberRequest {
+            broker_name,
+            broker_id,
+            force,
+        };
+        let request = Command::request_with(request::ELECT_MASTER, &header);
+        self.call(leader, request).await.map(drop)
     }
 
     /// Removes the write permission of all topics at a broker, at one name server (205). Returns the number of

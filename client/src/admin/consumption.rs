@@ -153,20 +153,25 @@ impl Admin {
         let topic = message.record().topic();
         let mut tracks = Vec::new();
         for group in self.groups_of_topic(topic).await? {
-            let (state, error) = match self.track(message, &group).await {
-                Ok(state) => (state, None),
-                Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => {
-                    (TrackState::NotOnline, None)
-                }
-                Err(error) => (TrackState::Unknown, Some(error.to_string())),
-            };
-            tracks.push(MessageTrack {
-                group,
-                state,
-                error,
-            });
+            tracks.push(self.message_track(message, &group).await);
         }
         Ok(tracks)
+    }
+
+    /// Whether this group has consumed the message.
+    pub async fn message_track(&self, message: &Delivery, group: &str) -> MessageTrack {
+        let (state, error) = match self.track(message, group).await {
+            Ok(state) => (state, None),
+            Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => {
+                (TrackState::NotOnline, None)
+            }
+            Err(error) => (TrackState::Unknown, Some(error.to_string())),
+        };
+        MessageTrack {
+            group: group.to_owned(),
+            state,
+            error,
+        }
     }
 
     async fn track(&self, message: &Delivery, group: &str) -> Result<TrackState> {

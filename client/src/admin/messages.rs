@@ -395,8 +395,11 @@ impl Admin {
 
 /// The address and commit-log offset in an offset message id.
 fn decode(id: &str) -> Result<(String, i64)> {
-    let id: OffsetId = id
-        .parse()
-        .map_err(|_| Error::invalid("message id", format!("{id} is no id of a broker")))?;
+    let id: OffsetId = id.parse().map_err(|_| {
+        Error::invalid(
+            "message id",
+            format!("{id} is not an id that a broker assigned"),
+        )
+    })?;
     Ok((id.host.to_string(), id.physical_offset))
 }

@@ -15,7 +15,7 @@ use minimq_protocol::header::{
 
 use super::{Admin, body, header};
 use crate::error::Result;
-use crate::queue_offsets::store_offset;
+use crate::queue_offsets::{Source, store_offset};
 
 /// The new offset of a queue, for a group without connected members.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,22 +35,27 @@ pub struct QueueReset {
 impl Admin {
     /// The offset after the last message of a queue (30).
     pub async fn max_offset(&self, queue: &MessageQueue) -> Result<i64> {
-        self.core.max_offset(queue, self.timeout).await
+        self.core.max_offset(Source::Any, queue, self.timeout).await
     }
 
     /// The first offset of a queue (31).
     pub async fn min_offset(&self, queue: &MessageQueue) -> Result<i64> {
-        self.core.min_offset(queue, self.timeout).await
+        self.core.min_offset(Source::Any, queue, self.timeout).await
     }
 
     /// Offset of the first message of a queue stored at or after a time, ms (29).
     pub async fn search_offset(&self, queue: &MessageQueue, timestamp: i64) -> Result<i64> {
-        self.core.offset_at(queue, timestamp, self.timeout).await
+        self.core
+            .offset_at(Source::Any, queue, timestamp, self.timeout)
+            .await
     }
 
     /// Store time of the first message of a queue, ms (32).
     pub async fn earliest_store_time(&self, queue: &MessageQueue) -> Result<i64> {
-        let addr = self.core.master(&queue.topic, &queue.broker_name).await?;
+        let addr = self
+            .core
+            .master_or_slave(&queue.topic, &queue.broker_name)
+            .await?;
         let header_sent = GetEarliestMsgStoretimeRequest {
             topic: &queue.topic,
             queue_id: queue.queue_id,
@@ -67,7 +72,10 @@ impl Admin {
 
     /// Offset of a group in a queue (14). `None` if it has none.
     pub async fn consumer_offset(&self, group: &str, queue: &MessageQueue) -> Result<Option<i64>> {
-        let addr = self.core.master(&queue.topic, &queue.broker_name).await?;
+        let addr = self
+            .core
+            .master_or_slave(&queue.topic, &queue.broker_name)
+            .await?;
         self.core
             .stored_offset(&addr, group, queue, self.timeout)
             .await
@@ -148,7 +156,10 @@ impl Admin {
             .await?;
         let mut resets = Vec::new();
         for queue in route.readable.iter() {
-            let addr = self.core.master(&queue.topic, &queue.broker_name).await?;
+            let addr = self
+                .core
+                .master_or_slave(&queue.topic, &queue.broker_name)
+                .await?;
             let broker_offset = self.max_offset(queue).await?;
             let consumer_offset = self.consumer_offset(group, queue).await?;
             let timestamp_offset = match timestamp {

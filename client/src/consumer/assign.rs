@@ -149,7 +149,7 @@ impl Engine {
             .consumer_id_list;
         let own = &self.core.client_id;
         if ids.iter().filter(|id| *id == own).count() > 1 {
-            tracing::warn!(group = self.group, client_id = %own, "this client id is listed twice: by an old connection that the broker still takes for open, or by another client, which must have an instance name of its own");
+            tracing::warn!(group = self.group, client_id = %own, "this client id is listed twice: by an old connection that the broker still considers open, or by another client, which must have an instance name of its own");
         }
         match self
             .settings
@@ -243,7 +243,7 @@ impl Engine {
                     taken.push(queue);
                 }
                 Err(error) => {
-                    tracing::debug!(%queue, group = self.group, %error, "the queue cannot be begun yet")
+                    tracing::debug!(%queue, group = self.group, %error, "cannot start consuming the queue yet")
                 }
             }
         }
@@ -301,7 +301,7 @@ impl Engine {
                 None => engine.commit(&state, true).await,
             };
             if let Err(error) = committed {
-                tracing::debug!(%queue, %error, "the offset of a queue given up was not committed");
+                tracing::debug!(%queue, %error, "the offset of a released queue was not committed");
             }
             let goes_on = restart.is_some_and(|offset| engine.enter(state.restarted(offset)));
             if goes_on {

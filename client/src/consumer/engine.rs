@@ -200,7 +200,7 @@ impl Engine {
     /// servers. If no server answers, the filter is accepted.
     pub(crate) async fn check_filter(&self, subscription: &Subscription) -> Result<()> {
         if let Some(upload) = subscription.upload(&self.group) {
-            return upload.to_all(&self.core).await;
+            return self.core.upload_to_all(&upload).await;
         }
         if !subscription.is_sql() {
             return Ok(());

@@ -93,7 +93,7 @@ impl Engine {
                 self.core.call(&addr, request, TIMEOUT).await
             };
             if let Err(error) = unlocked.await {
-                tracing::debug!(%broker, %error, "queues are not unlocked; the broker's locks run out by themselves");
+                tracing::debug!(%broker, %error, "queues are not unlocked; the broker's locks will expire");
             }
         }))
         .await;

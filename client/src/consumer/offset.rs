@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::settings::StartFrom;
 use crate::core::Core;
 use crate::error::{Error, Result};
-use crate::queue_offsets::store_offset;
+use crate::queue_offsets::{Source, store_offset};
 
 /// Time for a request about offsets.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
@@ -99,8 +99,11 @@ pub(crate) async fn start_offset(
         StartFrom::Beginning => Ok(0),
         // Messages that are retried must all be consumed, even if the group starts at the end of its topics.
         StartFrom::End | StartFrom::Time(_) if retry => Ok(0),
-        StartFrom::End => core.max_offset(queue, TIMEOUT).await,
-        StartFrom::Time(timestamp) => core.offset_at(queue, timestamp, TIMEOUT).await,
+        StartFrom::End => core.max_offset(Source::Master, queue, TIMEOUT).await,
+        StartFrom::Time(timestamp) => {
+            core.offset_at(Source::Master, queue, timestamp, TIMEOUT)
+                .await
+        }
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) async fn work(engine: Arc<Engine>, queue: Arc<AssignedQueue>, handler
             Ok(OrderedOutcome::Done) => (OrderedOutcome::Done, HandlerEnd::Done),
             Ok(outcome) => (outcome, HandlerEnd::Failed),
             Err(panic) => {
-                tracing::error!(queue = %queue.queue, group = engine.group, %panic, "the handler panicked; the queue rests");
+                tracing::error!(queue = %queue.queue, group = engine.group, %panic, "the handler panicked; the queue is paused");
                 (OrderedOutcome::Suspend, HandlerEnd::Panicked)
             }
         };

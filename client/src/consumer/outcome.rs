@@ -101,7 +101,7 @@ impl<E: std::fmt::Display> From<Result<(), E>> for OrderedOutcome {
         match result {
             Ok(()) => Self::Done,
             Err(error) => {
-                tracing::warn!(%error, "the handler failed; the queue rests");
+                tracing::warn!(%error, "the handler failed; the queue is paused");
                 Self::Suspend
             }
         }

@@ -21,6 +21,7 @@ use crate::Delivery;
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::filter::Filter;
+use crate::queue_offsets::Source;
 use crate::rebalance::Allocation;
 
 /// Settings of a [`PullConsumer`], and how to start it.
@@ -273,8 +274,8 @@ impl PullConsumer {
         let own = self.own(queue)?;
         let core = &self.engine().core;
         let (min, max) = (
-            core.min_offset(&own.queue, TIMEOUT).await?,
-            core.max_offset(&own.queue, TIMEOUT).await?,
+            core.min_offset(Source::Master, &own.queue, TIMEOUT).await?,
+            core.max_offset(Source::Master, &own.queue, TIMEOUT).await?,
         );
         if !(min..=max).contains(&offset) {
             return Err(Error::invalid(
@@ -288,14 +289,22 @@ impl PullConsumer {
     /// Continues at the first message.
     pub async fn seek_to_begin(&self, queue: &MessageQueue) -> Result<()> {
         let own = self.own(queue)?;
-        let offset = self.engine().core.min_offset(&own.queue, TIMEOUT).await?;
+        let offset = self
+            .engine()
+            .core
+            .min_offset(Source::Master, &own.queue, TIMEOUT)
+            .await?;
         self.restart(own, offset).await
     }
 
     /// Continues at the end, with new messages only.
     pub async fn seek_to_end(&self, queue: &MessageQueue) -> Result<()> {
         let own = self.own(queue)?;
-        let offset = self.engine().core.max_offset(&own.queue, TIMEOUT).await?;
+        let offset = self
+            .engine()
+            .core
+            .max_offset(Source::Master, &own.queue, TIMEOUT)
+            .await?;
         self.restart(own, offset).await
     }
 
@@ -358,7 +367,10 @@ impl PullConsumer {
             queue.queue_id,
         );
         engine.core.route(&queue.topic).await?;
-        engine.core.offset_at(&queue, timestamp, TIMEOUT).await
+        engine
+            .core
+            .offset_at(Source::Master, &queue, timestamp, TIMEOUT)
+            .await
     }
 
     /// All queues of a topic.

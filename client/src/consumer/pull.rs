@@ -205,7 +205,7 @@ impl Engine {
             .and_then(|one| one.upload(&self.group));
         match upload {
             Some(upload) if asks => {
-                upload.to(&self.core, addr).await?;
+                self.core.upload_to(&upload, addr).await?;
                 self.call_pull(addr, request).await
             }
             _ => Ok(answer),

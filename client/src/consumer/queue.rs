@@ -238,7 +238,7 @@ async fn pull_loop(engine: Arc<Engine>, queue: Arc<AssignedQueue>) {
                 }
             }
             Ok(Pulled::OffsetMoved { to }) => {
-                tracing::warn!(queue = %queue.queue, group = engine.group, to, "the offset is outside of the queue; consumption goes on elsewhere");
+                tracing::warn!(queue = %queue.queue, group = engine.group, to, "the offset is outside of the queue; consumption continues at another offset");
                 engine.release(&queue.queue, Some(to));
                 return;
             }
@@ -254,7 +254,7 @@ async fn pull_loop(engine: Arc<Engine>, queue: Arc<AssignedQueue>) {
                 }
                 failures = failures.saturating_add(1);
                 if failures == 2 {
-                    tracing::warn!(queue = %queue.queue, group = engine.group, %error, "pulling failed twice; it is tried on");
+                    tracing::warn!(queue = %queue.queue, group = engine.group, %error, "pulling failed twice; retrying");
                 } else {
                     tracing::debug!(queue = %queue.queue, group = engine.group, %error, "pulling failed");
                 }

@@ -28,7 +28,7 @@ impl Engine {
         match self.ask_broker(delivery, level).await {
             Ok(()) => Ok(()),
             Err(error) => {
-                tracing::debug!(id = delivery.id(), %error, "the broker takes no message back; it is sent anew");
+                tracing::debug!(id = delivery.id(), %error, "the broker did not take the message back; it is sent as a new message");
                 let level = (level >= 0).then_some(FIRST_LEVEL + delivery.attempts());
                 self.send_to_retry_topic(delivery, delivery.attempts() + 1, level)
                     .await

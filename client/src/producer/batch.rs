@@ -95,7 +95,7 @@ impl Outgoing {
         };
         name::check_send_allowed(&topic)?;
         if topic.starts_with(name::RETRY_PREFIX) {
-            return Err(refuse("retry topics take no batches".to_owned()));
+            return Err(refuse("a batch cannot be sent to a retry topic".to_owned()));
         }
         let now = now_ms();
         let mut body = BytesMut::with_capacity(messages.iter().map(size).sum());
@@ -103,11 +103,11 @@ impl Outgoing {
         for mut message in messages {
             if message.topic != first_topic || message.waits() != waits {
                 return Err(refuse(
-                    "all messages of a batch must have the same topic and wait alike".to_owned(),
+                    "all messages of a batch must have the same topic and the same setting for waiting until they are stored".to_owned(),
                 ));
             }
             if message.is_delayed() {
-                return Err(refuse("a batch takes no delayed messages".to_owned()));
+                return Err(refuse("a batch cannot contain delayed messages".to_owned()));
             }
             message.topic.clone_from(&topic);
             message.check(producer.settings.max_message_size)?;

@@ -9,12 +9,14 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use minimq_protocol::batch::{BATCH_RECORD_OVERHEAD, BatchRecord};
 use minimq_protocol::message_id::MAX_ID_LEN;
 use minimq_protocol::name;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, TryAcquireError};
+use tokio::sync::{AcquireError, Notify, OwnedSemaphorePermit, Semaphore, TryAcquireError};
+use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
 use super::batch::Batching;
@@ -221,8 +223,8 @@ impl Batcher {
         // Because there is no room, no message can join the open batches. So send them now.
         let full = self.open.lock().take(|_| true);
         full.into_iter().for_each(|full| dispatch(shared, full));
-        let what = || "no batch left that made room for another message".to_owned();
-        let room = acquire(&self.room, shared.settings.timeout, what).await?;
+        let what = || "no batch was sent to make room for another message".to_owned();
+        let room = acquire(self.room.acquire(), shared.settings.timeout, what).await?;
         room.forget();
         Ok(())
     }
@@ -440,11 +442,25 @@ async fn watch(shared: Arc<Shared>) {
 
 /// Sends a batch in the background, so that its messages are sent even if nobody waits for their receipts any more.
 fn dispatch(shared: &Arc<Shared>, full: FullBatch) {
-    let sending = send_full(shared.clone(), full);
+    // Requested here and not in the task: tasks start in any order, but batches that wait for a permit must leave in the
+    // order in which they were completed.
+    let mut permit = Box::pin(unconstrained(shared.in_flight.clone().acquire_owned()));
+    let at_once = permit.as_mut().now_or_never();
+    let permit = async move {
+        match at_once {
+            Some(permit) => permit,
+            None => permit.await,
+        }
+    };
+    let sending = send_full(shared.clone(), full, permit);
     shared.batching.spawn_on(sending, &shared.core.runtime);
 }
 
-async fn send_full(shared: Arc<Shared>, full: FullBatch) {
+async fn send_full(
+    shared: Arc<Shared>,
+    full: FullBatch,
+    permit: impl Future<Output = std::result::Result<OwnedSemaphorePermit, AcquireError>>,
+) {
     let FullBatch {
         topic,
         waits,
@@ -453,7 +469,7 @@ async fn send_full(shared: Arc<Shared>, full: FullBatch) {
     // If a hook panics or the runtime ends, this is dropped and reports an error.
     let report = Report(batch.outcome);
     let (begun, timeout) = (Instant::now(), shared.settings.timeout);
-    let permit = shared.permit(timeout).await;
+    let permit = acquire(permit, timeout, || shared.all_in_flight()).await;
     if let Some(batcher) = &shared.batcher {
         batcher.room.add_permits(batch.count);
     }

@@ -101,7 +101,7 @@ impl ProducerBuilder {
     }
 
     /// How many further attempts follow one that may have reached a broker: 2 by default. Attempts that certainly
-    /// reached no broker are repeated until the time limit.
+    /// reached no broker, or one in whose place another is or becomes master, are repeated until the time limit.
     pub fn retries(mut self, retries: u32) -> Self {
         self.settings.retries = retries;
         self

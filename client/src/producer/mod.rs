@@ -124,7 +124,7 @@ impl Producer {
         if topic != outgoing.topic {
             return Err(Error::invalid(
                 "queue",
-                format!("{queue} is no queue of topic {}", outgoing.topic),
+                format!("{queue} is not a queue of topic {}", outgoing.topic),
             ));
         }
         let queue = MessageQueue::new(topic, &*queue.broker_name, queue.queue_id);

@@ -9,7 +9,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_protocol::{Command, ExtFields, name, sys_flag};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{AcquireError, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::{SendReceipt, SendStatus, Shared};
@@ -22,6 +22,11 @@ use crate::route::Route;
 /// First pause between attempts that reached no broker. It doubles up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
+/// Parts of the remarks with which a broker refuses messages because another one is master now, or is about to be.
+const OTHER_MASTER: [&str; 2] = [
+    "master in the place of this one",
+    "its master takes the messages",
+];
 
 /// A send that had to wait for its permit is only started if more than this time is left, because calls may time out
 /// 2 ms early.
@@ -85,7 +90,7 @@ impl Outgoing {
                     sys_flag |= sys_flag::message::COMPRESSED | settings.compression.sys_flag();
                 }
                 Ok(_) => {}
-                Err(error) => tracing::warn!(%error, "the body is sent plain"),
+                Err(error) => tracing::warn!(%error, "the body is sent uncompressed"),
             }
         }
         let is_reply = message.reserved(property::MSG_TYPE) == Some("reply");
@@ -194,13 +199,15 @@ impl Shared {
         if let Ok(permit) = self.in_flight.try_acquire() {
             return Ok(permit);
         }
-        let what = || {
-            format!(
-                "all {} sends in flight were not answered",
-                self.settings.max_in_flight
-            )
-        };
-        acquire(&self.in_flight, timeout, what).await
+        acquire(self.in_flight.acquire(), timeout, || self.all_in_flight()).await
+    }
+
+    /// Why there is no permit in time.
+    pub(super) fn all_in_flight(&self) -> String {
+        format!(
+            "none of the {} sends in flight was answered",
+            self.settings.max_in_flight
+        )
     }
 
     /// Makes further attempts after one with this result.
@@ -246,6 +253,7 @@ impl Shared {
         }
         let pinned = matches!(target, Target::Queue(_));
         match error {
+            error if has_moved(error) => true,
             Error::TopicNotFound { .. } => false,
             error if error.never_sent() => error.is_retryable(),
             Error::Call(_) => !pinned && attempts.counted <= self.settings.retries,
@@ -333,7 +341,7 @@ impl Shared {
                 })
             }
             Err(error) => {
-                attempts.counted += u32::from(!error.never_sent());
+                attempts.counted += u32::from(!error.never_sent() && !has_moved(&error));
                 Err(error)
             }
             ok => ok,
@@ -443,24 +451,29 @@ impl Shared {
 }
 
 /// Waits for a permit. `what` is the text of the error if there is none in time.
-pub(super) async fn acquire(
-    semaphore: &Semaphore,
+pub(super) async fn acquire<P>(
+    permit: impl Future<Output = std::result::Result<P, AcquireError>>,
     timeout: Duration,
     what: impl Fn() -> String,
-) -> Result<SemaphorePermit<'_>> {
+) -> Result<P> {
     let begun = Instant::now();
     let late = || Error::Timeout {
         what: what(),
         after: timeout,
     };
-    let permit = tokio::time::timeout(timeout, semaphore.acquire());
-    let permit = permit.await.map_err(|_| late())?;
+    let permit = tokio::time::timeout(timeout, permit).await;
+    let permit = permit.map_err(|_| late())?;
     let permit = permit.map_err(|_| Error::Closed)?;
     // The message would be sent, but there would be no time to wait for the answer.
     if begun.elapsed() + SHORT >= timeout {
         return Err(late());
     }
     Ok(permit)
+}
+
+/// Whether another broker takes the messages in the place of the one that was asked. Nothing was stored.
+fn has_moved(error: &Error) -> bool {
+    matches!(error, Error::Refused { code: response::SERVICE_NOT_AVAILABLE, remark, .. } if OTHER_MASTER.iter().any(|part| remark.contains(part)))
 }
 
 impl Attempts {

@@ -1,4 +1,4 @@
-//! Producers and consumers as most tests begin them.
+//! Producers and consumers with the settings that most tests need.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use minimq_client::{
 
 use super::Seen;
 
-/// A producer that does not give up while a busy machine or a restart makes it wait.
+/// A producer with long time limits, so that it survives a broker's restart or a busy machine.
 pub async fn producer(client: &Client, group: &str) -> Producer {
     client
         .producer(group)
@@ -18,7 +18,7 @@ pub async fn producer(client: &Client, group: &str) -> Producer {
         .unwrap()
 }
 
-/// A consumer of all messages that there are.
+/// A consumer that starts with the first message of each queue.
 pub fn reading(client: &Client, group: &str, topic: &str) -> PushConsumerBuilder {
     client
         .push_consumer(group)
@@ -26,7 +26,7 @@ pub fn reading(client: &Client, group: &str, topic: &str) -> PushConsumerBuilder
         .start_from(StartFrom::Beginning)
 }
 
-/// A handler that writes down what it gets.
+/// A handler that records all messages.
 pub fn writing(seen: &Seen) -> impl Fn(Delivery) -> std::future::Ready<()> + Send + Sync + 'static {
     let seen = seen.clone();
     move |message| {
@@ -35,7 +35,7 @@ pub fn writing(seen: &Seen) -> impl Fn(Delivery) -> std::future::Ready<()> + Sen
     }
 }
 
-/// A consumer that writes down what passes its filter.
+/// A consumer that records the messages that pass its filter.
 pub async fn counting(
     client: &Client,
     group: &str,

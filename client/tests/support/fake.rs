@@ -1,4 +1,4 @@
-//! A server that is name server, broker and filter server at once, answers as a test needs, and keeps every request.
+//! [`Fake`] is name server, broker and filter server at once. It records all requests, and tests can script its answers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -23,17 +23,17 @@ use parking_lot::Mutex;
 
 use super::eventually;
 
-/// What a test wants done with a request.
+/// How the fake answers a request.
 pub enum Reply {
-    /// What the fake does anyway.
+    /// With its default answer.
     Usual,
-    /// That code with a remark.
+    /// With this code and remark.
     Refusal(i32, &'static str),
-    /// A success with what this adds.
+    /// With success, and what this function adds.
     With(Box<dyn FnOnce(Command) -> Command>),
-    /// The usual answer under another code.
+    /// With its default answer, but another code.
     Code(i32),
-    /// None until [`Fake::answer_one`].
+    /// Not before [`Fake::answer_one`] is called.
     Wait,
 }
 
@@ -49,29 +49,29 @@ pub struct Fake {
 struct State {
     broker: String,
     own: Mutex<String>,
-    /// Whether it says that it is a filter server.
+    /// Whether its routes name it as a filter server.
     filters: Mutex<bool>,
     members: Mutex<Vec<String>>,
-    /// Uploads that are to be refused as still compiling; pulls with a filter want an upload first then.
+    /// Number of filter uploads to refuse because the filter is still being compiled. Pulls with a filter are refused until then.
     refused_uploads: Mutex<usize>,
     wants_upload: Mutex<bool>,
     requests: Mutex<Vec<Command>>,
     scripts: Mutex<BTreeMap<i32, Script>>,
-    /// Brokers that its routes name as well: name and address.
+    /// Name and address of further brokers in its routes.
     beside: Mutex<Vec<(String, String)>>,
-    /// Requests that a script has wait, in their order.
+    /// Requests that wait for [`Fake::answer_one`], oldest first.
     waiting: Mutex<VecDeque<(Command, Responder)>>,
-    /// Pulls are held until a test delivers, or to the end.
+    /// Pulls that wait for messages.
     held: Mutex<Vec<(Command, Responder)>>,
 }
 
 impl Fake {
-    /// A broker of that name, four queues a topic.
+    /// Starts a fake as a broker with this name. Each topic has four queues.
     pub async fn start(broker: &str) -> Self {
         Self::start_with(broker, ServerTls::default()).await
     }
 
-    /// The same with TLS of its own.
+    /// The same with these TLS settings.
     pub async fn start_with(broker: &str, tls: ServerTls) -> Self {
         let state = Arc::new(State {
             broker: broker.to_owned(),
@@ -102,7 +102,7 @@ impl Fake {
         }
     }
 
-    /// Who is the member of every group.
+    /// Sets the only member of every group.
     pub fn member(&self, client_id: &str) {
         self.members(&[client_id]);
     }
@@ -115,55 +115,55 @@ impl Fake {
         *self.state.filters.lock() = on;
     }
 
-    /// Refuses so many uploads as a filter server that still compiles.
+    /// Refuses this many filter uploads, as if the filter were still being compiled.
     pub fn refuse_uploads(&self, count: usize) {
         *self.state.refused_uploads.lock() = count;
         *self.state.wants_upload.lock() = true;
     }
 
-    /// A client that has this one as its name server.
+    /// A builder for a client of this fake.
     pub fn client_builder(&self) -> ClientBuilder {
         Client::builder().name_servers(self.addr.to_string())
     }
 
-    /// That client, from now on the member of every group.
+    /// Connects the client, and lists it as the only member of every group.
     pub async fn client_of(&self, builder: ClientBuilder) -> Client {
         let client = builder.build().await.unwrap();
         self.member(client.client_id());
         client
     }
 
-    /// A member whose requests have binary headers.
+    /// A connected client with binary headers, which is the only member of every group.
     pub async fn client(&self) -> Client {
         let builder = self.client_builder();
         self.client_of(builder.header_encoding(SerializeType::Rocketmq))
             .await
     }
 
-    /// Has requests of a code answered by `script`.
+    /// Answers requests with this code by `script`.
     pub fn script(&self, code: i32, script: impl FnMut(&Command) -> Reply + Send + 'static) {
         self.state.scripts.lock().insert(code, Box::new(script));
     }
 
-    /// Has the routes name another one as a broker too.
+    /// Adds another fake to the routes as a broker.
     pub fn beside(&self, other: &Fake) {
         let broker = (other.state.broker.clone(), other.addr.to_string());
         self.state.beside.lock().push(broker);
     }
 
-    /// Waits for a request of a code that is `wanted`.
+    /// Waits for a request with this code for which `wanted` returns true.
     pub async fn first(&self, what: &str, code: i32, wanted: impl Fn(&Command) -> bool) -> Command {
         let find = || self.requests(code).into_iter().find(&wanted);
         eventually(what, async || find().is_some()).await;
         find().unwrap()
     }
 
-    /// Pulls that wait for messages.
+    /// Number of held pulls.
     pub fn held(&self) -> usize {
         self.state.held.lock().len()
     }
 
-    /// Answers a pull of queue 0 of a topic that waits, or that comes, with messages of these bodies from its offset on.
+    /// Answers the held pull of the topic's queue 0 with messages that have these bodies. Waits for a pull if there is none.
     pub async fn deliver(&self, topic: &str, bodies: &[&str]) {
         let own = |(pull, _): &(Command, Responder)| {
             pull.ext.get("topic") == Some(topic) && pull.ext.get("queueId") == Some("0")
@@ -188,19 +188,19 @@ impl Fake {
         responder.respond(answer.with_body(records));
     }
 
-    /// Requests that wait because of their script.
+    /// Number of requests that wait for [`Self::answer_one`].
     pub fn waiting(&self) -> usize {
         self.state.waiting.lock().len()
     }
 
-    /// Answers the one that waits longest as usual.
+    /// Gives the oldest waiting request its default answer.
     pub fn answer_one(&self) {
         let (command, responder) = self.state.waiting.lock().pop_front().unwrap();
         let answer = self.state.usual(&command);
         responder.respond(answer.expect("it has a usual answer"));
     }
 
-    /// The requests of a code so far.
+    /// All requests with this code so far.
     pub fn requests(&self, code: i32) -> Vec<Command> {
         let all = self.state.requests.lock();
         all.iter().filter(|one| one.code == code).cloned().collect()
@@ -259,7 +259,7 @@ impl Service for Serving {
             }
         };
         if command.code == request::UNREGISTER_CLIENT {
-            // Nobody takes the answers to the pulls of a consumer that left.
+            // The consumer has left, so its held pulls need no answer.
             let group = command.ext.get("consumerGroup");
             let left = |pull: &Command| pull.ext.get("consumerGroup") == group;
             state.held.lock().retain(|(pull, _)| !left(pull));
@@ -278,7 +278,7 @@ impl Service for Serving {
 }
 
 impl State {
-    /// The answer of a server without special wishes; none to a pull, which waits.
+    /// The default answer. `None` for a pull, which is held.
     fn usual(&self, command: &Command) -> Option<Command> {
         let refusal = |remark: &str| {
             Some(Command::response_to(command, response::SYSTEM_ERROR).with_remark(remark))

@@ -1,5 +1,5 @@
-//! What must hold whatever happens: every acknowledged message is delivered, ordered handlers of a queue never run side by
-//! side and in order, and every queue has one owner once things have settled.
+//! Checks during and after faults: every acknowledged message is delivered; ordered handlers of a queue run one at a time and in
+//! order; in the end every queue has exactly one owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,13 +18,13 @@ struct State {
     acknowledged: BTreeSet<String>,
     delivered: BTreeMap<String, usize>,
     running: BTreeSet<MessageQueue>,
-    /// Offset that each queue's ordered handler finished last.
+    /// The last offset that the ordered handler has finished, by queue.
     finished: BTreeMap<MessageQueue, i64>,
     violations: Vec<String>,
 }
 
 impl Invariants {
-    /// Sends a message with a body of its own; whether it was acknowledged.
+    /// Sends a message with a unique body. Returns whether it was acknowledged.
     pub async fn send(&self, producer: &Producer, topic: &str) -> bool {
         let body = {
             let mut state = self.0.lock();
@@ -38,13 +38,13 @@ impl Invariants {
         sent.is_ok()
     }
 
-    /// Has seen a message.
+    /// Records a delivery.
     pub fn deliver(&self, delivery: &Delivery) {
         let body = String::from_utf8_lossy(delivery.body()).into_owned();
         *self.0.lock().delivered.entry(body).or_default() += 1;
     }
 
-    /// An ordered handler begins.
+    /// Records the start of an ordered handler.
     pub fn begin(&self, delivery: &Delivery) {
         let mut state = self.0.lock();
         if !state.running.insert(delivery.queue().clone()) {
@@ -53,14 +53,14 @@ impl Invariants {
         }
     }
 
-    /// It is done.
+    /// Records the end of an ordered handler.
     pub fn end(&self, delivery: &Delivery) {
         self.deliver(delivery);
         let mut state = self.0.lock();
         state.running.remove(delivery.queue());
         let offset = delivery.queue_offset();
         let last = state.finished.insert(delivery.queue().clone(), offset);
-        // An earlier one again is a redelivery; a later one than the next means that one was left out.
+        // An earlier offset is a redelivery. A later one than the next means that a message was skipped.
         if last.is_some_and(|last| offset > last + 1) {
             let violation = format!("after {last:?} came {delivery:?}");
             state.violations.push(violation);
@@ -75,13 +75,13 @@ impl Invariants {
         self.0.lock().delivered.len()
     }
 
-    /// Deliveries beyond the first.
+    /// Number of repeated deliveries.
     pub fn repeated(&self) -> usize {
         let state = self.0.lock();
         state.delivered.values().map(|count| count - 1).sum()
     }
 
-    /// Waits until everything acknowledged was delivered; nothing may have been violated on the way.
+    /// Waits until every acknowledged message is delivered, and fails if a check was violated before.
     pub async fn hold(&self) {
         let missing = || {
             let state = self.0.lock();
@@ -98,7 +98,7 @@ impl Invariants {
     }
 }
 
-/// Waits until each of so many queues of a topic has one owner.
+/// Waits until each queue of the topic has exactly one owner among these consumers.
 pub async fn one_owner_each(consumers: &[PushConsumer], topic: &str, queues: usize) {
     let settled = async || {
         let mut owned: Vec<MessageQueue> = consumers

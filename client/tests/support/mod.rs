@@ -27,9 +27,9 @@ pub struct Cluster {
     second_port: u16,
     name_server_port: u16,
     dir: TemporaryFolder,
-    /// Further settings of the broker.
+    /// Additional broker settings.
     settings: Vec<(String, String)>,
-    /// The address the broker is known by.
+    /// The broker's address in routes.
     host: &'static str,
 }
 
@@ -41,7 +41,7 @@ fn config<T: minimq_common::config::Section>(settings: &[(&str, &str)]) -> Confi
     Config::load(&sources).expect("settings of a test are right")
 }
 
-/// Where a broker behind a proxy is reached.
+/// Clients reach a broker behind a proxy at this address.
 const BEHIND: &str = "127.0.0.2";
 
 async fn name_server(dir: &std::path::Path, port: u16) -> minimq_namesrv::Running {
@@ -59,12 +59,12 @@ impl Cluster {
         Self::start_with(&[]).await
     }
 
-    /// With further settings of the broker.
+    /// Starts a cluster with additional broker settings.
     pub async fn start_with(settings: &[(&str, &str)]) -> Self {
         Self::start_known_by("127.0.0.1", settings).await
     }
 
-    /// A broker that clients reach at its port, but at another loopback address: through what the test puts there.
+    /// Starts a cluster whose clients reach the broker through a proxy. The proxy has the broker's port at another loopback address.
     pub async fn start_behind_proxy() -> (Self, proxy::Proxy) {
         let cluster = Self::start_known_by(BEHIND, &[]).await;
         let (outer, inner) = (cluster.broker_addr(), format!("127.0.0.1:{}", cluster.port));
@@ -97,7 +97,7 @@ impl Cluster {
         self.name_server.stop(Duration::ZERO).await;
     }
 
-    /// Again, at the same port, knowing nothing.
+    /// Starts the name server again at the same port. It has no registrations then.
     pub async fn start_name_server(&mut self) {
         self.name_server = name_server(self.dir.path(), self.name_server_port).await;
     }
@@ -115,7 +115,7 @@ impl Cluster {
         self.start_broker().await;
     }
 
-    /// Beside the first one.
+    /// Starts a second broker.
     pub async fn start_second_broker(&mut self) {
         let running = self.run_broker("broker-b", self.second_port).await;
         self.second_port = running.local_addr().port();
@@ -128,7 +128,7 @@ impl Cluster {
         }
     }
 
-    /// A slave of the first broker.
+    /// Starts a slave of the first broker.
     pub async fn start_slave(&self) -> minimq_broker::broker::Running {
         let role = [("brokerRole", "SLAVE"), ("brokerId", "1")];
         self.run_broker_in("slave", "broker-a", 0, &role).await
@@ -183,7 +183,7 @@ impl Cluster {
         self.name_server.local_addr().to_string()
     }
 
-    /// Where everything is kept; goes with the cluster.
+    /// The cluster's temporary folder.
     pub fn folder(&self) -> &std::path::Path {
         self.dir.path()
     }
@@ -198,18 +198,18 @@ impl Cluster {
         self.client_builder().build().await.unwrap()
     }
 
-    /// A filter server that routes name, on a free port.
+    /// Starts a filter server on a free port, and waits until routes contain it.
     pub async fn filter_server(&self) -> minimq_filtersrv::Running {
         self.filter_server_at(0).await
     }
 
-    /// The same on that port.
+    /// The same on this port.
     pub async fn filter_server_at(&self, port: u16) -> minimq_filtersrv::Running {
         let mut sources = Sources::default();
         sources.set_key("bindAddress", "127.0.0.1");
         sources.set_key("listenPort", &port.to_string());
         sources.set_key("connectWhichBroker", &self.broker_addr());
-        // Debug builds of filters are slow, and test machines busy.
+        // In debug builds filters are slow.
         for key in [
             "filterMessageTimeout",
             "filterStartTimeout",
@@ -219,7 +219,7 @@ impl Cluster {
         }
         let config: Config<FiltersrvConfig> =
             Config::load_with(&sources, FiltersrvConfig::finish, Clock::system()).unwrap();
-        // Somebody else may have the port for a moment.
+        // Another process may use the port for a moment.
         let started = Mutex::new(None);
         eventually("the filter server has its port", async || {
             *started.lock() = FilterServer::start(&config).ok();
@@ -230,7 +230,7 @@ impl Cluster {
         tokio::time::timeout(Duration::from_secs(40), running.registered())
             .await
             .unwrap();
-        // Clients learn of it from name servers, which hear of it a moment after the broker.
+        // Clients get its address from the name server, which gets it from the broker.
         let admin = self.client().await.admin();
         let port = format!(":{}", running.local_addr().port());
         eventually("routes name the filter server", async || {

@@ -1,4 +1,4 @@
-//! A proxy that makes faults: everything before a server can be delayed, cut in mid-answer, or swallowed.
+//! A proxy that causes faults: it delays or discards data, and cuts connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,24 +10,24 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// What happens to bytes on their way.
+/// How the proxy disturbs connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// Nothing.
+    /// It does not.
     None,
-    /// Answers come that much later.
+    /// It delays answers by this time.
     Delay(Duration),
-    /// Nothing comes through any more, connections stay open.
+    /// It discards all data, but keeps connections open.
     BlackHole,
-    /// Nothing comes through on connections that are open now; new ones work.
+    /// It discards all data of connections that are open now. New connections work.
     Stale,
-    /// After that many more bytes of answers a connection ends, wherever that is; new ones work alike.
+    /// It closes every connection after this many bytes of answers.
     CutAfter(usize),
-    /// Connections end, new ones are closed at once.
+    /// It closes all connections, and new ones at once.
     Down,
 }
 
-/// Listens somewhere, passes on to `target`.
+/// Forwards connections to `target`.
 pub struct Proxy {
     addr: SocketAddr,
     fault: watch::Sender<Fault>,
@@ -36,7 +36,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Listens at `addr`; port 0 takes a free one.
+    /// Starts a proxy at `addr`. Port 0 takes a free one.
     pub async fn start(addr: SocketAddr, target: SocketAddr) -> Self {
         let listener = TcpListener::bind(addr).await.unwrap();
         let addr = listener.local_addr().unwrap();
@@ -63,12 +63,12 @@ impl Proxy {
         }
     }
 
-    /// Where to connect instead of to the target.
+    /// The address for clients.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Where new connections go.
+    /// Forwards new connections to this target.
     pub fn to(&self, target: SocketAddr) {
         *self.target.lock() = target;
     }
@@ -89,7 +89,7 @@ async fn both_ways(inbound: TcpStream, outbound: TcpStream, watched: watch::Rece
     let fresh = *watched.borrow() == Fault::Stale;
     let (from_client, to_client) = inbound.into_split();
     let (from_server, to_server) = outbound.into_split();
-    // When one direction ends both do: a connection is whole or gone.
+    // If one direction ends, both are closed.
     tokio::select! {
         () = pass(from_client, to_server, watched.clone(), (false, fresh)) => {}
         () = pass(from_server, to_client, watched, (true, fresh)) => {}
