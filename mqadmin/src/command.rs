@@ -191,7 +191,7 @@ impl CommandSpec {
                 Arg::new("yes")
                     .long("yes")
                     .action(ArgAction::SetTrue)
-                    .help("Does not ask before something is destroyed")
+                    .help("Skips the confirmation of destructive commands")
                     .help_heading(common),
             )
             .arg(

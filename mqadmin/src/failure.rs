@@ -149,7 +149,7 @@ fn advice(error: &Error) -> Option<&'static str> {
             "an id of a broker is the #OffsetID of a message; by the client's id it is found with `mqadmin queryMsgByUniqueKey`"
         }
         Error::Call(_) => {
-            "see that the broker runs and that its brokerIP1 is an address reached from here"
+            "check that the broker is running and that its brokerIP1 is reachable from here"
         }
         Error::NoFilterServer { .. } => "start mqfiltersrv beside the broker",
         Error::SendFailed { source, .. } => return advice(source),
@@ -198,7 +198,7 @@ fn advice(error: &Error) -> Option<&'static str> {
             response::CONSUMER_NOT_ONLINE => {
                 "`mqadmin consumerProgress` lists the groups and how many members are connected"
             }
-            response::SYSTEM_BUSY => "try again: the broker has too much to do",
+            response::SYSTEM_BUSY => "try again: the broker is busy",
             response::SERVICE_NOT_AVAILABLE => {
                 "see `mqadmin status`: the broker's disk may be full or its store broken"
             }

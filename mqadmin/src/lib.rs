@@ -1,7 +1,7 @@
 //! `mqadmin`: the tool for administrators, with the commands and option letters of the stock tool.
 //!
-//! A command consists of a [`command::CommandSpec`] (name, options, an example) and a function that gets the context
-//! and returns a [`report::Report`]: tables for people, JSON for scripts. The client crate sends the requests. To
+//! A command consists of a `command::CommandSpec` (name, options, an example) and a function that gets the context
+//! and returns a `report::Report`: tables for people, JSON for scripts. The client crate sends the requests. To
 //! read the code, begin with `run`, continue with `context`, then read the files in `commands`.
 #![forbid(unsafe_code)]
 

@@ -2,8 +2,9 @@
 
 use minimq_client::admin::PlannedRequest;
 use minimq_protocol::code::request;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
+use crate::columns::{same, shown};
 use crate::report::Report;
 
 /// Longest value shown.
@@ -19,28 +20,28 @@ pub(crate) fn instead_of(report: Report, mut planned: Vec<PlannedRequest>) -> Re
         // The command changes nothing, or has itself shown what it would do.
         return report;
     }
-    let rows = planned.iter().map(|one| {
-        vec![
-            one.addr.clone(),
-            one.code.to_string(),
-            name(one.code).to_owned(),
-            fields(one),
-        ]
-    });
-    let json = planned.iter().map(|one| {
-        let fields: serde_json::Map<String, serde_json::Value> = one
-            .fields
-            .iter()
-            .map(|(key, value)| (key.clone(), shown(key, value).into()))
-            .collect();
-        json!({ "addr": one.addr, "code": one.code, "name": name(one.code), "fields": fields, "body": one.body })
-    });
-    Report::new(json!({ "dryRun": true, "requests": json.collect::<Vec<_>>() }))
+    Report::default()
         .line("Nothing was changed. These requests would be sent:")
-        .table(
-            &["#Addr", "#Code", "#Request", "#Fields"],
-            rows.collect::<Vec<_>>(),
+        .columns(
+            &planned,
+            &[
+                ("#Addr", "addr", |one| same(&*one.addr)),
+                ("#Code", "code", |one| same(one.code)),
+                ("#Request", "name", |one| same(name(one.code))),
+                ("#Fields", "fields", |one| {
+                    shown(fields_json(one), fields(one))
+                }),
+                ("", "body", |one| same(masked_body(&one.body))),
+            ],
         )
+        .wrap_json(|requests| json!({ "dryRun": true, "requests": requests }))
+}
+
+fn fields_json(one: &PlannedRequest) -> Map<String, Value> {
+    one.fields
+        .iter()
+        .map(|(key, value)| (key.clone(), masked(key, value).into()))
+        .collect()
 }
 
 fn name(code: i32) -> &'static str {
@@ -51,16 +52,41 @@ fn fields(one: &PlannedRequest) -> String {
     let mut parts: Vec<String> = one
         .fields
         .iter()
-        .map(|(key, value)| format!("{key}={}", shown(key, value)))
+        .map(|(key, value)| format!("{key}={}", masked(key, value)))
         .collect();
     if !one.body.is_empty() {
-        let body: String = one.body.chars().take(LONGEST).collect();
+        let body: String = masked_body(&one.body).chars().take(LONGEST).collect();
         parts.push(body.trim_end().replace('\n', ", "));
     }
     parts.join(" ")
 }
 
 /// Hides secrets.
-fn shown<'v>(key: &str, value: &'v str) -> &'v str {
-    if key == "secretKey" { "***" } else { value }
+fn masked<'v>(key: &str, value: &'v str) -> &'v str {
+    match key {
+        "secretKey" | "tls.server.keyPassword" => "***",
+        _ => value,
+    }
+}
+
+/// Hides secrets in a body with lines `key=value`.
+fn masked_body(body: &str) -> String {
+    let line = |line: &str| match line.split_once('=') {
+        Some((key, value)) => format!("{key}={}", masked(key, value)),
+        None => line.to_owned(),
+    };
+    body.split('\n').map(line).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_among_settings_are_hidden() {
+        assert_eq!(
+            masked_body("a=b=c\nsecretKey=s\ntls.server.keyPassword=p\n"),
+            "a=b=c\nsecretKey=***\ntls.server.keyPassword=***\n"
+        );
+    }
 }

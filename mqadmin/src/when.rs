@@ -24,7 +24,7 @@ pub(crate) fn zone() -> TimeZone {
 pub(crate) fn moment(text: &str) -> Result<i64, String> {
     let now = Timestamp::now().to_zoned(zone());
     read(text, &now).ok_or_else(|| {
-        format!("\"{text}\" is no time: give now, beginning, yesterday, \"2026-12-23 13:00\", -2h, or milliseconds since 1970")
+        format!("\"{text}\" is not a time: use now, beginning, yesterday, \"2026-12-23 13:00\", -2h, or milliseconds since 1970")
     })
 }
 

@@ -98,7 +98,9 @@ fn secret(cx: &Context) -> Result<String, Failure> {
         .and_then(|mut input| input.read_line(&mut line))
         .map_err(|error| Failure::io("cannot read the secret", error))?;
     match line.trim() {
-        "" => Err(Failure::Usage("standard input holds no secret".to_owned())),
+        "" => Err(Failure::Usage(
+            "there is no secret on standard input".to_owned(),
+        )),
         secret => Ok(secret.to_owned()),
     }
 }

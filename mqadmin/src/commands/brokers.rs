@@ -6,9 +6,10 @@ use serde_json::json;
 
 use super::pairs;
 use super::shape::key_lines;
+use crate::columns::{Cell, Column, same, shown};
 use crate::command::{CommandSpec, Kind, Outcome, flag, long, optional, required};
 use crate::context::{Context, Place};
-use crate::report::{Colour, Report, Row};
+use crate::report::{Colour, Report};
 use crate::text;
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
@@ -22,8 +23,12 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
                 "moreStats",
                 "Totals of yesterday and today instead of rates",
             ),
-            optional('i', "interval", "Again every so many seconds"),
-            long("times", Kind::Optional, "With -i: so many times, then end"),
+            optional('i', "interval", "Repeats at this interval, in seconds"),
+            long(
+                "times",
+                Kind::Optional,
+                "With -i: stops after this many rounds",
+            ),
         ],
         danger: None,
         run: |cx| Box::pin(clusters(cx)),
@@ -101,115 +106,101 @@ async fn clusters(cx: &Context) -> Outcome {
     super::repeat(cx, "interval", || cluster_table(cx)).await
 }
 
+/// A row of `clusterList`.
+struct ListedBroker {
+    place: Place,
+    reached: bool,
+    figures: BTreeMap<String, String>,
+}
+
+impl ListedBroker {
+    /// A rate. The text adds the queue length and waiting time of its thread pool.
+    fn load(&self, key: &str, pool: &str) -> Cell {
+        let rate = first_rate(&self.figures, key);
+        let queue = |what: &str| number(&self.figures, &format!("{pool}ThreadPoolQueue{what}"));
+        let (size, wait) = (queue("Size"), queue("HeadWaitTimeMills"));
+        shown(rate, format!("{rate:.2}({size},{wait}ms)"))
+    }
+
+    /// The number of messages between two readings of a counter.
+    fn total(&self, kind: &str, from: &str, to: &str) -> Cell {
+        let at = |when: &str| number(&self.figures, &format!("msg{kind}Total{when}"));
+        same(at(to) - at(from))
+    }
+}
+
 async fn cluster_table(cx: &Context) -> Outcome {
     let places = cx.places(None).await?;
     let tables = cx
         .all(&places, |place| cx.admin.broker_runtime(&place.addr))
         .await;
-    let (mut rows, mut json, mut missing) = (Vec::new(), Vec::new(), Vec::new());
-    let more = cx.flag("moreStats");
+    let (mut rows, mut missing) = (Vec::new(), Vec::new());
     for (place, table) in places.into_iter().zip(tables) {
-        let Place {
-            cluster,
-            broker: name,
-            id,
-            addr,
-        } = place;
         let reached = table.is_ok();
-        let table = table.unwrap_or_else(|error| {
-            missing.push(format!("broker {name} at {addr}: {error}"));
+        let figures = table.unwrap_or_else(|error| {
+            missing.push(format!(
+                "broker {} at {}: {error}",
+                place.broker, place.addr
+            ));
             BTreeMap::new()
         });
-        let (put, get) = (
-            first_rate(&table, "putTps"),
-            first_rate(&table, "getTransferedTps"),
-        );
-        let n = |key: &str| number(&table, key);
-        let yesterday = |kind: &str| {
-            n(&format!("msg{kind}TotalTodayMorning"))
-                - n(&format!("msg{kind}TotalYesterdayMorning"))
-        };
-        let today = |kind: &str| {
-            n(&format!("msg{kind}TotalTodayNow")) - n(&format!("msg{kind}TotalTodayMorning"))
-        };
-        let version = table.get("brokerVersionDesc").cloned().unwrap_or_default();
-        let space = table
-            .get("commitLogDiskRatio")
-            .and_then(|t| t.parse::<f64>().ok())
-            .unwrap_or(0.0);
-        json.push(json!({
-            "cluster": cluster, "broker": name, "id": id, "addr": addr, "reached": reached, "version": version,
-            "inTps": put, "outTps": get, "diskRatio": space, "inToday": today("Put"), "outToday": today("Get"),
-            "inYesterday": yesterday("Put"), "outYesterday": yesterday("Get"),
-        }));
-        let cells = if more {
-            let totals = [
-                yesterday("Put"),
-                yesterday("Get"),
-                today("Put"),
-                today("Get"),
-            ];
-            let mut row = vec![cluster, name];
-            row.extend(totals.map(|total| total.to_string()));
-            row
-        } else {
-            let load = |rate: f64, pool: &str| {
-                format!(
-                    "{rate:.2}({},{}ms)",
-                    n(&format!("{pool}ThreadPoolQueueSize")),
-                    n(&format!("{pool}ThreadPoolQueueHeadWaitTimeMills"))
-                )
-            };
-            let earliest = n("earliestMessageTimeStamp");
-            let hours = if earliest > 0 {
-                (text::now_ms() - earliest) as f64 / 3_600_000.0
-            } else {
-                0.0
-            };
-            vec![
-                cluster,
-                name,
-                id.to_string(),
-                addr,
-                version,
-                load(put, "send"),
-                load(get, "pull"),
-                n("pageCacheLockTimeMills").to_string(),
-                format!("{hours:.2}"),
-                format!("{space:.4}"),
-            ]
-        };
-        rows.push(Row {
-            cells,
-            colour: (!reached).then_some(Colour::Red),
+        rows.push(ListedBroker {
+            place,
+            reached,
+            figures,
         });
     }
-    let headings: &[&str] = if more {
-        &[
-            "#Cluster Name",
-            "#Broker Name",
-            "#InTotalYest",
-            "#OutTotalYest",
-            "#InTotalToday",
-            "#OutTotalToday",
-        ]
-    } else {
-        &[
-            "#Cluster Name",
-            "#Broker Name",
-            "#BID",
-            "#Addr",
-            "#Version",
-            "#InTPS(LOAD)",
-            "#OutTPS(LOAD)",
-            "#PCWait(ms)",
-            "#Hour",
-            "#SPACE",
-        ]
-    };
-    Ok(Report::new(json.into())
-        .table(headings, rows)
-        .missing(missing))
+    // The text shows either rates or totals. JSON always has both.
+    let more = cx.flag("moreStats");
+    let rates = |heading: &'static str| if more { "" } else { heading };
+    let totals = |heading: &'static str| if more { heading } else { "" };
+    let columns: &[Column<ListedBroker>] = &[
+        ("#Cluster Name", "cluster", |one| same(&*one.place.cluster)),
+        ("#Broker Name", "broker", |one| {
+            same(&*one.place.broker).colour_row_if(!one.reached, Colour::Red)
+        }),
+        ("", "reached", |one| same(one.reached)),
+        (rates("#BID"), "id", |one| same(one.place.id)),
+        (rates("#Addr"), "addr", |one| same(&*one.place.addr)),
+        (rates("#Version"), "version", |one| {
+            let version = one.figures.get("brokerVersionDesc");
+            same(version.cloned().unwrap_or_default())
+        }),
+        (rates("#InTPS(LOAD)"), "inTps", |one| {
+            one.load("putTps", "send")
+        }),
+        (rates("#OutTPS(LOAD)"), "outTps", |one| {
+            one.load("getTransferedTps", "pull")
+        }),
+        (rates("#PCWait(ms)"), "", |one| {
+            same(number(&one.figures, "pageCacheLockTimeMills"))
+        }),
+        (rates("#Hour"), "", |one| {
+            let hours = match number(&one.figures, "earliestMessageTimeStamp") {
+                ..=0 => 0.0,
+                earliest => (text::now_ms() - earliest) as f64 / 3_600_000.0,
+            };
+            same(format!("{hours:.2}"))
+        }),
+        (rates("#SPACE"), "diskRatio", |one| {
+            let ratio = one.figures.get("commitLogDiskRatio");
+            let ratio = ratio.and_then(|t| t.parse::<f64>().ok()).unwrap_or(0.0);
+            shown(ratio, format!("{ratio:.4}"))
+        }),
+        (totals("#InTotalYest"), "inYesterday", |one| {
+            one.total("Put", "YesterdayMorning", "TodayMorning")
+        }),
+        (totals("#OutTotalYest"), "outYesterday", |one| {
+            one.total("Get", "YesterdayMorning", "TodayMorning")
+        }),
+        (totals("#InTotalToday"), "inToday", |one| {
+            one.total("Put", "TodayMorning", "TodayNow")
+        }),
+        (totals("#OutTotalToday"), "outToday", |one| {
+            one.total("Get", "TodayMorning", "TodayNow")
+        }),
+    ];
+    Ok(Report::default().columns(&rows, columns).missing(missing))
 }
 
 async fn status(cx: &Context) -> Outcome {

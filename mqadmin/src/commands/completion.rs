@@ -25,7 +25,7 @@ fn script(cx: &Context) -> Outcome {
         "fish" => Shell::Fish,
         _ => {
             return Err(Failure::Usage(format!(
-                "\"{name}\" is no shell with completion here, there is bash, zsh and fish"
+                "\"{name}\" is not a supported shell: use bash, zsh or fish"
             )));
         }
     };

@@ -176,7 +176,7 @@ async fn compare(cx: &Context) -> Outcome {
     }
     if settings.is_empty() {
         return Err(Failure::NotFound(format!(
-            "no broker told its settings: {}",
+            "no broker returned its settings: {}",
             missing.join("; ")
         )));
     }

@@ -57,8 +57,17 @@ pub(super) struct Finding {
     pub(super) severity: Severity,
     pub(super) kind: &'static str,
     pub(super) what: String,
+    /// The group that it names, if any.
+    pub(super) group: Option<String>,
     pub(super) reason: String,
     pub(super) remedy: &'static str,
+}
+
+impl Finding {
+    fn of_group(self, group: &str) -> Self {
+        let group = Some(group.to_owned());
+        Self { group, ..self }
+    }
 }
 
 /// Result of the examination.
@@ -81,6 +90,7 @@ fn finding(
         severity,
         kind,
         what: what.into(),
+        group: None,
         reason: reason.into(),
         remedy,
     }
@@ -385,7 +395,8 @@ async fn own_figures(cx: &Context, alive: &[&Place], found: &mut Vec<Finding>) {
                 format!("group {group} at {}: {}", place.addr, ids.join(", ")),
                 "the broker filters by one subscription for all members, so messages of the others are lost to the group",
                 "give all members the same topics and expressions, or different groups",
-            ));
+            )
+            .of_group(&group));
         }
     }
 }

@@ -1,6 +1,14 @@
-//! `electMaster`: a slave takes the place of its master.
+//! `electMaster`: a slave takes the place of its master. The slave itself does that, or the name servers, if they elect the
+//! masters of its set (`enableControllerMode`).
+
+use std::time::{Duration, Instant};
+
+use minimq_common::properties_file::PropertiesFile;
+use minimq_protocol::body::ReplicasInfo;
 
 use serde_json::json;
+
+use minimq_client::admin::ElectedMaster;
 
 use super::brokers::number;
 use crate::command::{CommandSpec, Kind, Outcome, long, required};
@@ -10,26 +18,54 @@ use crate::report::Report;
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "electMaster",
-    about: "Makes a slave master, in the place of one that is lost or hands over",
+    about: "Promote a slave to master",
     example: "electMaster -b broker-a",
     options: &[
         required(
             'b',
             "brokerAddr",
-            "The slave's host:port; or a broker's name: of its slaves the one with the longest log",
+            "The slave's host:port, or a broker's name to choose its most up-to-date slave",
         ),
         long(
             "force",
             Kind::Flag,
-            "Even if its master is there and does not hand over, or another slave has more messages",
+            "Promotes the slave even if it lacks messages, or its master runs and does not hand over",
         ),
     ],
     danger: Some("changes which broker takes the messages"),
     run: |cx| Box::pin(elect(cx)),
 }];
 
+/// A new master takes messages after that at the latest.
+const PATIENCE: Duration = Duration::from_secs(20);
+
 async fn elect(cx: &Context) -> Outcome {
     let broker = cx.text("brokerAddr")?;
+    // Name servers that elect no masters know none.
+    if let Ok(leader) = super::replication::leader(cx).await {
+        let sets = cx
+            .admin
+            .in_sync_sets(&leader, &[])
+            .await?
+            .replicas_info_table;
+        let id = |set: &ReplicasInfo| {
+            let mut members = set.in_sync_replicas.iter().chain(&set.not_in_sync_replicas);
+            members
+                .find(|member| member.broker_address == broker)
+                .map(|member| member.broker_id)
+        };
+        let found = sets.iter().map(|(name, set)| (name, id(set), set));
+        if let Some((name, id, before)) = found
+            .into_iter()
+            .find(|(name, id, _)| *name == broker || id.is_some())
+        {
+            cx.admin
+                .elect_member(&leader, name, id, cx.flag("force"))
+                .await?;
+            let by_force = id.is_some() && cx.flag("force");
+            return elected(cx, &leader, (name, before), by_force).await;
+        }
+    }
     let addr = match broker.contains(':') {
         true => broker.to_owned(),
         false => longest(cx, broker).await?,
@@ -44,19 +80,72 @@ async fn elect(cx: &Context) -> Outcome {
             "{old}, master before, becomes its slave when it comes back."
         )),
     };
+    Ok(report(&addr, &elected).lines(before))
+}
+
+fn report(addr: &str, elected: &ElectedMaster) -> Report {
     let report = Report::new(json!({
         "master": addr, "brokerRole": elected.broker_role, "logEnd": elected.log_end, "oldMaster": elected.old_master,
         "handedOver": elected.handed_over,
     }));
-    Ok(report
-        .line(format!(
-            "{addr} is master ({}). Its log goes on at {}.",
-            elected.broker_role, elected.log_end
-        ))
-        .lines(before))
+    report.line(format!(
+        "{addr} is master ({}). Its log goes on at {}.",
+        elected.broker_role, elected.log_end
+    ))
 }
 
-/// The slave of a broker with the most messages.
+/// Waits until the broker that the name servers elect in the place of `before` is master.
+async fn elected(
+    cx: &Context,
+    leader: &str,
+    (name, before): (&str, &ReplicasInfo),
+    by_force: bool,
+) -> Outcome {
+    let begun = Instant::now();
+    while begun.elapsed() < PATIENCE {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let Ok(mut sets) = cx.admin.in_sync_sets(leader, &[name.to_owned()]).await else {
+            continue;
+        };
+        let now = sets.replicas_info_table.remove(name).unwrap_or_default();
+        let Some(addr) = now
+            .master_address
+            .filter(|_| now.master_epoch > before.master_epoch)
+        else {
+            continue;
+        };
+        let Ok(table) = cx.admin.broker_runtime(&addr).await else {
+            continue;
+        };
+        if table
+            .get("brokerActive")
+            .is_none_or(|active| active != "true")
+        {
+            continue;
+        }
+        let config = cx.admin.broker_config(&addr).await?;
+        let config = PropertiesFile::parse(config.as_bytes()).unwrap_or_default();
+        let is_there = |id| {
+            before
+                .in_sync_replicas
+                .iter()
+                .any(|one| Some(one.broker_id) == id && one.alive)
+        };
+        let elected = ElectedMaster {
+            broker_role: config.get("brokerRole").unwrap_or_default().to_owned(),
+            log_end: number(&table, "commitLogMaxOffset"),
+            old_master: before.master_address.clone(),
+            handed_over: is_there(before.master_broker_id) && !by_force,
+        };
+        return Ok(report(&addr, &elected));
+    }
+    Err(Failure::Refused(format!(
+        "no other broker is master of {name} after {PATIENCE:?}; see mqadmin getSyncStateSet -b {name}, and the log of the name \
+         server {leader}"
+    )))
+}
+
+/// The slave of a broker with the most of what was acknowledged: a log that ends later may end with what its master lost.
 async fn longest(cx: &Context, broker: &str) -> Result<String, Failure> {
     let places = cx.places(None).await?;
     let slaves: Vec<Place> = places
@@ -66,10 +155,13 @@ async fn longest(cx: &Context, broker: &str) -> Result<String, Failure> {
     let tables = cx
         .all(&slaves, |place| cx.admin.broker_runtime(&place.addr))
         .await;
-    let ends = slaves
-        .iter()
-        .zip(tables)
-        .filter_map(|(place, table)| Some((number(&table.ok()?, "commitLogMaxOffset"), place)));
+    let ends = slaves.iter().zip(tables).filter_map(|(place, table)| {
+        let figure = |key| table.as_ref().ok().map(|table| number(table, key));
+        Some((
+            (figure("commitLogEpoch")?, figure("commitLogMaxOffset")?),
+            place,
+        ))
+    });
     let longest = ends.max_by_key(|(end, _)| *end);
     longest.map(|(_, place)| place.addr.clone()).ok_or_else(|| {
         Failure::NotFound(format!(

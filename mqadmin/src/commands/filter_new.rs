@@ -116,7 +116,7 @@ fn check_name(name: &str) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::Usage(format!(
-        "\"{name}\" is no name for a project: up to 64 letters, digits, - and _, with a letter first"
+        "\"{name}\" is not a valid project name: use up to 64 letters, digits, - and _, with a letter first"
     )))
 }
 

@@ -47,14 +47,18 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
                 "file",
                 "Over the messages of this file, a JSON object a line; -: standard input",
             ),
-            optional('g', "consumerGroup", "The group that the module is told"),
+            optional(
+                'g',
+                "consumerGroup",
+                "The consumer group that the module sees",
+            ),
             long(
                 "beginTimestamp",
                 Kind::Optional,
                 "Stored not before, as yesterday, \"2026-12-23 13:00\", -2h, or milliseconds",
             ),
             long("endTimestamp", Kind::Optional, "Stored before"),
-            long("max", Kind::Default("10000"), "Messages at most"),
+            long("max", Kind::Default("10000"), "Maximum number of messages"),
             long("print", Kind::Flag, "Prints the messages it keeps"),
         ],
         danger: None,
@@ -62,7 +66,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "filterPush",
-        about: "Give a filter module to the filter servers of a topic",
+        about: "Upload a filter module to the filter servers of a topic",
         example: "filterPush big-orders.wasm -t Orders -g billing",
         options: &[
             word("MODULE", "The module: binary, text or base64"),

@@ -31,7 +31,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "mixedSubscriptions",
-        about: "Members that subscribe otherwise than their group",
+        about: "Members whose subscriptions differ from those of their group",
         example: "mixedSubscriptions",
         options: &[BROKER, CLUSTER],
         danger: None,

@@ -172,7 +172,7 @@ impl Described {
     fn add_property(&mut self, name: &str, value: String) -> Result<(), String> {
         let separators = [NAME_SEPARATOR as char, PAIR_SEPARATOR as char];
         if name.contains(separators) || value.contains(separators) {
-            return Err(format!("property {name} holds a separator of properties"));
+            return Err(format!("property {name} contains a property separator"));
         }
         match name {
             name::TAGS if self.tags.is_none() => self.tags = Some(value),
@@ -249,7 +249,7 @@ impl Described {
 
 fn text_in(field: &str, value: &Value) -> Result<String, String> {
     let text = value.as_str().map(str::to_owned);
-    text.ok_or_else(|| format!("{field} must be a text, in quotes"))
+    text.ok_or_else(|| format!("{field} must be a string, in quotes"))
 }
 
 fn number_in<T: TryFrom<i64>>(field: &str, value: Option<i64>) -> Result<T, String> {
@@ -267,7 +267,7 @@ fn keys_in(field: &str, value: &Value) -> Result<Vec<String>, String> {
             .collect(),
         _ => None,
     };
-    keys.ok_or_else(|| format!("{field} must be a text or a list of texts"))
+    keys.ok_or_else(|| format!("{field} must be a string or a list of strings"))
 }
 
 fn words(text: &str) -> Vec<String> {
@@ -347,12 +347,12 @@ mod tests {
             ("{", "one object on one line"),
             ("[1]", "not a JSON object"),
             ("{}", "neither body nor bodyHex"),
-            (r#"{"body":5}"#, "body must be a text"),
+            (r#"{"body":5}"#, "body must be a string"),
             (r#"{"body":"x","tagz":"A"}"#, "no field tagz"),
-            (r#"{"body":"x","tags":["A"]}"#, "tags must be a text"),
+            (r#"{"body":"x","tags":["A"]}"#, "tags must be a string"),
             (
                 r#"{"body":"x","keys":[1]}"#,
-                "keys must be a text or a list",
+                "keys must be a string or a list",
             ),
             (r#"{"body":"x","flag":"7"}"#, "flag must be a whole number"),
             (

@@ -34,7 +34,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
                 's',
                 "sendMessage",
                 "false",
-                "Sends it again; a dead letter to its group alone",
+                "Sends the message again; a dead letter goes only to its group",
             ),
             optional('u', "unitName", "Accepted; units have no meaning here"),
         ],
@@ -57,7 +57,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             long(
                 "max",
                 Kind::Default(MAX_BY_KEY),
-                "Messages of one broker at most",
+                "Maximum number of messages per broker",
             ),
         ],
         danger: None,

@@ -22,11 +22,11 @@ pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     example: "startMonitoring --interval 60 --behind 10000",
     options: &[
         long("interval", Kind::Default("60"), "Seconds between rounds"),
-        long("times", Kind::Optional, "So many rounds, then end"),
+        long("times", Kind::Optional, "Stops after this many rounds"),
         long(
             "behind",
             Kind::Default("100000"),
-            "Messages from which a group counts as behind",
+            "The lag, in messages, at which a group counts as behind",
         ),
     ],
     danger: None,

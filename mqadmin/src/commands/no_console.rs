@@ -1,33 +1,33 @@
-//! `mqadmin console` where the feature `console` is missing: it says so.
+//! `mqadmin console` in a program that was built without the feature `console`: an error that says so.
 
 use crate::command::CommandSpec;
 use crate::failure::Failure;
 
-const MISSING: &str = "this program is built without the feature `console`, which brings the pages";
+const MISSING: &str = "this program was built without the feature `console`";
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "console",
-    about: "Serve the cluster as pages for a browser (not in this build)",
+    about: "Show the cluster in a browser (not in this build)",
     example: "console",
     options: &[],
     danger: None,
     run: |_| Box::pin(async { Err(Failure::Refused(MISSING.to_owned())) }),
 }];
 
-/// A running console, of which this build has none.
+/// A running console. This build cannot start one.
 #[derive(Debug)]
 pub enum Console {}
 
 impl Console {
-    /// Starts none.
+    /// Returns an error: the feature is missing.
     ///
     /// # Errors
-    /// That the feature is missing.
+    /// Always.
     pub fn start(_name_servers: &str, _port: u16) -> Result<Self, String> {
         Err(MISSING.to_owned())
     }
 
-    /// Where a browser finds it.
+    /// The address for browsers.
     #[must_use]
     pub fn address(&self) -> &str {
         match *self {}

@@ -22,7 +22,7 @@ const DIR: Opt = word("DIR", "The store: the broker's storePathRootDir");
 const RUNNING: Opt = long(
     "while-running",
     Kind::Flag,
-    "Reads although a broker has it open; its end moves meanwhile and may look torn",
+    "Reads the store even if a broker has it open; the end of the log may then look damaged",
 );
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
@@ -47,7 +47,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
                 Kind::Optional,
                 "Only from this commit-log offset on",
             ),
-            long("max", Kind::Optional, "Records at most"),
+            long("max", Kind::Optional, "Maximum number of records"),
             RUNNING,
         ],
         danger: None,
@@ -71,7 +71,7 @@ fn open(cx: &Context) -> Result<StoreReader, Failure> {
     }
     if !path.join("commitlog").is_dir() {
         return Err(Failure::NotFound(format!(
-            "{} is no store: it has no folder commitlog",
+            "{} is not a store: it has no folder commitlog",
             path.display()
         )));
     }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::brokers::{first_rate, number};
 use super::progress::{GroupProgress, all_groups};
+use crate::columns::{Column, json_rows, same, shown};
 use crate::command::{CommandSpec, Kind, Outcome, default, long};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
@@ -27,18 +28,18 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             'c',
             "count",
             "10",
-            "Groups shown, those furthest behind first",
+            "Number of groups to show, largest lag first",
         )],
         danger: None,
         run: |cx| Box::pin(status(cx)),
     },
     CommandSpec {
         name: "top",
-        about: "Brokers and groups with most to do, again and again",
+        about: "Watch the busiest brokers and groups",
         example: "top --interval 2",
         options: &[
             long("interval", Kind::Default("2"), "Seconds between rounds"),
-            long("times", Kind::Optional, "So many rounds, then end"),
+            long("times", Kind::Optional, "Stops after this many rounds"),
             long("once", Kind::Flag, "One round"),
             default('c', "count", "10", "Groups shown"),
         ],
@@ -221,46 +222,39 @@ async fn busiest(cx: &Context) -> Result<(Vec<GroupProgress>, Vec<String>), Fail
     Ok((groups, missing))
 }
 
-fn group_json(group: &GroupProgress) -> Value {
-    json!({
-        "group": group.group, "members": group.clients.len(), "tps": group.tps, "diffTotal": group.diff,
-        "topics": group.topics, "queues": group.queues,
-    })
-}
-
-fn group_row(group: &GroupProgress) -> Row {
-    let version = group.newest.map(|v| version::name(v).into_owned());
-    Row {
-        cells: vec![
-            group.group.clone(),
-            group.clients.len().to_string(),
-            version.unwrap_or_else(|| "OFFLINE".to_owned()),
-            format!("{:.1}", group.tps),
-            group.diff.to_string(),
-        ],
-        colour: (group.clients.is_empty() && group.diff > 0).then_some(Colour::Yellow),
-    }
-}
-
-const GROUP_HEADINGS: [&str; 5] = ["#Group", "#Members", "#Version", "#Out/s", "#Behind"];
+const GROUP_COLUMNS: &[Column<GroupProgress>] = &[
+    ("#Group", "group", |one| same(&*one.group)),
+    ("#Members", "members", |one| same(one.clients.len())),
+    ("#Version", "", |one| match one.newest {
+        Some(newest) => same(version::name(newest)),
+        None => same("OFFLINE"),
+    }),
+    ("#Out/s", "tps", |one| {
+        shown(one.tps, format!("{:.1}", one.tps))
+    }),
+    ("#Behind", "diffTotal", |one| {
+        same(one.diff).colour_row_if(one.clients.is_empty() && one.diff > 0, Colour::Yellow)
+    }),
+    ("", "topics", |one| same(json!(one.topics))),
+    ("", "queues", |one| same(json!(one.queues))),
+];
 const GROUP_SPARE: &[&str] = &["#Version"];
 
+const NAME_SERVER_COLUMNS: &[Column<(String, Option<Error>)>] = &[
+    ("#Name Server", "addr", |(addr, _)| same(addr.as_str())),
+    ("#Health", "reached", |(_, error)| {
+        let away = error.is_some();
+        shown(!away, if away { "AWAY" } else { "OK" }).colour_row_if(away, Colour::Red)
+    }),
+];
+
 async fn status(cx: &Context) -> Outcome {
-    let mut name_rows = Vec::new();
-    let mut name_json = Vec::new();
     let mut missing = Vec::new();
-    for (server, error) in &name_server_states(cx).await {
+    let name_servers = name_server_states(cx).await;
+    for (server, error) in &name_servers {
         if let Some(error) = error {
             missing.push(Failure::describe_error_at(server, error));
         }
-        name_json.push(json!({ "addr": server, "reached": error.is_none() }));
-        name_rows.push(Row {
-            cells: vec![
-                server.clone(),
-                if error.is_some() { "AWAY" } else { "OK" }.to_owned(),
-            ],
-            colour: error.as_ref().map(|_| Colour::Red),
-        });
     }
     let brokers = broker_states(cx).await?;
     for broker in &brokers {
@@ -301,13 +295,13 @@ async fn status(cx: &Context) -> Outcome {
     let (groups, untold) = busiest(cx).await?;
     missing.extend(untold);
     let json = json!({
-        "nameServers": name_json,
+        "nameServers": json_rows(&name_servers, NAME_SERVER_COLUMNS),
         "brokers": brokers.iter().map(BrokerState::json).collect::<Vec<_>>(),
         "filterServers": filter_json,
-        "groups": groups.iter().map(group_json).collect::<Vec<_>>(),
+        "groups": json_rows(&groups, GROUP_COLUMNS),
     });
-    let mut report = Report::new(json)
-        .table(&["#Name Server", "#Health"], name_rows)
+    let mut report = Report::default()
+        .columns(&name_servers, NAME_SERVER_COLUMNS)
         .line("")
         .screen_table(
             broker_headings(&brokers),
@@ -328,13 +322,11 @@ async fn status(cx: &Context) -> Outcome {
             .screen_table(&headings, filter_rows, &["#Memory"]);
     }
     if !groups.is_empty() {
-        report = report.line("").screen_table(
-            &GROUP_HEADINGS,
-            groups.iter().map(group_row),
-            GROUP_SPARE,
-        );
+        report = report
+            .line("")
+            .screen_columns(&groups, GROUP_COLUMNS, GROUP_SPARE);
     }
-    Ok(report.missing(missing))
+    Ok(report.with_json(json).missing(missing))
 }
 
 async fn top(cx: &Context) -> Outcome {
@@ -375,7 +367,7 @@ async fn round(cx: &Context) -> Outcome {
     let json = json!({
         "time": now, "inTps": incoming, "outTps": outgoing,
         "brokers": brokers.iter().map(BrokerState::json).collect::<Vec<_>>(),
-        "groups": groups.iter().map(group_json).collect::<Vec<_>>(),
+        "groups": json_rows(&groups, GROUP_COLUMNS),
     });
     let away = brokers.iter().filter_map(|broker| {
         let error = broker.figures.as_ref().err()?;
@@ -398,7 +390,7 @@ async fn round(cx: &Context) -> Outcome {
             BROKER_SPARE,
         )
         .line("")
-        .screen_table(&GROUP_HEADINGS, groups.iter().map(group_row), GROUP_SPARE)
+        .screen_columns(&groups, GROUP_COLUMNS, GROUP_SPARE)
         .missing(away.collect::<Vec<_>>())
         .missing(missing))
 }

@@ -27,7 +27,7 @@ const CHARSET: Opt = default(
 );
 const BEGIN: Opt = optional('b', "beginTimestamp", SINCE);
 const END: Opt = optional('e', "endTimestamp", "Stored before");
-const MAX: Opt = long("max", Kind::Optional, "Messages at most");
+const MAX: Opt = long("max", Kind::Optional, "Maximum number of messages");
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -74,7 +74,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             TOPIC,
             optional('b', "brokerName", "Only this broker"),
             optional('i', "queueId", "Only this queue, with -b"),
-            optional('o', "offset", "From here on, with -i"),
+            optional('o', "offset", "The first offset, with -i"),
             default(
                 'g',
                 "consumerGroup",
@@ -83,7 +83,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             ),
             optional('s', "beginTimestamp", SINCE),
             optional('e', "endTimestamp", "Stored before"),
-            default('c', "MessageNumber", "128", "Messages at most"),
+            default('c', "MessageNumber", "128", "Maximum number of messages"),
         ],
         danger: None,
         run: |cx| Box::pin(consume(cx)),

@@ -62,7 +62,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             ),
             default('m', "machine-room", "noname", "The room that -p prints"),
             default('i', "interval", "10", "Seconds between rounds"),
-            long("times", Kind::Optional, "So many rounds, then end"),
+            long("times", Kind::Optional, "Stops after this many rounds"),
         ],
         danger: None,
         run: |cx| Box::pin(super::repeat(cx, "interval", move || round(cx))),

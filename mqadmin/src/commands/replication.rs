@@ -1,33 +1,141 @@
-//! How far the copies of brokers are: a master's slaves, or a slave.
+//! How far the copies of brokers are: a master's slaves, or a slave. Who is in sync, as the name servers know it.
 
-use minimq_protocol::body::{HaClientRuntimeInfo, HaRuntimeInfo};
+use minimq_protocol::body::{HaClientRuntimeInfo, HaRuntimeInfo, ReplicaIdentity, ReplicasInfo};
 use serde_json::{Map, Value};
 
 use super::internals::is_foreign;
 use super::shape::value_of;
+use crate::columns::same;
 use crate::command::{CommandSpec, Kind, Outcome, long, optional};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::report::{Colour, Report, Row};
+use crate::report::{Colour, Report};
 use crate::text;
 
-pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
-    name: "haStatus",
-    about: "How far slaves are with copying their masters",
-    example: "haStatus -b broker-a",
-    options: &[
-        optional(
-            'b',
-            "brokerAddr",
-            "The broker, name or host:port; without -b and -c: all",
-        ),
-        optional('c', "clusterName", "All masters and slaves of this cluster"),
-        optional('i', "interval", "Again every so many seconds"),
-        long("times", Kind::Optional, "With -i: so many times, then end"),
-    ],
-    danger: None,
-    run: |cx| Box::pin(super::repeat(cx, "interval", || status(cx))),
-}];
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "haStatus",
+        about: "Show how far slaves are behind their masters",
+        example: "haStatus -b broker-a",
+        options: &[
+            optional(
+                'b',
+                "brokerAddr",
+                "The broker, name or host:port; without -b and -c: all",
+            ),
+            optional('c', "clusterName", "All masters and slaves of this cluster"),
+            optional('i', "interval", "Repeats at this interval, in seconds"),
+            long(
+                "times",
+                Kind::Optional,
+                "With -i: stops after this many rounds",
+            ),
+        ],
+        danger: None,
+        run: |cx| Box::pin(super::repeat(cx, "interval", || status(cx))),
+    },
+    CommandSpec {
+        name: "getSyncStateSet",
+        about: "Masters and in-sync sets of brokers, as the name servers agree on them",
+        example: "getSyncStateSet -b broker-a",
+        options: &[
+            optional(
+                'a',
+                "controllerAddress",
+                "The name servers that elect masters; by default those of -n",
+            ),
+            optional('b', "brokerName", "The broker; without -b and -c: all"),
+            optional('c', "clusterName", "All brokers of this cluster"),
+            optional('i', "interval", "Repeats at this interval, in seconds"),
+            long(
+                "times",
+                Kind::Optional,
+                "With -i: stops after this many rounds",
+            ),
+        ],
+        danger: None,
+        run: |cx| Box::pin(super::repeat(cx, "interval", || in_sync(cx))),
+    },
+];
+
+async fn in_sync(cx: &Context) -> Outcome {
+    let brokers: Vec<String> = match (cx.optional("brokerName"), cx.optional("clusterName")) {
+        (Some(broker), _) => vec![broker.to_owned()],
+        (None, Some(cluster)) => {
+            let places = cx.places(Some(cluster)).await?;
+            places.into_iter().map(|place| place.broker).collect()
+        }
+        (None, None) => Vec::new(),
+    };
+    let leader = leader(cx).await?;
+    let told = cx.admin.in_sync_sets(&leader, &brokers).await?;
+    let sets = &told.replicas_info_table;
+    if let (Some(broker), true) = (cx.optional("brokerName"), sets.is_empty()) {
+        return Err(Failure::NotFound(format!(
+            "no broker named {broker} has reported to the name servers"
+        )));
+    }
+    let report = match sets.is_empty() {
+        true => Report::default().line("No broker has reported to the name servers."),
+        false => sets.iter().fold(Report::default(), |report, (name, set)| {
+            in_sync_set(report, name, set)
+        }),
+    };
+    let json = value_of(&told.to_wire());
+    Ok(report.with_json(json.get("replicasInfoTable").cloned().unwrap_or_default()))
+}
+
+/// The name server that leads the others.
+pub(super) async fn leader(cx: &Context) -> Result<String, Failure> {
+    let servers = match cx.optional("controllerAddress") {
+        Some(list) => minimq_common::names::parse_list(list)
+            .map_err(|error| Failure::Usage(format!("--controllerAddress: {error}")))?,
+        None => cx.admin.name_servers(),
+    };
+    let mut reasons = Vec::new();
+    for server in servers {
+        match cx.admin.leading_name_server(&server).await {
+            Ok(Some(leader)) => return Ok(leader),
+            Ok(None) => reasons.push(format!("{server} knows no leader: fewer than half of controllerDLegerPeers agree")),
+            Err(error) if is_foreign(&error) => reasons.push(format!(
+                "{server} does not agree with others on masters: it has no enableControllerInNamesrv=true"
+            )),
+            Err(error) => reasons.push(Failure::describe_error_at(&server, &error)),
+        }
+    }
+    Err(Failure::Refused(reasons.join("; ")))
+}
+
+/// As the stock tool prints it.
+fn in_sync_set(report: Report, name: &str, set: &ReplicasInfo) -> Report {
+    let or_null = |value: Option<String>| value.unwrap_or_else(|| "null".to_owned());
+    let replica = |one: &ReplicaIdentity| {
+        format!(
+            "ReplicaIdentity{{brokerName='{}', brokerId={}, brokerAddress='{}', alive={}}}",
+            one.broker_name, one.broker_id, one.broker_address, one.alive
+        )
+    };
+    let members = |kind: &'static str, members: &[ReplicaIdentity]| -> Vec<String> {
+        let lines = members.iter().map(replica);
+        lines.map(|line| format!("\n{kind}:\t{line}")).collect()
+    };
+    report
+        .line("")
+        .line(format!("#brokerName\t{name}"))
+        .line(format!(
+            "#MasterBrokerId\t{}",
+            or_null(set.master_broker_id.map(|id| id.to_string()))
+        ))
+        .line(format!(
+            "#MasterAddr\t{}",
+            or_null(set.master_address.clone())
+        ))
+        .line(format!("#MasterEpoch\t{}", set.master_epoch))
+        .line(format!("#SyncStateSetEpoch\t{}", set.sync_state_set_epoch))
+        .line(format!("#SyncStateSetNums\t{}", set.in_sync_replicas.len()))
+        .lines(members("InSyncReplica", &set.in_sync_replicas))
+        .lines(members("NotInSyncReplica", &set.not_in_sync_replicas))
+}
 
 async fn status(cx: &Context) -> Outcome {
     let brokers = match cx.optional("brokerAddr") {
@@ -53,7 +161,7 @@ async fn status(cx: &Context) -> Outcome {
                 }
             }
             Err(error) if is_foreign(&error) => missing.push(format!(
-                "{addr} does not tell: it is no broker, or one of RocketMQ 4.x; `mqadmin status` compares the logs of such brokers"
+                "{addr} does not report its replication state: it is not a broker, or it runs RocketMQ 4.x; `mqadmin status` compares the logs of such brokers"
             )),
             Err(error) => missing.push(Failure::describe_error_at(addr, &error)),
         }
@@ -81,28 +189,25 @@ fn master(report: Report, addr: &str, info: &HaRuntimeInfo) -> Report {
         ))
         .line(format!("#SlaveNum\t{}", slaves.len()))
         .line(format!("#InSyncSlaveNum\t{}", info.in_sync_slave_nums));
-    let headings = [
-        "#SlaveAddr",
-        "#SlaveAckOffset",
-        "#Diff",
-        "#TransferSpeed(KB/s)",
-        "#Status",
-        "#TransferFromWhere",
-        "#TimeLeft",
-    ];
-    let rows = slaves.iter().map(|slave| Row {
-        cells: vec![
-            slave.addr.clone(),
-            slave.slave_ack_offset.to_string(),
-            slave.diff.to_string(),
-            kilobytes(slave.transferred_byte_in_second),
-            if slave.in_sync { "OK" } else { "Fall Behind" }.to_owned(),
-            slave.transfer_from_where.to_string(),
-            time_left(slave.diff, slave.transferred_byte_in_second),
+    report.text_columns(
+        slaves,
+        &[
+            ("#SlaveAddr", |one| same(&*one.addr)),
+            ("#SlaveAckOffset", |one| same(one.slave_ack_offset)),
+            ("#Diff", |one| same(one.diff)),
+            ("#TransferSpeed(KB/s)", |one| {
+                same(kilobytes(one.transferred_byte_in_second))
+            }),
+            ("#Status", |one| {
+                same(if one.in_sync { "OK" } else { "Fall Behind" })
+                    .colour_row_if(!one.in_sync, Colour::Yellow)
+            }),
+            ("#TransferFromWhere", |one| same(one.transfer_from_where)),
+            ("#TimeLeft", |one| {
+                same(time_left(one.diff, one.transferred_byte_in_second))
+            }),
         ],
-        colour: (!slave.in_sync).then_some(Colour::Yellow),
-    });
-    report.table(&headings, rows)
+    )
 }
 
 fn slave(report: Report, addr: &str, copy: &HaClientRuntimeInfo) -> Report {

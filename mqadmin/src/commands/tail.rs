@@ -40,7 +40,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             Kind::Default("0"),
             "Begins with the last N messages of each queue",
         ),
-        long("max", Kind::Optional, "Messages at most, then end"),
+        long("max", Kind::Optional, "Stops after this many messages"),
     ],
     danger: None,
     run: |cx| Box::pin(tail(cx)),

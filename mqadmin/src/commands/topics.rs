@@ -102,7 +102,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             long(
                 "all",
                 Kind::Flag,
-                "Those that brokers make for themselves too (JSON has them always)",
+                "Includes system topics (JSON always has them)",
             ),
         ],
         danger: None,
@@ -297,7 +297,7 @@ async fn update_permission(cx: &Context) -> Outcome {
     }
     if changed.is_empty() {
         return Err(Failure::NotFound(format!(
-            "topic {name} is at none of {}",
+            "topic {name} is not on any of {}",
             brokers.join(", ")
         )));
     }

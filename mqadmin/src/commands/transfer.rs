@@ -27,7 +27,7 @@ const TOPIC: Opt = word("TOPIC", "The topic");
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "send",
-        about: "Send messages from words, files or standard input",
+        about: "Send messages from arguments, files or standard input",
         example: "send Orders first second\n  mqadmin send Orders --file orders.jsonl --each json",
         options: &[
             TOPIC,
@@ -35,7 +35,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             optional(
                 'f',
                 "file",
-                "From this file; - or nothing, and no words behind the topic (each is a message): standard input",
+                "Reads this file (-: standard input). Without it, each argument after the topic is a message; without arguments, reads standard input",
             ),
             long(
                 "each",
@@ -78,11 +78,11 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
                 Kind::Default("text"),
                 "How a message is written: text, body (and a line end), or json",
             ),
-            default('c', "max", "0", "Messages at most; 0: no limit"),
+            default('c', "max", "0", "Maximum number of messages; 0: no limit"),
             long(
                 "idle",
                 Kind::Default("2"),
-                "With -g: ends after so many seconds without a message; 0: never",
+                "With -g: stops after this many seconds without a message; 0: never",
             ),
         ],
         danger: None,

@@ -1,8 +1,8 @@
-//! The few things that can be changed here. Each is a command of `mqadmin`: its form asks for the options, a second page says what
-//! will happen, and only the form of that page does it, once.
+//! Actions that change the cluster. Each runs a command of `mqadmin`: a form asks for the options, a second page says what will
+//! happen, and its button runs the command.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::Read;
 use std::rc::Rc;
 
@@ -10,24 +10,26 @@ use maud::{Markup, html};
 use minimq_protocol::body::OffsetWrapper;
 use minimq_protocol::name;
 
-use super::page::{Fields, Page, address, count, group_link, topic_link};
+use super::page::{Fields, Page, address, count, group_link, number, topic_link};
 use super::server::Site;
 use crate::failure::Failure;
 use crate::run::outcome_of;
 use crate::when;
 
-/// Forms that may wait for their answer.
+/// Most confirmation pages that are open at once. Older ones expire.
 const MAX_TOKENS: usize = 256;
+/// Most groups that a confirmation page names.
+const MAX_NAMES: usize = 10;
 
 /// A field of a form.
 struct Field {
     name: &'static str,
     label: &'static str,
     hint: &'static str,
-    /// The options of the command that get its value.
+    /// The options of the command that get the field's value.
     options: &'static [&'static str],
-    /// What stands in the form at first.
-    start: &'static str,
+    /// Initial value.
+    initial: &'static str,
     is_required: bool,
 }
 
@@ -42,7 +44,7 @@ const fn field(
         label,
         hint,
         options,
-        start: "",
+        initial: "",
         is_required: true,
     }
 }
@@ -50,11 +52,11 @@ const fn field(
 const TOPIC: Field = field("topic", "Topic", "", &["topic"]);
 const GROUP: Field = field("group", "Consumer group", "", &["group"]);
 
-/// Something that can be changed.
+/// A change that the console offers.
 struct Action {
     path: &'static str,
     title: &'static str,
-    /// The command and what is always given to it.
+    /// The command, with options that are always the same.
     command: &'static [&'static str],
     fields: &'static [Field],
     kind: Kind,
@@ -76,21 +78,18 @@ const ACTIONS: &[Action] = &[
         command: &["updateTopic"],
         fields: &[
             field("topic", "Name", "Letters, digits, - and _", &["topic"]),
+            field(
+                "cluster",
+                "Cluster",
+                "The topic is created at all its masters",
+                &["clusterName"],
+            ),
             Field {
-                start: "DefaultCluster",
-                ..field(
-                    "cluster",
-                    "Cluster",
-                    "All its masters get the topic",
-                    &["clusterName"],
-                )
-            },
-            Field {
-                start: "8",
+                initial: "8",
                 ..field(
                     "queues",
                     "Queues at each master",
-                    "As many members of a group can consume it at once",
+                    "At most this many members of a group can consume a master's messages at the same time",
                     &["readQueueNums", "writeQueueNums"],
                 )
             },
@@ -124,7 +123,7 @@ const ACTIONS: &[Action] = &[
             TOPIC,
             field(
                 "time",
-                "Go on with messages stored since",
+                "Continue with messages stored since",
                 "beginning, yesterday, -2h, 2026-12-23 13:00, or now",
                 &["timestamp"],
             ),
@@ -133,7 +132,7 @@ const ACTIONS: &[Action] = &[
     },
     Action {
         path: "/skip-messages",
-        title: "Skip what a group has not consumed",
+        title: "Skip unconsumed messages",
         command: &["skipAccumulatedMessage"],
         fields: &[GROUP, TOPIC],
         kind: Kind::Skip,
@@ -144,13 +143,14 @@ const ACTIONS: &[Action] = &[
         command: &["queryMsgById", "--sendMessage=true"],
         fields: &[
             field("topic", "Topic of the dead letters", "", &[]),
-            field("id", "The broker's id of the message", "", &["msgId"]),
+            field("id", "Broker's message id", "", &["msgId"]),
         ],
         kind: Kind::SendAgain,
     },
 ];
 
-/// Marks of forms that were shown and not yet sent: nobody else can make up such a form, and none is done twice.
+/// Random tokens of the open confirmation pages. A form without a valid token is refused, and a token is valid once: other sites
+/// cannot forge a form, and no action runs twice.
 #[derive(Default)]
 pub(super) struct Tokens(RefCell<VecDeque<String>>);
 
@@ -176,13 +176,18 @@ impl Tokens {
     }
 }
 
+/// Whether the page at this path is a form.
+pub(super) fn is_form(path: &str) -> bool {
+    find(path).is_ok()
+}
+
 fn find(path: &str) -> Result<&'static Action, Failure> {
     let found = ACTIONS.iter().find(|action| action.path == path);
     found.ok_or_else(|| Failure::NotFound(format!("there is no page {path}")))
 }
 
 impl Action {
-    /// Words of the command line that does it.
+    /// The command line of this action.
     fn words(&self, fields: &Fields) -> Vec<String> {
         let mut words: Vec<String> = self.command.iter().map(|word| (*word).to_owned()).collect();
         for field in self.fields {
@@ -198,29 +203,43 @@ impl Action {
         required.all(|field| !fields.get(field.name).is_empty())
     }
 
-    fn form(&self, fields: &Fields) -> Markup {
+    async fn form(&self, site: &Site, fields: &Fields) -> Markup {
+        let clusters = match self.kind {
+            Kind::CreateTopic => site.cx.places(None).await.unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        let clusters: BTreeSet<String> = clusters.into_iter().map(|place| place.cluster).collect();
+        let is_given = |field: &Field| !fields.verbatim(field.name).is_empty();
+        let first = self.fields.iter().find(|field| !is_given(field));
         html! {
             form.form method="post" action=(self.path) {
+                @if !clusters.is_empty() { datalist #clusters { @for cluster in &clusters { option value=(cluster) {} } } }
                 @for field in self.fields {
-                    @let given = fields.verbatim(field.name);
-                    @let value = if given.is_empty() { field.start } else { given };
+                    @let value = match field.name {
+                        _ if is_given(field) => fields.verbatim(field.name),
+                        "cluster" => clusters.first().map_or("", String::as_str),
+                        _ => field.initial,
+                    };
+                    // The first empty field gets the focus.
+                    @let is_first = first.is_some_and(|first| first.name == field.name);
                     label {
                         (field.label)
                         @if field.name == "body" {
-                            textarea name=(field.name) rows="4" required { (value) }
+                            textarea name=(field.name) rows="4" required autofocus[is_first] { (value) }
                         } @else {
-                            input name=(field.name) value=(value) required[field.is_required];
+                            input name=(field.name) value=(value) required[field.is_required] autofocus[is_first]
+                                list=[(field.name == "cluster").then_some("clusters")];
                         }
                         @if !field.hint.is_empty() { small { (field.hint) } }
                     }
                 }
                 button.main { "Continue" }
-                p.dim { "Nothing is done yet: the next page says what will happen." }
+                p.dim { "Nothing changes yet. The next page shows what will happen." }
             }
         }
     }
 
-    /// The page that asks whether it is to be done.
+    /// The confirmation page.
     async fn confirm(&self, site: &Site, fields: &Fields) -> Result<Markup, Failure> {
         let consequence = consequence(self.kind, site, fields).await?;
         let token = site.tokens.make()?;
@@ -238,14 +257,31 @@ impl Action {
                     input type="hidden" name=(field.name) value=(fields.verbatim(field.name));
                 }
                 button.main { (self.title) }
-                a href=(self.back(fields)) { "Leave it" }
+                a href=(self.back(fields)) { "Cancel" }
             }
-            p.dim { "The same from a shell:" }
+            p.dim { "The same command in a shell:" }
             pre tabindex="0" { "mqadmin " (line) }
         })
     }
 
-    /// Where it was begun.
+    /// The error, and the form with its values, so that they can be corrected.
+    async fn failed(&self, site: &Site, fields: &Fields, failure: &Failure) -> Page {
+        let mut page = Page::failed(failure);
+        let form = self.form(site, fields).await;
+        page.tab = self.tab();
+        page.body = html! { (page.body) (form) };
+        page
+    }
+
+    fn tab(&self) -> &'static str {
+        match self.kind {
+            Kind::CreateTopic | Kind::Send => "/topics",
+            Kind::Reset | Kind::Skip => "/groups",
+            Kind::SendAgain => "/dead-letters",
+        }
+    }
+
+    /// Address of the page from which the action was opened.
     fn back(&self, fields: &Fields) -> String {
         let (topic, group) = (fields.get("topic"), fields.get("group"));
         match self.kind {
@@ -257,7 +293,7 @@ impl Action {
     }
 }
 
-/// A word as a shell reads it.
+/// Quotes a word for a shell.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_=./:,@+".contains(c);
     if word.chars().all(plain) {
@@ -266,7 +302,7 @@ fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', "'\\''"))
 }
 
-/// What will happen, as far as the cluster tells it now. Fails if it cannot be done.
+/// Describes what the action will do now. An error if it is not possible.
 async fn consequence(kind: Kind, site: &Site, fields: &Fields) -> Result<Markup, Failure> {
     let admin = &site.cx.admin;
     let (topic, group) = (fields.get("topic"), fields.get("group"));
@@ -275,11 +311,11 @@ async fn consequence(kind: Kind, site: &Site, fields: &Fields) -> Result<Markup,
             name::check_topic(topic).map_err(|error| Failure::Usage(error.to_string()))?;
             if admin.topics().await?.iter().any(|known| known == topic) {
                 return Err(Failure::Usage(format!(
-                    "topic {topic} is there already; `mqadmin updateTopic --patch` changes one"
+                    "topic {topic} exists already; `mqadmin updateTopic --patch` changes it"
                 )));
             }
             Ok(html! {
-                p { "Topic " b { (topic) } " will be made with " (fields.get("queues")) " queues at each master of cluster " b { (fields.get("cluster")) } "." }
+                p { "Topic " b { (topic) } " will be created with " (fields.get("queues")) " queues at each master of cluster " b { (fields.get("cluster")) } "." }
             })
         }
         Kind::Send => {
@@ -288,45 +324,49 @@ async fn consequence(kind: Kind, site: &Site, fields: &Fields) -> Result<Markup,
             Ok(html! {
                 p { "A message of " (count(fields.verbatim("body").len() as i64, "byte")) " will be sent to topic " (topic_link(topic)) "." }
                 @if !groups.is_empty() {
-                    p { "Groups that consume it will get it like any other message: "
-                        @for (at, group) in groups.iter().enumerate() { @if at > 0 { ", " } (group_link(group)) } "." }
+                    p { "These groups consume the topic, and will receive the message: "
+                        @for (at, group) in groups.iter().take(MAX_NAMES).enumerate() { @if at > 0 { ", " } (group_link(group)) }
+                        @if groups.len() > MAX_NAMES {
+                            " and " a href=(address("/topic", &[("name", topic)])) { (number((groups.len() - MAX_NAMES) as i64)) " more" }
+                        }
+                        "." }
                 }
             })
         }
         Kind::Skip => {
             let behind = moves(site, group, topic, -1).await?.skipped;
             Ok(html! {
-                p { "Group " (group_link(group)) " will go on behind the last message of topic " (topic_link(topic)) "." }
-                p { b { (count(behind, "message")) } " that it has not consumed will never reach it." }
+                p { "Group " (group_link(group)) " will continue after the last message of topic " (topic_link(topic)) "." }
+                p { "It will never receive the " b { (count(behind, "message")) } " that it has not consumed." }
             })
         }
         Kind::Reset => {
             let time = when::reset_target(fields.get("time")).map_err(Failure::Usage)?;
             let moves = moves(site, group, topic, time).await?;
             Ok(html! {
-                p { "Group " (group_link(group)) " will go on in topic " (topic_link(topic)) " with the messages stored since " b { (fields.get("time")) } "." }
-                p { b { (count(moves.again, "message")) } " will reach it again, and " b { (count(moves.skipped, "message")) } " will be skipped." }
+                p { "Group " (group_link(group)) " will continue in topic " (topic_link(topic)) " with the messages stored since " b { (fields.get("time")) } "." }
+                p { "It will receive " b { (count(moves.again, "message")) } " again, and skip " b { (count(moves.skipped, "message")) } "." }
             })
         }
         Kind::SendAgain => {
             let group = name::group_of_dlq_topic(topic)
-                .ok_or_else(|| Failure::Usage(format!("{topic} holds no dead letters")))?;
+                .ok_or_else(|| Failure::Usage(format!("{topic} is not a topic of dead letters")))?;
             let message = super::message::find(site, fields).await?;
             Ok(html! {
-                p { "Message " b { (message.id()) } " will be delivered to group " (group_link(group)) " once more. If the group fails again, it is a dead letter again." }
+                p { "Message " b { (message.id()) } " will be delivered to group " (group_link(group)) " once more. If the group fails again, the message becomes a dead letter again." }
             })
         }
     }
 }
 
-/// What a move means for a group.
+/// What a new position means for a group, in messages.
 #[derive(Default)]
 struct Moves {
     again: i64,
     skipped: i64,
 }
 
-/// Compares where a group is with where it would be. `time`: ms since 1970, −1 is behind the last message.
+/// Compares a group's position with the one at `time`, ms since 1970; −1 means after the last message.
 async fn moves(site: &Site, group: &str, topic: &str, time: i64) -> Result<Moves, Failure> {
     let admin = &site.cx.admin;
     let stats = admin.consume_stats(group, Some(topic)).await?;
@@ -362,23 +402,20 @@ async fn moves(site: &Site, group: &str, topic: &str, time: i64) -> Result<Moves
     Ok(moves)
 }
 
-/// The form of an action; if all is given, what will happen.
+/// The form of an action; if all required fields have values, the confirmation page.
 pub(super) async fn ask(site: &Site, path: &str, fields: &Fields) -> Result<Page, Failure> {
     let action = find(path)?;
-    let body = if action.is_filled(fields) {
-        action.confirm(site, fields).await?
-    } else {
-        action.form(fields)
-    };
-    let tab = match action.kind {
-        Kind::CreateTopic | Kind::Send => "/topics",
-        Kind::Reset | Kind::Skip => "/groups",
-        Kind::SendAgain => "/dead-letters",
-    };
-    Ok(Page::new(tab, action.title, body))
+    if !action.is_filled(fields) {
+        let form = action.form(site, fields).await;
+        return Ok(Page::new(action.tab(), action.title, form));
+    }
+    match action.confirm(site, fields).await {
+        Ok(asked) => Ok(Page::new(action.tab(), action.title, asked)),
+        Err(failure) => Ok(action.failed(site, fields, &failure).await),
+    }
 }
 
-/// A form was sent: the first one of an action asks, the one with a token does it.
+/// Handles a form that was sent. With a token it comes from the confirmation page, and the action runs.
 pub(super) async fn act(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Failure> {
     let action = find(path)?;
     let token = fields.get("token");
@@ -387,25 +424,29 @@ pub(super) async fn act(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<
     }
     if !site.tokens.take(token) {
         return Err(Failure::Usage(
-            "this form was sent before, or is too old: nothing was done now. Begin again from the page of the topic or group".to_owned(),
+            "this form was sent before, or has expired. Nothing was done now. Open it again from the page of the topic or group".to_owned(),
         ));
     }
-    // It is done to its end, whether or not the browser waits for it.
+    // In a task of its own: it finishes even if the browser disconnects.
     let (watched, words) = (site.clone(), action.words(fields));
     let done = tokio::task::spawn_local(async move {
         let (spec, cx) = super::command(&watched.cx, &words)?;
         let _turn = watched.turn.lock().await;
         outcome_of(spec, &cx).await
     });
-    let report = done
+    let done = done
         .await
-        .map_err(|error| Failure::Refused(format!("it ended early: {error}")))??;
+        .map_err(|error| Failure::Refused(format!("the command was interrupted: {error}")))?;
+    let report = match done {
+        Ok(report) => report,
+        Err(failure) => return Ok(action.failed(site, fields, &failure).await),
+    };
     let body = html! {
         p role="status" { b { "Done." } }
         pre tabindex="0" { (report.plain_text().trim_end()) }
         p { a href=(action.back(fields)) { "Back" } }
     };
-    Ok(Page::new("", action.title, body).notices(report.not_done().to_vec()))
+    Ok(Page::new(action.tab(), action.title, body).notices(report.not_done().to_vec()))
 }
 
 #[cfg(test)]
@@ -413,7 +454,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_form_is_taken_once_and_the_oldest_are_forgotten() {
+    fn a_token_is_valid_once_and_the_oldest_expire() {
         let tokens = Tokens::default();
         let first = tokens.make().unwrap();
         let second = tokens.make().unwrap();
@@ -426,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn every_option_of_an_action_is_one_of_its_command() {
+    fn the_commands_accept_the_options_of_their_actions() {
         for action in ACTIONS {
             let query: Vec<String> = action
                 .fields

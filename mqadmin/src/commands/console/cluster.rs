@@ -1,4 +1,4 @@
-//! The cluster as a whole, and its filters.
+//! The pages of the whole cluster and of the filters.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,9 @@ use minimq_protocol::body::{FilterServerStats, FilterStats};
 
 use super::super::brokers::{first_rate, number as figure};
 use super::super::overview::{BrokerState, broker_states, name_server_states, size};
-use super::page::{Column, Page, badge, count, group_link, number, table, topic_link};
+use super::page::{
+    Column, Fields, Page, badge, count, group_link, number, part, table, topic_link,
+};
 use super::plot::{plot, spark};
 use super::server::Site;
 use crate::context::Context;
@@ -16,7 +18,7 @@ use crate::failure::Failure;
 use crate::report::Colour;
 use crate::text;
 
-/// Groups on the first page.
+/// Most groups on the first page.
 const GROUPS: usize = 5;
 
 fn broker_row(broker: &BrokerState) -> Vec<Markup> {
@@ -33,7 +35,7 @@ fn broker_row(broker: &BrokerState) -> Vec<Markup> {
         html! { (broker.place.broker) },
         html! {
             (broker.role())
-            @if let Some(bytes) = broker.missing { ", " (size(bytes)) " behind" }
+            @if let Some(bytes) = broker.missing { ", " a href="/replication" { (size(bytes)) " behind" } }
         },
         html! { (broker.place.addr) },
         badge(kind, broker.health()),
@@ -72,19 +74,19 @@ pub(super) async fn overview(site: &Site) -> Result<Page, Failure> {
         notices.extend(away.map(|error| format!("{} at {}: {error}", place.broker, place.addr)));
     }
     let samples = site.samples.borrow();
-    notices.extend(samples.standstill());
+    notices.extend(samples.outdated_notice());
     let lines = [
         ("in", "", &samples.incoming),
         ("out", "second", &samples.outgoing),
     ];
-    let furthest = samples.furthest(GROUPS);
+    let furthest = samples.groups.furthest(GROUPS);
     let columns = [
         Column::Text("Broker"),
         Column::Text("Role"),
-        Column::Text("Address"),
+        Column::Whole("Address"),
         Column::Text("Health"),
-        Column::Number("In a second"),
-        Column::Number("Out a second"),
+        Column::Number("In/s"),
+        Column::Number("Out/s"),
         Column::Number("Disk"),
         Column::Number("Not dispatched"),
         Column::Text("Version"),
@@ -95,7 +97,7 @@ pub(super) async fn overview(site: &Site) -> Result<Page, Failure> {
         .collect();
     clusters.dedup();
     let body = html! {
-        (plot("Messages a second", &samples.times, &lines))
+        (plot("Messages per second", &samples.times, &lines))
         @for cluster in clusters {
             h2 { "Brokers of " (cluster) }
             (table(&columns, brokers.iter().filter(|broker| broker.place.cluster == cluster).map(broker_row)))
@@ -121,7 +123,7 @@ pub(super) async fn overview(site: &Site) -> Result<Page, Failure> {
                     spark(&samples.times, Some(series)),
                 ])))
         }
-        p { a href="/diagnosis" { "Look for what is wrong" } }
+        p { a href="/diagnosis" { "Diagnose the cluster" } }
     };
     Ok(Page::new("/", "Cluster", body).notices(notices))
 }
@@ -149,7 +151,7 @@ fn filter_row(server: &str, filter: &FilterStats) -> Vec<Markup> {
     ]
 }
 
-/// Filter servers with their figures, or why they tell none.
+/// The filter servers, each with its figures or the error.
 async fn filter_servers(
     cx: &Context,
 ) -> Result<Vec<(String, Result<FilterServerStats, Error>)>, Failure> {
@@ -162,25 +164,24 @@ async fn filter_servers(
     Ok(servers.into_iter().zip(answers).collect())
 }
 
-pub(super) async fn filters(site: &Site) -> Result<Page, Failure> {
+pub(super) async fn filters(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let servers = filter_servers(&site.cx).await?;
-    let (mut rows, mut notices) = (Vec::new(), Vec::new());
+    let (mut all, mut notices) = (Vec::new(), Vec::new());
     for (server, answer) in &servers {
         match answer {
-            Ok(stats) => rows.extend(
-                stats
-                    .filters
-                    .iter()
-                    .map(|filter| filter_row(server, filter)),
-            ),
+            Ok(stats) => all.extend(stats.filters.iter().map(|filter| (server, filter))),
             Err(error) => notices.push(Failure::describe_error_at(server, error)),
         }
     }
+    let (shown, others) = part(&all, fields, "/filters", &[]);
+    let rows = shown
+        .iter()
+        .map(|(server, filter)| filter_row(server, filter));
     let columns = [
         Column::Text("Topic"),
         Column::Text("Group"),
         Column::Text("State"),
-        Column::Number("Looked at"),
+        Column::Number("Checked"),
         Column::Number("Kept"),
         Column::Number("Dropped"),
         Column::Number("Failed"),
@@ -190,10 +191,11 @@ pub(super) async fn filters(site: &Site) -> Result<Page, Failure> {
         Column::Text("Module"),
     ];
     let body = html! {
-        p { (count(servers.len() as i64, "filter server")) " run what consumers upload." }
-        @if rows.is_empty() {
+        p { "Consumers upload their filters to " (count(servers.len() as i64, "filter server")) "." }
+        @if all.is_empty() {
             p { "No consumer has uploaded a filter." }
         } @else { (table(&columns, rows)) }
+        (others)
     };
     Ok(Page::new("/filters", "Filters", body).notices(notices))
 }

@@ -1,33 +1,35 @@
-//! Consumer groups: all of them, and one with its lag, members and queues.
+//! The pages of consumer groups: the list, and one group with its lag, members and queues.
 
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use maud::{Markup, html};
 use minimq_client::Error;
 use minimq_protocol::body::{ConsumeStats, ConsumerConnection, MessageQueue, OffsetWrapper};
 use minimq_protocol::{name, version};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::super::members::all_connections;
 use super::super::progress::owners;
 use super::page::{
-    Column, Fields, Page, address, badge, count, group_link, is_found, number, part, search, table,
-    time, topic_link,
+    Column, Fields, Page, address, badge, count, group_link, is_found, number, part, part_below,
+    search, table, time, topic_link,
 };
 use super::plot::{plot, spark};
 use super::samples::{self, Progress};
 use super::server::Site;
 use crate::failure::Failure;
 
-/// So long a page waits for figures that it can do without.
-const PATIENCE: Duration = Duration::from_secs(4);
-/// Queues on one page, those furthest behind first.
-const MAX_QUEUES: usize = 200;
+/// How long a page waits for optional figures.
+const MAX_WAIT: Duration = Duration::from_secs(4);
+/// The query fields of a group's page: the group, and the shown part of each list.
+const FIELDS: [&str; 5] = ["name", "topics", "members", "subscriptions", "queues"];
 
-/// Members of a group at the masters that tell. Why others do not is told with the groups' progress.
+/// Number of a group's members. Skips masters that do not answer: the page reports them together with the groups' progress.
 async fn members(site: &Site, masters: &[String], group: &str) -> usize {
     let admin = &site.cx.admin;
-    let mut ids = std::collections::BTreeSet::new();
+    let mut ids = BTreeSet::new();
     for master in masters {
         if let Ok(found) = admin.consumer_connections(group, Some(master)).await {
             let members = found.connection_set.into_iter();
@@ -40,14 +42,14 @@ async fn members(site: &Site, masters: &[String], group: &str) -> usize {
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let masters = samples::masters(cx).await?;
-    let (groups, missing) = samples::groups(cx, &masters).await?;
+    let (groups, missing) = samples::groups(cx, &masters, None).await?;
     let mut groups: Vec<(String, Progress)> = groups
         .into_iter()
         .filter(|(group, _)| is_found(group, fields))
         .collect();
     groups.sort_by(|a, b| b.1.behind.cmp(&a.1.behind).then_with(|| a.0.cmp(&b.0)));
     let (shown, pages) = part(&groups, fields, "/groups", &["q"]);
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + MAX_WAIT;
     let online = cx
         .all(shown, |(group, _)| {
             timeout_at(end, members(site, &masters, group))
@@ -59,7 +61,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         let members = match online {
             Ok(0) if progress.behind > 0 => badge("warn", "none"),
             Ok(members) => html! { (number(members as i64)) },
-            Err(_) => html! { "not told" },
+            Err(_) => html! { "unknown" },
         };
         rows.push(vec![
             group_link(group),
@@ -67,37 +69,44 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
             html! { (number(progress.topics as i64)) },
             html! { (format!("{:.1}", progress.rate)) },
             html! { (number(progress.behind)) },
-            spark(&samples.times, samples.of(group)),
+            spark(&samples.times, samples.groups.of(group)),
         ]);
     }
     let columns = [
         Column::Text("Group"),
         Column::Number("Members"),
         Column::Number("Topics"),
-        Column::Number("Out a second"),
+        Column::Number("Consumed/s"),
         Column::Number("Behind"),
         Column::Text("Last hour"),
     ];
     let body = html! {
         (search("/groups", fields, "Name", html! {}))
-        p { (count(groups.len() as i64, "group")) ", those furthest behind first." }
+        p { (count(groups.len() as i64, "group")) ", sorted by lag." }
         @if !rows.is_empty() { (table(&columns, rows)) }
         (pages)
     };
     Ok(Page::new("/groups", "Consumer groups", body).notices(missing))
 }
 
-fn members_table(found: &ConsumerConnection) -> Markup {
-    let members = found.connection_set.iter().map(|member| {
+/// One part of a list on a group's page, and links to the others.
+fn part_here<'l, T>(id: &'static str, all: &'l [T], fields: &Fields) -> (&'l [T], Markup) {
+    part_below(Some(id), all, fields, "/group", &FIELDS)
+}
+
+fn members_table(found: &ConsumerConnection, fields: &Fields) -> Markup {
+    let (members, other_members) = part_here("members", &found.connection_set, fields);
+    let members = members.iter().map(|member| {
         vec![
             html! { (member.client_id) },
             html! { (member.client_addr) },
             html! { (member.language.as_deref().unwrap_or_default()) " " (version::name(member.version)) },
         ]
     });
-    let subscriptions = found
-        .subscription_table
-        .values()
+    let subscriptions: Vec<_> = found.subscription_table.values().collect();
+    let (subscriptions, others) = part_here("subscriptions", &subscriptions, fields);
+    let subscriptions = subscriptions
+        .iter()
         .map(|one| vec![topic_link(&one.topic), html! { (one.sub_string) }]);
     let columns = [
         Column::Text("Client"),
@@ -105,23 +114,25 @@ fn members_table(found: &ConsumerConnection) -> Markup {
         Column::Text("Version"),
     ];
     html! {
-        h2 { "Members" }
-        @if found.connection_set.is_empty() { p { "Nobody is connected." } } @else {
+        h2 #members { "Members" }
+        @if found.connection_set.is_empty() { p { "No member is connected." } } @else {
             (table(&columns, members))
-            h2 { "Subscriptions" }
+            (other_members)
+            h2 #subscriptions { "Subscriptions" }
             (table(&[Column::Text("Topic"), Column::Text("Expression")], subscriptions))
+            (others)
         }
     }
 }
 
-/// What can be done with a group in one of its topics.
+/// One topic of a group, with links to the actions.
 fn topic_row(group: &str, topic: &str, behind: i64) -> Vec<Markup> {
     let both = [("group", group), ("topic", topic)];
     vec![
         topic_link(topic),
         html! { (number(behind)) },
         html! {
-            // Failed messages that wait for their next delivery have no place to go back to.
+            // The retry topic has no actions: it only contains failed messages that will be delivered again.
             @if !topic.starts_with(name::RETRY_PREFIX) {
                 a href=(address("/reset-group", &both)) { "Reset" } " · "
                 a href=(address("/skip-messages", &both)) { "Skip" }
@@ -130,7 +141,7 @@ fn topic_row(group: &str, topic: &str, behind: i64) -> Vec<Markup> {
     ]
 }
 
-/// A group without members, or one that has consumed nothing yet.
+/// Whether the error only means that the group has no members, or has consumed nothing yet.
 fn has_nothing(error: &Error) -> bool {
     matches!(error, Error::Refused { .. } | Error::GroupNotFound { .. })
 }
@@ -148,10 +159,16 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         Err(error) if has_nothing(&error) => (ConsumeStats::default(), Some(error.to_string())),
         Err(error) => return Err(error.into()),
     };
+    // A member that does not answer must not delay the page.
     let clients = match members.connection_set.is_empty() {
-        true => Default::default(),
-        false => owners(cx, group).await,
+        true => Ok(BTreeMap::new()),
+        false => timeout(MAX_WAIT, owners(cx, group)).await,
     };
+    let unknown = clients.is_err().then(|| {
+        let max_wait = MAX_WAIT.as_secs();
+        format!("some members did not answer within {max_wait} s: their queues are unknown")
+    });
+    let clients = clients.unwrap_or_default();
     let dead = cx.admin.topic_stats(&name::dlq_topic(group)).await.ok();
     let dead = dead.map_or(0, |stats| {
         let queues = stats.offset_table.values();
@@ -166,14 +183,18 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
             .saturating_sub(offsets.consumer_offset)
     };
     let mut queues: Vec<(&MessageQueue, &OffsetWrapper)> = progress.offset_table.iter().collect();
-    queues.sort_by_key(|(_, offsets)| std::cmp::Reverse(behind(offsets)));
-    let mut topics = std::collections::BTreeMap::<&str, i64>::new();
+    queues.sort_by_key(|(_, offsets)| Reverse(behind(offsets)));
+    let mut topics = BTreeMap::<&str, i64>::new();
     for (queue, offsets) in &queues {
         let sum = topics.entry(&queue.topic).or_default();
         *sum = sum.saturating_add(behind(offsets));
     }
     let total = topics.values().copied().fold(0, i64::saturating_add);
-    let rows = queues.iter().take(MAX_QUEUES).map(|(queue, offsets)| {
+    let mut topics: Vec<(&str, i64)> = topics.into_iter().collect();
+    topics.sort_by_key(|(_, behind)| Reverse(*behind));
+    let (topics, other_topics) = part_here("topics", &topics, fields);
+    let (queues, other_queues) = part_here("queues", &queues, fields);
+    let rows = queues.iter().map(|(queue, offsets)| {
         vec![
             topic_link(&queue.topic),
             html! { (queue.broker_name) " " (queue.queue_id) },
@@ -188,36 +209,38 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         Column::Text("Queue"),
         Column::Number("Next offset"),
         Column::Number("Behind"),
-        Column::Time("Consumed up to"),
+        Column::Whole("Consumed up to"),
         Column::Text("Member"),
     ];
     let samples = site.samples.borrow();
     let zero = samples.times.iter().map(|_| 0.0).collect();
-    let line = [("last", "", samples.of(group).unwrap_or(&zero))];
+    let line = [("last", "", samples.groups.of(group).unwrap_or(&zero))];
     let dlq = name::dlq_topic(group);
     let body = html! {
         dl.figures {
             div { dt { "messages behind" } dd { (number(total)) } }
             div { dt { "members" } dd { (members.connection_set.len()) } }
-            div { dt { "consumed a second" } dd { (format!("{:.1}", progress.consume_tps)) } }
+            div { dt { "consumed per second" } dd { (format!("{:.1}", progress.consume_tps)) } }
             div { dt { "dead letters" } dd {
                 @if dead > 0 { a href=(address("/messages", &[("topic", &dlq)])) { (number(dead)) } } @else { "0" }
             } }
         }
         (plot("Messages behind", &samples.times, &line))
         @if !topics.is_empty() {
-            h2 { "Topics" }
+            h2 #topics { "Topics" }
             (table(&[Column::Text("Topic"), Column::Number("Behind"), Column::Text("Change")],
                 topics.iter().map(|(topic, behind)| topic_row(group, topic, *behind))))
+            (other_topics)
         }
-        (members_table(&members))
+        (members_table(&members, fields))
         @if !queues.is_empty() {
-            h2 { "Queues" }
-            @if queues.len() > MAX_QUEUES { p { "The " (MAX_QUEUES) " furthest behind of " (number(queues.len() as i64)) "." } }
+            h2 #queues { "Queues" }
             (table(&columns, rows))
+            (other_queues)
         }
     };
     Ok(Page::new("/groups", group, body)
         .notices(notice)
-        .notices(samples.standstill()))
+        .notices(unknown)
+        .notices(samples.outdated_notice()))
 }

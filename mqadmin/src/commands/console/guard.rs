@@ -1,5 +1,6 @@
-//! Whose requests are answered. A page of another site can have a browser send requests here, and a foreign host name can lead
-//! to this machine: neither may read or change anything. Where there is an account, it is asked for.
+//! Decides which requests are answered. Pages of other sites can make a browser send requests to the console, directly or through a
+//! host name of their own that leads to this machine. Such requests are refused. If the console has an account, the browser has to
+//! sign in.
 
 use std::net::IpAddr;
 
@@ -8,30 +9,30 @@ use base64::engine::general_purpose::STANDARD;
 use minimq_client::Credentials;
 use minimq_common::http::Request;
 
-/// Who may look.
+/// The rules for requests.
 pub(super) struct Guard {
-    /// It listens beyond loopback: by whichever address it was reached, it was meant.
+    /// Whether the console listens on other addresses than loopback. Then any IP address is a valid host.
     pub(super) is_open: bool,
-    /// The host name by which a proxy passes requests on.
+    /// The host name of a proxy in front of the console.
     pub(super) proxy_name: Option<String>,
-    /// Who has to sign in, if anybody has.
+    /// The account that has to sign in, if any.
     pub(super) account: Option<Credentials>,
 }
 
-/// Why a request is not answered.
+/// Why a request is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// It is for another host.
+    /// The `Host` header names another host.
     ForeignHost,
-    /// A page of another site sends it.
+    /// A page of another site sent it.
     ForeignOrigin,
-    /// Nobody has signed in.
+    /// It has no account.
     NoAccount,
-    /// Somebody else has signed in.
+    /// It has another account, or a wrong secret key.
     WrongAccount,
 }
 
-/// A header that is there once.
+/// The value of a header that occurs exactly once.
 fn only<'r>(request: &'r Request, name: &str) -> Option<&'r str> {
     let mut all = request.headers(name);
     let first = all.next()?;
@@ -42,7 +43,7 @@ impl Guard {
     pub(super) fn check(&self, request: &Request) -> Result<(), Refusal> {
         let host = only(request, "Host").filter(|host| self.is_own(host));
         let host = host.ok_or(Refusal::ForeignHost)?;
-        // Programs send no origin; browsers always do with a form.
+        // Browsers always send an origin with a form; other programs send none.
         if !request.reads() && request.headers("Origin").next().is_some() {
             let origin = only(request, "Origin").and_then(|origin| origin.split_once("://"));
             if origin.is_none_or(|(_, own)| !own.eq_ignore_ascii_case(host)) {
@@ -63,7 +64,7 @@ impl Guard {
         is_own.then_some(()).ok_or(Refusal::WrongAccount)
     }
 
-    /// Whether a `Host` header means this console. Any port will do: it may be reached through a tunnel.
+    /// Whether a `Host` header names this console. The port does not matter: there may be a tunnel.
     fn is_own(&self, host: &str) -> bool {
         let is_port = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
         let name = match host.rsplit_once(':') {
@@ -106,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn only_hosts_that_mean_this_machine_are_answered() {
+    fn only_requests_for_this_machine_are_answered() {
         for own in [
             "127.0.0.1:9877",
             "127.0.0.1",
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_comes_from_a_page_of_this_console() {
+    fn only_pages_of_this_console_can_change_something() {
         let from = |origin| {
             let headers = [("Host", "localhost:9877"), ("Origin", origin)];
             asked(&guard(), &headers)
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn where_there_is_an_account_it_must_be_given() {
+    fn a_console_with_an_account_requires_it() {
         let guard = Guard {
             account: Some(Credentials::new("operator", "open:sesame")),
             ..guard()

@@ -1,4 +1,4 @@
-//! One message: what it is, what became of it in each group.
+//! The page of one message, with its state in each group.
 
 use maud::{Markup, html};
 use minimq_client::Delivery;
@@ -8,22 +8,22 @@ use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::name;
 
 use super::page::{
-    Column, Fields, Page, address, badge, facts, group_link, number, table, topic_link,
+    Column, Fields, Page, address, badge, facts, group_link, number, part_below, table, topic_link,
 };
 use super::server::Site;
 use crate::failure::Failure;
 use crate::text;
 
-/// Bytes of a body on a page.
+/// Most bytes of a text body that are shown.
 const MAX_BODY: usize = 64 * 1024;
-/// Bytes of one that is no text: they are shown as numbers.
+/// Most bytes of a binary body that are shown, in hexadecimal.
 const MAX_BYTES: usize = 1024;
 
-/// Messages with an id: the broker's, or the producer's, of which there may be copies.
+/// The messages with an id. A broker's id has one message; a producer's id may have several, if it sent the message again.
 pub(super) async fn with_id(site: &Site, topic: &str, id: &str) -> Result<Vec<Delivery>, Failure> {
     let admin = &site.cx.admin;
     if let Ok(place) = id.parse::<OffsetId>() {
-        // Such an id names an address. Only brokers of this cluster are asked: anybody can write an id into a link.
+        // A broker's id contains its address. Only brokers of this cluster are asked: a link from elsewhere could name any address.
         let addr = place.host.to_string();
         let places = site.cx.places(None).await?;
         if places.iter().any(|place| place.addr == addr) {
@@ -33,16 +33,20 @@ pub(super) async fn with_id(site: &Site, topic: &str, id: &str) -> Result<Vec<De
     let found = admin.copies_by_unique_id(topic, id).await?;
     if found.is_empty() {
         return Err(Failure::NotFound(format!(
-            "topic {topic} holds no message with id {id}, and it is no id of a broker in this cluster"
+            "topic {topic} has no message with id {id}, and the id does not belong to a broker of this cluster"
         )));
     }
     Ok(found)
 }
 
-/// The message that an address means: by its place in a queue, or by an id.
+/// The message that the address selects, by queue and offset or by an id.
 pub(super) async fn find(site: &Site, fields: &Fields) -> Result<Delivery, Failure> {
     let topic = fields.must("topic")?;
-    let missing = || Failure::NotFound(format!("topic {topic} has no such message (any more)"));
+    let missing = || {
+        Failure::NotFound(format!(
+            "topic {topic} does not have this message, or has deleted it"
+        ))
+    };
     if !fields.get("id").is_empty() {
         let found = with_id(site, topic, fields.get("id")).await?;
         return found.into_iter().next().ok_or_else(missing);
@@ -77,7 +81,7 @@ fn body(message: &Delivery) -> Markup {
     };
     html! {
         h2 { "Body, " (number(bytes.len() as i64)) " bytes" }
-        @if bytes.len() > most { p { "The first " (number(most as i64)) " of them:" } }
+        @if bytes.len() > most { p { "The first " (number(most as i64)) " bytes:" } }
         pre tabindex="0" { (shown) }
     }
 }
@@ -85,11 +89,11 @@ fn body(message: &Delivery) -> Markup {
 fn state(track: &MessageTrack) -> Markup {
     let (kind, word) = match track.state {
         TrackState::Consumed => ("good", "consumed"),
-        TrackState::ConsumedButFiltered => ("", "passed over: the group wants other tags"),
+        TrackState::ConsumedButFiltered => ("", "skipped: the group subscribes to other tags"),
         TrackState::NotConsumedYet => ("warn", "not consumed yet"),
         TrackState::NotOnline => ("warn", "no member is connected"),
-        TrackState::Pull => ("", "not known: the group pulls by itself"),
-        TrackState::Unknown => ("", "not known"),
+        TrackState::Pull => ("", "unknown: the group uses a pull consumer"),
+        TrackState::Unknown => ("", "unknown"),
     };
     html! {
         (badge(kind, word))
@@ -102,16 +106,22 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let record = message.record();
     let topic = record.topic();
     let dead = name::group_of_dlq_topic(topic);
-    let (tracks, untold) = match dead {
-        Some(_) => (Vec::new(), None),
-        None => match site.cx.admin.message_tracks(&message).await {
-            Ok(tracks) => (tracks, None),
-            Err(error) => (
-                Vec::new(),
-                Some(format!("what became of it is not known: {error}")),
-            ),
-        },
+    let groups = match dead {
+        Some(_) => Ok(Vec::new()),
+        None => site.cx.admin.groups_of_topic(topic).await,
     };
+    let unknown = groups
+        .as_ref()
+        .err()
+        .map(|error| format!("the message's state in its groups is unknown: {error}"));
+    let mut groups = groups.unwrap_or_default();
+    groups.sort();
+    let place = ["topic", "id", "broker", "queue", "offset"];
+    let (groups, other_groups) = part_below(Some("groups"), &groups, fields, "/message", &place);
+    let tracks = site
+        .cx
+        .all(groups, |group| site.cx.admin.message_track(&message, group))
+        .await;
     let facts_of = [
         ("Id", html! { (message.id()) }),
         ("Broker's id", html! { (message.offset_id()) }),
@@ -142,13 +152,14 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         )
     });
     let content = html! {
-        @if let Some(again) = &again { div.actions { a.button href=(again) { "Send it to its group again" } } }
+        @if let Some(again) = &again { div.actions { a.button href=(again) { "Send to its group again" } } }
         (facts(facts_of))
-        @if dead.is_none() && untold.is_none() {
-            h2 { "What became of it" }
+        @if dead.is_none() && unknown.is_none() {
+            h2 #groups { "State in each group" }
             @if tracks.is_empty() { p { "No group consumes the topic." } } @else {
                 (table(&[Column::Text("Group"), Column::Text("State")],
                     tracks.iter().map(|track| vec![group_link(&track.group), state(track)])))
+                (other_groups)
             }
         }
         (body(&message))
@@ -160,5 +171,5 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     } else {
         "/topics"
     };
-    Ok(Page::new(tab, "Message", content).notices(untold))
+    Ok(Page::new(tab, "Message", content).notices(unknown))
 }

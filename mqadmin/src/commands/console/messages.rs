@@ -1,4 +1,4 @@
-//! A topic's messages: the newest, those before a time, those with a key or an id.
+//! The messages of a topic: the newest ones, those before a time, or those with a key or an id.
 
 use std::cmp::Reverse;
 
@@ -14,17 +14,18 @@ use super::server::Site;
 use crate::failure::Failure;
 use crate::text;
 
-/// Messages on one page.
+/// Most messages on one page.
 const SHOWN: usize = 30;
-/// Queues whose messages are on one page.
+/// Most queues whose messages are on one page.
 const MAX_QUEUES: usize = 64;
-/// Characters of a body in a list.
+/// Most characters of a body in the list.
 const PREVIEW: usize = 120;
 
-/// Newest first; those of one millisecond by queue. What comes behind a place in this order is the rest of the list.
+/// Position of a message in the list: newest first, within one millisecond by queue. The next page begins after the last position of
+/// this one.
 type Place = (Reverse<i64>, String, i32, Reverse<i64>);
 
-/// What a list shows of a message.
+/// One message in the list.
 struct Line {
     place: Place,
     link: String,
@@ -33,7 +34,7 @@ struct Line {
     body: String,
 }
 
-/// An address that finds the message again: its place, else the broker's id.
+/// The address of the message's page: by queue and offset; by the broker's id if the queue is unknown.
 fn link(message: &Delivery) -> String {
     let (queue, record) = (message.queue(), message.record());
     if queue.broker_name.is_empty() {
@@ -86,7 +87,7 @@ impl Line {
     }
 }
 
-/// The last messages of a queue that come behind a place.
+/// The newest messages of a queue that come after a position of the list.
 async fn last_of(
     site: &Site,
     queue: &MessageQueue,
@@ -100,10 +101,10 @@ async fn last_of(
             let own = (&queue.broker_name, queue.queue_id);
             match own.cmp(&(broker, *id)) {
                 std::cmp::Ordering::Equal => *offset,
-                // Of that millisecond it has either been shown or is still to be shown.
+                // This queue's messages of that millisecond come either all before the position, or all after it.
                 order => {
                     let since = stored_ms.saturating_add(i64::from(order.is_gt()));
-                    // Beyond the last message a search by time gives that one.
+                    // For a time after the last message, the search returns the offset of that message.
                     cx.admin
                         .search_offset(queue, since)
                         .await?
@@ -112,7 +113,7 @@ async fn last_of(
             }
         }
     };
-    // One more than is shown tells that the list goes on; the last one may not belong to it.
+    // One more message than a page shows tells whether there is a next page; one more may be filtered out below.
     let from = end.saturating_sub(SHOWN as i64 + 2).max(ends.min_offset);
     let mut lines = Vec::new();
     let walk = Walk {
@@ -130,7 +131,7 @@ async fn last_of(
     Ok(lines)
 }
 
-/// Where the list goes on, as the address says; `before=` is a time as people type it.
+/// The position after which the page begins, from the query fields. `before=` is a time in any form that `mqadmin` accepts.
 fn place(fields: &Fields) -> Result<Option<Place>, Failure> {
     if let (Some(ms), Some(queue), Some(offset)) = (
         fields.number("ms"),
@@ -149,7 +150,7 @@ fn place(fields: &Fields) -> Result<Option<Place>, Failure> {
     Ok(Some((Reverse(ms), String::new(), 0, Reverse(i64::MAX))))
 }
 
-/// What was found, a link to what follows, and what is missing.
+/// The result of a search: messages, a link to older ones, and problems.
 struct Found {
     lines: Vec<Line>,
     older: Option<String>,
@@ -170,7 +171,7 @@ async fn by_time(site: &Site, topic: &str, fields: &Fields) -> Result<Found, Fai
     let mut notices = Vec::new();
     if queues.len() > MAX_QUEUES {
         notices.push(format!(
-            "These are messages of {MAX_QUEUES} queues out of {}: the topic's page leads to those of each queue.",
+            "This page shows messages of {MAX_QUEUES} queues out of {}. The topic's page has a link for each queue.",
             queues.len()
         ));
         queues.truncate(MAX_QUEUES);
@@ -241,7 +242,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         by_name(site, topic, key, id).await?
     };
     let columns = [
-        Column::Time("Stored"),
+        Column::Whole("Stored"),
         Column::Text("Queue"),
         Column::Number("Offset"),
         Column::Text("Tag"),
@@ -262,7 +263,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
             label { "Id " input name="id" value=(id); }
             button { "Search" }
         }
-        @if found.lines.is_empty() { p { "No message is found." } } @else {
+        @if found.lines.is_empty() { p { "No message found." } } @else {
             (table(&columns, found.lines.iter().map(Line::row)))
         }
         @if let Some(older) = &found.older { nav.pages aria-label="Parts of the list" { a rel="next" href=(older) { "Older →" } } }

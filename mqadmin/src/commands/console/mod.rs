@@ -1,5 +1,5 @@
-//! `mqadmin console`: the cluster as pages for a browser. `server` takes the requests, `guard` says whose are answered; the
-//! other files are pages. What they show comes from the functions of the other commands, and what they change those do.
+//! `mqadmin console`: shows the cluster in a browser. `server` handles HTTP, `guard` checks each request, and the other files are
+//! pages. They use the functions of the other commands, and run those commands to change something.
 
 mod actions;
 mod cluster;
@@ -10,6 +10,7 @@ mod message;
 mod messages;
 mod page;
 mod plot;
+mod replication;
 mod samples;
 mod server;
 mod topics;
@@ -34,42 +35,42 @@ use crate::run::connect;
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "console",
-    about: "Serve the cluster as pages for a browser, on this machine",
+    about: "Show the cluster in a browser",
     example: "console --port 9877",
     options: &[
         long(
             "port",
             Kind::Default("9877"),
-            "The port; 0 is a free one, which is taken too if nobody chose 9877 and it is in use",
+            "The port; 0 takes a free one. Without this option, a free port is taken if 9877 is in use",
         ),
         long(
             "host",
             Kind::Default("127.0.0.1"),
-            "The address to listen on; others than loopback need an account, for which browsers ask then",
+            "The address to listen on. Other addresses than loopback need an account, with which browsers have to sign in",
         ),
         long(
             "proxyName",
             Kind::Optional,
-            "The host name under which a proxy serves the pages; needs an account too",
+            "The host name of a proxy in front of the console. Needs an account too",
         ),
         long(
             "interval",
             Kind::Default("30"),
-            "Seconds between two points of the plots, which have 120",
+            "Seconds between two points of a plot. A plot has 120 points",
         ),
     ],
     danger: None,
     run: |cx| Box::pin(run(cx)),
 }];
 
-/// An address that browsers understand.
+/// The address of the console for browsers.
 fn address_of(listener: &TcpListener) -> Result<String, Failure> {
     let address = listener.local_addr();
     let address = address.map_err(|error| Failure::io("cannot listen", error))?;
     Ok(format!("http://{address}/"))
 }
 
-/// Takes the port. `or_any`: a free one if it is in use.
+/// Binds the port. `or_any`: binds a free one if it is in use.
 fn listen(host: IpAddr, port: u16, or_any: bool) -> Result<TcpListener, Failure> {
     let bind = |port| TcpListener::bind(SocketAddr::new(host, port));
     let listener = match bind(port) {
@@ -85,7 +86,7 @@ fn listen(host: IpAddr, port: u16, or_any: bool) -> Result<TcpListener, Failure>
     Ok(listener)
 }
 
-/// What the options say of who may look.
+/// The rules for requests, according to the options.
 fn guard(cx: &Context, host: IpAddr) -> Result<Guard, Failure> {
     let guard = Guard {
         is_open: !host.is_loopback(),
@@ -94,7 +95,7 @@ fn guard(cx: &Context, host: IpAddr) -> Result<Guard, Failure> {
     };
     if guard.account.is_none() && (guard.is_open || guard.proxy_name.is_some()) {
         return Err(Failure::Usage(
-            "beyond this machine the console is served only with an account, for which browsers ask then: give --access-key and MINIMQ_SECRET_KEY; or leave out --host and --proxyName, and reach it by ssh -L 9877:127.0.0.1:9877".to_owned(),
+            "the console serves other machines only with an account: set --access-key and MINIMQ_SECRET_KEY. Or leave out --host and --proxyName, and connect through ssh -L 9877:127.0.0.1:9877".to_owned(),
         ));
     }
     Ok(guard)
@@ -110,7 +111,7 @@ async fn run(cx: &Context) -> Outcome {
     let host = cx.text("host")?;
     let host: IpAddr = host.parse().map_err(|_| {
         Failure::Usage(format!(
-            "--host is \"{host}\", it must be an address such as 127.0.0.1"
+            "--host is \"{host}\", but must be an IP address such as 127.0.0.1"
         ))
     })?;
     let site = site(cx.clone(), host)?;
@@ -127,7 +128,7 @@ async fn run(cx: &Context) -> Outcome {
     Ok(Report::shown())
 }
 
-/// A console that serves this machine from a thread of its own, until it is dropped.
+/// A console for this machine that runs on a thread of its own. It stops when this is dropped.
 #[derive(Debug)]
 pub struct Console {
     address: String,
@@ -136,11 +137,11 @@ pub struct Console {
 }
 
 impl Console {
-    /// Starts it for the cluster of these name servers, on loopback: on `port`, or on a free one if that is in use. It has the
-    /// account of `mqadmin`: that of the environment, else of `conf/tools.yml`.
+    /// Starts a console for the cluster of these name servers. It listens on loopback, on `port` or on a free port if that is in
+    /// use. Like `mqadmin`, it takes its account from the environment or else from `conf/tools.yml`.
     ///
     /// # Errors
-    /// Why it did not start, in one sentence.
+    /// The reason why it did not start, in one sentence.
     pub fn start(name_servers: &str, port: u16) -> Result<Self, String> {
         let describe = |failure: Failure| failure.describe();
         let host = IpAddr::from([127, 0, 0, 1]);
@@ -148,7 +149,7 @@ impl Console {
         let address = address_of(&listener).map_err(describe)?;
         let name_servers = name_servers.to_owned();
         let (stop, stopped) = oneshot::channel();
-        let (told, tells) = mpsc::channel();
+        let (report, started) = mpsc::channel();
         let run = move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
@@ -157,14 +158,14 @@ impl Console {
             runtime.block_on(LocalSet::new().run_until(async move {
                 match site_for(&name_servers, host).await {
                     Err(failure) => {
-                        let _ = told.send(Err(failure.describe()));
+                        let _ = report.send(Err(failure.describe()));
                     }
                     Ok(site) => {
-                        let _ = told.send(Ok(()));
+                        let _ = report.send(Ok(()));
                         tokio::select! {
                             _ = stopped => {}
                             Err(error) = server::serve(listener, site) => {
-                                tracing::error!(error = error.describe(), "the console ended");
+                                tracing::error!(error = error.describe(), "the console has stopped");
                             }
                         }
                     }
@@ -175,9 +176,9 @@ impl Console {
             .name("console".to_owned())
             .spawn(run)
             .map_err(|error| format!("cannot start a thread: {error}"))?;
-        tells
+        started
             .recv()
-            .unwrap_or_else(|_| Err("cannot start its threads".to_owned()))?;
+            .unwrap_or_else(|_| Err("cannot start its runtime".to_owned()))?;
         Ok(Self {
             address,
             stop: Some(stop),
@@ -185,7 +186,7 @@ impl Console {
         })
     }
 
-    /// Where a browser finds it.
+    /// The address for browsers.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
@@ -207,7 +208,7 @@ async fn site_for(name_servers: &str, host: IpAddr) -> Result<Site, Failure> {
     site(connect(Form::Text, matches).await?, host)
 }
 
-/// A command and its options, as the command line would give them.
+/// Parses a command line.
 fn called(words: &[String]) -> Result<(&'static CommandSpec, ArgMatches), Failure> {
     let name = words.first().map_or("", String::as_str);
     let spec = find(name).ok_or_else(|| Failure::NotFound(format!("no command {name}")))?;
@@ -216,13 +217,13 @@ fn called(words: &[String]) -> Result<(&'static CommandSpec, ArgMatches), Failur
     Ok((spec, matches))
 }
 
-/// A command for the same cluster with the same account.
+/// Parses a command line, and gives the command this console's cluster and account.
 fn command(cx: &Context, words: &[String]) -> Result<(&'static CommandSpec, Context), Failure> {
     let mut words = words.to_vec();
     let mut admin = cx.admin.clone();
     if cx.dry_run {
         words.push("--dry-run".to_owned());
-        // With a plan of its own.
+        // Each command collects its own list of requests that it would send.
         admin = cx.client.admin().dry_run();
     }
     let (spec, matches) = called(&words)?;

@@ -1,18 +1,21 @@
-//! What all pages share: their frame, links, tables, long lists in parts, numbers.
+//! Shared parts of all pages: frame, links, tables, long lists in parts, numbers.
 
 use maud::{DOCTYPE, Markup, html};
 
 use crate::failure::Failure;
 use crate::text;
 
-/// Rows of a long list on one page.
+/// Most rows of a list on one page.
 pub(super) const ROWS: usize = 50;
-/// Problems told on one page.
+/// Interval of automatic refreshes, seconds.
+const REFRESH: u32 = 10;
+/// Most problems listed on one page.
 const MOST_NOTICES: usize = 5;
 
-/// The pages that every page leads to.
-const TABS: [(&str, &str); 6] = [
+/// The navigation bar.
+const TABS: [(&str, &str); 7] = [
     ("/", "Cluster"),
+    ("/replication", "Replication"),
     ("/topics", "Topics"),
     ("/groups", "Groups"),
     ("/dead-letters", "Dead letters"),
@@ -22,16 +25,18 @@ const TABS: [(&str, &str); 6] = [
 
 const ICON: &str = "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Cpath fill='%232f7ae5' d='M1 2h14v3H1zm0 5h10v3H1zm0 5h6v3H1z'/%3E%3C/svg%3E";
 
-/// A page without its frame.
+/// The content of a page.
 pub(super) struct Page {
     pub(super) title: String,
-    /// Address of the tab it belongs to.
+    /// The entry of the navigation bar that the page belongs to.
     pub(super) tab: &'static str,
     pub(super) status: &'static str,
-    /// What could not be found out.
+    /// Problems that make the page incomplete.
     pub(super) notices: Vec<String>,
-    /// A browser is to load this address in 2 s.
-    pub(super) next: Option<&'static str>,
+    /// The browser loads this address after this many seconds.
+    pub(super) next: Option<(u32, String)>,
+    /// A link that starts or stops automatic refreshes: text and address.
+    refresh: Option<(&'static str, String)>,
     pub(super) body: Markup,
 }
 
@@ -43,6 +48,7 @@ impl Page {
             status: "200 OK",
             notices: Vec::new(),
             next: None,
+            refresh: None,
             body,
         }
     }
@@ -52,13 +58,33 @@ impl Page {
         self
     }
 
-    /// What was asked for was not done.
+    /// Adds a link that starts or stops automatic refreshes. It works on pages with an error too.
+    pub(super) fn refreshing(mut self, path: &str, fields: &Fields) -> Self {
+        // A browser would take an address that begins with // for another host.
+        let path = format!("/{}", path.trim_start_matches(['/', '\\']));
+        let all = fields.0.iter().map(|(name, value)| (&**name, &**value));
+        // "again" starts a new diagnosis, which a refresh must not repeat.
+        let all = all.filter(|(name, _)| !["refresh", "again"].contains(name));
+        let mut all: Vec<(&str, &str)> = all.collect();
+        let once = address(&path, &all);
+        all.push(("refresh", "on"));
+        let always = address(&path, &all);
+        self.refresh = Some(if fields.get("refresh").is_empty() {
+            ("Refresh every 10 s", always)
+        } else {
+            self.next.get_or_insert((REFRESH, always));
+            ("Stop refreshing", once)
+        });
+        self
+    }
+
+    /// A page with an error.
     pub(super) fn failed(failure: &Failure) -> Self {
         let (status, title) = match failure.status() {
-            1 => ("400 Bad Request", "That does not work"),
+            1 => ("400 Bad Request", "This is not possible"),
             2 => ("502 Bad Gateway", "The cluster does not answer"),
             5 => ("404 Not Found", "Not found"),
-            _ => ("502 Bad Gateway", "The cluster refuses it"),
+            _ => ("502 Bad Gateway", "The cluster refused the request"),
         };
         let body = html! {
             p.problem role="alert" { (failure.describe()) }
@@ -73,7 +99,7 @@ impl Page {
     /// The whole document.
     pub(super) fn frame(mut self, name_servers: &str) -> Markup {
         self.notices.sort();
-        // One server that is away is told once, not with each wait until the next attempt.
+        // Several requests to a lost server have the same error except for this time: it is listed once.
         let what =
             |notice: &mut String| notice.split(", next attempt in ").next().map(str::to_owned);
         self.notices.dedup_by_key(what);
@@ -84,15 +110,15 @@ impl Page {
                 head {
                     meta charset="utf-8";
                     meta name="viewport" content="width=device-width, initial-scale=1";
-                    @if let Some(next) = self.next {
-                        meta http-equiv="refresh" content=(format!("2; url={next}"));
+                    @if let Some((seconds, next)) = &self.next {
+                        meta http-equiv="refresh" content=(format!("{seconds}; url={next}"));
                     }
                     title { (self.title) " – mini-MQ" }
                     link rel="stylesheet" href="/style.css";
                     link rel="icon" href=(ICON);
                 }
                 body {
-                    a.skip href="#content" { "To the content" }
+                    a.skip href="#content" { "Skip to the content" }
                     header {
                         a.brand href="/" { "mini-MQ" }
                         nav aria-label="Pages" {
@@ -112,7 +138,8 @@ impl Page {
                         (self.body)
                     }
                     footer {
-                        "Name server " (name_servers) ". As of " (text::time_or_na(text::now_ms())) ", " (zone()) "."
+                        "Name server " (name_servers) ". As of " (text::time_or_na(text::now_ms())) ", " (zone()) ". "
+                        @if let Some((what, address)) = &self.refresh { a href=(address) { (what) } }
                     }
                 }
             }
@@ -125,7 +152,7 @@ fn zone() -> String {
     zone.iana_name().unwrap_or("local time").to_owned()
 }
 
-/// Names and values of an address or a form.
+/// The fields of a query or a form.
 pub(super) struct Fields(Vec<(String, String)>);
 
 impl Fields {
@@ -133,7 +160,7 @@ impl Fields {
         Self(form_urlencoded::parse(text).into_owned().collect())
     }
 
-    /// As it was typed; empty if it is not there.
+    /// The value as it was entered; empty if the field is missing.
     pub(super) fn verbatim(&self, name: &str) -> &str {
         let found = self.0.iter().find(|(known, _)| known == name);
         found.map_or("", |(_, value)| value)
@@ -143,9 +170,9 @@ impl Fields {
         self.verbatim(name).trim()
     }
 
-    /// One that must be there.
+    /// The value of a required field.
     pub(super) fn must(&self, name: &str) -> Result<&str, Failure> {
-        let missing = || Failure::Usage(format!("the address of this page lacks {name}=…"));
+        let missing = || Failure::Usage(format!("the address of this page must contain {name}=…"));
         Some(self.get(name))
             .filter(|value| !value.is_empty())
             .ok_or_else(missing)
@@ -156,7 +183,7 @@ impl Fields {
     }
 }
 
-/// An address with fields, whatever characters they have.
+/// An address with query fields, which are encoded.
 pub(super) fn address(path: &str, fields: &[(&str, &str)]) -> String {
     let given = fields.iter().filter(|(_, value)| !value.is_empty());
     let text = form_urlencoded::Serializer::new(String::new())
@@ -173,12 +200,12 @@ pub(super) fn group_link(group: &str) -> Markup {
     html! { a href=(address("/group", &[("name", group)])) { (group) } }
 }
 
-/// A time in seconds.
+/// A time, to the second.
 pub(super) fn time(ms: i64) -> Markup {
     html! { @if ms > 0 { (text::time_or_na(ms)) } @else { "–" } }
 }
 
-/// How something is, in a word.
+/// A state, as one coloured word.
 pub(super) fn badge(kind: &str, word: &str) -> Markup {
     html! { span class=(format!("badge {kind}")) { (word) } }
 }
@@ -210,7 +237,8 @@ pub(super) fn count(value: i64, one: &str) -> String {
 pub(super) enum Column {
     Text(&'static str),
     Number(&'static str),
-    Time(&'static str),
+    /// Text that should stay on one line: times, addresses.
+    Whole(&'static str),
 }
 
 impl Column {
@@ -218,12 +246,12 @@ impl Column {
         match self {
             Self::Text(name) => (name, None),
             Self::Number(name) => (name, Some("number")),
-            Self::Time(name) => (name, Some("time")),
+            Self::Whole(name) => (name, Some("whole")),
         }
     }
 }
 
-/// A table; on a narrow screen each row becomes a list, so cells bring their headings along.
+/// A table. On a narrow screen each row becomes a list, so every cell contains its heading.
 pub(super) fn table(columns: &[Column], rows: impl IntoIterator<Item = Vec<Markup>>) -> Markup {
     let headings = || columns.iter().map(|column| column.parts());
     html! {
@@ -243,36 +271,49 @@ pub(super) fn table(columns: &[Column], rows: impl IntoIterator<Item = Vec<Marku
     }
 }
 
-/// Names with their values.
+/// A list of names and values.
 pub(super) fn facts<'n>(rows: impl IntoIterator<Item = (&'n str, Markup)>) -> Markup {
     html! {
         dl.facts { @for (name, value) in rows { div { dt { (name) } dd { (value) } } } }
     }
 }
 
-/// The part of a long list that `page=` asks for, and links to the others. `kept`: the other fields of the address.
+/// The part of a long list that `page=` selects, and links to the other parts. `kept`: query fields that the links keep.
 pub(super) fn part<'l, T>(
     all: &'l [T],
     fields: &Fields,
     path: &str,
     kept: &[&str],
 ) -> (&'l [T], Markup) {
+    part_below(None, all, fields, path, kept)
+}
+
+/// The same for a page with several lists. `heading` is the id of the list's heading, and the name of the field that selects a part.
+pub(super) fn part_below<'l, T>(
+    heading: Option<&'static str>,
+    all: &'l [T],
+    fields: &Fields,
+    path: &str,
+    kept: &[&str],
+) -> (&'l [T], Markup) {
+    let name = heading.unwrap_or("page");
+    let place = heading.map_or_else(String::new, |id| format!("#{id}"));
     let pages = all.len().div_ceil(ROWS).max(1);
     let asked = fields
-        .number("page")
+        .number(name)
         .and_then(|page| usize::try_from(page).ok());
     let page = asked.unwrap_or(1).clamp(1, pages);
     let rows = all.chunks(ROWS).nth(page - 1).unwrap_or_default();
     let link = |page: usize| {
         let page = page.to_string();
-        let mut own: Vec<(&str, &str)> =
-            kept.iter().map(|name| (*name, fields.get(name))).collect();
-        own.push(("page", &page));
-        address(path, &own)
+        let others = kept.iter().filter(|other| **other != name);
+        let mut own: Vec<(&str, &str)> = others.map(|name| (*name, fields.get(name))).collect();
+        own.push((name, &page));
+        address(path, &own) + &place
     };
     let links = html! {
         @if pages > 1 {
-            nav.pages aria-label="Parts of the list" {
+            nav.pages aria-label=(format!("Parts of the list {}", heading.unwrap_or_default())) {
                 @if page > 1 { a rel="prev" href=(link(page - 1)) { "← Previous" } }
                 span { "Page " (page) " of " (pages) }
                 @if page < pages { a rel="next" href=(link(page + 1)) { "Next →" } }
@@ -282,7 +323,7 @@ pub(super) fn part<'l, T>(
     (rows, links)
 }
 
-/// A box to search a list by name.
+/// A form that searches a list by name.
 pub(super) fn search(path: &str, fields: &Fields, label: &str, more: Markup) -> Markup {
     html! {
         form.bar role="search" action=(path) {
@@ -293,7 +334,7 @@ pub(super) fn search(path: &str, fields: &Fields, label: &str, more: Markup) -> 
     }
 }
 
-/// Whether a name has what was searched for.
+/// Whether a name contains the searched text.
 pub(super) fn is_found(name: &str, fields: &Fields) -> bool {
     let wanted = fields.get("q").to_lowercase();
     name.to_lowercase().contains(&wanted)
@@ -304,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_of_users_stays_text_in_pages_and_addresses() {
+    fn text_of_users_is_escaped_in_pages_and_addresses() {
         let name = "</a><script>alert(1)</script>&\"'";
         let link = topic_link(name).into_string();
         assert!(!link.contains("<script") && !link.contains("\"'"), "{link}");
@@ -330,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_list_comes_in_parts_and_no_page_is_beyond_it() {
+    fn a_long_list_has_pages_and_wrong_page_numbers_are_corrected() {
         let all: Vec<usize> = (0..120).collect();
         let of = |query: &str| {
             let fields = Fields::read(query.as_bytes());

@@ -1,4 +1,4 @@
-//! Lines over time as SVG.
+//! Draws values over time as SVG.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -11,7 +11,7 @@ use crate::text;
 
 const WIDTH: f64 = 600.0;
 const HEIGHT: f64 = 120.0;
-/// Left free above and below a line, so that all of it is seen.
+/// Free space above and below the lines.
 const MARGIN: f64 = 4.0;
 
 /// One line: its name, its class in the style sheet, its values.
@@ -22,7 +22,7 @@ fn highest(lines: &[Line<'_>]) -> f64 {
     values.copied().fold(0.0, f64::max)
 }
 
-/// Milliseconds between two samples from which the line is broken: the console could not look.
+/// The line is interrupted between two samples that are further apart than this, ms: some are missing.
 fn gap(times: &VecDeque<i64>) -> i64 {
     let mut steps: Vec<i64> = times
         .iter()
@@ -34,7 +34,7 @@ fn gap(times: &VecDeque<i64>) -> i64 {
     middle.saturating_mul(3)
 }
 
-/// What an SVG path has in `d`.
+/// The attribute `d` of an SVG path.
 fn path(times: &VecDeque<i64>, values: &Series, highest: f64) -> String {
     let (Some(first), Some(last)) = (times.front(), times.back()) else {
         return String::new();
@@ -70,7 +70,7 @@ pub(super) fn plot(title: &str, times: &VecDeque<i64>, lines: &[Line<'_>]) -> Ma
         time.split(' ').nth(1).unwrap_or_default().to_owned()
     };
     if times.len() < 2 {
-        return html! { p.dim { (title) ": the plot begins when the console has looked twice." } };
+        return html! { p.dim { (title) ": the plot needs two samples." } };
     }
     let now = |values: &Series| number(values.back().copied().unwrap_or(0.0).round() as i64);
     let top = number(highest(lines).round() as i64);
@@ -91,7 +91,7 @@ pub(super) fn plot(title: &str, times: &VecDeque<i64>, lines: &[Line<'_>]) -> Ma
     }
 }
 
-/// A line as high as text, for tables.
+/// A small plot for a table cell.
 pub(super) fn spark(times: &VecDeque<i64>, values: Option<&Series>) -> Markup {
     match values {
         Some(values) if times.len() > 1 => {
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_goes_from_left_to_right_and_is_broken_where_samples_lack() {
+    fn a_line_spans_the_width_and_is_interrupted_where_samples_are_missing() {
         let times = VecDeque::from([0, 10, 20, 90, 100]);
         let values = Series::from([0.0, 5.0, 10.0, 10.0, 0.0]);
         let drawn = path(&times, &values, 10.0);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn one_sample_is_no_line() {
+    fn a_plot_needs_two_samples() {
         let (mut times, mut values) = (VecDeque::from([5]), Series::from([1.0]));
         assert_eq!(spark(&times, Some(&values)).into_string(), "");
         times.push_back(6);

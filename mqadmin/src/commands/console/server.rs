@@ -1,4 +1,4 @@
-//! The HTTP side: one request a connection, checked, led to its page, answered.
+//! The console's HTTP server. Each connection has one request, which is checked and passed to its page.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -12,34 +12,34 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_local;
 
 use super::actions::{self, Tokens};
-use super::diagnosis::{self, Looking};
+use super::diagnosis::{self, Diagnoses};
 use super::guard::{Guard, Refusal};
 use super::page::{Fields, Page};
 use super::samples::{self, Sample, Samples};
-use super::{cluster, groups, message, messages, topics};
+use super::{cluster, groups, message, messages, replication, topics};
 use crate::context::Context;
 use crate::failure::Failure;
 
-/// Connections at one time; more wait.
+/// Most connections at the same time; further ones wait.
 const MAX_CONNECTIONS: usize = 64;
 /// Largest form, bytes.
 const MAX_FORM: usize = 1 << 20;
-/// Time for a request with its answer.
-const WHOLE: Duration = Duration::from_secs(120);
-/// Pause after a connection could not be accepted (no file may be free), and before a wrong account is refused.
+/// Limit for reading a request and answering it.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Pause after an error of `accept` (for example too many open files), and before a wrong account is refused.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// No script, nothing from elsewhere, in nobody's frame.
+/// Pages have no scripts, load nothing from other sites, and cannot be embedded in other pages.
 const POLICY: &str = "default-src 'none'; style-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// What the pages share.
+/// The state that all pages share.
 pub(super) struct Site {
     pub(super) cx: Context,
     pub(super) guard: Guard,
     pub(super) samples: RefCell<Samples>,
-    pub(super) looking: Looking,
+    pub(super) diagnoses: Diagnoses,
     pub(super) tokens: Tokens,
-    /// Held by the change under way.
+    /// Locked while an action runs, so that actions run one after another.
     pub(super) turn: Mutex<()>,
     interval: Duration,
 }
@@ -50,7 +50,7 @@ impl Site {
             cx,
             guard,
             samples: RefCell::default(),
-            looking: Looking::default(),
+            diagnoses: Diagnoses::default(),
             tokens: Tokens::default(),
             turn: Mutex::default(),
             interval,
@@ -68,13 +68,13 @@ impl Site {
         let mut samples = self.samples.borrow_mut();
         match taken {
             Ok(Some(sample)) => samples.add(&sample),
-            Ok(None) => samples.stands_still = true,
+            Ok(None) => samples.is_outdated = true,
             Err(failure) => {
-                // The pages say it too.
-                if !std::mem::replace(&mut samples.stands_still, true) {
+                // Logged once; the pages show the error too.
+                if !std::mem::replace(&mut samples.is_outdated, true) {
                     tracing::warn!(
                         error = failure.describe(),
-                        "the console cannot look at the cluster"
+                        "the console cannot query the cluster"
                     );
                 }
             }
@@ -82,7 +82,7 @@ impl Site {
     }
 }
 
-/// Answers for ever.
+/// Answers requests; does not return.
 pub(super) async fn serve(listener: TcpListener, site: Site) -> Result<Infallible, Failure> {
     let listener = tokio::net::TcpListener::from_std(listener)
         .map_err(|error| Failure::io("cannot listen", error))?;
@@ -100,8 +100,8 @@ pub(super) async fn serve(listener: TcpListener, site: Site) -> Result<Infallibl
         spawn_local(async move {
             let _permit = permit;
             let exchange = exchange(stream, MAX_FORM, |request| answer(&site, request));
-            // Who goes early or is too slow needs no answer.
-            let _ = tokio::time::timeout(WHOLE, exchange).await;
+            // A client that disconnects or is too slow gets no answer.
+            let _ = tokio::time::timeout(EXCHANGE_TIMEOUT, exchange).await;
         });
     }
 }
@@ -114,15 +114,19 @@ async fn answer(site: &Rc<Site>, request: Request) -> Response {
         let style = include_str!("style.css");
         return respond("200 OK", "text/css; charset=utf-8", style);
     }
+    let fields = Fields::read(request.query.as_bytes());
+    let is_look = matches!(&*request.method, "GET" | "HEAD");
     let page = match request.method.as_str() {
-        "GET" | "HEAD" => {
-            let fields = Fields::read(request.query.as_bytes());
-            look(site, &request.path, &fields).await
-        }
+        _ if is_look => look(site, &request.path, &fields).await,
         "POST" => actions::act(site, &request.path, &Fields::read(&request.body)).await,
-        other => Err(Failure::Usage(format!("{other} is not answered here"))),
+        other => Err(Failure::Usage(format!(
+            "the method {other} is not supported"
+        ))),
     };
-    let page = page.unwrap_or_else(|failure| Page::failed(&failure));
+    let mut page = page.unwrap_or_else(|failure| Page::failed(&failure));
+    if is_look && !actions::is_form(&request.path) {
+        page = page.refreshing(&request.path, &fields);
+    }
     let status = page.status;
     let name_servers = site.cx.admin.name_servers().join(", ");
     let text = page.frame(&name_servers).into_string();
@@ -133,6 +137,7 @@ async fn answer(site: &Rc<Site>, request: Request) -> Response {
 async fn look(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Failure> {
     match path {
         "/" => cluster::overview(site).await,
+        "/replication" => replication::page(site, fields).await,
         "/topics" => topics::list(site, fields).await,
         "/topic" => topics::one(site, fields).await,
         "/messages" => messages::list(site, fields).await,
@@ -140,7 +145,7 @@ async fn look(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Fail
         "/groups" => groups::list(site, fields).await,
         "/group" => groups::one(site, fields).await,
         "/dead-letters" => topics::dead_letters(site, fields).await,
-        "/filters" => cluster::filters(site).await,
+        "/filters" => cluster::filters(site, fields).await,
         "/diagnosis" => diagnosis::page(site, fields).await,
         _ => actions::ask(site, path, fields).await,
     }
@@ -150,11 +155,11 @@ async fn refuse(refusal: Refusal) -> Response {
     let (status, text) = match refusal {
         Refusal::ForeignHost => (
             "421 Misdirected Request",
-            "The console answers to localhost and 127.0.0.1. Behind a proxy with another name, start it with --proxyName NAME.\n",
+            "The console accepts only the host names localhost and 127.0.0.1. If a proxy serves it under another name, start it with --proxyName NAME.\n",
         ),
         Refusal::ForeignOrigin => (
             "403 Forbidden",
-            "Changes are made from the console's own pages only: open the page here and send its form again.\n",
+            "This form was sent by a page of another site. Open the console's own page and send its form.\n",
         ),
         Refusal::NoAccount | Refusal::WrongAccount => (
             "401 Unauthorized",
@@ -162,7 +167,7 @@ async fn refuse(refusal: Refusal) -> Response {
         ),
     };
     if refusal == Refusal::WrongAccount {
-        // Nobody tries many.
+        // This slows down guessing.
         tokio::time::sleep(PAUSE).await;
     }
     let mut response = respond(status, "text/plain; charset=utf-8", text);
@@ -181,7 +186,7 @@ fn respond(status: &'static str, kind: &'static str, text: impl Into<String>) ->
     response.headers.extend([
         ("Content-Security-Policy", POLICY),
         ("X-Content-Type-Options", "nosniff"),
-        // Without any, browsers would not say where a form comes from.
+        // With `no-referrer`, browsers would not send the origin of a form, which `guard` needs.
         ("Referrer-Policy", "same-origin"),
         ("Cache-Control", "no-store"),
     ]);

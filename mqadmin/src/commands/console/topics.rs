@@ -1,5 +1,6 @@
-//! Topics: all of them, one with its queues and groups, and those of dead letters.
+//! The pages of topics: the list, one topic with its queues and groups, and the dead letters.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use maud::{Markup, html};
@@ -9,18 +10,17 @@ use tokio::time::{Instant, timeout_at};
 
 use super::super::topics::is_of_brokers;
 use super::page::{
-    Column, Fields, Page, address, count, group_link, is_found, number, part, search, table, time,
-    topic_link,
+    Column, Fields, Page, address, count, group_link, is_found, number, part, part_below, search,
+    table, time, topic_link,
 };
+use super::samples;
 use super::server::Site;
 use crate::failure::Failure;
 
-/// So long a page waits for figures that it can do without.
-const PATIENCE: Duration = Duration::from_secs(4);
-/// Queues on one page.
-const MAX_QUEUES: usize = 200;
+/// How long a page waits for optional figures.
+const MAX_WAIT: Duration = Duration::from_secs(4);
 
-/// What the queues of a topic say together.
+/// The figures of all queues of a topic together.
 struct Total {
     queues: usize,
     messages: i64,
@@ -54,17 +54,17 @@ const COLUMNS: [Column; 4] = [
     Column::Text("Topic"),
     Column::Number("Queues"),
     Column::Number("Messages"),
-    Column::Time("Last message"),
+    Column::Whole("Last message"),
 ];
 
-/// The topics with their figures; besides, which figures are missing.
+/// One row per topic, and the errors of missing figures.
 async fn rows(
     site: &Site,
     topics: &[String],
     link: impl Fn(&str) -> Markup,
 ) -> (Vec<Vec<Markup>>, Vec<String>) {
     let cx = &site.cx;
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + MAX_WAIT;
     let answers = cx
         .all(topics, |topic| timeout_at(end, cx.admin.topic_stats(topic)))
         .await;
@@ -75,8 +75,8 @@ async fn rows(
             Ok(Ok(stats)) => row.extend(Total::of(&stats).cells()),
             Ok(Err(error)) => missing.push(Failure::from(error).describe()),
             Err(_) => missing.push(format!(
-                "the brokers did not tell all figures within {} s",
-                PATIENCE.as_secs()
+                "the brokers did not send all figures within {} s",
+                MAX_WAIT.as_secs()
             )),
         }
         row
@@ -104,7 +104,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let (shown, pages) = part(&topics, fields, "/topics", &["q", "all"]);
     let (rows, missing) = rows(site, shown, topic_link).await;
     let with_all = html! {
-        label { input type="checkbox" name="all" value="1" checked[all]; " with those of the brokers" }
+        label { input type="checkbox" name="all" value="1" checked[all]; " with system topics" }
     };
     let body = html! {
         (search("/topics", fields, "Name", with_all))
@@ -133,9 +133,9 @@ pub(super) async fn dead_letters(site: &Site, fields: &Fields) -> Result<Page, F
         .chain(others)
         .collect();
     let body = html! {
-        p { "Messages that a group failed to consume too often. Each can be sent to its group again." }
+        p { "Messages that a group has failed to consume too often. You can send each of them to its group again." }
         (search("/dead-letters", fields, "Group", html! {}))
-        @if rows.is_empty() { p { "There are none." } } @else { (table(&columns, rows)) }
+        @if rows.is_empty() { p { "There are no dead letters." } } @else { (table(&columns, rows)) }
         (pages)
     };
     Ok(Page::new("/dead-letters", "Dead letters", body).notices(missing))
@@ -145,45 +145,36 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let topic = fields.must("name")?;
     let stats = cx.admin.topic_stats(topic).await?;
+    let mut missing = Vec::new();
+    let mut report = |failure: Failure| missing.push(failure.describe());
     let groups = cx.admin.groups_of_topic(topic).await;
-    let (groups, untold) = match groups {
-        Ok(groups) => (groups, None),
-        Err(error) => (Vec::new(), Some(Failure::from(error).describe())),
-    };
-    let end = Instant::now() + PATIENCE;
-    let progress = cx
-        .all(&groups, |group| {
-            timeout_at(end, cx.admin.consume_stats(group, Some(topic)))
-        })
-        .await;
-    let behind = |answer: &Result<_, _>| match answer {
-        Ok(Ok::<minimq_protocol::body::ConsumeStats, _>(stats)) => {
-            let queues = stats.offset_table.values();
-            let behind =
-                queues.map(|queue| queue.broker_offset.saturating_sub(queue.consumer_offset));
-            number(behind.fold(0, i64::saturating_add))
-        }
-        _ => "not told".to_owned(),
-    };
+    let mut groups = groups
+        .map_err(|error| report(error.into()))
+        .unwrap_or_default();
+    let masters = samples::masters(cx).await?;
+    let progress = samples::groups(cx, &masters, Some(topic)).await;
+    let (progress, unknown) = progress.map_err(report).unwrap_or_default();
+    let behind = |group: &String| progress.get(group).map(|progress| progress.behind);
+    groups.sort_by_cached_key(|group| (Reverse(behind(group)), group.clone()));
+    let lists = ["name", "groups", "queues"];
+    let (groups, other_groups) = part_below(Some("groups"), &groups, fields, "/topic", &lists);
     let total = Total::of(&stats);
-    let queues = stats
-        .offset_table
-        .iter()
-        .take(MAX_QUEUES)
-        .map(|(queue, ends)| {
-            let id = queue.queue_id.to_string();
-            let place = [
-                ("topic", topic),
-                ("broker", &*queue.broker_name),
-                ("queue", &*id),
-            ];
-            vec![
-                html! { a href=(address("/messages", &place)) { (queue.broker_name) " " (id) } },
-                html! { (number(ends.min_offset)) },
-                html! { (number(ends.max_offset)) },
-                time(ends.last_update_timestamp),
-            ]
-        });
+    let queues: Vec<_> = stats.offset_table.iter().collect();
+    let (queues, other_queues) = part_below(Some("queues"), &queues, fields, "/topic", &lists);
+    let queues = queues.iter().map(|(queue, ends)| {
+        let id = queue.queue_id.to_string();
+        let place = [
+            ("topic", topic),
+            ("broker", &*queue.broker_name),
+            ("queue", &*id),
+        ];
+        vec![
+            html! { a href=(address("/messages", &place)) { (queue.broker_name) " " (id) } },
+            html! { (number(ends.min_offset)) },
+            html! { (number(ends.max_offset)) },
+            time(ends.last_update_timestamp),
+        ]
+    });
     let body = html! {
         dl.figures {
             div { dt { "messages" } dd { (number(total.messages)) } }
@@ -191,17 +182,20 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
             div { dt { "last message" } dd { (time(total.last_ms)) } }
         }
         div.actions {
-            a.button href=(address("/messages", &[("topic", topic)])) { "Look at messages" }
+            a.button href=(address("/messages", &[("topic", topic)])) { "Show messages" }
             a.button href=(address("/send-message", &[("topic", topic)])) { "Send a test message" }
         }
-        h2 { "Groups that consume it" }
-        @if groups.is_empty() { p { "None is known." } } @else {
+        h2 #groups { "Consumer groups" }
+        @if groups.is_empty() { p { "No group is known." } } @else {
             (table(&[Column::Text("Group"), Column::Number("Behind")],
-                groups.iter().zip(&progress).map(|(group, answer)| vec![group_link(group), html! { (behind(answer)) }])))
+                groups.iter().map(|group| vec![group_link(group), html! { (behind(group).map_or("–".to_owned(), number)) }])))
         }
-        h2 { "Queues" }
-        @if total.queues > MAX_QUEUES { p { "The first " (MAX_QUEUES) " of " (number(total.queues as i64)) "." } }
-        (table(&[Column::Text("Queue"), Column::Number("First offset"), Column::Number("Next offset"), Column::Time("Last message")], queues))
+        (other_groups)
+        h2 #queues { "Queues" }
+        (table(&[Column::Text("Queue"), Column::Number("First offset"), Column::Number("Next offset"), Column::Whole("Last message")], queues))
+        (other_queues)
     };
-    Ok(Page::new("/topics", topic, body).notices(untold))
+    Ok(Page::new("/topics", topic, body)
+        .notices(missing)
+        .notices(unknown))
 }

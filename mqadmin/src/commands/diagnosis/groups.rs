@@ -36,13 +36,16 @@ pub(super) async fn examine(
         .collect();
     for group in &groups {
         if group.clients.is_empty() && group.queues > 0 && group.diff > 0 {
-            found.push(finding(
-                Severity::Warning,
-                "group without consumers",
-                format!("group {}: {} messages wait", group.group, group.diff),
-                "no member is connected to any master",
-                "start a consumer, or delete the group with `mqadmin deleteSubGroup`",
-            ));
+            found.push(
+                finding(
+                    Severity::Warning,
+                    "group without consumers",
+                    format!("group {}: {} messages wait", group.group, group.diff),
+                    "no member is connected to any master",
+                    "start a consumer, or delete the group with `mqadmin deleteSubGroup`",
+                )
+                .of_group(&group.group),
+            );
         }
     }
     duplicates(cx, masters, &groups, found).await;
@@ -97,7 +100,7 @@ async fn duplicates(
                     format!("{id} in group {} from {}", group.group, addrs.join(" and ")),
                     "members with one id take the same queues: messages come twice and others never",
                     "give every client an instance name of its own, and containers addresses of their own",
-                ));
+                ).of_group(&group.group));
             }
         }
     }
@@ -127,13 +130,16 @@ async fn members(
         match answer {
             Ok(members) => told.push((*group, members)),
             Err(error) if is_foreign(&error) => {}
-            Err(error) => found.push(finding(
-                Severity::Warning,
-                "member does not answer",
-                format!("group {}", group.group),
-                error.to_string(),
-                "`mqadmin consumerStatus -g` asks its members one by one",
-            )),
+            Err(error) => found.push(
+                finding(
+                    Severity::Warning,
+                    "member does not answer",
+                    format!("group {}", group.group),
+                    error.to_string(),
+                    "`mqadmin consumerStatus -g` asks its members one by one",
+                )
+                .of_group(&group.group),
+            ),
         }
     }
     without_owner(cx, &told, found).await;
@@ -183,7 +189,7 @@ async fn without_owner(cx: &Context, told: &[(&GroupProgress, Told)], found: &mu
                 format!("group {}: {}", group.group, names.join(", ")),
                 "no member consumes them, so their messages wait",
                 "it may be a rebalance under way (look again in half a minute); else see that all members subscribe alike and use one allocation",
-            ));
+            ).of_group(&group.group));
         }
     }
 }
@@ -261,7 +267,7 @@ async fn without_progress(
                 format!("{id} in group {group} holds messages: {}", queues.join(", ")),
                 format!("it finished none of them within {} s, and those behind them wait", stuck.as_secs()),
                 "see what its handler waits for: `mqadmin consumerStatus -g GROUP -i CLIENT -s` shows the threads of Java clients",
-            ));
+            ).of_group(group));
         }
     }
 }
