@@ -1,42 +1,47 @@
-//! A cluster in this process, on threads of its own: started, asked where it listens, stopped or dropped.
+//! A cluster that runs in this process, on its own threads.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+pub(crate) mod name_servers;
+mod roles;
+
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::mpsc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
 
-use minimq_broker::Broker;
 use minimq_common::config::{Config, ConfigError, Section, Sources};
-use minimq_namesrv::NameServer;
-use minimq_remoting::address::own_ip;
 use tokio::sync::oneshot;
 
 use crate::data::{Data, DataError, DataFolder};
 use crate::filter_servers;
 
-/// How long open requests have when the cluster stops.
-const DRAIN: Duration = Duration::from_secs(2);
-/// How long slaves have to find their masters when the cluster starts.
-const SLAVES_CONNECT: Duration = Duration::from_secs(10);
+/// The address by which roles on this machine reach each other.
+fn inside(host: IpAddr) -> IpAddr {
+    match host.is_unspecified() {
+        true => Ipv4Addr::LOCALHOST.into(),
+        false => host,
+    }
+}
 
 /// Which ports a cluster listens on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ports {
     /// 9876 for the name server, 10911, 10921, … for the brokers.
     Usual,
-    /// The name server here, the brokers 10, 20, … above.
+    /// This port for the name server; the brokers use the ports 10, 20, … above it.
     From(u16),
-    /// Free ones.
+    /// Free ports that the system chooses.
     Free,
 }
 
 impl Ports {
-    fn name_server(self) -> u16 {
+    fn name_server(self, index: usize) -> u16 {
+        // The port above the first one is the console's.
+        let step = match index {
+            0 => 0,
+            index => u16::try_from(index + 1).unwrap_or(u16::MAX),
+        };
         match self {
-            Self::Usual => 9876,
-            Self::From(base) => base,
+            Self::Usual => 9876u16.saturating_add(step),
+            Self::From(base) => base.saturating_add(step),
             Self::Free => 0,
         }
     }
@@ -50,7 +55,7 @@ impl Ports {
         }
     }
 
-    /// Where metrics are served, if they are: 5558 for the name server, 5557, 5567, … for the brokers.
+    /// The metrics port, if metrics are enabled: 5558 for the name server, 5557, 5567, … for the brokers.
     fn metrics(self, broker: Option<usize>) -> u16 {
         let step = u16::try_from(broker.unwrap_or(0)).unwrap_or(u16::MAX);
         let step = step.saturating_mul(10);
@@ -67,16 +72,16 @@ impl Ports {
 /// Why a cluster did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// The data folder.
+    /// The data folder cannot be used.
     #[error(transparent)]
     Data(#[from] DataError),
-    /// A key or value.
+    /// A configuration key or value is invalid.
     #[error("{0}")]
     Config(#[from] ConfigError),
-    /// The name server.
+    /// A name server did not start.
     #[error("the name server does not start: {0}")]
     NameServer(#[from] minimq_namesrv::StartError),
-    /// A broker.
+    /// A broker did not start.
     #[error("broker {name} does not start: {source}")]
     Broker {
         /// Its name.
@@ -84,18 +89,18 @@ pub enum ClusterError {
         /// The reason.
         source: minimq_broker::StartError,
     },
-    /// A filter server.
+    /// A filter server did not start.
     #[error("the filter server does not start: {0}")]
     FilterServer(#[from] filter_servers::StartError),
-    /// The machine gives no thread.
+    /// The system could not create a thread.
     #[error("cannot start threads: {0}")]
     Threads(std::io::Error),
-    /// Something impossible.
+    /// The cluster's thread ended unexpectedly during the start.
     #[error("the cluster ended while starting")]
     Ended,
 }
 
-/// What a cluster is made of; begin with [`Cluster::builder`].
+/// The settings of a cluster. [`Cluster::builder`] creates them.
 #[derive(Debug, Clone)]
 pub struct ClusterBuilder {
     data: Data,
@@ -103,6 +108,7 @@ pub struct ClusterBuilder {
     ports: Ports,
     brokers: usize,
     replicas: usize,
+    name_servers: usize,
     filter_servers: usize,
     config_file: Option<PathBuf>,
     settings: Vec<(String, String)>,
@@ -116,8 +122,8 @@ impl ClusterBuilder {
         self
     }
 
-    /// Listens on this address instead of 127.0.0.1. For all addresses (0.0.0.0) clients are told the one by which other
-    /// machines reach this one; the broker key `brokerIP1` names another.
+    /// Listens on this address instead of 127.0.0.1. With 0.0.0.0, clients get the address by which other machines
+    /// reach this one; the broker key `brokerIP1` overrides it.
     #[must_use]
     pub fn host(mut self, host: IpAddr) -> Self {
         self.host = host;
@@ -131,23 +137,36 @@ impl ClusterBuilder {
         self
     }
 
-    /// So many brokers instead of one.
+    /// Starts this many brokers instead of one.
     #[must_use]
     pub fn brokers(mut self, brokers: usize) -> Self {
         self.brokers = brokers.max(1);
         self
     }
 
-    /// Keeps so many copies of each broker's messages instead of one: beside each broker run slaves that copy it. A send is
-    /// answered when a slave has the message too, unless the broker key `brokerRole` is `ASYNC_MASTER`.
+    /// Keeps this many copies of each broker's messages instead of one, by starting slaves. A send is answered when a
+    /// slave has the message too, unless the broker key `brokerRole` is `ASYNC_MASTER`.
     #[must_use]
     pub fn replicas(mut self, replicas: usize) -> Self {
         self.replicas = replicas.max(1);
         self
     }
 
-    /// So many filter servers beside each broker instead of one; each has a free port. They need the feature `filters`: without
-    /// it there are none, and [`Self::start`] says so when one is asked for.
+    /// Starts this many name servers instead of one. Several name servers elect the masters of brokers that have
+    /// [replicas](Self::replicas), and replace a master that is lost; use three, so that one may be lost too.
+    #[must_use]
+    pub fn name_servers(mut self, name_servers: usize) -> Self {
+        self.name_servers = name_servers.max(1);
+        self
+    }
+
+    /// Whether the name servers elect the masters.
+    fn elects_masters(&self) -> bool {
+        self.name_servers > 1 && self.replicas > 1
+    }
+
+    /// Starts this many filter servers for each broker and slave instead of one, on free ports. Without the feature
+    /// `filters` the default is none, and [`Self::start`] fails if you ask for one.
     #[must_use]
     pub fn filter_servers(mut self, filter_servers: usize) -> Self {
         self.filter_servers = filter_servers;
@@ -168,18 +187,18 @@ impl ClusterBuilder {
         self
     }
 
-    /// Starts it; ready for clients when this returns.
+    /// Starts the cluster, and returns when it is ready for clients.
     ///
     /// # Errors
-    /// What stands in the way, in one sentence.
+    /// If a setting is invalid, the data folder cannot be used, or a role does not start.
     pub async fn start(self) -> Result<Cluster, ClusterError> {
         let folder = DataFolder::open(&self.data)?;
         let (told, tells) = oneshot::channel();
-        let (stop, stopped) = mpsc::channel::<()>();
+        let (stop, stopped) = oneshot::channel::<()>();
         let path = folder.path().to_owned();
         let thread = std::thread::Builder::new()
             .name("minimq".to_owned())
-            .spawn(move || run(&self, &path, told, &stopped))
+            .spawn(move || run(&self, &path, told, stopped))
             .map_err(ClusterError::Threads)?;
         let addresses = tells.await.unwrap_or(Err(ClusterError::Ended));
         let mut cluster = Cluster {
@@ -192,7 +211,7 @@ impl ClusterBuilder {
         Ok(cluster)
     }
 
-    /// `given` may be set otherwise by the user, `fixed` not.
+    /// The user can override the settings in `given`, but not those in `fixed`.
     fn load<T: Section>(
         &self,
         given: &[(&str, String)],
@@ -211,7 +230,7 @@ impl ClusterBuilder {
         Ok(Config::load(&sources)?)
     }
 
-    /// The settings that are not for brokers alone.
+    /// The settings that apply to every role.
     fn for_all(&self) -> impl Iterator<Item = (&str, &str)> {
         let settings = self.settings.iter().map(|(key, value)| (&**key, &**value));
         settings.filter(|(key, _)| key.starts_with("metrics") && *key != "metricsPromExporterPort")
@@ -222,192 +241,6 @@ impl ClusterBuilder {
             Data::Temporary => 16 << 20,
             Data::Folder(_) => 64 << 20,
         }
-    }
-
-    async fn start_roles(&self, folder: &Path) -> Result<Roles, ClusterError> {
-        let name_server_config = {
-            let mut sources = Sources::default();
-            sources.set_key("listenPort", &self.ports.name_server().to_string());
-            sources.set_key("bindAddress", &self.host.to_string());
-            let own = folder.join("namesrv");
-            sources.set_key(
-                "kvConfigPath",
-                &own.join("kvConfig.json").display().to_string(),
-            );
-            sources.set_key(
-                "configStorePath",
-                &own.join("namesrv.properties").display().to_string(),
-            );
-            let port = self.ports.metrics(None);
-            sources.set_key("metricsPromExporterPort", &port.to_string());
-            for (key, value) in self.for_all() {
-                sources.set_key(key, value);
-            }
-            Config::load(&sources)?
-        };
-        let name_server = NameServer::start(Arc::new(name_server_config))?;
-        // Among themselves the roles need no address that others reach.
-        let (inside, told) = if self.host.is_unspecified() {
-            (Ipv4Addr::LOCALHOST.into(), own_ip())
-        } else {
-            (self.host, self.host)
-        };
-        let mut roles = Roles {
-            host: told,
-            name_server,
-            brokers: Vec::new(),
-            slaves: Vec::new(),
-            filter_servers: Vec::new(),
-        };
-        let name_server = SocketAddr::new(inside, roles.name_server.local_addr().port());
-        // All masters first: they have the same ports as without slaves.
-        for index in 0..self.brokers * self.replicas {
-            let (name, slave) = (broker_name(index % self.brokers), index / self.brokers);
-            let (root, fixed) = match slave {
-                0 => (folder.join(&name), Vec::new()),
-                id => (
-                    folder.join(format!("{name}-slave-{id}")),
-                    vec![
-                        ("brokerRole", "SLAVE".to_owned()),
-                        ("brokerId", id.to_string()),
-                    ],
-                ),
-            };
-            let role = if self.replicas > 1 {
-                "SYNC_MASTER"
-            } else {
-                "ASYNC_MASTER"
-            };
-            let given = [
-                ("brokerName", name.clone()),
-                ("namesrvAddr", name_server.to_string()),
-                ("bindAddress", self.host.to_string()),
-                ("brokerIP1", told.to_string()),
-                ("listenPort", self.ports.broker(index).to_string()),
-                ("storePathRootDir", root.display().to_string()),
-                ("mappedFileSizeCommitLog", self.segment_size().to_string()),
-                ("traceTopicEnable", "true".to_owned()),
-                (
-                    "metricsPromExporterPort",
-                    self.ports.metrics(Some(index)).to_string(),
-                ),
-                // A cluster for trying things out lives beside other work: the disk may be nearly full, and its
-                // own rule is the least free space it starts with.
-                ("diskSpaceWarningLevelRatio", "100".to_owned()),
-                ("diskSpaceCleanForciblyRatio", "100".to_owned()),
-                ("brokerRole", role.to_owned()),
-            ];
-            let config = self.load(&given, &fixed)?;
-            config.store_in(root.join("config").join("broker.properties"));
-            match Broker::start(config, |_| {}).await {
-                Ok(running) if slave > 0 => roles.slaves.push(running),
-                Ok(running) => {
-                    let broker = SocketAddr::new(inside, running.local_addr().port());
-                    let host = running.advertised().rsplit_once(':');
-                    let host = host.map_or("", |(host, _)| host).to_owned();
-                    roles.brokers.push(running);
-                    for _ in 0..self.filter_servers {
-                        match filter_servers::start(self.host, broker, &host, self.for_all()) {
-                            Ok(running) => roles.filter_servers.push(running),
-                            Err(error) => {
-                                roles.stop().await;
-                                return Err(error);
-                            }
-                        }
-                    }
-                }
-                Err(source) => {
-                    roles.stop().await;
-                    return Err(ClusterError::Broker { name, source });
-                }
-            }
-        }
-        roles.wait_for_slaves(self.replicas - 1).await;
-        Ok(roles)
-    }
-}
-
-/// `broker-a`, `broker-b`, …, then by number.
-fn broker_name(index: usize) -> String {
-    match u8::try_from(index) {
-        Ok(index @ 0..26) => format!("broker-{}", char::from(b'a' + index)),
-        _ => format!("broker-{index}"),
-    }
-}
-
-/// What runs.
-struct Roles {
-    /// What clients are told.
-    host: IpAddr,
-    name_server: minimq_namesrv::Running,
-    brokers: Vec<minimq_broker::broker::Running>,
-    slaves: Vec<minimq_broker::broker::Running>,
-    filter_servers: Vec<filter_servers::Running>,
-}
-
-impl Roles {
-    /// Until each broker is copied by so many slaves: the first sends shall find them.
-    async fn wait_for_slaves(&self, count: usize) {
-        let begun = Instant::now();
-        for broker in &self.brokers {
-            let copied = || broker.broker.slaves.connected().len();
-            while copied() < count && begun.elapsed() < SLAVES_CONNECT {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-            if copied() < count {
-                tracing::warn!(
-                    "the broker at {} has {} of {count} slaves after {SLAVES_CONNECT:?}; `mqadmin haStatus` tells why",
-                    broker.advertised(),
-                    copied()
-                );
-            }
-        }
-    }
-
-    fn addresses(&self) -> Addresses {
-        let name_server = SocketAddr::new(self.host, self.name_server.local_addr().port());
-        Addresses {
-            name_server: name_server.to_string(),
-            filter_servers: self
-                .filter_servers
-                .iter()
-                .map(|server| server.advertised().to_owned())
-                .collect(),
-            brokers: self
-                .brokers
-                .iter()
-                .map(|broker| broker.advertised().to_owned())
-                .collect(),
-            slaves: self
-                .slaves
-                .iter()
-                .map(|broker| broker.advertised().to_owned())
-                .collect(),
-            metrics: std::iter::once(self.name_server.metrics_addr())
-                .chain(self.brokers.iter().map(|broker| broker.metrics_addr()))
-                .chain(self.slaves.iter().map(|broker| broker.metrics_addr()))
-                .chain(
-                    self.filter_servers
-                        .iter()
-                        .map(|server| server.metrics_addr()),
-                )
-                .flatten()
-                .map(|address| address.to_string())
-                .collect(),
-        }
-    }
-
-    async fn stop(self) {
-        for filter_server in self.filter_servers {
-            filter_server.stop(DRAIN).await;
-        }
-        // Slaves last: they get what masters store until the end.
-        for broker in self.brokers.into_iter().chain(self.slaves) {
-            if let Err(error) = broker.stop().await {
-                tracing::error!(%error, "a broker did not close cleanly");
-            }
-        }
-        self.name_server.stop(DRAIN).await;
     }
 }
 
@@ -420,12 +253,12 @@ struct Addresses {
     metrics: Vec<String>,
 }
 
-/// The cluster's thread: starts the roles, waits to be told to stop, stops them.
+/// The cluster's thread: starts the roles, waits for the stop signal, and stops them.
 fn run(
     builder: &ClusterBuilder,
     folder: &Path,
     told: oneshot::Sender<Result<Addresses, ClusterError>>,
-    stopped: &mpsc::Receiver<()>,
+    stopped: oneshot::Receiver<()>,
 ) {
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -438,31 +271,30 @@ fn run(
             return;
         }
     };
-    match runtime.block_on(builder.start_roles(folder)) {
-        Err(error) => {
-            let _ = told.send(Err(error));
-        }
-        Ok(roles) => {
-            if told.send(Ok(roles.addresses())).is_ok() {
-                // Ends when the cluster is stopped or dropped.
-                let _ = stopped.recv();
+    runtime.block_on(async {
+        match builder.start_roles(folder).await {
+            Err(error) => _ = told.send(Err(error)),
+            Ok(mut roles) => {
+                if told.send(Ok(roles.addresses())).is_ok() {
+                    builder.keep(folder, &mut roles, stopped).await;
+                }
+                roles.stop().await;
             }
-            runtime.block_on(roles.stop());
         }
-    }
+    });
 }
 
-/// A running cluster. Dropped, it stops and its temporary folder is removed.
+/// A running cluster. Dropping it stops the cluster and removes its temporary folder.
 #[derive(Debug)]
 pub struct Cluster {
     addresses: Addresses,
     folder: DataFolder,
-    stop: Option<mpsc::Sender<()>>,
+    stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Cluster {
-    /// One broker, free ports on 127.0.0.1, a temporary folder.
+    /// Returns a builder for one broker with free ports on 127.0.0.1 and a temporary folder.
     #[must_use]
     pub fn builder() -> ClusterBuilder {
         ClusterBuilder {
@@ -471,19 +303,20 @@ impl Cluster {
             ports: Ports::Free,
             brokers: 1,
             replicas: 1,
+            name_servers: 1,
             filter_servers: filter_servers::USUAL.into(),
             config_file: None,
             settings: Vec::new(),
         }
     }
 
-    /// `host:port` of the name server: what clients are given.
+    /// The address for clients: `host:port` of the name server, or of several, separated by `;`.
     #[must_use]
     pub fn name_server(&self) -> &str {
         &self.addresses.name_server
     }
 
-    /// `host:port` of each broker that takes messages.
+    /// `host:port` of each broker that was a master when the cluster started.
     #[must_use]
     pub fn brokers(&self) -> &[String] {
         &self.addresses.brokers
@@ -508,13 +341,13 @@ impl Cluster {
         &self.addresses.metrics
     }
 
-    /// Where its files are.
+    /// The cluster's data folder.
     #[must_use]
     pub fn data(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Stops it in order: what is in flight is finished, everything is on disk.
+    /// Stops the cluster cleanly: finishes the requests in flight and flushes everything to disk.
     pub async fn stop(mut self) {
         self.stop = None;
         if let Some(thread) = self.thread.take() {

@@ -1,11 +1,12 @@
-//! `minimq` as a program: the whole cluster with one command.
+//! The program `minimq`: starts a whole cluster with one command.
 
+use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use clap::{Parser, Subcommand};
+use clap::{Parser, Subcommand, ValueEnum};
 use minimq_common::config::{Reading, Value};
 use minimq_common::logging::{self, LogConfig, LogFilter};
 use minimq_common::shutdown::Shutdown;
@@ -14,7 +15,7 @@ use minimq_mqadmin::Console;
 
 use crate::{Cluster, ClusterBuilder, Data, Ports, demo, filter_servers};
 
-/// Leaves room for the brokers' ports.
+/// The brokers' ports follow the name server's, so `--port` must leave room for them.
 const HIGHEST_PORT: i64 = u16::MAX as i64 - 10 * MOST_BROKERS;
 const MOST_BROKERS: i64 = 20;
 
@@ -30,7 +31,7 @@ const MOST_BROKERS: i64 = 20;
 struct Options {
     #[command(subcommand)]
     action: Option<Action>,
-    /// Folder of all files.
+    /// Folder for the cluster's files.
     #[arg(
         long,
         value_name = "DIR",
@@ -38,56 +39,76 @@ struct Options {
         conflicts_with = "memory"
     )]
     data: PathBuf,
-    /// Keeps the files in a temporary folder that is removed at the end.
+    /// Use a temporary folder that is removed at the end.
     #[arg(long)]
     memory: bool,
-    /// Address to listen on; beyond loopback everybody there may use the cluster.
+    /// Address to listen on. There is no access control: anyone who can connect to this address can use the cluster.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
     host: IpAddr,
-    /// Port of the name server; the brokers take those 10, 20, … above. 0: free ports. Without it: 9876, and 10911, 10921, ….
+    /// Port of the name server. The brokers use those 10, 20, … above it. 0: free ports. Default: 9876, and 10911, 10921, … for brokers.
     #[arg(long, value_name = "PORT", alias = "port-base", value_parser = clap::value_parser!(u16).range(..=HIGHEST_PORT))]
     port: Option<u16>,
     /// Properties file with broker keys.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Sets a broker key; may be given several times.
+    /// Set a broker key. The option can be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Filter servers to start beside each broker, on free ports.
+    /// Number of filter servers for each broker. They use free ports.
     #[arg(long, value_name = "N", default_value_t = filter_servers::USUAL, value_parser = clap::value_parser!(u8).range(0..=20))]
     filter_servers: u8,
-    /// Brokers to start.
+    /// Number of brokers.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=MOST_BROKERS))]
     brokers: u8,
-    /// Copies of all messages: with 2, a slave beside each broker has them too.
+    /// Number of copies of each message. With 2, each broker has a slave.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=MOST_BROKERS))]
     replicas: u8,
-    /// Serves no pages for a browser. They are on loopback only, on port 9877 (the one above --port), or on a free one if that
-    /// is in use.
+    /// Number of name servers. With 3, they elect the masters of brokers that have replicas, and replace a master that is lost.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=3))]
+    name_servers: u8,
+    /// Do not start the console, which shows the cluster in a browser. Its port is 9877 (with --port: PORT + 1), or a free one if
+    /// that is in use; it serves this machine only.
     #[arg(long)]
     no_console: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Shows what a cluster does, step by step, on free ports and in a temporary folder. Status 0: all was right.
-    Demo,
-    /// The tool mqadmin: `minimq admin clusterList`.
+    /// Demonstrate each feature on a cluster of its own, with free ports and a temporary folder. The exit status is 0 if all steps
+    /// succeed.
+    Demo {
+        /// `failover`: kill a master while an application sends, and count what is lost. Without it: all other features.
+        #[arg(value_enum)]
+        what: Option<Demo>,
+    },
+    /// Run a broker in this process, as `mqbroker` does.
+    #[command(hide = true, disable_help_flag = true)]
+    Broker {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        words: Vec<OsString>,
+    },
+    /// Run mqadmin, for example `minimq admin clusterList`.
     #[command(disable_help_flag = true)]
     Admin {
-        /// A command of mqadmin and its options; without any: the list of commands.
+        /// A command of mqadmin with its options. Without one, all commands are listed.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         words: Vec<String>,
     },
 }
 
-/// Runs `minimq` with the process's arguments; the result is its exit status.
+/// A demonstration of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Demo {
+    Failover,
+}
+
+/// Runs `minimq` with the arguments of the process, and returns its exit status.
 #[must_use]
 pub fn run() -> ExitCode {
     let options = match Options::try_parse() {
         Ok(options) => options,
         Err(error) => {
-            // Nothing is left to do when even that cannot be printed.
+            // If the message cannot be printed, there is nothing else to do.
             let _ = error.print();
             return ExitCode::from(u8::from(error.use_stderr()));
         }
@@ -97,7 +118,11 @@ pub fn run() -> ExitCode {
             let program = std::iter::once("mqadmin".to_owned());
             return minimq_mqadmin::run(program.chain(words));
         }
-        Some(Action::Demo) => show(),
+        Some(Action::Broker { words }) => {
+            let program = std::iter::once("mqbroker".into());
+            return minimq_broker::run_with(program.chain(words));
+        }
+        Some(Action::Demo { what }) => show(what),
         None => start(&options).map(|()| true),
     };
     match done {
@@ -118,7 +143,7 @@ fn builder(options: &Options) -> Result<ClusterBuilder, String> {
     let all = i64::from(options.brokers) * i64::from(options.replicas);
     if all > MOST_BROKERS {
         return Err(format!(
-            "--brokers {} with --replicas {} are {all} brokers, more than {MOST_BROKERS}",
+            "--brokers {} with --replicas {} needs {all} brokers, but at most {MOST_BROKERS} are possible",
             options.brokers, options.replicas
         ));
     }
@@ -133,6 +158,7 @@ fn builder(options: &Options) -> Result<ClusterBuilder, String> {
         .ports(ports)
         .brokers(usize::from(options.brokers))
         .replicas(usize::from(options.replicas))
+        .name_servers(usize::from(options.name_servers))
         .filter_servers(usize::from(options.filter_servers));
     if let Some(file) = &options.config {
         builder = builder.config_file(file);
@@ -153,9 +179,9 @@ fn log_config(level: &str) -> Result<LogConfig, String> {
     })
 }
 
-/// The tour; whether all was right.
-fn show() -> Result<bool, String> {
-    // What goes wrong is in the tour's own lines.
+/// Runs a demonstration. Returns whether every step succeeded.
+fn show(what: Option<Demo>) -> Result<bool, String> {
+    // The tour reports its own errors, so warnings are not logged.
     let _logging =
         logging::init(&log_config("error")?, "minimq").map_err(|error| error.to_string())?;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -167,9 +193,10 @@ fn show() -> Result<bool, String> {
         shutdown
             .on_signals()
             .map_err(|error| format!("cannot listen for signals: {error}"))?;
-        // Interrupted, the cluster stops and its folder goes with the tour.
+        // If it is interrupted, the cluster stops and its folder is removed.
         tokio::select! {
-            right = demo::run() => right,
+            right = demo::run(), if what.is_none() => right,
+            right = demo::failover::run(), if what == Some(Demo::Failover) => right,
             _ = shutdown.requested() => Err("interrupted".to_owned()),
         }
     })
@@ -190,11 +217,14 @@ fn start(options: &Options) -> Result<(), String> {
     runtime.block_on(async {
         let shutdown = Shutdown::new();
         shutdown.on_signals().map_err(|error| format!("cannot listen for signals: {error}"))?;
+        if options.name_servers > 1 && options.replicas > 1 {
+            println!("the name servers elect the masters, which takes about 10 s");
+        }
         let cluster = builder.start().await.map_err(|error| error.to_string())?;
         if options.host != IpAddr::V4(Ipv4Addr::LOCALHOST) && !options.host.is_loopback() {
-            eprintln!("warning: listening on {} without access control: everybody there may use the cluster", options.host);
+            eprintln!("warning: listening on {} without access control: anyone who can connect to this address can use the cluster", options.host);
             if options.host.is_unspecified() {
-                eprintln!("Clients are told {}; if they do not reach that, name another address: --set brokerIP1=ADDRESS", cluster.brokers().join(", "));
+                eprintln!("Clients will connect to {}. If they cannot reach that address, set another one: --set brokerIP1=ADDRESS", cluster.brokers().join(", "));
             }
         }
         let console = console(options, cluster.name_server());
@@ -207,7 +237,7 @@ fn start(options: &Options) -> Result<(), String> {
     })
 }
 
-/// The pages for a browser, unless they are not wanted or not in this build. The cluster runs without them too.
+/// Starts the console, unless `--no-console` is set or this build has none. If it fails, the cluster runs without it.
 fn console(options: &Options, name_server: &str) -> Option<Console> {
     if options.no_console || !cfg!(feature = "console") {
         return None;
@@ -218,12 +248,14 @@ fn console(options: &Options, name_server: &str) -> Option<Console> {
         None => 9877,
     };
     Console::start(name_server, port)
-        .inspect_err(|why| eprintln!("warning: there is no console: {why}"))
+        .inspect_err(|why| eprintln!("warning: cannot start the console: {why}"))
         .ok()
 }
 
 fn describe(cluster: &Cluster, console: Option<&Console>, begin: Instant) -> String {
-    let (name_server, tool) = (cluster.name_server(), tool_as_typed());
+    let (name_servers, tool) = (cluster.name_server(), tool_as_typed());
+    // Each of them knows all. The whole list would have to be quoted.
+    let name_server = name_servers.split(';').next().unwrap_or_default();
     let brokers = cluster.brokers();
     let slaves = match cluster.slaves() {
         [] => String::new(),
@@ -236,10 +268,10 @@ fn describe(cluster: &Cluster, console: Option<&Console>, begin: Instant) -> Str
     let console = console.map(|console| format!("\n  console      {}", console.address()));
     let console = console.unwrap_or_default();
     format!(
-        "mini-MQ is ready after {} ms\n  name server  {name_server}\n  brokers      {}{slaves}\n  filters      {}{metrics}{console}\n  data         {}\n\
+        "mini-MQ is ready after {} ms\n  name server  {name_servers}\n  brokers      {}{slaves}\n  filters      {}{metrics}{console}\n  data         {}\n\
          Try in another terminal:\n  {tool} updateTopic -n {name_server} -b {} -t Hello\n  \
          {tool} sendMessage -n {name_server} -t Hello -p world\n  {tool} consumeMessage -n {name_server} -t Hello\n\
-         In a program of yours, tracing_subscriber::fmt().init() shows the client's log: why a handler failed, say.\n\
+         In your own program, tracing_subscriber::fmt().init() shows the client's log, for example why a handler failed.\n\
          Stop it with Ctrl-C.",
         begin.elapsed().as_millis(),
         brokers.join(", "),
@@ -252,8 +284,8 @@ fn describe(cluster: &Cluster, console: Option<&Console>, begin: Instant) -> Str
     )
 }
 
-/// How mqadmin is called from any folder. `cargo run` builds no other program than this one, and a `mqadmin` on the path
-/// may be RocketMQ's.
+/// The command that runs mqadmin from any folder. It uses this program, because `cargo run` builds no other one, and a `mqadmin` on the
+/// path may be RocketMQ's.
 fn tool_as_typed() -> String {
     let Ok(own) = std::env::current_exe() else {
         return "minimq admin".to_owned();

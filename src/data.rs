@@ -1,30 +1,30 @@
-//! Where a cluster keeps its files: a folder of its own, or a temporary one.
+//! The data folder of a cluster.
 
 use std::path::{Path, PathBuf};
 
 use minimq_common::temporary::TemporaryFolder;
 
-/// Below this a cluster does not start, bytes.
+/// A cluster does not start with less free space than this, bytes.
 const LEAST_FREE: u64 = 512 * 1024 * 1024;
-/// A file that says the folder is one of ours.
+/// Name of the file that marks a folder as a cluster's.
 const MARK: &str = "minimq-data";
 
 /// Which folder a cluster uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Data {
-    /// A temporary one, removed at the end.
+    /// A temporary folder, which is removed at the end.
     Temporary,
-    /// This one, made if it is missing.
+    /// This folder. It is created if it is missing.
     Folder(PathBuf),
 }
 
 /// Why a folder cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataError {
-    /// It holds something else.
-    #[error("{0} is not empty and holds no mini-MQ data: name another folder with --data")]
+    /// It has other files.
+    #[error("{0} has other files than mini-MQ data: choose another folder with --data")]
     Foreign(PathBuf),
-    /// It cannot be made or read.
+    /// It cannot be created or read.
     #[error("cannot use the data folder {path}: {source}")]
     Io {
         /// The folder.
@@ -33,7 +33,7 @@ pub enum DataError {
         source: std::io::Error,
     },
     /// The disk is nearly full.
-    #[error("{path} has {free} MiB free, a cluster needs {least}: free space, or name another folder (--data, key storePathRootDir)", free = .free / 1024 / 1024, least = LEAST_FREE / 1024 / 1024)]
+    #[error("{path} has {free} MiB of free space, but a cluster needs {least} MiB: free some, or choose another folder (--data, key storePathRootDir)", free = .free / 1024 / 1024, least = LEAST_FREE / 1024 / 1024)]
     NoSpace {
         /// The folder.
         path: PathBuf,
@@ -42,7 +42,7 @@ pub enum DataError {
     },
 }
 
-/// A folder in use.
+/// The data folder of a running cluster.
 #[derive(Debug)]
 pub(crate) struct DataFolder {
     path: PathBuf,
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_of_ours_is_used_again_and_a_foreign_one_is_refused() {
+    fn a_cluster_reuses_its_own_folder_but_refuses_one_with_other_files() {
         let outer = tempfile::tempdir().unwrap();
         let own = Data::Folder(outer.path().join("own"));
         drop(DataFolder::open(&own).unwrap());
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_temporary_folder_is_gone_when_dropped() {
+    fn a_temporary_folder_is_removed_when_dropped() {
         let folder = DataFolder::open(&Data::Temporary).unwrap();
         let path = folder.path().to_owned();
         assert!(path.exists());

@@ -1,4 +1,4 @@
-//! The filter servers of a cluster. The feature `filters` brings them; without it asking for one is an error that says so.
+//! The filter servers of a cluster. They need the feature `filters`. Without it, starting one is an error.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -7,7 +7,7 @@ use crate::ClusterError;
 pub use role::StartError;
 pub(crate) use role::{Running, start};
 
-/// Beside each broker, unless another number is asked for.
+/// Default number of filter servers for each broker.
 pub(crate) const USUAL: u8 = cfg!(feature = "filters") as u8;
 
 #[cfg(feature = "filters")]
@@ -20,17 +20,17 @@ mod role {
     pub(crate) use minimq_filtersrv::Running;
     pub use minimq_filtersrv::StartError;
 
-    /// Starts one on a free port of `host`, for this broker. Clients are told the address `told`.
+    /// Starts a filter server for this broker on a free port of `host`. `client_address` is the address for clients.
     pub(crate) fn start<'s>(
         host: IpAddr,
         broker: SocketAddr,
-        told: &str,
+        client_address: &str,
         settings: impl Iterator<Item = (&'s str, &'s str)>,
     ) -> Result<Running, ClusterError> {
         let mut sources = Sources::default();
         sources.set_key("connectWhichBroker", &broker.to_string());
         sources.set_key("bindAddress", &host.to_string());
-        sources.set_key("filterServerIP", told);
+        sources.set_key("filterServerIP", client_address);
         sources.set_key("metricsPromExporterPort", "0");
         for (key, value) in settings {
             sources.set_key(key, value);
@@ -48,11 +48,11 @@ mod role {
     /// The feature `filters` is missing.
     #[derive(Debug, thiserror::Error)]
     #[error(
-        "minimq was built without its feature `filters`: add it to the dependency's features, or ask for no filter server"
+        "minimq was built without its feature `filters`: add the feature to the dependency, or set the number of filter servers to 0"
     )]
     pub struct StartError;
 
-    /// Never there.
+    /// Cannot exist in this build.
     pub(crate) enum Running {}
 
     impl Running {

@@ -1,12 +1,12 @@
-//! mini-MQ in one process: a whole cluster (name server, brokers, filter servers) for trying, developing and for
-//! other people's tests.
+//! mini-MQ in one process: a whole cluster (name server, brokers, filter servers) for development, and for tests of programs that use
+//! mini-MQ.
 //!
 //! ```no_run
 //! # async fn test() -> Result<(), minimq::ClusterError> {
 //! let cluster = minimq::Cluster::builder().start().await?;
-//! // Producers and consumers connect to this:
+//! // Producers and consumers connect to this address:
 //! println!("{}", cluster.name_server());
-//! // Free ports, a temporary folder; all of it is gone when `cluster` is dropped.
+//! // The cluster uses free ports and a temporary folder. It ends when `cluster` is dropped.
 //! # Ok(())
 //! # }
 //! ```

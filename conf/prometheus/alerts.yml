@@ -1,5 +1,5 @@
-# Alerts for a cluster that conf/prometheus/prometheus.yml scrapes. The limits are a beginning: see how your cluster behaves on
-# a good day. tests/prometheus/alerts.yml shows when each of them fires.
+# Alerts for a cluster that conf/prometheus/prometheus.yml scrapes. Adjust the thresholds to the normal load of your
+# cluster. tests/prometheus/alerts.yml shows when each alert fires.
 groups:
   - name: minimq
     rules:
@@ -24,6 +24,20 @@ groups:
         annotations:
           summary: "Broker {{ $labels.node_id }} takes no messages; its /readyz says why"
 
+      - alert: MinimqSlaveMissing
+        expr: minimq_replication_slaves - max_over_time(minimq_replication_slaves[3d]) < 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Fewer slaves copy the master {{ $labels.node_id }} than in the last three days; mqadmin haStatus shows which are there"
+
+      - alert: MinimqSlaveFarBehind
+        expr: minimq_replication_missing_bytes{slave!=""} > 268435456
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The slave at {{ $labels.slave }} lacks {{ $value | humanize1024 }}B of messages, which would be lost with the disk of its master {{ $labels.node_id }}"
+
       - alert: MinimqDiskAlmostFull
         expr: minimq_storage_free_bytes / (minimq_storage_free_bytes + rocketmq_storage_size_bytes) < 0.15
         for: 5m
@@ -36,7 +50,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Messages of {{ $labels.topic }} wait for group {{ $labels.consumer_group }} since more than 5 minutes"
+          summary: "Messages of {{ $labels.topic }} have been waiting for group {{ $labels.consumer_group }} for more than 5 minutes"
 
       - alert: MinimqQueueStuck
         expr: minimq_consumer_queue_lag_messages > 0 and changes(minimq_consumer_queue_offset[10m]) == 0
@@ -70,7 +84,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The filter {{ $labels.class_name }} of group {{ $labels.consumer_group }} fails at messages of {{ $labels.topic }}"
+          summary: "The filter {{ $labels.class_name }} of group {{ $labels.consumer_group }} fails on messages of {{ $labels.topic }}"
 
       - alert: MinimqDamagedRecords
         expr: minimq_damaged_parts > 0
@@ -90,4 +104,4 @@ groups:
         for: 15m
         labels: {severity: info}
         annotations:
-          summary: "{{ $value }} series of {{ $labels.metric }} are not told by {{ $labels.instance }}; see metricsOtelCardinalityLimit"
+          summary: "{{ $value }} series of {{ $labels.metric }} are omitted by {{ $labels.instance }}; see metricsOtelCardinalityLimit"

@@ -1,4 +1,4 @@
-//! The tool with which people run the cluster.
+//! The administration tool.
 
 use std::process::ExitCode;
 

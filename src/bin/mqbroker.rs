@@ -1,4 +1,4 @@
-//! The broker as a process of its own.
+//! The broker program.
 
 use std::process::ExitCode;
 

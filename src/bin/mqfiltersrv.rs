@@ -1,4 +1,4 @@
-//! The filter server as a program.
+//! The filter server program.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! The name server as a program.
+//! The name server program.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;

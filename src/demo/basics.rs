@@ -9,7 +9,7 @@ use minimq_protocol::code::request;
 
 use super::filters::{EVERY_THIRD, FILTERED};
 use super::seen::{Seen, sequence_id};
-use super::{MESSAGES, TOPIC, Told, Tour, check, text, until};
+use super::{MESSAGES, StepResult, TOPIC, Tour, check, text, until};
 
 /// Messages that are sent while a group is away.
 const MORE: u32 = 20;
@@ -26,7 +26,7 @@ impl Tour {
         )
     }
 
-    pub(super) async fn topic(&self) -> Told {
+    pub(super) async fn topic(&self) -> StepResult {
         let admin = self.client.admin();
         let config = TopicConfig {
             read_queue_nums: 4,
@@ -44,7 +44,7 @@ impl Tour {
         Ok(format!("{TOPIC} has 4 queues at {}", brokers.join(", ")))
     }
 
-    pub(super) async fn send(&self) -> Told {
+    pub(super) async fn send(&self) -> StepResult {
         self.send_numbered(0..MESSAGES).await?;
         Ok(format!(
             "{MESSAGES} messages with the properties SequenceId 0 … 99 and price, twice that"
@@ -64,7 +64,7 @@ impl Tour {
         Ok(())
     }
 
-    pub(super) async fn route(&self) -> Told {
+    pub(super) async fn route(&self) -> StepResult {
         let admin = self.client.admin();
         let mut wanted = self.cluster.filter_servers().to_vec();
         wanted.sort();
@@ -99,9 +99,9 @@ impl Tour {
             .sum())
     }
 
-    pub(super) async fn lag(&self) -> Told {
+    pub(super) async fn lag(&self) -> StepResult {
         self.send_numbered(MESSAGES..MESSAGES + MORE).await?;
-        // The broker tells of a message a moment after it has taken it.
+        // The broker counts a message a moment after it was stored.
         let more = i64::from(MORE);
         until("the group lags by what was sent", async || {
             self.lag_of(FILTERED).await.ok().filter(|lag| *lag == more)
@@ -151,11 +151,11 @@ impl Tour {
         Ok(all)
     }
 
-    pub(super) async fn statistics(&self) -> Told {
+    pub(super) async fn statistics(&self) -> StepResult {
         let figures = self.figures(FILTERED).await?;
         let sum = |of: fn(&FilterStats) -> i64| figures.iter().map(of).sum::<i64>();
         let (received, matched) = (sum(|one| one.received), sum(|one| one.matched));
-        // Pulls that were held when the group left have looked at some of the messages too.
+        // These are minimum values: pulls that were held when the group left have also filtered some messages.
         check(
             received >= i64::from(MESSAGES + MORE) && matched >= 36 && sum(|one| one.failed) == 0,
             || format!("the filter servers count {received} messages and {matched} matches"),

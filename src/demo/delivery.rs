@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use minimq_client::{Filter, Message, OrderedOutcome, StartFrom, TransactionState};
 
 use super::seen::Seen;
-use super::{Told, Tour, check, text};
+use super::{StepResult, Tour, check, text};
 
 /// The shortest delay.
 const DELAY: Duration = Duration::from_secs(1);
@@ -15,7 +15,7 @@ fn body(message: &minimq_client::Delivery) -> String {
 }
 
 impl Tour {
-    pub(super) async fn ordered(&self) -> Told {
+    pub(super) async fn ordered(&self) -> StepResult {
         let steps = ["created", "paid", "shipped"];
         let producer = self.client.producer("demo-orders-producer").build().await;
         let producer = producer.map_err(text)?;
@@ -63,7 +63,7 @@ impl Tour {
         )
     }
 
-    pub(super) async fn delay(&self) -> Told {
+    pub(super) async fn delay(&self) -> StepResult {
         let producer = self.client.producer("demo-delay-producer").build().await;
         let producer = producer.map_err(text)?;
         // The consumer is there before the messages.
@@ -113,7 +113,7 @@ impl Tour {
         ))
     }
 
-    pub(super) async fn transaction(&self) -> Told {
+    pub(super) async fn transaction(&self) -> StepResult {
         let asked = Seen::default();
         let log = asked.clone();
         let producer = self

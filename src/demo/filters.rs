@@ -3,7 +3,7 @@
 use minimq_client::{Client, Filter, PushConsumer, StartFrom};
 
 use super::seen::{Seen, sequence_id};
-use super::{MESSAGES, TOPIC, Told, Tour, check, text};
+use super::{MESSAGES, StepResult, TOPIC, Tour, check, text};
 
 /// The module of `filtersrv/examples` that keeps every third `SequenceId` above ten.
 pub(super) const EVERY_THIRD: &str = include_str!("sequence_id.wat");
@@ -37,7 +37,7 @@ async fn numbers(
     Ok((consumer.await.map_err(text)?, seen))
 }
 
-/// Exactly these came.
+/// Checks that exactly these were received.
 fn exactly(seen: &Seen<i64>, wanted: &[i64]) -> Result<(), String> {
     check(seen.sorted() == wanted, || {
         format!("SequenceId {:?} came instead of {wanted:?}", seen.sorted())
@@ -45,7 +45,7 @@ fn exactly(seen: &Seen<i64>, wanted: &[i64]) -> Result<(), String> {
 }
 
 impl Tour {
-    pub(super) async fn wasm_filter(&self) -> Told {
+    pub(super) async fn wasm_filter(&self) -> StepResult {
         let filter = Filter::wasm(EVERY_THIRD);
         let (consumer, seen) = numbers(&self.client, FILTERED, filter, false).await?;
         let wanted = every_third();
@@ -60,7 +60,7 @@ impl Tour {
         ))
     }
 
-    pub(super) async fn two_filters(&self) -> Told {
+    pub(super) async fn two_filters(&self) -> StepResult {
         let affordable: Vec<i64> = (0..=50).collect();
         let members = [(EVERY_THIRD, every_third()), (AFFORDABLE, affordable)];
         let mut running = Vec::new();
@@ -91,7 +91,7 @@ impl Tour {
         ))
     }
 
-    pub(super) async fn sql_filter(&self) -> Told {
+    pub(super) async fn sql_filter(&self) -> StepResult {
         let filter = Filter::sql("SequenceId BETWEEN 40 AND 44");
         let (consumer, seen) = numbers(&self.client, "demo-sql", filter, false).await?;
         seen.wait(5).await?;

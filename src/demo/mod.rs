@@ -1,9 +1,10 @@
-//! `minimq demo`: a tour of a cluster of its own, on free ports and in a temporary folder. Each step does something,
-//! checks what came of it, says so in one line, and shows in a second one how to do it oneself. The steps are in
-//! `basics` (topic to statistics), `filters`, and `delivery` (order, delay, transactions).
+//! `minimq demo`: a tour of the features on a temporary cluster. Each step does something, checks the result, describes
+//! it in one line, and shows in a second line how to do the same. The steps are in `basics` (topic to statistics),
+//! `filters`, and `delivery` (order, delay, transactions).
 
 mod basics;
 mod delivery;
+pub(crate) mod failover;
 mod filters;
 mod seen;
 
@@ -21,8 +22,8 @@ const MESSAGES: u32 = 100;
 /// No step waits longer for anything.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What a step came to: what happened, or what is wrong.
-type Told = Result<String, String>;
+/// Result of a step: a description, or what is wrong.
+type StepResult = Result<String, String>;
 
 /// What all steps work on.
 struct Tour {
@@ -38,9 +39,9 @@ struct Report {
 }
 
 impl Report {
-    fn tell(&mut self, name: &str, told: &Told, yourself: &str) {
+    fn print(&mut self, name: &str, result: &StepResult, yourself: &str) {
         self.steps += 1;
-        let said = match told {
+        let text = match result {
             Ok(happened) => happened.clone(),
             Err(reason) => {
                 self.wrong += 1;
@@ -48,16 +49,16 @@ impl Report {
             }
         };
         println!(
-            "{:>2} {name:<13} {said}\n   {:<13} > {yourself}",
+            "{:>2} {name:<13} {text}\n   {:<13} > {yourself}",
             self.steps, ""
         );
     }
 }
 
-/// Runs the tour; whether all was right.
+/// Runs the tour. Returns whether every step succeeded.
 ///
 /// # Errors
-/// No cluster to tour.
+/// If the cluster does not start.
 pub(crate) async fn run() -> Result<bool, String> {
     let begin = Instant::now();
     let cluster = Cluster::builder()
@@ -71,62 +72,62 @@ pub(crate) async fn run() -> Result<bool, String> {
     let client = Client::connect(cluster.name_server()).await.map_err(text)?;
     let tour = Tour { cluster, client };
     let mut report = Report::default();
-    report.tell(
+    report.print(
         "cluster",
         &Ok(tour.parts(ready)),
         "minimq --filter-servers 2",
     );
-    report.tell(
+    report.print(
         "topic",
         &tour.topic().await,
         "mqadmin updateTopic -n 127.0.0.1:9876 -c DefaultCluster -t Demo -r 4 -w 4",
     );
-    report.tell(
+    report.print(
         "send",
         &tour.send().await,
         r#"producer.send(Message::new("Demo", "hello").property("SequenceId", "12")).await?"#,
     );
-    report.tell(
+    report.print(
         "route",
         &tour.route().await,
         "mqadmin topicRoute -n 127.0.0.1:9876 -t Demo",
     );
-    report.tell(
+    report.print(
         "WASM filter",
         &tour.wasm_filter().await,
         r#"consumer.subscribe("Demo", Filter::wasm_file("filtersrv/examples/sequence_id.wat")?)"#,
     );
-    report.tell(
+    report.print(
         "broadcasting",
         &tour.two_filters().await,
         r#"consumer.broadcast(true).subscribe("Demo", Filter::wasm_file("filtersrv/examples/price.wat")?)"#,
     );
-    report.tell(
+    report.print(
         "SQL filter",
         &tour.sql_filter().await,
         r#"consumer.subscribe("Demo", Filter::sql("SequenceId BETWEEN 40 AND 44"))"#,
     );
-    report.tell(
+    report.print(
         "ordered",
         &tour.ordered().await,
         r#"producer.send_keyed("order-1", message).await?; consumer.run_ordered(handler).await?"#,
     );
-    report.tell(
+    report.print(
         "delay",
         &tour.delay().await,
         r#"producer.send(Message::new("DemoDelay", "later").delay_level(1)).await?"#,
     );
-    report.tell(
+    report.print(
         "transaction",
         &tour.transaction().await,
         r#"let transaction = producer.begin(message).await?; transaction.commit().await?"#,
     );
-    report.tell(
+    report.print(
         "lag",
         &tour.lag().await,
         "mqadmin consumerProgress -n 127.0.0.1:9876 -g demo-every-third",
     );
-    report.tell(
+    report.print(
         "statistics",
         &tour.statistics().await,
         "mqadmin topicStatus -n 127.0.0.1:9876 -t Demo",

@@ -46,7 +46,7 @@ impl<T: Clone + Ord> Seen<T> {
         all
     }
 
-    /// Waits for so many.
+    /// Waits for this many.
     pub(super) async fn wait(&self, count: usize) -> Result<(), String> {
         let waited = until("", async || (self.len() >= count).then_some(())).await;
         waited.map_err(|_| format!("only {} of {count} messages came", self.len()))

@@ -1,0 +1,199 @@
+//! `minimq demo failover`: three brokers elect a master, which is killed while an application sends. All messages that were
+//! acknowledged are there afterwards.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader};
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use minimq_client::{Client, Filter, Message, Outcome, SendStatus, StartFrom};
+
+use super::seen::Seen;
+use super::{check, text};
+use crate::cluster::{Ports, name_servers};
+
+const TOPIC: &str = "DemoFailover";
+/// How long the application sends before the kill, and after it can send again.
+const SENDS: Duration = Duration::from_secs(2);
+/// A new master takes messages after about 7 s.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A broker in a process of its own; killed when dropped.
+struct Broker {
+    process: Child,
+    address: String,
+}
+
+impl Broker {
+    fn start(name_servers: &str, folder: &Path, id: usize) -> Result<Self, String> {
+        let own = std::env::current_exe().map_err(text)?;
+        let settings = [
+            format!("namesrvAddr={name_servers}"),
+            format!("brokerId={id}"),
+            format!(
+                "storePathRootDir={}",
+                folder.join(format!("broker-{id}")).display()
+            ),
+            "brokerName=broker-a".to_owned(),
+            "brokerRole=SYNC_MASTER".to_owned(),
+            "enableControllerMode=true".to_owned(),
+            "listenPort=0".to_owned(),
+            "bindAddress=127.0.0.1".to_owned(),
+            "brokerIP1=127.0.0.1".to_owned(),
+            "mappedFileSizeCommitLog=16777216".to_owned(),
+            "diskSpaceWarningLevelRatio=100".to_owned(),
+            "diskSpaceCleanForciblyRatio=100".to_owned(),
+            "logLevel=error".to_owned(),
+        ];
+        let mut command = Command::new(own);
+        command
+            .arg("broker")
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
+        for setting in settings {
+            command.args(["--set", &setting]);
+        }
+        let mut process = command.spawn().map_err(text)?;
+        let mut lines = process.stdout.take().map(|out| BufReader::new(out).lines());
+        // "The broker[broker-a, 127.0.0.1:1234] boot success. …"
+        let address = lines.as_mut().and_then(|lines| {
+            lines.map_while(Result::ok).find_map(|line| {
+                let (_, rest) = line.split_once("The broker[broker-a, ")?;
+                Some(rest.split(']').next()?.to_owned())
+            })
+        });
+        let Some(address) = address else {
+            let _ = process.kill();
+            return Err(format!("broker {id} does not start"));
+        };
+        Ok(Self { process, address })
+    }
+
+    fn kill(&mut self) {
+        // It may have ended.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+impl Drop for Broker {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// What the application was told.
+#[derive(Default)]
+struct Sent {
+    acknowledged: BTreeSet<String>,
+    failed: usize,
+    next: usize,
+}
+
+/// Runs the demonstration. Returns whether no acknowledged message is missing.
+///
+/// # Errors
+/// If the cluster does not start, or no new master is elected.
+pub(crate) async fn run() -> Result<bool, String> {
+    let folder = tempfile::tempdir().map_err(text)?;
+    let place = (Ipv4Addr::LOCALHOST.into(), Ports::Free);
+    let servers = name_servers::start(3, place, folder.path(), &[]).map_err(text)?;
+    let addresses = servers.iter().map(|server| server.local_addr().to_string());
+    let addresses = addresses.collect::<Vec<_>>().join(";");
+    let brokers = (0..3).map(|id| Broker::start(&addresses, folder.path(), id));
+    let mut brokers = brokers.collect::<Result<Vec<_>, _>>()?;
+    println!(
+        "Three name servers and three brokers run. They elect a master, which takes some seconds."
+    );
+
+    let client = Client::connect(&addresses).await.map_err(text)?;
+    let producer = client.producer("demo-failover");
+    let producer = producer
+        .timeout(Duration::from_secs(1))
+        .build()
+        .await
+        .map_err(text)?;
+    let mut sent = Sent::default();
+    // Sends until `enough` time has passed since the first message that is on two brokers.
+    let send = async |sent: &mut Sent, enough: Duration| {
+        let (begun, mut served) = (Instant::now(), None);
+        while served.is_none_or(|since: Instant| since.elapsed() < enough) {
+            let body = sent.next.to_string();
+            sent.next += 1;
+            match producer.send(Message::new(TOPIC, body.clone())).await {
+                Ok(receipt) if receipt.status == SendStatus::Stored => {
+                    served.get_or_insert_with(Instant::now);
+                    sent.acknowledged.insert(body);
+                }
+                _ if begun.elapsed() > PATIENCE => {
+                    return Err(format!("no master takes messages within {PATIENCE:?}"));
+                }
+                _ => {
+                    sent.failed += 1;
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            }
+        }
+        Ok(served.map_or(Duration::ZERO, |since| since - begun))
+    };
+    send(&mut sent, SENDS).await?;
+    let master = client.admin().cluster_info().await.map_err(text)?;
+    let master = master
+        .broker_addr_table
+        .get("broker-a")
+        .and_then(|broker| broker.broker_addrs.get(&0));
+    let master = master.ok_or("no broker is master")?;
+    let victim = brokers.iter_mut().find(|broker| broker.address == *master);
+    victim.ok_or("the master is an unknown broker")?.kill();
+    println!(
+        "{} messages were acknowledged. The master at {master} is killed now.",
+        sent.acknowledged.len()
+    );
+    let before = sent.failed;
+    let without = send(&mut sent, SENDS).await?;
+    println!(
+        "Another broker is master: the application could not send for {:.1} s, and had {} errors.",
+        without.as_secs_f64(),
+        sent.failed - before
+    );
+
+    let seen = Seen::default();
+    let log = seen.clone();
+    let consumer = client
+        .push_consumer("demo-failover")
+        .subscribe(TOPIC, Filter::all());
+    let consumer = consumer
+        .start_from(StartFrom::Beginning)
+        .run(move |message| {
+            log.add(String::from_utf8_lossy(message.body()).into_owned());
+            async { Outcome::Done }
+        });
+    let consumer = consumer.await.map_err(text)?;
+    let begun = Instant::now();
+    let missing = loop {
+        let found: BTreeSet<String> = seen.all().into_iter().collect();
+        let missing = sent.acknowledged.difference(&found).count();
+        if missing == 0 || begun.elapsed() > PATIENCE {
+            break missing;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    };
+    consumer.shutdown().await;
+    producer.shutdown().await;
+    client.shutdown().await;
+    drop(brokers);
+    for server in servers {
+        server.stop(Duration::ZERO).await;
+    }
+    let all = sent.acknowledged.len();
+    let whole = check(missing == 0, || {
+        format!("WRONG: {missing} of {all} acknowledged messages are lost.")
+    });
+    match &whole {
+        Ok(()) => println!("All {all} acknowledged messages are there: nothing is lost."),
+        Err(wrong) => println!("{wrong}"),
+    }
+    Ok(whole.is_ok())
+}
