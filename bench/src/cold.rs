@@ -1,5 +1,5 @@
-//! Sends at a fixed rate, alone or beside a consumer that reads old messages from the start of the log over and over:
-//! what reading from the disk costs those who send.
+//! Sends at a fixed rate, alone or while a consumer reads old messages from the start of the log again and again. Shows
+//! how much reads from the disk slow down sends.
 
 use std::fs::File;
 use std::path::Path;
@@ -21,7 +21,7 @@ use crate::send;
 /// Messages of a pull at most.
 const MAX: u16 = 32;
 
-/// What came of it.
+/// The result.
 #[derive(Debug)]
 pub struct Cold {
     /// The sends.
@@ -38,7 +38,7 @@ struct Reader<'l> {
     topic: String,
     peer: Peer,
     read: u64,
-    /// Queues whose end was reached since pages were dropped last.
+    /// Queues whose end was reached since pages were last dropped from the cache.
     ended: u16,
 }
 
@@ -115,7 +115,7 @@ fn put_pull(requests: &Requests, topic: &str, (id, offset): (i32, i64), out: &mu
     out.extend_from_slice(&command.to_frame());
 }
 
-/// Has the kernel forget what it keeps of a store's log and of a topic's queues, so that reading them goes to the disk.
+/// Removes a store's log and the files of a topic's queues from the page cache, so that reading them accesses the disk.
 fn drop_pages(store: &Path, topic: &str) -> anyhow::Result<()> {
     for_each_file(store, topic, &|file| {
         Ok(fadvise(file, 0, None, Advice::DontNeed)?)
@@ -161,7 +161,7 @@ pub fn run(load: &ColdOptions) -> anyhow::Result<Cold> {
         drop_pages(store, &topic)?;
     }
 
-    // A thread of its own: what the reader takes is no part of the senders' time.
+    // Uses its own thread, so that the reader's time does not count for the senders.
     let stop = AtomicBool::new(false);
     let (report, read) = std::thread::scope(|scope| {
         let reader = (!load.alone).then(|| scope.spawn(|| read_until(load, topic, &stop)));
@@ -184,7 +184,7 @@ pub fn run(load: &ColdOptions) -> anyhow::Result<Cold> {
     Ok(Cold { report, read })
 }
 
-/// Reads old messages until told to stop; gives how many.
+/// Reads old messages until it is stopped. Returns how many.
 fn read_until(load: &ColdOptions, topic: String, stop: &AtomicBool) -> anyhow::Result<u64> {
     let mut reader = Reader::connect(load, topic)?;
     let mut poller = Poller::new()?;

@@ -1,5 +1,5 @@
-//! From a producer to a consumer that waits: messages go at a fixed rate and carry the time they were meant to go, each
-//! queue is pulled by a pull that the broker holds until there is something.
+//! Measures the time from a producer to a waiting consumer. Messages are sent at a fixed rate and contain the time at
+//! which they should have been sent. Each queue has a pull that the broker holds until there are messages.
 
 use std::time::{Duration, Instant};
 
@@ -43,7 +43,7 @@ pub fn run(load: &E2eOptions) -> anyhow::Result<Report> {
     for id in 0..i32::from(common.queues) {
         let mut peer = Peer::connect(common.addr)?;
         poller.add_peer(&peer, consumers.len())?;
-        // Begins behind what is there: beyond the end the broker says where the end is.
+        // Starts after the existing messages: the answer to an offset beyond the end contains the end.
         put_pull(&requests, common, id, i64::MAX / 2, &mut peer.output);
         peer.flush()?;
         consumers.push(peer);
@@ -102,7 +102,7 @@ pub fn run(load: &E2eOptions) -> anyhow::Result<Report> {
     meter.report("end to end")
 }
 
-/// Takes a pull's answer; gives its queue and the offset to go on from.
+/// Handles the answer to a pull. Returns its queue and the next offset.
 fn receive(frame: &[u8], origin: Instant, meter: &mut Meter) -> anyhow::Result<(i32, i64)> {
     let answer = frame::parse(Bytes::copy_from_slice(frame))?;
     let now = origin.elapsed();

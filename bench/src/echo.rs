@@ -1,5 +1,6 @@
-//! The yardstick, append-echo: one thread and epoll; takes the same frames as a broker, appends their bodies to a file
-//! with `write(2)`, answers each with a small fixed frame. It checks nothing, indexes nothing, and finds nothing again.
+//! The reference server, append-echo: one thread with epoll. It accepts the same frames as a broker, appends their
+//! bodies to a file with `write(2)`, and answers each with a small fixed frame. It neither checks nor indexes messages,
+//! and cannot return them.
 
 use std::fs::File;
 use std::io::{IoSlice, Write};
@@ -120,7 +121,8 @@ impl AppendEcho {
         Ok(())
     }
 
-    /// Takes what came on a connection; gives the bytes appended, `None` at its end.
+    /// Handles the data received on a connection. Returns the number of bytes appended; `None` at the end of the
+    /// connection.
     fn serve(&self, peer: &mut Peer) -> anyhow::Result<Option<usize>> {
         let mut appended = 0;
         let open = peer.read_batches(|frames, out| {

@@ -1,6 +1,6 @@
-//! The filter server beside a broker, both started here: messages filtered a second when one in ten passes and when all
-//! do, with the processor time of each process; from an upload to the first match; many filters at once; and what a
-//! group notices of another one's endless loops.
+//! Measures the filter server with a broker, both started here: messages filtered per second when one in ten matches
+//! and when all do, with the processor time of each process; the time from an upload to the first match; many filters
+//! at the same time; and how much an endless loop in one group's filter affects another group.
 
 use std::fmt::Write as _;
 use std::io::{Read, Write};
@@ -45,19 +45,7 @@ struct Servers {
 impl Servers {
     fn start(options: &FilterOptions) -> anyhow::Result<Self> {
         let folder = Folder(options.folder.join("filter"));
-        std::fs::create_dir_all(&folder.0)?;
-        let mut command = Process::new(&options.broker);
-        for pair in [
-            "bindAddress=127.0.0.1",
-            "brokerIP1=127.0.0.1",
-            "listenPort=0",
-            "diskSpaceWarningLevelRatio=100",
-            "diskSpaceCleanForciblyRatio=100",
-            &format!("storePathRootDir={}", folder.0.display()),
-        ] {
-            command.args(["--set", pair]);
-        }
-        let broker = Server::start(command, folder)?;
+        let broker = Server::broker(&options.broker, folder, &[])?;
         let mut command = Process::new(&options.filter_server);
         let addr = broker.addr.to_string();
         command.args(["--broker", &addr, "--listen", "127.0.0.1:0"]);
@@ -210,20 +198,20 @@ fn fill(options: &FilterOptions, broker: SocketAddr) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What one drain came to.
+/// The result of reading all messages.
 #[derive(Debug, Clone, Copy)]
 pub struct Drained {
-    /// Messages the filter looked at.
+    /// Number of messages passed to the filter.
     pub filtered: u64,
-    /// Messages that came.
+    /// Number of messages received.
     pub kept: u64,
     /// Seconds.
     pub seconds: f64,
-    /// Processor time, s a million messages looked at, of filter server and broker.
+    /// Processor time of filter server and broker, s for a million filtered messages.
     pub cpu: (f64, f64),
 }
 
-/// Pulls all queues empty through the filter server, each queue on a connection of its own.
+/// Pulls all messages of all queues through the filter server. Each queue has its own connection.
 fn drain(options: &FilterOptions, servers: &Servers, group: &str) -> anyhow::Result<Drained> {
     let pids = (servers.filters.pid(), servers.broker.pid());
     let before = (cpu_seconds(pids.0)?, cpu_seconds(pids.1)?);
@@ -287,7 +275,7 @@ fn drain(options: &FilterOptions, servers: &Servers, group: &str) -> anyhow::Res
     })
 }
 
-/// From the begin of an upload to the answer with the first match, for modules not seen before; ms, sorted.
+/// Times from the start of an upload to the answer with the first match, for new modules; ms, sorted.
 fn first_matches(options: &FilterOptions, addr: SocketAddr) -> anyhow::Result<Vec<f64>> {
     let mut times = Vec::new();
     for number in 0..5 {
@@ -306,7 +294,8 @@ fn first_matches(options: &FilterOptions, addr: SocketAddr) -> anyhow::Result<Ve
     Ok(times)
 }
 
-/// So many filters, each of a group of its own that has pulled once; memory of the process before and after.
+/// Creates this many filters, each in its own group, and pulls once with each. Returns the memory of the process before
+/// and after.
 fn many_filters(
     options: &FilterOptions,
     servers: &Servers,
@@ -430,7 +419,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_modules_are_what_they_are_called() {
+    fn the_modules_match_their_names() {
         let len = of_20_kb(3).unwrap().len();
         assert!((18_000..23_000).contains(&len), "{len}");
         assert!(wat::parse_str(two_properties(7)).is_ok());

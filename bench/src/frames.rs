@@ -12,7 +12,7 @@ use minimq_protocol::message::RecordFields;
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, RequestId, SerializeType};
 
-/// Opaques begin here: all have ten digits, so that they can be written over in JSON.
+/// The first opaque. All opaques have ten digits, so that they can be replaced in JSON.
 pub const FIRST_OPAQUE: i32 = 1_000_000_000;
 
 /// Offset of the opaque in a frame with a binary header: lengths, code, language, version.
@@ -75,7 +75,7 @@ impl Template {
         }
     }
 
-    /// As [`put`](Self::put), with eight bytes at the body's begin.
+    /// As [`put`](Self::put), with eight bytes at the start of the body.
     pub fn put_stamped(&self, number: u32, stamp: u64, out: &mut Vec<u8>) {
         self.put(number, out);
         let body = out.len() - self.body_len;
@@ -237,7 +237,7 @@ fn answer(serialize: SerializeType) -> Command {
     Command::response(id, 0)
 }
 
-/// What is looked at of a frame.
+/// The parts of a frame that are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Glance<'f> {
     /// Request or response code.
@@ -250,7 +250,7 @@ pub struct Glance<'f> {
     pub body: &'f [u8],
 }
 
-/// Code, opaque and body of a whole frame, found without reading the rest.
+/// Finds code, opaque and body of a whole frame without parsing the rest.
 pub fn glance(frame: &[u8]) -> anyhow::Result<Glance<'_>> {
     let [_, _, _, _, kind, a, b, c, rest @ ..] = frame else {
         bail!("a frame of {} bytes", frame.len());
@@ -298,7 +298,7 @@ fn number_behind(text: &[u8], key: &[u8]) -> Option<i64> {
     Some(if negative { -number } else { number })
 }
 
-/// Messages of a pull's body: the records say their sizes.
+/// Counts the messages in the body of a pull's answer, by the sizes in the records.
 pub fn count_records(mut body: &[u8]) -> u64 {
     let mut count = 0;
     while let Some(size) = body.first_chunk::<4>() {

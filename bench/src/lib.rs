@@ -1,12 +1,12 @@
-//! Load for brokers, and the yardstick they are measured with.
+//! Load for brokers, and a reference server to compare them with.
 //!
-//! Reading path: [`options`] (what can be asked for), [`echo`] (the yardstick: a bare server that appends what comes to
-//! a file), [`send`], [`pull`], [`e2e`] and [`cold`] (the four loads), [`suite`] (all of
-//! them in turn, as a table), [`filter`] (filter server and broker together), [`measure`] (what is told of a run). Below them [`frames`]
-//! makes requests once and stamps them for each use, and [`peer`] is a socket of the one thread that does everything.
+//! To read the code, begin with [`options`]. Continue with [`echo`] (the reference server, which appends its input to a
+//! file), the loads [`send`], [`pull`], [`e2e`] and [`cold`], [`suite`] (runs all of them and prints a table),
+//! [`filter`] (filter server and broker together), [`replication`] (master and slave) and [`measure`] (the results of a
+//! run). [`frames`] creates requests once and only changes their opaques, and [`peer`] is a socket of the single thread.
 //!
-//! The generator shares the machine with the server it measures, so it is written to be cheap: one thread, no
-//! allocation for a message, answers looked at only as far as needed.
+//! The generator shares the machine with the server that it measures, so it must use little processor time: it has one
+//! thread, allocates nothing for a message, and parses answers only as far as necessary.
 #![forbid(unsafe_code)]
 
 pub mod cold;
@@ -18,12 +18,13 @@ pub mod measure;
 pub mod options;
 pub mod peer;
 pub mod pull;
+pub mod replication;
 pub mod send;
 pub mod suite;
 
 use std::io::{self, Write};
 
-/// Nobody reads the figures any more.
+/// The output was closed by its reader.
 #[derive(Debug, Clone, Copy)]
 pub struct ReaderGone;
 

@@ -5,11 +5,11 @@ use std::sync::atomic::AtomicBool;
 
 use clap::Parser;
 use minimq_bench::options::{Mode, Options};
-use minimq_bench::{ReaderGone, cold, e2e, echo, filter, pull, send, tell};
+use minimq_bench::{ReaderGone, cold, e2e, echo, filter, pull, replication, send, tell};
 
 fn main() -> anyhow::Result<()> {
     match run(Options::parse()) {
-        // Whoever reads the figures has seen enough.
+        // The reader of the output has stopped reading.
         Err(error) if error.is::<ReaderGone>() => Ok(()),
         result => result,
     }
@@ -25,6 +25,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         }
         Mode::Suite(suite) => return minimq_bench::suite::run(&suite),
         Mode::Filter(load) => return filter::run(&load),
+        Mode::Replication(load) => return replication::run(&load),
         Mode::Send(load) => (send::run(&load)?, load.common.json),
         Mode::Pull(load) => (pull::run(&load)?, load.common.json),
         Mode::E2e(load) => (e2e::run(&load)?, load.common.json),

@@ -1,4 +1,4 @@
-//! What is told of a run: rate, latencies, and what the server's process used for it.
+//! The results of a run: rate, latencies, and the resources used by the server's process.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -57,7 +57,7 @@ impl Memory {
     }
 }
 
-/// Counts of a run under way; begins anew when the warm-up is over.
+/// Counters of a run. They are reset at the end of the warm-up.
 #[derive(Debug)]
 pub struct Meter {
     pid: Option<u32>,
@@ -100,13 +100,13 @@ impl Meter {
         Ok(())
     }
 
-    /// One answer that took so long.
+    /// Adds an answer with its latency.
     pub fn took(&mut self, latency: Duration) {
         let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         self.latencies.saturating_record(nanos.max(1));
     }
 
-    /// One answer that says no.
+    /// Adds an answer with an error.
     pub fn failed(&mut self, describe: impl FnOnce() -> String) {
         self.failures += 1;
         self.first_failure.get_or_insert_with(describe);
@@ -153,7 +153,7 @@ pub struct Report {
     pub what: &'static str,
     /// Messages counted.
     pub messages: u64,
-    /// Time it took.
+    /// Duration in seconds.
     pub seconds: f64,
     /// Requests answered with anything but success.
     pub failures: u64,
@@ -167,7 +167,7 @@ pub struct Report {
     pub server: Option<Server>,
 }
 
-/// Percentiles that are told.
+/// Percentiles in the results.
 const PERCENTILES: [(&str, f64); 5] = [
     ("p50", 50.0),
     ("p90", 90.0),

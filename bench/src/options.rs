@@ -30,14 +30,16 @@ pub enum Mode {
     Send(SendOptions),
     /// Fills queues and then pulls them empty.
     Pull(PullOptions),
-    /// Measures a broker beside the yardstick: the whole table.
+    /// Measures a broker and the reference server, and prints a table.
     Suite(SuiteOptions),
     /// Sends at a fixed rate and measures when the messages reach a consumer that waits for them.
     E2e(E2eOptions),
-    /// Sends at a fixed rate beside a consumer that reads old messages.
+    /// Sends at a fixed rate while a consumer reads old messages.
     Cold(ColdOptions),
-    /// Measures a filter server beside a broker.
+    /// Measures a filter server with a broker.
     Filter(FilterOptions),
+    /// Measures a master with and without a slave, and how fast a new slave has all.
+    Replication(ReplicationOptions),
 }
 
 /// Options of `append-echo`.
@@ -81,7 +83,7 @@ pub struct Common {
     /// The broker, or append-echo.
     #[arg(long, default_value = "127.0.0.1:10911")]
     pub addr: SocketAddr,
-    /// Topic; with several, each has its number behind this name.
+    /// Topic. If there are several, a number is appended to this name.
     #[arg(long, default_value = "Bench")]
     pub topic: String,
     /// Connections.
@@ -102,7 +104,7 @@ pub struct Common {
     /// Load before it that is not counted.
     #[arg(long, default_value = "1", value_parser = seconds)]
     pub warmup: Duration,
-    /// Process whose processor time and memory are told.
+    /// Process whose processor time and memory are shown.
     #[arg(long)]
     pub pid: Option<u32>,
     /// Prints JSON.
@@ -125,7 +127,8 @@ pub struct SendOptions {
     /// Topics.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub topics: u32,
-    /// Requests a second; latencies count from the time a request was meant to go. Without it: as fast as answered.
+    /// Requests per second. Latencies count from the time at which a request should have been sent. Without this
+    /// option, the next request follows each answer.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub rate: Option<u32>,
 }
@@ -147,7 +150,7 @@ pub struct PullOptions {
 /// Options of `e2e`.
 #[derive(Debug, Args)]
 pub struct E2eOptions {
-    /// Options of every load. `connections` are those that send; each queue is pulled on a connection of its own.
+    /// Options of every load. `connections` are those for sending. Each queue has its own connection for pulls.
     #[command(flatten)]
     pub common: Common,
     /// Messages a second.
@@ -197,10 +200,10 @@ pub struct SuiteOptions {
     /// Only loads with this in their name.
     #[arg(long)]
     pub only: Option<String>,
-    /// Connections held while memory is looked at.
+    /// Number of connections for which the memory is measured.
     #[arg(long, default_value_t = 5000)]
     pub idle_connections: u32,
-    /// Another broker that runs already, `name,address,pid`; with `,sync` behind it, one that flushes synchronously.
+    /// Another running broker, as `name,address,pid`. Append `,sync` if it flushes synchronously.
     #[arg(long, value_parser = other_server)]
     pub also: Option<OtherServer>,
     /// Where the yardstick listens, while it is measured.
@@ -209,7 +212,7 @@ pub struct SuiteOptions {
 }
 
 impl SuiteOptions {
-    /// The server is the yardstick, whose pulls never come to an end.
+    /// The server is the reference server, whose queues never end.
     pub fn yardstick_pulls(&self, addr: SocketAddr) -> bool {
         self.yardstick == Some(addr)
     }
@@ -233,7 +236,7 @@ pub struct FilterOptions {
     /// Messages to filter.
     #[arg(long, default_value_t = 400_000)]
     pub messages: u64,
-    /// Queues they are in; each is pulled on a connection of its own.
+    /// Number of queues. Each has its own connection for pulls.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub queues: u16,
     /// Body length of a message in bytes.
@@ -245,6 +248,35 @@ pub struct FilterOptions {
     /// Length of the parts that measure latencies.
     #[arg(long, default_value = "3", value_parser = seconds)]
     pub seconds: Duration,
+}
+
+/// Options of `replication`.
+#[derive(Debug, Clone, Args)]
+pub struct ReplicationOptions {
+    /// The program mqbroker.
+    #[arg(long)]
+    pub broker: PathBuf,
+    /// Where stores are made and removed again.
+    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    pub folder: PathBuf,
+    /// Port of the master; it also needs the one above, and the second one below.
+    #[arg(long, default_value_t = 20911, value_parser = clap::value_parser!(u16).range(3..65535))]
+    pub port: u16,
+    /// How often all is measured.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rounds: u32,
+    /// Length of each measured part.
+    #[arg(long, default_value = "3", value_parser = seconds)]
+    pub seconds: Duration,
+    /// Load before it that is not counted.
+    #[arg(long, default_value = "1", value_parser = seconds)]
+    pub warmup: Duration,
+    /// Messages of 1 KiB that a new slave has to copy.
+    #[arg(long, default_value_t = 1_000_000)]
+    pub messages: u64,
+    /// Another master that runs already, `name,address,pid`; may be given several times.
+    #[arg(long, value_parser = other_server)]
+    pub also: Vec<OtherServer>,
 }
 
 /// A broker that runs already.
@@ -287,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_send_has_its_defaults_and_takes_what_is_given() {
+    fn a_send_has_defaults_and_accepts_options() {
         let Mode::Send(send) = parsed("minimq-bench send").unwrap() else {
             panic!("not a send");
         };

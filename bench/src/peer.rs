@@ -1,4 +1,5 @@
-//! A socket of the one thread: what came and is not yet a whole frame, what waits to go; and the wait for all of them.
+//! A socket of the single thread, with the received bytes that are not a whole frame yet, and the bytes to send. Also
+//! waits for all sockets.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -23,7 +24,7 @@ const READ_ROOM: usize = 256 * 1024;
 pub struct Peer {
     stream: TcpStream,
     input: Vec<u8>,
-    /// Bytes of `input` that came and belong to no frame yet.
+    /// Number of received bytes in `input` that were not processed.
     filled: usize,
     /// Frames that wait to go.
     pub output: Vec<u8>,
@@ -31,7 +32,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Takes over a socket.
+    /// Uses an existing socket.
     pub fn new(stream: TcpStream) -> anyhow::Result<Self> {
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
@@ -51,8 +52,8 @@ impl Peer {
         Self::new(stream)
     }
 
-    /// Reads what has come and hands over each whole frame, with the output for what it is answered with. `false`: the
-    /// other side has closed.
+    /// Reads the available data and calls `on_frame` for each whole frame, with the output for its answer. Returns false if
+    /// the other side has closed the connection.
     pub fn read_frames(
         &mut self,
         mut on_frame: impl FnMut(&[u8], &mut Vec<u8>) -> anyhow::Result<()>,
@@ -85,14 +86,14 @@ impl Peer {
             if self.input.len() < need + READ_ROOM {
                 self.input.resize(need + READ_ROOM, 0);
             }
-            // A read that leaves room has taken everything; the next arrival is told of.
+            // If the buffer was not filled, there is no more data. More data causes another event.
             if read < wanted {
                 return Ok(true);
             }
         }
     }
 
-    /// Bytes of whole frames at the input's begin, and how long the one behind them will be.
+    /// Length of the whole frames at the start of the input, and of the frame after them.
     fn whole_frames(&self) -> anyhow::Result<(usize, usize)> {
         let mut at = 0;
         loop {
@@ -104,7 +105,7 @@ impl Peer {
         }
     }
 
-    /// Writes as much as is taken; the rest goes when the socket is told to be writable.
+    /// Writes as much as the socket accepts. The rest is written when the socket is writable again.
     pub fn flush(&mut self) -> anyhow::Result<()> {
         while let Some(rest) = self
             .output
@@ -124,7 +125,7 @@ impl Peer {
     }
 }
 
-/// Whole frames, one behind the other.
+/// Whole frames, one after the other.
 #[derive(Debug, Clone)]
 pub struct Frames<'f>(&'f [u8]);
 
@@ -141,7 +142,8 @@ impl<'f> Iterator for Frames<'f> {
     }
 }
 
-/// One request and its answer on a connection of its own, for setting up; refuses answers other than 0.
+/// Sends one request on a new connection and returns the answer. Used for preparation; refuses answers with a code
+/// other than 0.
 pub fn call_once(addr: SocketAddr, command: &Command) -> anyhow::Result<Command> {
     let mut stream =
         TcpStream::connect(addr).with_context(|| format!("cannot connect to {addr}"))?;
@@ -165,7 +167,7 @@ pub fn call_once(addr: SocketAddr, command: &Command) -> anyhow::Result<Command>
     }
 }
 
-/// Waits for sockets. All are watched for both directions and told of once for each change.
+/// Waits for events of sockets. Each change in either direction causes one event.
 pub struct Poller {
     epoll: OwnedFd,
     /// For waits that end between the milliseconds in which epoll counts.
@@ -206,9 +208,9 @@ impl Poller {
         self.add(&peer.stream, number)
     }
 
-    /// Waits at most so long; gives the numbers of those with something to do.
+    /// Waits for at most `limit`. Returns the numbers of the sockets with events.
     pub fn wait(&mut self, limit: Duration) -> anyhow::Result<impl Iterator<Item = usize>> {
-        // Epoll rounds up to whole milliseconds: the timer comes before. Waits that are whole cost no further call.
+        // Epoll rounds up to whole milliseconds, so a timer is used for the rest. Whole milliseconds need no timer.
         if !limit.subsec_nanos().is_multiple_of(1_000_000) {
             let once = Itimerspec {
                 it_interval: Timespec::default(),

@@ -111,7 +111,7 @@ pub fn run(load: &PullOptions) -> anyhow::Result<Report> {
     meter.report("pull")
 }
 
-/// A frame's command without its body, which stays where it is.
+/// The command of a frame and, separately, its body, which is not copied.
 pub(crate) fn head_and_body(frame: &[u8]) -> anyhow::Result<(Command, &[u8])> {
     let header_len = match frame {
         [_, _, _, _, _, a, b, c, ..] => u32::from_be_bytes([0, *a, *b, *c]) as usize,

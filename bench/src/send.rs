@@ -1,5 +1,6 @@
-//! Sends: so many requests under way on each connection, each answer followed by the next request; or a fixed rate,
-//! with latencies from the time a request was meant to go.
+//! Sends messages. Either each connection has a number of open requests, and each answer is followed by the next
+//! request; or requests are sent at a fixed rate, and latencies count from the time at which a request should have been
+//! sent.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -12,10 +13,10 @@ use crate::measure::{Meter, Report};
 use crate::options::{Common, SendOptions};
 use crate::peer::{Peer, Poller, call_once};
 
-/// Without an answer for so long the run is given up.
+/// The run ends with an error if there is no answer for this time.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// One connection and its requests under way: number of the request → when it was meant to go.
+/// A connection and its open requests: number of the request → when it should have been sent.
 #[derive(Debug)]
 struct Sender {
     peer: Peer,
@@ -91,8 +92,8 @@ impl Senders {
         self.senders.is_empty()
     }
 
-    /// Puts a request into the output of a connection, if another may be under way there. With a stamp, its body
-    /// begins with it.
+    /// Adds a request to the output of a connection, unless it has the maximum number of open requests. If there is a
+    /// stamp, the body starts with it.
     pub fn put(&mut self, number: usize, meant: Instant, stamp: Option<u64>) -> bool {
         let turn = self.turn;
         let (Some(sender), Some(template)) =
@@ -120,7 +121,7 @@ impl Senders {
         while self.put(number, now, None) {}
     }
 
-    /// Takes the answers that came on a connection; gives how many messages they are for.
+    /// Handles the answers received on a connection. Returns the number of their messages.
     pub fn take_answers(&mut self, number: usize, meter: &mut Meter) -> anyhow::Result<u64> {
         let Some(Sender { peer, began, free }) = self.senders.get_mut(number) else {
             return Ok(0);
@@ -197,8 +198,8 @@ impl Phases {
         }
     }
 
-    /// Whether the run goes on; starts the meter anew when the warm-up is over. The measured part is never cut short
-    /// by a warm-up that took longer.
+    /// Whether the run continues. Resets the counters at the end of the warm-up. A warm-up that takes longer does not
+    /// shorten the measured part.
     pub fn goes_on(&mut self, now: Instant, meter: &mut Meter) -> anyhow::Result<bool> {
         match self.end {
             Some(end) => Ok(now < end),
@@ -213,7 +214,7 @@ impl Phases {
     }
 }
 
-/// Sends so many messages, for what comes after; gives how many were stored.
+/// Sends this many messages as a preparation. Returns how many were stored.
 pub fn fill(load: &SendOptions, count: u64) -> anyhow::Result<u64> {
     let mut senders = Senders::connect(load)?;
     let mut meter = Meter::new(None)?;
@@ -229,7 +230,7 @@ pub fn fill(load: &SendOptions, count: u64) -> anyhow::Result<u64> {
     Ok(meter.messages)
 }
 
-/// Keeps all connections full as long as `goes_on` says.
+/// Keeps the maximum number of open requests on all connections while `goes_on` returns true.
 fn closed_loop(
     senders: &mut Senders,
     meter: &mut Meter,
@@ -263,18 +264,18 @@ fn closed_loop(
     }
 }
 
-/// When requests are meant to go: evenly, from a begin.
+/// The times at which requests should be sent, at equal intervals.
 #[derive(Debug)]
 pub struct Schedule {
     begin: Instant,
     every: Duration,
     next: u32,
-    /// Meant to have gone, and no connection had room.
+    /// Requests that should have been sent but for which no connection had room.
     late: VecDeque<Instant>,
 }
 
 impl Schedule {
-    /// So many a second from now on.
+    /// Starts now, with this many requests per second.
     pub fn new(rate: u32) -> Self {
         Self {
             begin: Instant::now(),
@@ -288,7 +289,7 @@ impl Schedule {
         self.begin + self.every * self.next
     }
 
-    /// The time of the next request that should have gone by now.
+    /// The time of the next request that should have been sent by now.
     pub fn due(&mut self, now: Instant) -> Option<Instant> {
         if let Some(late) = self.late.pop_front() {
             return Some(late);
@@ -363,7 +364,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_schedule_is_even_and_forgets_nothing() {
+    fn a_schedule_is_even_and_skips_no_request() {
         let mut schedule = Schedule::new(1000);
         let begin = schedule.begin;
         let later = begin + Duration::from_micros(3_500);

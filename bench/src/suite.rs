@@ -86,7 +86,7 @@ const ROWS: [Row; 13] = [
     },
 ];
 
-/// A server in a process of its own, stopped when dropped.
+/// A server process, stopped when dropped.
 pub(crate) struct Server {
     process: Child,
     pub(crate) addr: SocketAddr,
@@ -99,7 +99,7 @@ pub(crate) struct Folder(pub(crate) PathBuf);
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What stays behind is only a temporary file more.
+        // If this fails, only a temporary folder is left.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
@@ -154,23 +154,43 @@ impl Server {
         Self::start(command, folder)
     }
 
-    fn broker(options: &SuiteOptions, sync: bool) -> anyhow::Result<Self> {
-        let folder = Folder(options.folder.join("broker"));
+    /// `program` is mqbroker; the settings come beside the usual ones.
+    pub(crate) fn broker(
+        program: &Path,
+        folder: Folder,
+        settings: &[&str],
+    ) -> anyhow::Result<Self> {
         std::fs::create_dir_all(&folder.0)?;
-        let mut command = Command::new(&options.broker);
-        let flush = if sync { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
+        let mut command = Command::new(program);
         for pair in [
             "bindAddress=127.0.0.1",
             "brokerIP1=127.0.0.1",
             "listenPort=0",
             "diskSpaceWarningLevelRatio=100",
             "diskSpaceCleanForciblyRatio=100",
-            &format!("flushDiskType={flush}"),
             &format!("storePathRootDir={}", folder.0.display()),
         ] {
             command.args(["--set", pair]);
         }
+        for pair in settings {
+            command.args(["--set", pair]);
+        }
         Self::start(command, folder)
+    }
+
+    fn measured(options: &SuiteOptions, sync: bool) -> anyhow::Result<Self> {
+        let flush = if sync { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
+        let folder = Folder(options.folder.join("broker"));
+        Self::broker(
+            &options.broker,
+            folder,
+            &[&format!("flushDiskType={flush}")],
+        )
+    }
+
+    /// Where its files are.
+    pub(crate) fn folder(&self) -> &Path {
+        &self.folder.0
     }
 }
 
@@ -187,7 +207,7 @@ fn load(
     let line = format!(
         "minimq-bench {} --addr {addr} --pid {pid} --warmup {warmup} --seconds {}",
         row.load,
-        // A drain ends by itself.
+        // Reading all messages ends by itself.
         if drains { 60.0 } else { seconds }
     );
     let line = match (drains, options.yardstick_pulls(addr)) {
@@ -203,7 +223,7 @@ fn load(
             load.store = store.map(Path::to_owned);
             cold::run(&load).map(|done| done.report)
         }
-        Mode::AppendEcho(_) | Mode::Suite(_) | Mode::Filter(_) => bail!("{line}: no load"),
+        _ => bail!("{line}: no load"),
     }
     .with_context(|| line.clone())?;
     if report.failures > 0 {
@@ -213,7 +233,7 @@ fn load(
 }
 
 /// The middle of some numbers and their range.
-fn spread(mut numbers: Vec<f64>, digits: usize) -> String {
+pub(crate) fn spread(mut numbers: Vec<f64>, digits: usize) -> String {
     numbers.sort_by(f64::total_cmp);
     let at = |i: usize| numbers.get(i).copied().unwrap_or(0.0);
     let (low, high) = (at(0), at(numbers.len().saturating_sub(1)));
@@ -221,7 +241,7 @@ fn spread(mut numbers: Vec<f64>, digits: usize) -> String {
     format!("{middle:.digits$} ({low:.digits$}–{high:.digits$})")
 }
 
-fn cells(reports: &[Report]) -> String {
+pub(crate) fn cells(reports: &[Report]) -> String {
     let all = |of: &dyn Fn(&Report) -> f64| reports.iter().map(of).collect::<Vec<f64>>();
     let server = |r: &Report| r.server.map_or(0.0, |s| s.cpu_per_million);
     format!(
@@ -266,14 +286,14 @@ pub fn run(options: &SuiteOptions) -> anyhow::Result<()> {
                 let report = load(&row, &options, (server.addr, server.pid()), None)?;
                 add("append-echo", report);
             }
-            let server = Server::broker(options, row.sync)?;
+            let server = Server::measured(options, row.sync)?;
             add(
                 "mini-MQ",
                 load(
                     &row,
                     options,
                     (server.addr, server.pid()),
-                    Some(&server.folder.0),
+                    Some(server.folder()),
                 )?,
             );
             drop(server);
@@ -303,11 +323,11 @@ fn idle(options: &SuiteOptions) -> anyhow::Result<String> {
     let mut text = String::new();
     let mut ready = Vec::new();
     for _ in 0..options.rounds {
-        let server = Server::broker(options, false)?;
+        let server = Server::measured(options, false)?;
         ready.push(server.ready.as_secs_f64() * 1e3);
     }
     writeln!(text, "ready on an empty store: {} ms", spread(ready, 0))?;
-    let server = Server::broker(options, false)?;
+    let server = Server::measured(options, false)?;
     let pid = server.process.id();
     // Its first seconds are over: what it makes ready ahead is ready.
     std::thread::sleep(Duration::from_secs(2));
@@ -338,7 +358,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_load_of_the_table_can_be_parsed() {
+    fn every_command_of_the_table_can_be_parsed() {
         for row in ROWS {
             let line = format!("minimq-bench {} --warmup 0.5 --seconds 2", row.load);
             assert!(Options::try_parse_from(line.split(' ')).is_ok(), "{line}");

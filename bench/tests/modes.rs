@@ -11,7 +11,7 @@ use minimq_bench::{cold, e2e, pull, send};
 use minimq_broker::{Broker, BrokerConfig};
 use minimq_common::config::{Config, Sources};
 
-/// Longer than a moment if the machine is so busy that nothing came in one.
+/// Repeats a short run with a longer one if the machine was too busy for any answer.
 fn run(line: &str) -> Report {
     let report = run_for(line, 0.2);
     match report.messages {
@@ -31,7 +31,7 @@ fn run_for(line: &str, seconds: f64) -> Report {
             assert_eq!(done.read > 0, !load.alone);
             done.report
         }),
-        Mode::AppendEcho(_) | Mode::Suite(_) | Mode::Filter(_) => panic!("no load"),
+        _ => panic!("no load"),
     };
     report.unwrap()
 }
@@ -82,7 +82,7 @@ async fn every_mode_loads_a_broker() {
             );
             is_sound(&line, &run(&line));
         }
-        // One sender's answers all come, so the queues hold what was asked for at least.
+        // All answers of the single sender arrive, so the queues contain at least the requested number of messages.
         let line = format!("pull --prefill 500 --queues 4 --addr {addr} --topic Filled --size 200");
         let report = run(&line);
         is_sound(&line, &report);

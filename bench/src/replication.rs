@@ -1,0 +1,200 @@
+//! What a slave costs its master, and how fast a new slave has all that the master has, beside a copy of the same files.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use clap::Parser;
+use minimq_protocol::Command;
+use minimq_protocol::body::HaRuntimeInfo;
+use minimq_protocol::code::request;
+
+use crate::measure::Report;
+use crate::options::{Mode, Options, ReplicationOptions, SendOptions};
+use crate::peer::call_once;
+use crate::suite::{Folder, Server, cells, spread};
+use crate::{send, tell};
+
+/// Name, `brokerRole`, and whether there is a slave.
+const SETUPS: [(&str, &str, bool); 3] = [
+    ("ASYNC_MASTER alone", "ASYNC_MASTER", false),
+    ("ASYNC_MASTER, one slave", "ASYNC_MASTER", true),
+    ("SYNC_MASTER, one slave", "SYNC_MASTER", true),
+];
+/// How long a slave may take to have all.
+const PATIENCE: Duration = Duration::from_secs(300);
+/// Bytes that the copy of files reads at once.
+const PIECE: usize = 1 << 20;
+
+fn master(options: &ReplicationOptions, role: &str) -> anyhow::Result<Server> {
+    let folder = Folder(options.folder.join("master"));
+    let port = format!("listenPort={}", options.port);
+    let role = format!("brokerRole={role}");
+    Server::broker(&options.broker, folder, &[&port, &role])
+}
+
+fn slave(options: &ReplicationOptions) -> anyhow::Result<Server> {
+    let folder = Folder(options.folder.join("slave"));
+    let master = format!("haMasterAddress=127.0.0.1:{}", options.port + 1);
+    let settings = ["brokerRole=SLAVE", "brokerId=1", &master];
+    Server::broker(&options.broker, folder, &settings)
+}
+
+/// Waits until the master has a slave that lacks nothing; gives where its log ends.
+fn copied(master: SocketAddr) -> anyhow::Result<i64> {
+    let begun = Instant::now();
+    loop {
+        let answer = call_once(master, &Command::request(request::GET_BROKER_HA_STATUS))?;
+        let status = HaRuntimeInfo::from_json(&answer.body)?;
+        if status
+            .ha_connection_info
+            .iter()
+            .any(|slave| slave.diff == 0)
+        {
+            return Ok(status.master_commit_log_max_offset);
+        }
+        if begun.elapsed() > PATIENCE {
+            bail!("the slave does not have all after {PATIENCE:?}: {status:?}");
+        }
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+fn load(options: &ReplicationOptions, addr: SocketAddr, more: &str) -> anyhow::Result<SendOptions> {
+    let line = format!(
+        "minimq-bench send --connections 8 --in-flight 32 --addr {addr} --warmup {} --seconds {}{more}",
+        options.warmup.as_secs_f64(),
+        options.seconds.as_secs_f64()
+    );
+    match Options::try_parse_from(line.split(' '))
+        .with_context(|| line.clone())?
+        .mode
+    {
+        Mode::Send(load) => Ok(load),
+        _ => bail!("{line}: no send"),
+    }
+}
+
+fn send_to(options: &ReplicationOptions, addr: SocketAddr, pid: u32) -> anyhow::Result<Report> {
+    let report = send::run(&load(options, addr, &format!(" --pid {pid}"))?)?;
+    match report.failures {
+        0 => Ok(report),
+        _ => bail!("{report}"),
+    }
+}
+
+/// Bytes a second of a new slave, and of a copy of the master's log.
+fn catch_up(options: &ReplicationOptions) -> anyhow::Result<(f64, f64)> {
+    let master = master(options, "ASYNC_MASTER")?;
+    send::fill(
+        &load(options, master.addr, " --batch 32")?,
+        options.messages,
+    )?;
+    let begun = Instant::now();
+    let slave = slave(options)?;
+    let end = copied(master.addr)? as f64;
+    let copying = begun.elapsed();
+    // The slave's files stay, so that the copy needs new memory too. On a virtual machine, memory that was just freed is
+    // several times faster.
+    rustix::fs::syncfs(File::open(slave.folder())?)?;
+    let to = Folder(options.folder.join("copy"));
+    std::fs::create_dir_all(&to.0)?;
+    let begun = Instant::now();
+    copy_files(&master.folder().join("commitlog"), &to.0, end as u64)?;
+    let rate = |time: Duration| end / time.as_secs_f64();
+    Ok((rate(copying), rate(begun.elapsed())))
+}
+
+/// Copies the first `left` bytes of the files of a folder.
+fn copy_files(from: &Path, to: &Path, mut left: u64) -> anyhow::Result<()> {
+    let names = std::fs::read_dir(from)?.map(|entry| Ok(entry?.file_name()));
+    let mut names = names.collect::<std::io::Result<Vec<_>>>()?;
+    names.sort();
+    let mut piece = vec![0; PIECE];
+    for name in names {
+        let mut source = File::open(from.join(&name))?.take(left);
+        let mut copy = File::create(to.join(&name))?;
+        loop {
+            let len = source.read(&mut piece)?;
+            if len == 0 {
+                break;
+            }
+            copy.write_all(piece.get(..len).unwrap_or_default())?;
+            left -= len as u64;
+        }
+    }
+    match left {
+        0 => Ok(()),
+        _ => bail!("{} holds {left} bytes less than the log", from.display()),
+    }
+}
+
+/// Runs everything, and prints a table.
+pub fn run(options: &ReplicationOptions) -> anyhow::Result<()> {
+    let names = SETUPS.map(|(name, ..)| name).into_iter();
+    let names = names.chain(options.also.iter().map(|also| &*also.name));
+    let mut rows: Vec<(&str, Vec<Report>)> = names.map(|name| (name, Vec::new())).collect();
+    let mut rates = Vec::new();
+    for _ in 0..options.rounds {
+        let mut reports = Vec::new();
+        for (_, role, is_copied) in SETUPS {
+            let master = master(options, role)?;
+            let _slave = is_copied.then(|| slave(options)).transpose()?;
+            if is_copied {
+                copied(master.addr)?;
+            }
+            reports.push(send_to(options, master.addr, master.pid())?);
+        }
+        for also in &options.also {
+            reports.push(send_to(options, also.addr, also.pid)?);
+        }
+        for ((_, row), report) in rows.iter_mut().zip(reports) {
+            row.push(report);
+        }
+        rates.push(catch_up(options)?);
+    }
+    tell(format_args!(
+        "| send 1 KiB, 8×32 | % of the first | 1000 messages/s | CPU s a million | p50 µs | p99 µs | p99.9 µs |"
+    ))?;
+    tell(format_args!("|---|---|---|---|---|---|---|"))?;
+    let first: Vec<f64> = rows.first().map_or(Vec::new(), |(_, first)| {
+        first.iter().map(Report::rate).collect()
+    });
+    for (name, reports) in &rows {
+        let shares = reports.iter().zip(&first);
+        let shares = shares.map(|(report, first)| report.rate() / first * 100.0);
+        let shares = spread(shares.collect(), 0);
+        tell(format_args!("| {name} | {shares} | {} |", cells(reports)))?;
+    }
+    let of = |what: &dyn Fn(&(f64, f64)) -> f64| rates.iter().map(what).collect();
+    tell(format_args!(
+        "\na new slave copies {} MB/s, {} % of a copy of the files ({} MB/s)",
+        spread(of(&|(slave, _)| slave / 1e6), 0),
+        spread(of(&|(slave, copy)| slave / copy * 100.0), 0),
+        spread(of(&|(_, copy)| copy / 1e6), 0)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_has_the_first_bytes_of_all_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let [from, to] = ["from", "to"].map(|name| folder.path().join(name));
+        for path in [&from, &to] {
+            std::fs::create_dir(path).unwrap();
+        }
+        for (name, text) in [("0", "abcd"), ("4", "ef\0\0")] {
+            std::fs::write(from.join(name), text).unwrap();
+        }
+        copy_files(&from, &to, 6).unwrap();
+        let copy = |name| std::fs::read_to_string(to.join(name)).unwrap();
+        assert_eq!([copy("0"), copy("4")], ["abcd", "ef"]);
+        assert!(copy_files(&from, &to, 9).is_err());
+    }
+}
