@@ -63,7 +63,7 @@ fn printed(output: &Output) -> BTreeMap<&str, &str> {
 }
 
 #[test]
-fn every_key_is_known_and_those_without_a_meaning_are_said_to_be_ignored() {
+fn every_key_is_known_and_keys_without_effect_cause_a_message() {
     let home = tempfile::tempdir().unwrap();
     let keys = keys();
     assert_eq!(keys.len(), 190);
@@ -85,7 +85,7 @@ fn every_key_is_known_and_those_without_a_meaning_are_said_to_be_ignored() {
 }
 
 #[test]
-fn the_page_of_keys_is_what_help_keys_prints() {
+fn the_page_of_keys_equals_the_output_of_help_keys() {
     let home = tempfile::tempdir().unwrap();
     let output = mqbroker(home.path(), &["--help-keys"]);
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/broker-keys.md");
@@ -127,7 +127,7 @@ fn printing_shows_every_key_with_its_default() {
 }
 
 #[test]
-fn a_bad_file_is_refused_by_key_value_and_line() {
+fn the_refusal_of_a_bad_file_names_key_value_and_line() {
     let home = tempfile::tempdir().unwrap();
     for (file, said) in [
         (
@@ -189,7 +189,7 @@ fn tree(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn what_a_start_would_fail_at_is_found_and_nothing_is_written() {
+fn a_check_finds_what_would_prevent_a_start_and_writes_nothing() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("file"), "").unwrap();
     let config = home.path().join("broken/config");
@@ -219,14 +219,14 @@ fn what_a_start_would_fail_at_is_found_and_nothing_is_written() {
     }
     let (good, stderr) = check(home.path(), "aclEnable=true\n");
     assert!(
-        good && stderr.contains("there is no conf/plain_acl.yml"),
+        good && stderr.contains("conf/plain_acl.yml does not exist"),
         "{stderr}"
     );
     assert_eq!(tree(home.path()), before);
 }
 
 #[test]
-fn a_file_counts_alike_however_it_was_saved() {
+fn files_with_other_encodings_and_line_ends_are_read_alike() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("broker.conf");
     let text =
@@ -247,7 +247,7 @@ fn a_file_counts_alike_however_it_was_saved() {
 }
 
 #[test]
-fn words_and_spellings_without_effect_are_told_and_no_error() {
+fn words_and_spellings_without_effect_are_reported_but_no_error() {
     let home = tempfile::tempdir().unwrap();
     let output = mqbroker(
         home.path(),
@@ -283,11 +283,21 @@ fn access_control_that_cannot_be_read_is_found_before_the_start() {
 }
 
 #[test]
-fn an_unknown_key_is_no_error_and_the_one_that_was_meant_is_named() {
+fn an_unknown_key_is_no_error_and_a_similar_one_is_suggested() {
     let home = tempfile::tempdir().unwrap();
     let (good, said) = check(home.path(), "brokerName=b0\nbrokerClusterNam=C1\n");
     assert!(good);
     for part in ["broker.conf:2", "brokerClusterNam", "brokerClusterName"] {
         assert!(said.contains(part), "{said}");
     }
+}
+
+#[test]
+fn half_an_account_stops_only_a_slave_which_needs_it() {
+    let home = tempfile::tempdir().unwrap();
+    let (good, said) = check(home.path(), "secretKey=a-secret\n");
+    assert!(good, "{said}");
+    let slave = "brokerRole=SLAVE\nbrokerId=1\nsecretKey=a-secret\n";
+    let (good, said) = check(home.path(), slave);
+    assert!(!good && said.contains("accessKey"), "{said}");
 }

@@ -1,5 +1,5 @@
-//! The broker as a process that dies at any moment: what it has acknowledged under SYNC_FLUSH is there when it is back,
-//! under the same offset, and nothing is there twice.
+//! Kills the broker process at random moments. After the restart, every message that it acknowledged with SYNC_FLUSH has its old offset,
+//! and none is stored twice.
 
 #[path = "support/broker_process.rs"]
 mod broker_process;
@@ -28,7 +28,7 @@ fn a_killed_broker_keeps_what_it_acknowledged_under_synchronous_flush() {
                 std::thread::spawn(move || produce(&address, &format!("r{round}p{p}"), &[], &begun))
             })
             .collect();
-        // Killed after so many answers, so that every round dies at another place of its work.
+        // Killed after a different number of answers in each round, so that each kill interrupts something else.
         for _ in 0..=(round * 61) {
             first
                 .recv_timeout(Duration::from_secs(20))

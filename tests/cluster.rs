@@ -1,8 +1,8 @@
-//! The one-process cluster, as a library and through its program: what it serves, and the sentence each mistake gets.
+//! The cluster in one process, as a library and as the program `minimq`, and its error messages.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command as Process, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use minimq::{Cluster, Data};
 use minimq_protocol::body::TopicRouteData;
@@ -24,7 +24,7 @@ async fn call(client: &Client, address: &str, command: Command) -> Command {
     client.call(address, command, 5 * SECOND).await.unwrap()
 }
 
-/// Sends one message to queue 0 and pulls it back; gives the body.
+/// Sends one message to queue 0 and pulls it. Returns its body.
 async fn send_and_pull(client: &Client, broker: &str, topic: &str) -> Vec<u8> {
     let send = SendMessageRequestV2(SendMessageRequest {
         producer_group: "PG",
@@ -66,7 +66,7 @@ async fn send_and_pull(client: &Client, broker: &str, topic: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_cluster_serves_and_is_gone_when_dropped() {
+async fn a_cluster_works_and_stops_when_dropped() {
     let cluster = Cluster::builder().brokers(2).start().await.unwrap();
     let client = Client::new(ClientConfig::default()).unwrap();
     let brokers = cluster.brokers().to_vec();
@@ -74,7 +74,7 @@ async fn a_cluster_serves_and_is_gone_when_dropped() {
     for broker in &brokers {
         assert_eq!(send_and_pull(&client, broker, "TopicOne").await, b"hello");
     }
-    // Both brokers tell the name server of the new topic at once.
+    // Both brokers register the new topic at once.
     let header = GetRouteInfoRequest {
         topic: "TopicOne",
         accept_standard_json_only: None,
@@ -165,7 +165,7 @@ impl Drop for Program {
     }
 }
 
-/// Runs to the end: status and what it said on standard error.
+/// Runs the program to its end. Returns its error output.
 fn fails(arguments: &[&str]) -> String {
     let mut child = Process::new(env!("CARGO_BIN_EXE_minimq"))
         .args(arguments)
@@ -185,14 +185,14 @@ fn fails(arguments: &[&str]) -> String {
 }
 
 #[test]
-fn the_program_says_where_it_listens_and_stops_on_ctrl_c() {
+fn the_program_prints_its_addresses_and_stops_on_ctrl_c() {
     let (program, text) = Program::start(&["--memory", "--port", "0"]);
     assert!(text.contains("name server  127.0.0.1:"), "{text}");
     assert!(program.end(rustix::process::Signal::INT).success());
 }
 
 #[test]
-fn the_program_starts_slaves_and_says_where_they_listen() {
+fn the_program_starts_slaves_and_prints_their_addresses() {
     let start = ["--memory", "--port", "0", "--filter-servers", "0"];
     let (_program, text) = Program::start(&[&start[..], &["--replicas", "3"]].concat());
     let slaves = text
@@ -201,12 +201,131 @@ fn the_program_starts_slaves_and_says_where_they_listen() {
     let slaves = slaves.expect("a line about slaves").split(", ");
     assert_eq!(slaves.count(), 2, "{text}");
     let many = fails(&["--memory", "--brokers", "5", "--replicas", "5"]);
-    assert!(many.contains("are 25 brokers"), "{many}");
+    assert!(many.contains("needs 25 brokers"), "{many}");
 }
 
-/// Whoever has only built `minimq` can type what it says, from any folder.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_name_servers_elect_the_masters_and_change_them_on_request() {
+    let builder = Cluster::builder().replicas(3).name_servers(3);
+    let cluster = builder.filter_servers(0).start().await.unwrap();
+    assert_eq!(cluster.name_server().split(';').count(), 3);
+    assert_eq!((cluster.brokers().len(), cluster.slaves().len()), (1, 2));
+    let client = minimq_client::Client::connect(cluster.name_server()).await;
+    let admin = client.unwrap().admin();
+    let sender = Client::new(ClientConfig::default()).unwrap();
+    send_and_pull(&sender, &cluster.brokers()[0], "First").await;
+    let any = cluster.name_server().split(';').next().unwrap();
+    // The leader may change meanwhile.
+    let master = async || {
+        let leader = admin.leading_name_server(any).await.ok()??;
+        let sets = admin.in_sync_sets(&leader, &[]).await.ok()?;
+        sets.replicas_info_table
+            .into_values()
+            .next()?
+            .master_address
+    };
+    let is_master = async |address: &str| {
+        let begun = Instant::now();
+        while master().await.as_deref() != Some(address) {
+            assert!(begun.elapsed() < 30 * SECOND, "{address} is not master");
+            tokio::time::sleep(SECOND / 50).await;
+        }
+    };
+    is_master(&cluster.brokers()[0]).await;
+    let leader = admin.leading_name_server(any).await.unwrap().unwrap();
+    let refused = admin
+        .elect_member(&leader, "broker-a", Some(7), false)
+        .await;
+    let refused = refused.unwrap_err().to_string();
+    assert!(refused.contains("does not report"), "{refused}");
+    // The broker itself does not decide.
+    let refused = admin.elect_master(&cluster.slaves()[0], true).await;
+    let refused = refused.unwrap_err().to_string();
+    assert!(refused.contains("name servers elect"), "{refused}");
+    let elected = admin
+        .elect_member(&leader, "broker-a", Some(2), false)
+        .await;
+    elected.unwrap();
+    is_master(&cluster.slaves()[1]).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_hands_over_becomes_a_slave_without_a_restart_of_the_cluster() {
+    let outer = tempfile::tempdir().unwrap();
+    let builder = || {
+        let builder = Cluster::builder().replicas(2).filter_servers(0);
+        builder.data(Data::Folder(outer.path().join("data")))
+    };
+    let cluster = builder().start().await.unwrap();
+    let (first, second) = (cluster.brokers()[0].clone(), cluster.slaves()[0].clone());
+    let client = minimq_client::Client::connect(cluster.name_server()).await;
+    let admin = client.unwrap().admin();
+    let sender = Client::new(ClientConfig::default()).unwrap();
+    // Master and slave change places, twice.
+    let turns = [(&first, &second), (&second, &first), (&first, &second)];
+    for (turn, (master, slave)) in turns.into_iter().enumerate() {
+        // The send only succeeds if the slave has the message.
+        let begun = Instant::now();
+        while admin
+            .replication(master)
+            .await
+            .is_ok_and(|it| it.in_sync_slave_nums == 0)
+        {
+            assert!(
+                begun.elapsed() < 30 * SECOND,
+                "{slave} does not follow {master}"
+            );
+            tokio::time::sleep(SECOND / 50).await;
+        }
+        send_and_pull(&sender, master, &format!("Turn{turn}")).await;
+        let elected = admin.elect_master(slave, false).await.unwrap();
+        assert!(elected.handed_over, "{elected:?}");
+    }
+    cluster.stop().await;
+    // After a restart of the cluster, the same broker is master.
+    let cluster = builder().start().await.unwrap();
+    let admin = minimq_client::Client::connect(cluster.name_server()).await;
+    let admin = admin.unwrap().admin();
+    let settings = admin.replication(&cluster.brokers()[0]).await.unwrap();
+    assert!(
+        settings.master && settings.in_sync_slave_nums == 1,
+        "{settings:?}"
+    );
+    assert!(
+        !admin
+            .replication(&cluster.slaves()[0])
+            .await
+            .unwrap()
+            .master
+    );
+    cluster.stop().await;
+}
+
 #[test]
-fn the_commands_of_the_start_message_work_as_they_stand() {
+fn the_program_warns_of_slaves_that_do_not_connect() {
+    // This name server accepts connections, but never answers.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let elsewhere = format!("haMasterAddress={}", silent.local_addr().unwrap());
+    let start = ["--memory", "--port", "0", "--filter-servers", "0"];
+    let slaves = ["--replicas", "2", "--set", &elsewhere];
+    let (mut program, text) = Program::start(&[&start[..], &slaves].concat());
+    let master = text.split("  brokers      ").nth(1).unwrap();
+    let master = master.lines().next().unwrap();
+    let mut errors = program.0.stderr.take().unwrap();
+    assert!(program.end(rustix::process::Signal::TERM).success());
+    let mut said = String::new();
+    errors.read_to_string(&mut said).unwrap();
+    let warning = format!("the broker at {master} has 0 of 1 slaves after 10s");
+    assert!(
+        said.contains(&warning) && said.contains("haStatus"),
+        "{said}"
+    );
+}
+
+/// The commands in the start message work from any folder, even if only `minimq` was built.
+#[test]
+fn the_commands_in_the_start_message_work_unchanged() {
     let (program, text) = Program::start(&["--memory", "--port", "0"]);
     let folder = tempfile::tempdir().unwrap();
     let commands: Vec<&str> = text
@@ -247,9 +366,9 @@ fn any_port_is_taken_and_the_others_follow() {
     assert!(high.contains("65530") && high.contains("65335"), "{high}");
 }
 
-/// Asked from elsewhere, 127.0.0.1 would be the asker.
+/// Clients on other machines cannot use 127.0.0.1.
 #[tokio::test]
-async fn a_cluster_on_all_addresses_tells_one_that_others_reach() {
+async fn a_cluster_on_all_addresses_advertises_a_reachable_one() {
     let own = minimq_remoting::address::own_ip();
     let all = "0.0.0.0".parse().unwrap();
     let cluster = Cluster::builder().host(all).start().await.unwrap();
@@ -278,7 +397,7 @@ async fn a_cluster_on_all_addresses_tells_one_that_others_reach() {
 }
 
 #[test]
-fn each_mistake_gets_one_sentence_and_status_1() {
+fn each_mistake_causes_one_sentence_and_status_1() {
     let outer = tempfile::tempdir().unwrap();
     let data = outer.path().join("data").display().to_string();
     let (program, text) = Program::start(&["--data", &data, "--port", "0"]);
@@ -303,7 +422,10 @@ fn each_mistake_gets_one_sentence_and_status_1() {
 
     std::fs::write(outer.path().join("something"), "x").unwrap();
     let foreign = fails(&["--data", &outer.path().display().to_string(), "--port", "0"]);
-    assert!(foreign.contains("holds no mini-MQ data"), "{foreign}");
+    assert!(
+        foreign.contains("other files than mini-MQ data"),
+        "{foreign}"
+    );
     let wrong = fails(&["--memory", "--port", "0", "--set", "listenPort=abc"]);
     assert!(wrong.contains("listenPort=abc is wrong"), "{wrong}");
     let missing = fails(&["--memory", "--port", "0", "--config", "/no/such/file"]);

@@ -19,7 +19,17 @@ const STEPS: [&str; 12] = [
 ];
 
 #[test]
-fn the_tour_is_right_and_leaves_nothing_behind() {
+fn a_killed_master_loses_no_message() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_minimq"));
+    let output = command.args(["demo", "failover"]).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{text}");
+    assert!(text.contains("Another broker is master"), "{text}");
+    assert!(text.ends_with("nothing is lost.\n"), "{text}");
+}
+
+#[test]
+fn the_tour_succeeds_and_leaves_no_files() {
     let folder = tempfile::tempdir().unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_minimq"))
         .arg("demo")

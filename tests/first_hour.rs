@@ -1,5 +1,5 @@
-//! What goes wrong in a new user's first hour: docs/first-hour.md lists the mistakes with the sentence each gets. Each
-//! is made here, and what is said is compared with the page.
+//! Mistakes of new users: docs/first-hour.md lists them with their error messages. This test makes each mistake, and compares the message
+//! with the page.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// All that this process logs: the cluster's roles and clients run in it.
+/// The log of this process, which runs the cluster and the clients.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -40,7 +40,7 @@ impl Log {
         log
     }
 
-    /// Waits until it has a line that the page promises.
+    /// Waits until the log has the message from the page.
     async fn until(&self, promise: &Promise) -> String {
         let begin = Instant::now();
         loop {
@@ -53,7 +53,7 @@ impl Log {
     }
 }
 
-/// What a row of the page says: any of these, `…` standing for whatever.
+/// The messages in one row of the page. One of them must appear; `…` matches any text.
 #[derive(Debug)]
 struct Promise(Vec<String>);
 
@@ -79,7 +79,7 @@ fn page() -> BTreeMap<String, Promise> {
         .map(|row| {
             let cells: Vec<&str> = row.split(" | ").collect();
             assert_eq!(cells.len(), 4, "{row}");
-            // What stands between backticks.
+            // The texts between backticks.
             let sentences = cells[2].split('`').skip(1).step_by(2).map(str::to_owned);
             let id = cells[0].trim_start_matches("| ").to_owned();
             (id, Promise(sentences.collect()))
@@ -87,7 +87,7 @@ fn page() -> BTreeMap<String, Promise> {
         .collect()
 }
 
-/// Runs a program to its end, or until it said what the page promises; gives what it said.
+/// Runs a program to its end, or until it prints the expected message. Returns its error output.
 fn says(promise: &Promise, binary: &str, arguments: &[&str]) -> String {
     let mut child: Child = Process::new(binary)
         .args(arguments)
@@ -117,7 +117,7 @@ async fn subscribe(client: &Client, group: &str, topic: &str, filter: Filter) ->
     consumer.run(|_| async {}).await.unwrap()
 }
 
-/// Mistakes that need a cluster and a client.
+/// Makes a mistake that needs a cluster and a client. Returns the message.
 async fn with_a_client(id: &str, promise: &Promise, log: &Log) -> Option<String> {
     let builder = Cluster::builder().filter_servers(0);
     let cluster = builder.set("autoCreateTopicEnable", "false");
@@ -187,7 +187,7 @@ async fn with_a_client(id: &str, promise: &Promise, log: &Log) -> Option<String>
     Some(text)
 }
 
-/// Mistakes with the programs.
+/// Makes a mistake with one of the programs. Returns the message.
 async fn with_a_program(id: &str, promise: &Promise, folder: &Path) -> Option<String> {
     let at = |name: &str| folder.join(name).display().to_string();
     let data = minimq::Data::Folder(folder.join(format!("cluster-{id}")));
@@ -248,7 +248,7 @@ async fn with_a_program(id: &str, promise: &Promise, folder: &Path) -> Option<St
     Some(text)
 }
 
-/// Subscribes with what is no module.
+/// Subscribes with an invalid module.
 async fn subscribe_with_nonsense() -> String {
     let cluster = Cluster::builder().start().await.unwrap();
     let client = Client::connect(cluster.name_server()).await.unwrap();
@@ -270,7 +270,7 @@ async fn subscribe_with_nonsense() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_mistake_gets_the_sentence_of_the_page() {
+async fn each_mistake_causes_the_documented_sentence() {
     let log = Log::capture();
     let folder = tempfile::tempdir().unwrap();
     for (id, promise) in page() {

@@ -1,4 +1,4 @@
-//! Metrics and health over HTTP: what RocketMQ 5.x tells, and more.
+//! Metrics and health checks over HTTP, compared with those of RocketMQ 5.x.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Series of 5.x that are not served, or not in the same way, with the reason.
+/// Series of RocketMQ 5.x that are missing here or differ, with the reason.
 const DIFFERENCES: [(&str, &str); 12] = [
     (
         "rocketmq_pop_buffer_scan_time_consume_milliseconds",
@@ -54,10 +54,10 @@ const DIFFERENCES: [(&str, &str); 12] = [
         "rocketmq_rpc_latency_milliseconds has it as request update_and_create_topic",
     ),
 ];
-/// Names the Java library's meter, the same for all series.
+/// Label with the name of the Java library's meter. It is the same for all series.
 const LEFT_OUT_LABEL: &str = "otel_scope_name";
 
-/// Asks by hand, as `curl` does: status line with headers, and body.
+/// Sends a plain HTTP request. Returns the status line with headers, and the body.
 async fn ask(address: &str, request: &str) -> (String, String) {
     let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
     let text = format!("{request} HTTP/1.1\r\nHost: {address}\r\n\r\n");
@@ -76,7 +76,7 @@ async fn metrics(address: &str) -> String {
     body
 }
 
-/// Values of the series that have a name and these labels.
+/// Values of the series with this name and these labels.
 fn values(text: &str, name: &str, labels: &[(&str, &str)]) -> Vec<f64> {
     let pairs: Vec<String> = labels.iter().map(|(k, v)| format!("{k}=\"{v}\"")).collect();
     let lines = text.lines().filter_map(|line| line.rsplit_once(' '));
@@ -91,7 +91,7 @@ fn values(text: &str, name: &str, labels: &[(&str, &str)]) -> Vec<f64> {
         .collect()
 }
 
-/// Waits until the figures are as they should be.
+/// Waits until the figures meet a condition.
 async fn until(address: &str, so: impl Fn(&str) -> bool) {
     let begun = Instant::now();
     loop {
@@ -104,21 +104,21 @@ async fn until(address: &str, so: impl Fn(&str) -> bool) {
     }
 }
 
-/// What is known of the series of one name.
+/// Type and labels of all series with one name.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Shape {
     kind: String,
     labels: BTreeSet<String>,
-    /// Upper ends of a histogram's classes.
+    /// Upper limits of a histogram's buckets.
     ends: Vec<String>,
 }
 
-/// The end of a class, however the number is written.
+/// Parses a bucket's limit, so that different spellings of a number are equal.
 fn end(text: &str) -> String {
     text.parse::<f64>().unwrap().to_string()
 }
 
-/// The shapes of all series, by name; a histogram's without `_bucket`, `_sum` and `_count`.
+/// Parses all series by name. The suffixes `_bucket`, `_sum` and `_count` of histograms are removed.
 fn shapes(text: &str) -> BTreeMap<String, Shape> {
     let mut shapes: BTreeMap<String, Shape> = BTreeMap::new();
     let mut kinds = BTreeMap::new();
@@ -138,7 +138,7 @@ fn shapes(text: &str) -> BTreeMap<String, Shape> {
             .unwrap_or(name);
         let shape = shapes.entry(family.to_owned()).or_default();
         shape.kind.clone_from(&kinds[family]);
-        // No value in these tests holds a comma or a quote.
+        // No label value in these tests contains a comma or a quote.
         for pair in labels
             .trim_end_matches('}')
             .split(',')
@@ -156,7 +156,7 @@ fn shapes(text: &str) -> BTreeMap<String, Shape> {
     shapes
 }
 
-/// The shapes of 5.x that are to be found here.
+/// The series of RocketMQ 5.x that must exist here.
 fn expected() -> BTreeMap<String, Shape> {
     let rows = include_str!("golden/metrics.tsv").lines();
     let list = |text: &str| -> Vec<String> {
@@ -186,7 +186,7 @@ fn cluster() -> ClusterBuilder {
         .set("messageDelayLevel", "1s")
 }
 
-/// Sends and consumes whatever leaves a trace in metrics.
+/// Sends and consumes messages of all kinds that have metrics.
 async fn use_everything(client: &Client) {
     let producer = client.producer("sellers");
     let producer = producer.transaction_checker(|_| async { TransactionState::Commit });
@@ -204,7 +204,7 @@ async fn use_everything(client: &Client) {
         .subscribe("Orders", Filter::all())
         .start_from(StartFrom::Beginning);
     let consumer = consumer.run(|_| async { Outcome::Reject }).await.unwrap();
-    // Both stay connected.
+    // Both must stay connected.
     std::mem::forget((producer, consumer));
 }
 
@@ -238,7 +238,7 @@ async fn series_have_the_names_types_labels_and_classes_of_5x() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_server_says_whether_it_lives_and_serves_or_why_not() {
+async fn each_server_reports_whether_it_runs_and_is_ready_or_why_not() {
     let cluster = cluster().start().await.unwrap();
     assert_eq!(cluster.metrics().len(), 3, "one for each program");
     for address in cluster.metrics() {
@@ -262,7 +262,7 @@ async fn each_server_says_whether_it_lives_and_serves_or_why_not() {
     let (head, _) = ask(&closed.metrics()[1], "GET /healthz").await;
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
 
-    // A slave refuses producers, and takes what its master has.
+    // The slave refuses producers, and copies its master.
     let slave = self::cluster()
         .set("brokerRole", "SLAVE")
         .set("brokerId", "1");
@@ -274,7 +274,7 @@ async fn each_server_says_whether_it_lives_and_serves_or_why_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn masters_and_slaves_tell_what_is_not_copied() {
+async fn masters_and_slaves_report_what_is_not_copied() {
     let cluster = cluster().replicas(2).filter_servers(0);
     let cluster = cluster.start().await.unwrap();
     let client = Client::connect(cluster.name_server()).await.unwrap();
@@ -299,7 +299,7 @@ async fn masters_and_slaves_tell_what_is_not_copied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stuck_queues_dead_letters_and_the_stages_of_sends_are_told() {
+async fn stuck_queues_dead_letters_and_the_stages_of_sends_are_reported() {
     let cluster = cluster().start().await.unwrap();
     let client = Client::connect(cluster.name_server()).await.unwrap();
     let consumer = |group| {
@@ -313,7 +313,7 @@ async fn stuck_queues_dead_letters_and_the_stages_of_sends_are_told() {
         consumer("stuck")
             .run(|_| std::future::pending::<Outcome>())
             .await,
-        // Gives up on messages that it has tried twice.
+        // A message becomes a dead letter after two attempts.
         consumer("strict")
             .run(|message| async move {
                 match message.attempts() {
@@ -335,7 +335,10 @@ async fn stuck_queues_dead_letters_and_the_stages_of_sends_are_told() {
             queues.iter().sum()
         };
         let in_flight = values(text, "rocketmq_consumer_inflight_messages", &of("stuck"));
+        // The sum of lags is 0 too while a group has no series.
+        let done = values(text, "minimq_consumer_queue_offset", &of("done"));
         (behind("done"), behind("stuck")) == (0.0, 1.0)
+            && done.contains(&1.0)
             && in_flight == [1.0]
             && values(text, dead, &of("done")) == [0.0]
             && values(text, dead, &of("strict")) == [1.0]
@@ -346,7 +349,7 @@ async fn stuck_queues_dead_letters_and_the_stages_of_sends_are_told() {
     assert_eq!(offsets("done").iter().sum::<f64>(), 1.0);
     assert_eq!(offsets("stuck").iter().sum::<f64>(), 0.0);
 
-    // One read in 32 is timed.
+    // Only one read of 32 is timed.
     for _ in 0..100 {
         producer.send(Message::new("Orders", "x")).await.unwrap();
     }
@@ -362,12 +365,12 @@ async fn stuck_queues_dead_letters_and_the_stages_of_sends_are_told() {
         stages.into_iter().all(|stage| sum(stage) > 0.0)
     })
     .await;
-    // A shutdown would wait for the handler that never ends.
+    // A shutdown would wait for the handler, which never ends.
     std::mem::forget((consumers, client));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_filter_server_tells_what_each_filter_keeps_drops_and_fails_at() {
+async fn a_filter_server_reports_the_results_of_each_filter() {
     let cluster = cluster().start().await.unwrap();
     let client = Client::connect(cluster.name_server()).await.unwrap();
     let module = concat!(
@@ -396,7 +399,7 @@ async fn a_filter_server_tells_what_each_filter_keeps_drops_and_fails_at() {
         until(&cluster.metrics()[2], |text| {
             let names = ["kept_messages", "dropped_messages", "failures"].into_iter();
             let one = |name| values(text, &format!("minimq_filter_{name}_total"), &labels);
-            // A message at which a filter fails is tried again.
+            // A message for which the filter fails is filtered again.
             names
                 .map(one)
                 .zip(counts)

@@ -1,5 +1,5 @@
-//! `conf/prometheus` and `conf/grafana` against a real Prometheus: it scrapes a cluster, and has data for whatever the alerts and
-//! the dashboard ask. Skipped, with a line, where `prometheus` is not installed.
+//! Tests `conf/prometheus` and `conf/grafana` with a real Prometheus, which scrapes a cluster. It must have data for every alert and every
+//! panel of the dashboard. Skipped with a message if `prometheus` is not installed.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -14,14 +14,14 @@ use serde_json::Value;
 mod ports;
 
 const PATIENCE: Duration = Duration::from_secs(90);
-/// The broker takes no larger messages.
+/// The broker refuses larger messages.
 const LARGEST: usize = 2000;
 
 fn at_root(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(file)
 }
 
-/// Whether Prometheus and its tool are there. If not, the line is seen although the test passes.
+/// Whether Prometheus and its tool are installed. If not, prints a line that is visible although the test passes.
 fn is_installed() -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
@@ -35,7 +35,7 @@ fn is_installed() -> bool {
     missing.is_none()
 }
 
-/// Ends with the test.
+/// A Prometheus server that ends with the test.
 struct Prometheus {
     process: Child,
     address: String,
@@ -49,11 +49,11 @@ impl Drop for Prometheus {
 }
 
 impl Prometheus {
-    /// Starts it with the configuration of `conf`, for these addresses: name server, broker, filter server.
+    /// Starts Prometheus with the configuration in `conf`, for these addresses: name server, broker, slave, filter server.
     fn start(folder: &Path, metrics: &[String]) -> Self {
         let mut config =
             std::fs::read_to_string(at_root("conf/prometheus/prometheus.yml")).unwrap();
-        let [name_server, broker, filter_server] = metrics else {
+        let [name_server, broker, _, filter_server, ..] = metrics else {
             panic!("{metrics:?}");
         };
         for (usual, here) in [
@@ -79,7 +79,7 @@ impl Prometheus {
         Self { process, address }
     }
 
-    /// What an expression gives; nothing as long as Prometheus starts.
+    /// The result of an expression. Empty while Prometheus is starting.
     fn query(&self, expression: &str) -> Vec<Value> {
         let url = format!("http://{}/api/v1/query", self.address);
         let Ok(mut answer) = ureq::get(&url).query("query", expression).call() else {
@@ -91,7 +91,7 @@ impl Prometheus {
     }
 }
 
-/// An alert's expression without the limits, which a healthy cluster keeps: `a > 5 and b == 0 unless c` becomes `a and b`.
+/// An alert's expression without its limits, so that it has a result in a healthy cluster: `a > 5 and b == 0 unless c` becomes `a and b`.
 fn without_limits(expression: &str) -> String {
     let (alert, _) = expression
         .split_once(" unless ")
@@ -109,18 +109,18 @@ fn without_limits(expression: &str) -> String {
     kept.join(" ")
 }
 
-/// What the alerts ask.
+/// The expressions of all alerts.
 fn of_alerts() -> Vec<String> {
     let alerts = std::fs::read_to_string(at_root("conf/prometheus/alerts.yml")).unwrap();
     let expressions = alerts
         .lines()
         .filter_map(|line| line.trim().strip_prefix("expr: "));
-    // There is no such series while nothing is left out.
+    // This series only exists if others are left out.
     let always = expressions.filter(|text| !text.contains("series_left_out"));
     always.map(without_limits).collect()
 }
 
-/// What the dashboard asks: for its panels, and for what can be chosen above them.
+/// The expressions of the dashboard's panels and variables.
 fn of_dashboard() -> Vec<String> {
     let dashboard = std::fs::read_to_string(at_root("conf/grafana/minimq.json")).unwrap();
     let dashboard: Value = serde_json::from_str(&dashboard).unwrap();
@@ -137,7 +137,7 @@ fn of_dashboard() -> Vec<String> {
         };
         let inside = query.strip_prefix("label_values(").unwrap();
         let (series, label) = inside.strip_suffix(')').unwrap().rsplit_once(", ").unwrap();
-        // Without the label both sides are one series, and nothing is left.
+        // Without the label both sides are the same series, and the result is empty.
         asked.push(format!(
             "count by ({label}) ({series}) unless count({series})"
         ));
@@ -152,7 +152,7 @@ fn of_dashboard() -> Vec<String> {
     asked.into_iter().map(filled).collect()
 }
 
-/// Sends what is consumed, kept and dropped by a filter, and refused.
+/// Sends messages that are consumed, that a filter keeps or drops, and that the broker refuses.
 async fn send(producer: &Producer) {
     for sequence_id in ["12", "13"].iter().cycle().take(64) {
         let message = Message::new("Orders", "x").property("SequenceId", *sequence_id);
@@ -180,11 +180,12 @@ fn each_alert_fires_when_it_should_and_only_then() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn prometheus_has_data_for_all_that_alerts_and_dashboard_ask() {
+async fn prometheus_has_data_for_all_alerts_and_dashboards() {
     if !is_installed() {
         return;
     }
     let cluster = Cluster::builder()
+        .replicas(2)
         .set("metricsExporterType", "PROM")
         .set("maxMessageSize", &LARGEST.to_string());
     let cluster = cluster.start().await.unwrap();
@@ -198,7 +199,7 @@ async fn prometheus_has_data_for_all_that_alerts_and_dashboard_ask() {
         let consumer = client.push_consumer(group).subscribe("Orders", filter);
         let consumer = consumer.start_from(StartFrom::Beginning);
         let consumer = consumer.run(|_| async { Outcome::Done }).await.unwrap();
-        // It stays connected.
+        // The client must stay connected.
         std::mem::forget(consumer);
     }
 
@@ -212,7 +213,15 @@ async fn prometheus_has_data_for_all_that_alerts_and_dashboard_ask() {
             without_data.retain(|expression| prometheus.query(expression).is_empty());
         });
     }
-    let up = tokio::task::block_in_place(|| prometheus.query("sum(up)"));
-    assert_eq!(up[0]["value"][1], "3", "{up:?}");
+    // A server counts as down after a scrape that took longer than the interval.
+    let begun = Instant::now();
+    loop {
+        let up = tokio::task::block_in_place(|| prometheus.query("sum(up)"));
+        if up[0]["value"][1] == "3" {
+            break;
+        }
+        assert!(begun.elapsed() < PATIENCE, "{up:?}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
     client.shutdown().await;
 }

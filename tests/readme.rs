@@ -1,16 +1,15 @@
-//! The code on the project's pages works: shell blocks are run as they stand, Rust blocks stand here word for word and are
-//! run, Java blocks stand in the programs of tests/interop. Links lead to files and headings that exist.
+//! Tests the code in the documentation. Shell blocks are run unchanged. Rust blocks must also be in this file, where they are run, and Java
+//! blocks in the programs of tests/interop. All links must lead to existing files and headings.
 
 use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 
 use minimq_client::{Client, Filter, Message, StartFrom};
-use minimq_filter_sdk::filter;
 
 #[path = "support/ports.rs"]
 mod ports;
 
-/// Blocks of a page in one language.
+/// The code blocks of a page in one language.
 fn blocks(page: &str, language: &str) -> Vec<String> {
     let mut blocks = Vec::new();
     let mut rest = page;
@@ -30,7 +29,7 @@ fn page(name: &str) -> String {
     std::fs::read_to_string(root().join(name)).unwrap()
 }
 
-/// Whether `block` stands in `source`, apart from how its lines are broken.
+/// Whether `source` contains `block`, regardless of line breaks.
 fn stands_in(block: &str, source: &str) -> bool {
     let text = |text: &str| {
         text.split_whitespace()
@@ -46,7 +45,7 @@ fn rust_and_java_blocks_are_those_that_are_run() {
     let blocks_here = blocks(&page("docs/first-steps.md"), "rust");
     assert_eq!(blocks_here.len(), 5);
     for block in blocks_here {
-        // The address is the only thing that differs.
+        // Only the address differs.
         let block = block.replace("\"127.0.0.1:9876\"", "name_server");
         assert!(stands_in(&block, &here), "not run here:\n{block}");
     }
@@ -59,11 +58,17 @@ fn rust_and_java_blocks_are_those_that_are_run() {
     }
 }
 
-#[filter]
-fn affordable(message: &minimq_filter_sdk::Message) -> bool {
-    message
-        .property_f64("price")
-        .is_ok_and(|price| price <= 100.0)
+fn passes(message: &minimq_filter_sdk::Message) -> bool {
+    use minimq_filter_sdk::{Message, filter};
+
+    #[filter]
+    fn affordable(message: &Message) -> bool {
+        message
+            .property_f64("price")
+            .is_ok_and(|price| price <= 100.0)
+    }
+
+    affordable(message)
 }
 
 async fn produce(name_server: &str) -> minimq_client::Result<()> {
@@ -91,11 +96,8 @@ async fn consume(name_server: &str, folder: &Path) -> Result<(), Box<dyn std::er
     orders.shutdown().await;
 
     let sdk = minimq_filter_sdk::Message::new("Orders").with_property("price", "99.5");
-    assert!(
-        affordable(&sdk),
-        "the function runs in a test like this one"
-    );
-    // What `affordable` is compiled to differs; the server takes any module.
+    assert!(passes(&sdk), "the function runs in a test like this one");
+    // This test uses another module than the page's `affordable`.
     let text = include_str!("../filtersrv/examples/price.wat");
     std::fs::write(folder.join("affordable.wasm"), text)?;
     std::env::set_current_dir(folder)?;
@@ -134,7 +136,7 @@ async fn the_rust_blocks_run() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// `cargo` is taken for what it would have built; programs that stay are waited for until they serve.
+/// Replaces `cargo` by a program that does nothing, since everything is built. Waits until started servers are ready.
 const PRELUDE: &str = r#"
 set -euo pipefail
 trap 'jobs -p | xargs -r kill 2>/dev/null; wait' EXIT
@@ -162,7 +164,7 @@ cargo() {
 }
 "#;
 
-/// A folder as the pages assume it: `target/release` with the programs, `conf`. Ports are replaced by free ones.
+/// Creates a folder as the pages expect it, with `target/release` and `conf`. Ports are replaced by free ones.
 fn checkout(folder: &Path, ports: &dyn Fn(&str) -> String) {
     let programs = folder.join("target/release");
     std::fs::create_dir_all(&programs).unwrap();
@@ -175,7 +177,7 @@ fn checkout(folder: &Path, ports: &dyn Fn(&str) -> String) {
         ("mqbroker", env!("CARGO_BIN_EXE_mqbroker")),
         ("mqfiltersrv", env!("CARGO_BIN_EXE_mqfiltersrv")),
     ] {
-        // What it says is kept, so that it can be waited for. A check of a configuration ends at once.
+        // The output is written to a file, in which the start message can be found. A check of the configuration ends at once.
         let log = match name {
             "mqadmin" => String::new(),
             _ => format!(" >logs/{name}.$$"),
@@ -205,7 +207,7 @@ fn the_shell_blocks_run() {
         "docs/replication.md",
     ] {
         let folder = tempfile::tempdir().unwrap();
-        // `minimq` takes its brokers' ports from that of the name server.
+        // `minimq` derives its brokers' ports from that of the name server.
         let base = ports::free(60);
         let ports = |text: &str| {
             let mut text = text.replace("9876", &base.to_string());
@@ -228,7 +230,7 @@ fn the_shell_blocks_run() {
             .current_dir(folder.path())
             .env("HOME", folder.path())
             .env("FILTER", root().join("filtersrv/examples/price.wat"))
-            // Whatever this machine's disk says.
+            // Works on a full disk too.
             .env("MINIMQ_DISKSPACEWARNINGLEVELRATIO", "100")
             .env("MINIMQ_DISKSPACECLEANFORCIBLYRATIO", "100")
             .output()
@@ -243,7 +245,7 @@ fn the_shell_blocks_run() {
     }
 }
 
-/// The pages of this repository.
+/// All documentation pages of this repository.
 fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -256,7 +258,7 @@ fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The address within a page that GitHub gives a heading.
+/// The anchor that GitHub creates for a heading.
 fn anchor(heading: &str) -> String {
     let kept = |c: char| c.is_alphanumeric() || c == '-' || c == '_' || c == ' ';
     let text: String = heading.trim().chars().filter(|c| kept(*c)).collect();

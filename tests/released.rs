@@ -3,10 +3,11 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use minimq::{Cluster, Data};
 use minimq_client::{Client, Filter, StartFrom};
+use tempfile::TempDir;
 
 /// Files of all releases with this extension.
 fn kept(extension: &str) -> Vec<PathBuf> {
@@ -33,7 +34,7 @@ fn run(command: &str, more: &[&str]) -> Output {
 }
 
 #[test]
-fn commands_options_and_keys_only_become_more() {
+fn commands_options_and_keys_are_never_removed() {
     for file in kept("words") {
         let list = std::fs::read_to_string(&file).unwrap();
         for line in list.lines() {
@@ -75,29 +76,68 @@ async fn rest(client: &Client, group: &str, count: usize) -> Vec<String> {
     bodies
 }
 
+fn unpack(file: &Path) -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    let unpacked = Command::new("tar")
+        .arg("-xzf")
+        .arg(file)
+        .arg("-C")
+        .arg(folder.path())
+        .status();
+    assert!(unpacked.unwrap().success(), "{}", file.display());
+    folder
+}
+
+async fn start(data: &Path, replicas: usize) -> Cluster {
+    let cluster = Cluster::builder().data(Data::Folder(data.to_owned()));
+    cluster.replicas(replicas).start().await.unwrap()
+}
+
+async fn has_all_messages_and_positions(cluster: Cluster) {
+    let client = Client::connect(cluster.name_server()).await.unwrap();
+    let expected = |from: usize| {
+        let mut bodies: Vec<String> = (from..=60).map(|n| format!("message {n}")).collect();
+        bodies.sort();
+        bodies
+    };
+    assert_eq!(rest(&client, "newcomers", 60).await, expected(1));
+    // This group had consumed the first 40.
+    assert_eq!(rest(&client, "readers", 20).await, expected(41));
+    client.shutdown().await;
+    cluster.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_of_a_release_opens_with_all_messages_and_positions() {
     for file in kept("gz") {
-        let folder = tempfile::tempdir().unwrap();
-        let unpacked = Command::new("tar")
-            .arg("-xzf")
-            .arg(&file)
-            .arg("-C")
-            .arg(folder.path())
-            .status();
-        assert!(unpacked.unwrap().success(), "{}", file.display());
-        let data = Data::Folder(folder.path().join("data"));
-        let cluster = Cluster::builder().data(data).start().await.unwrap();
-        let client = Client::connect(cluster.name_server()).await.unwrap();
-        let expected = |from: usize| {
-            let mut bodies: Vec<String> = (from..=60).map(|n| format!("message {n}")).collect();
-            bodies.sort();
-            bodies
+        let folder = unpack(&file);
+        has_all_messages_and_positions(start(&folder.path().join("data"), 1).await).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slave_copies_the_store_of_a_release_and_takes_its_place() {
+    for file in kept("gz") {
+        let folder = unpack(&file);
+        let data = folder.path().join("data");
+        let (master, slave) = (data.join("broker-a"), data.join("broker-a-slave-1"));
+        let cluster = start(&data, 2).await;
+        let log = |store: &Path| std::fs::read(store.join("commitlog/00000000000000000000")).ok();
+        let positions = || {
+            let table = std::fs::read_to_string(slave.join("config/consumerOffset.json"));
+            table.is_ok_and(|table| table.contains("readers"))
         };
-        assert_eq!(rest(&client, "newcomers", 60).await, expected(1));
-        // This group had consumed the first 40.
-        assert_eq!(rest(&client, "readers", 20).await, expected(41));
-        client.shutdown().await;
+        let begun = Instant::now();
+        while log(&slave) != log(&master) || !positions() {
+            assert!(
+                begun.elapsed() < Duration::from_secs(40),
+                "it is not copied"
+            );
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
         cluster.stop().await;
+        std::fs::remove_dir_all(&master).unwrap();
+        std::fs::rename(&slave, &master).unwrap();
+        has_all_messages_and_positions(start(&data, 1).await).await;
     }
 }

@@ -32,7 +32,7 @@ async fn a_cluster_serves_messages() {
 }
 
 #[tokio::test]
-async fn who_asks_for_a_filter_learns_which_feature_is_missing() {
+async fn asking_for_a_filter_names_the_missing_feature() {
     let refused = Cluster::builder().filter_servers(1).start().await;
     let error = refused.unwrap_err();
     assert!(matches!(error, ClusterError::FilterServer(_)));

@@ -1,4 +1,4 @@
-//! What can be changed, and that the page says before what will happen.
+//! The actions, and the pages that announce what they will do.
 
 use crate::scene::{HOSTILE, Scene};
 
@@ -22,10 +22,10 @@ async fn a_topic_is_created_once_and_gets_a_message() {
         topic.contains("<div>6</div>"),
         "three queues at each broker: {topic}"
     );
-    // One that is there is not changed by mistake.
+    // An existing topic is not changed.
     let again = console.post("/create-topic", &fields).await;
     assert_eq!(again.status, 400, "{again:?}");
-    assert!(again.body.contains("is there already"), "{again:?}");
+    assert!(again.body.contains("exists already"), "{again:?}");
     for (topic, cluster, queues) in [
         ("a b", "DefaultCluster", "1"),
         ("Other", "DefaultCluster", "many"),
@@ -47,7 +47,10 @@ async fn a_topic_is_created_once_and_gets_a_message() {
         ("key", "by-hand"),
     ];
     let (asked, done) = console.act("/send-message", &fields).await;
-    assert!(asked.contains("billing"), "who gets it is named: {asked}");
+    assert!(
+        asked.contains("billing"),
+        "the groups that will receive it are named: {asked}"
+    );
     assert!(done.body.contains("SEND_OK"), "{done:?}");
     let found = console
         .until("/messages?topic=Orders&key=by-hand", "/message?")
@@ -56,7 +59,7 @@ async fn a_topic_is_created_once_and_gets_a_message() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_is_reset_and_skips_with_the_count_told_before() {
+async fn a_group_is_reset_after_showing_the_number_of_skipped_messages() {
     let scene = Scene::start().await;
     let console = &scene.console;
     let both = [("group", "shipping"), ("topic", "Orders")];
@@ -68,10 +71,7 @@ async fn a_group_is_reset_and_skips_with_the_count_told_before() {
 
     let fields = [both[0], both[1], ("time", "beginning")];
     let (asked, done) = console.act("/reset-group", &fields).await;
-    assert!(
-        asked.contains("<b>41 messages</b> will reach it again"),
-        "{asked}"
-    );
+    assert!(asked.contains("<b>41 messages</b> again"), "{asked}");
     assert_eq!(done.status, 200, "{done:?}");
     console.until("/group?name=shipping", &behind("41")).await;
     let wrong = [both[0], both[1], ("time", "someday")];

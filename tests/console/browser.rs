@@ -1,5 +1,5 @@
 //! The pages in Chromium, driven by ChromeDriver: `cargo test --workspace --test console -- --ignored`. Debian has both in
-//! `chromium` and `chromium-driver`. With `MINIMQ_SCREENSHOTS=DIR` every page looked at is kept there as a picture.
+//! `chromium` and `chromium-driver`. With `MINIMQ_SCREENSHOTS=DIR` a screenshot of every page is saved there.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -9,20 +9,42 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::pages::away;
-use crate::scene::{HOSTILE, Running, Scene, ask, form};
+use crate::pages::{away, link};
+use crate::scene::{Console, HOSTILE, Running, Scene, ask, crowd, form};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-/// What the driver calls an element.
-const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
+/// Keys in the notation of the WebDriver protocol.
+const TAB: &str = "\u{e004}";
+const ENTER: &str = "\u{e007}";
+/// More presses of the Tab key than any page needs.
+const MOST_TABS: usize = 200;
+/// Records which elements get the focus, focuses the first control, and returns the number of controls.
+const WATCH_FOCUS: &str = "
+    const controls = [...document.querySelectorAll(
+        'a[href], button, input:not([type=hidden]), textarea, select, [tabindex=\"0\"]')];
+    window.seen = [];
+    document.addEventListener('focusin', ({ target }) => {
+        const style = getComputedStyle(target), [box] = target.getClientRects();
+        seen.push({
+            place: controls.indexOf(target), what: target.outerHTML.slice(0, 99), left: box.left,
+            top: box.top + scrollY, bottom: box.bottom + scrollY,
+            isShown: style.outlineStyle != 'none' && parseFloat(style.outlineWidth) >= 2 && box.left >= 0 && box.width > 0,
+        });
+    });
+    document.activeElement.blur();
+    controls[0].focus();
+    return controls.length;
+";
+/// Most rows of a table, however many topics and groups there are.
+const MOST_ROWS: u64 = 50;
 
 /// A browser with one window.
 struct Browser {
     _driver: Running,
-    /// Of the driver.
+    /// Address of the driver.
     address: String,
     session: String,
-    /// Of the console.
+    /// Address of the console.
     console: String,
     _profile: tempfile::TempDir,
 }
@@ -53,7 +75,7 @@ impl Browser {
             "--disable-sync".to_owned(),
             format!("--user-data-dir={}", profile.path().display()),
         ];
-        // It does not start as root otherwise.
+        // Chromium does not start as root without this option.
         if rustix::process::geteuid().is_root() {
             arguments.push("--no-sandbox".to_owned());
         }
@@ -90,7 +112,7 @@ impl Browser {
         self.call("POST", path, &body).await
     }
 
-    /// A command of the browser's own protocol.
+    /// Sends an `Emulation` command of the Chrome DevTools protocol.
     async fn emulate(&self, command: &str, parameters: Value) {
         let body = json!({ "cmd": format!("Emulation.{command}"), "params": parameters });
         self.post("/goog/cdp/execute", body).await;
@@ -106,25 +128,65 @@ impl Browser {
         self.post("/url", json!({ "url": url })).await;
     }
 
-    async fn element(&self, css: &str) -> String {
-        let body = json!({ "using": "css selector", "value": css });
-        let found = self.post("/element", body).await;
-        found[ELEMENT].as_str().unwrap().to_owned()
+    /// Presses these keys one after the other.
+    async fn keys(&self, keys: &str) {
+        let press =
+            |key: char| ["keyDown", "keyUp"].map(|kind| json!({ "type": kind, "value": key }));
+        let strokes: Vec<Value> = keys.chars().flat_map(press).collect();
+        let keyboard = json!({ "type": "key", "id": "keyboard", "actions": strokes });
+        self.post("/actions", json!({ "actions": [keyboard] }))
+            .await;
     }
 
-    /// Types into a field, over what is there.
-    async fn fill(&self, field: &str, text: &str) {
-        let field = self.element(&format!("[name={field}]")).await;
-        self.post(&format!("/element/{field}/clear"), json!({}))
-            .await;
-        let body = json!({ "text": text });
-        self.post(&format!("/element/{field}/value"), body).await;
+    /// Types into the field that gets the focus by itself. That happens when the page is drawn, which may be after it has its text.
+    async fn fill(&self, text: &str) {
+        let begin = Instant::now();
+        let has_focus = "return document.activeElement.matches('input, textarea')";
+        while self.script(has_focus).await != json!(true) {
+            assert!(begin.elapsed() < PATIENCE, "no field has the focus");
+        }
+        self.keys(text).await;
     }
 
-    async fn click(&self, css: &str) {
-        let found = self.element(css).await;
-        self.post(&format!("/element/{found}/click"), json!({}))
-            .await;
+    /// Moves the focus to this element with the Tab key, and presses Enter.
+    async fn press(&self, css: &str) {
+        self.reach(css).await;
+        self.keys(ENTER).await;
+    }
+
+    async fn reach(&self, css: &str) {
+        let has_focus = format!("return document.activeElement.matches({})", json!(css));
+        for _ in 0..MOST_TABS {
+            if self.script(&has_focus).await == json!(true) {
+                return;
+            }
+            self.keys(TAB).await;
+        }
+        panic!("the Tab key does not lead to {css}: {}", self.text().await);
+    }
+
+    /// Checks that the Tab key reaches every link, button and field from top to bottom, and that each visibly has the focus.
+    async fn walk(&self, name: &str) {
+        let count = self.script(WATCH_FOCUS).await.as_u64().unwrap() as usize;
+        self.keys(&TAB.repeat(count - 1)).await;
+        let seen = self.script("return seen").await;
+        let seen = seen.as_array().unwrap();
+        assert_eq!(seen.len(), count, "{name}: {seen:?}");
+        for (place, one) in seen.iter().enumerate() {
+            assert_eq!(one["place"], json!(place), "{name}: {one}");
+            assert_eq!(one["isShown"], json!(true), "{name}: {one}");
+        }
+        for pair in seen.windows(2) {
+            let [before, after] = pair else { continue };
+            let side = |one: &Value, side: &str| one[side].as_f64().unwrap();
+            let is_below = side(after, "top") >= side(before, "bottom") - 1.0;
+            let is_beside = side(after, "bottom") > side(before, "top")
+                && side(after, "left") >= side(before, "left");
+            assert!(
+                is_below || is_beside,
+                "{name}: {before} comes before {after}"
+            );
+        }
     }
 
     async fn text(&self) -> String {
@@ -157,7 +219,8 @@ impl Browser {
         }
     }
 
-    /// The page is whole: nobody took it over, the browser complains of nothing, nothing is wider than the window.
+    /// Checks the page: no foreign script has run, the browser has logged no error, nothing is wider than the window, and no list is
+    /// too long.
     async fn look(&self, name: &str) {
         let title = self.script("return document.title").await;
         assert!(
@@ -165,21 +228,52 @@ impl Browser {
             "{name}: {title}"
         );
         let log = self.post("/se/log", json!({ "type": "browser" })).await;
-        let complaints = log.as_array().unwrap().iter().filter(|entry| {
-            // What a page says with another status than 200 is no fault of it.
+        let errors = log.as_array().unwrap().iter().filter(|entry| {
+            // The browser logs every answer whose status is not 200. That is not an error of the page.
             !entry["message"]
                 .as_str()
                 .unwrap()
                 .contains("the server responded with")
         });
-        assert_eq!(complaints.count(), 0, "{name}: {log}");
+        assert_eq!(errors.count(), 0, "{name}: {log}");
         let wide =
             "return document.documentElement.scrollWidth - document.documentElement.clientWidth";
         assert_eq!(self.script(wide).await, json!(0), "{name} is too wide");
+        let rows = "return Math.max(0, ...[...document.querySelectorAll('tbody, ul')].map(list => list.children.length))";
+        let rows = self.script(rows).await.as_u64().unwrap();
+        assert!(rows <= MOST_ROWS, "{name} has {rows} rows");
         if let Ok(folder) = std::env::var("MINIMQ_SCREENSHOTS") {
             let picture = self.call("GET", "/screenshot", &Value::Null).await;
             let picture = STANDARD.decode(picture.as_str().unwrap()).unwrap();
             std::fs::write(format!("{folder}/{name}.png"), picture).unwrap();
+        }
+    }
+
+    /// Checks pages, given by name and address, in wide and narrow windows, light and dark colours, and with the Tab key.
+    async fn look_at(&self, pages: &[(&str, &str)]) {
+        for (kind, width, scheme, walks) in [
+            ("wide", 1280, "light", true),
+            ("wide-dark", 1280, "dark", false),
+            ("narrow-light", 400, "light", false),
+            ("narrow", 400, "dark", true),
+        ] {
+            self.size(width, 900).await;
+            let scheme =
+                json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] });
+            self.emulate("setEmulatedMedia", scheme).await;
+            for (name, target) in pages {
+                let name = format!("{name}-{kind}");
+                self.go(target).await;
+                // While the diagnosis runs, the page reloads itself.
+                let is_running = "return document.querySelector('meta[http-equiv]') != null";
+                while self.script(is_running).await == json!(true) {
+                    self.go(target).await;
+                }
+                self.look(&name).await;
+                if walks {
+                    self.walk(&name).await;
+                }
+            }
         }
     }
 
@@ -189,7 +283,7 @@ impl Browser {
         self.emulate("setDeviceMetricsOverride", size).await;
     }
 
-    /// Ends the browser too, which would outlive its driver.
+    /// Ends the browser, which would otherwise outlive its driver.
     async fn close(self) {
         self.call("DELETE", "", &Value::Null).await;
     }
@@ -197,7 +291,7 @@ impl Browser {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Chromium and ChromeDriver"]
-async fn every_page_is_whole_wide_and_narrow_light_and_dark() {
+async fn every_page_is_complete_in_all_widths_and_colours() {
     let scene = Scene::start().await;
     scene.console.until("/group?name=shipping", "<svg").await;
     let _ghost = away(&scene.cluster, HOSTILE).await;
@@ -210,6 +304,7 @@ async fn every_page_is_whole_wide_and_narrow_light_and_dark() {
     let hostile = browser.script(hostile).await.as_str().unwrap().to_owned();
     let pages = [
         ("cluster", "/"),
+        ("replication", "/replication"),
         ("topics", "/topics"),
         ("topic", "/topic?name=Orders"),
         ("messages", "/messages?topic=Orders"),
@@ -230,59 +325,100 @@ async fn every_page_is_whole_wide_and_narrow_light_and_dark() {
             &format!("/topic?{}", form(&[("name", HOSTILE)])),
         ),
     ];
-    for (kind, width, scheme) in [("wide", 1280, "light"), ("narrow", 400, "dark")] {
-        browser.size(width, 900).await;
-        let scheme = json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] });
-        browser.emulate("setEmulatedMedia", scheme).await;
-        for (name, target) in pages {
-            browser.go(target).await;
-            browser.look(&format!("{name}-{kind}")).await;
-        }
-    }
+    browser.look_at(&pages).await;
     browser.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Chromium and ChromeDriver"]
-async fn every_action_is_done_by_its_forms() {
+async fn every_page_is_complete_with_a_thousand_topics_and_groups() {
+    let cluster = crowd().await;
+    let console = Console::start(cluster.name_server(), &[]);
+    console.until("/", "<svg").await;
+    let browser = Browser::open(&console.address).await;
+    browser
+        .until("/diagnosis", "group without consumers, 1,000 times")
+        .await;
+    let message = console.page("/messages?topic=Everything").await;
+    let message = link(&message, "/message?topic=Everything");
+    let pages = [
+        ("many-cluster", "/"),
+        ("many-replication", "/replication"),
+        ("many-topics", "/topics"),
+        ("many-groups-of-a-topic", "/topic?name=Everything"),
+        ("many-tracks", &message),
+        ("many-groups", "/groups"),
+        ("many-topics-of-a-group", "/group?name=everybody"),
+        ("many-dead-letters", "/dead-letters"),
+        ("many-findings", "/diagnosis"),
+        ("many-alike", "/diagnosis?kind=group+without+consumers"),
+        ("many-receivers", "/send-message?topic=Everything&body=x"),
+    ];
+    browser.look_at(&pages).await;
+    browser.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium and ChromeDriver"]
+async fn every_action_is_done_with_the_keyboard_alone() {
     let scene = Scene::start().await;
     let browser = Browser::open(&scene.console.address).await;
-    // By keyboard alone.
-    browser.go("/create-topic").await;
-    browser.fill("topic", "Typed\u{e007}").await;
-    browser.sees("Topic Typed will be made with 8 queues").await;
-    browser.click("button.main").await;
+    browser.go("/").await;
+    browser.press("nav a[href='/topics']").await;
+    browser.sees("Create a topic").await;
+    browser.press("a[href='/create-topic']").await;
+    browser.sees("Queues at each master").await;
+    // The first field has the focus.
+    browser.fill("Typed").await;
+    browser.keys(ENTER).await;
+    browser
+        .sees("Topic Typed will be created with 8 queues")
+        .await;
+    browser.press("button.main").await;
     browser.sees("Done.").await;
     browser.until("/topics", "Typed").await;
 
-    browser.go("/topic?name=Typed").await;
-    browser.click("a[href^='/send-message']").await;
-    browser.fill("body", HOSTILE).await;
-    browser.click("button.main").await;
+    browser.press("a[href$='name=Typed']").await;
+    browser.sees("Show messages").await;
+    browser.press("a[href^='/send-message']").await;
+    browser.sees("Tag").await;
+    browser.fill(HOSTILE).await;
+    browser.press("button.main").await;
+    browser.sees("will be sent to topic Typed").await;
     browser.look("send-message").await;
-    browser.click("button.main").await;
+    browser.press("button.main").await;
     browser.sees("SEND_OK").await;
     browser.look("sent").await;
     browser.until("/messages?topic=Typed", HOSTILE).await;
 
     browser.go("/group?name=shipping").await;
-    browser.click("a[href^='/skip-messages']").await;
+    browser.press("a[href^='/skip-messages']").await;
     browser.sees("41 messages that it has not consumed").await;
-    browser.click("button.main").await;
+    browser.press("button.main").await;
     browser.sees("Done.").await;
     browser.go("/group?name=shipping").await;
-    browser.click("a[href^='/reset-group']").await;
-    browser.fill("time", "beginning").await;
-    browser.click("button.main").await;
-    browser.sees("41 messages will reach it again").await;
-    browser.click("button.main").await;
+    browser.press("a[href^='/reset-group']").await;
+    browser.sees("Continue with messages stored since").await;
+    browser.fill("someday").await;
+    browser.keys(ENTER).await;
+    // The form still has the entered text.
+    browser.sees("is not a time").await;
+    browser.reach("[name=time]").await;
+    browser.script("document.activeElement.select()").await;
+    browser.keys("beginning").await;
+    browser.keys(ENTER).await;
+    browser.sees("receive 41 messages again").await;
+    browser.press("button.main").await;
     browser.sees("Done.").await;
 
     browser.go("/dead-letters").await;
-    browser.click("td a").await;
-    browser.click("td a").await;
-    browser.click("a[href^='/send-again']").await;
-    browser.click("button.main").await;
+    browser.press("td a").await;
+    browser.sees("Stored before").await;
+    browser.press("td a").await;
+    browser.sees("Broker's id").await;
+    browser.press("a[href^='/send-again']").await;
+    browser.sees("once more").await;
+    browser.press("button.main").await;
     browser.sees("Done.").await;
     browser.look("sent-again").await;
     browser.close().await;

@@ -1,4 +1,4 @@
-//! Who is refused.
+//! Requests that the console refuses.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -28,7 +28,7 @@ async fn other_sites_and_foreign_host_names_change_nothing() {
         let refused = console.ask("POST /create-topic", &headers, &whole).await;
         assert_eq!(refused.status, 403, "{refused:?}");
     }
-    // Without the token of a page it only asks, with a made-up one it does nothing.
+    // Without a token the form only leads to the confirmation page. With an invalid token nothing happens.
     let guess = form(
         &[
             &fields[..],
@@ -38,7 +38,7 @@ async fn other_sites_and_foreign_host_names_change_nothing() {
     );
     let refused = console.ask("POST /create-topic", &[], &guess).await;
     assert_eq!(refused.status, 400, "{refused:?}");
-    // Nor does a link.
+    // A link with a token does nothing either.
     console.page(&format!("/create-topic?{whole}")).await;
     let delete = console.ask("DELETE /topics", &[], "").await;
     assert_eq!(delete.status, 400, "{delete:?}");
@@ -52,7 +52,7 @@ async fn other_sites_and_foreign_host_names_change_nothing() {
         .await;
     assert_eq!(own.status, 200, "{own:?}");
     console.until("/topics", "Taken").await;
-    // It is done once.
+    // A token is valid once.
     let again = console
         .post(
             "/create-topic",
@@ -64,7 +64,7 @@ async fn other_sites_and_foreign_host_names_change_nothing() {
 }
 
 #[test]
-fn beyond_this_machine_nothing_is_served_without_an_account() {
+fn remote_access_requires_an_account() {
     for option in [["--host", "0.0.0.0"], ["--proxyName", "mq.example"]] {
         let output = tool("127.0.0.1:1")
             .arg("console")
@@ -79,7 +79,7 @@ fn beyond_this_machine_nothing_is_served_without_an_account() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_access_control_the_account_is_asked_for_and_used() {
+async fn with_access_control_the_console_requires_and_uses_the_account() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("plain_acl.yml");
     let rules =

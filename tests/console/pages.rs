@@ -1,4 +1,4 @@
-//! What the pages show.
+//! The content of the pages.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -11,10 +11,11 @@ use minimq_protocol::body::{RegisterBrokerBody, TopicConfig};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::RegisterBrokerRequest;
 
-use crate::scene::{Console, HOSTILE, PATIENCE, Running, Scene, ask, form};
+use crate::ports;
+use crate::scene::{Console, HOSTILE, PATIENCE, Running, Scene, ask, crowd, form};
 
-/// Where the first link with this beginning leads.
-fn link(page: &str, beginning: &str) -> String {
+/// The address of the first link that begins like this.
+pub(crate) fn link(page: &str, beginning: &str) -> String {
     let (_, rest) = page.split_once(&format!("href=\"{beginning}")).expect(page);
     let rest = rest.split('"').next().unwrap();
     format!("{beginning}{rest}").replace("&amp;", "&")
@@ -37,7 +38,7 @@ async fn the_pages_show_the_cluster_and_lead_to_each_other() {
     let behind = console.until("/", "/group?name=shipping").await;
     let group = console.page(&link(&behind, "/group?name=shipping")).await;
     for text in [
-        "Nobody is connected",
+        "No member is connected",
         "Messages behind, at most 41",
         "/skip-messages?",
     ] {
@@ -48,7 +49,7 @@ async fn the_pages_show_the_cluster_and_lead_to_each_other() {
     assert!(billing.contains("V4_9_8"), "{billing}");
     let groups = console.page("/groups").await;
     let places = ["shipping", "audit"].map(|group| groups.find(group).unwrap());
-    assert!(places[0] < places[1], "those behind come first: {groups}");
+    assert!(places[0] < places[1], "sorted by lag: {groups}");
 
     let topics = console.page("/topics?q=orDER").await;
     assert!(
@@ -61,7 +62,7 @@ async fn the_pages_show_the_cluster_and_lead_to_each_other() {
     let message = console
         .page(&link(&messages, "/message?topic=Orders"))
         .await;
-    assert!(message.contains("What became of it"), "{message}");
+    assert!(message.contains("State in each group"), "{message}");
     assert!(message.contains("no member is connected"), "{message}");
 
     let dead = console.page("/dead-letters").await;
@@ -71,10 +72,28 @@ async fn the_pages_show_the_cluster_and_lead_to_each_other() {
     assert!(diagnosis.contains("Remedy: "), "{diagnosis}");
     let missing = console.ask("GET /nothing", &[], "").await;
     assert_eq!(missing.status, 404);
+
+    // A page can refresh automatically.
+    let always = link(&groups, "/groups?refresh=");
+    let refreshing = console.page(&always).await;
+    assert!(
+        refreshing.contains(&format!("content=\"10; url={always}\"")),
+        "{refreshing}"
+    );
+    assert!(!groups.contains("http-equiv"), "{groups}");
+    // A path that a browser would take for another host is corrected.
+    let elsewhere = console
+        .ask("GET //other.example/?refresh=on", &[], "")
+        .await;
+    assert!(
+        elsewhere.body.contains("url=/other.example/?refresh=on"),
+        "{}",
+        elsewhere.body
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_are_found_by_time_key_and_id_and_older_ones_by_a_link() {
+async fn messages_are_found_by_time_key_and_id_and_a_link_shows_older_ones() {
     let scene = Scene::start().await;
     let console = &scene.console;
     // Every message is on one of the pages, once, the newest first.
@@ -106,17 +125,17 @@ async fn messages_are_found_by_time_key_and_id_and_older_ones_by_a_link() {
     let before = console
         .page("/messages?topic=Orders&before=yesterday")
         .await;
-    assert!(before.contains("No message is found"), "{before}");
+    assert!(before.contains("No message found"), "{before}");
     let wrong = console
         .ask("GET /messages?topic=Orders&before=someday", &[], "")
         .await;
     assert_eq!(wrong.status, 400, "{wrong:?}");
-    assert!(wrong.body.contains("is no time"), "{wrong:?}");
+    assert!(wrong.body.contains("is not a time"), "{wrong:?}");
 }
 
-/// An id of a broker names an address; whoever writes a link could have this machine call any other.
+/// A broker's message id contains an address. A link from elsewhere must not make the console connect to any address.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_id_that_names_another_address_is_not_followed() {
+async fn an_id_with_a_foreign_address_makes_no_connection() {
     let scene = Scene::start().await;
     let elsewhere = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = elsewhere.local_addr().unwrap().port();
@@ -127,15 +146,12 @@ async fn an_id_that_names_another_address_is_not_followed() {
         assert_eq!(answer.status, 404, "{answer:?}");
     }
     let called = tokio::time::timeout(Duration::ZERO, elsewhere.accept()).await;
-    assert!(called.is_err(), "it was called");
+    assert!(called.is_err(), "the console connected to it");
 }
 
-/// Registers a broker that is not there, with a topic of such a name: its address, and the connection on which the registration
-/// depends.
+/// Registers a broker that does not run, with this topic. Returns its address, and the connection that keeps it registered.
 pub(crate) async fn away(cluster: &Cluster, topic: &str) -> (String, minimq_remoting::Client) {
-    let gone = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let addr = gone.local_addr().unwrap().to_string();
-    drop(gone);
+    let addr = format!("127.0.0.1:{}", ports::free(1));
     let header = RegisterBrokerRequest {
         broker_name: "ghost",
         broker_addr: &addr,
@@ -144,7 +160,7 @@ pub(crate) async fn away(cluster: &Cluster, topic: &str) -> (String, minimq_remo
     };
     let mut body = RegisterBrokerBody::default();
     let topics = &mut body.topic_config_serialize_wrapper.topic_config_table;
-    // One alone would be a change to others.
+    // A registration with one topic would count as a change of known topics.
     for topic in [topic, "GhostTopic"] {
         topics.insert(topic.to_owned(), TopicConfig::new(topic));
     }
@@ -163,7 +179,7 @@ pub(crate) async fn away(cluster: &Cluster, topic: &str) -> (String, minimq_remo
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_is_away_is_named_and_text_of_others_stays_text() {
+async fn an_unreachable_broker_is_named_and_foreign_text_is_escaped() {
     let scene = Scene::start().await;
     let (addr, _connection) = away(&scene.cluster, HOSTILE).await;
     let console = &scene.console;
@@ -190,7 +206,7 @@ async fn a_broker_that_is_away_is_named_and_text_of_others_stays_text() {
         assert!(!answer.body.contains("<img"), "{request}: {answer:?}");
         assert!(answer.head.contains("default-src 'none'"), "{answer:?}");
     }
-    // What the others tell is there, and what is old is called so.
+    // The figures of the other brokers are shown, with a notice that the plots are old.
     let groups = console.page("/groups").await;
     assert!(groups.contains("data-name=\"Members\"><div>1<"), "{groups}");
     assert_eq!(groups.matches(&addr).count(), 1, "{groups}");
@@ -204,7 +220,7 @@ async fn a_broker_that_is_away_is_named_and_text_of_others_stays_text() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_filter_is_shown_with_what_it_keeps_and_drops() {
     let scene = Scene::start().await;
-    // Both brokers have a filter server, and about half of the orders.
+    // Both brokers have a filter server, and each has about half of the orders.
     let sum = |page: &str, column: &str| -> u32 {
         let cell = format!("data-name=\"{column}\"><div>");
         let cells = page.split(&cell).skip(1);
@@ -214,7 +230,7 @@ async fn a_filter_is_shown_with_what_it_keeps_and_drops() {
     let begun = Instant::now();
     let page = loop {
         let page = scene.console.page("/filters").await;
-        if sum(&page, "Looked at") == 41 {
+        if sum(&page, "Checked") == 41 {
             break page;
         }
         assert!(begun.elapsed() < PATIENCE, "{page}");
@@ -224,7 +240,7 @@ async fn a_filter_is_shown_with_what_it_keeps_and_drops() {
     assert!(page.contains("/group?name=picky"), "{page}");
 }
 
-/// The lines of `minimq` until it serves. `folder` gets its files, which stay when it is killed.
+/// Starts `minimq`, and returns its start message. Its files are in `folder`, since they remain when it is killed.
 fn minimq(folder: &Path, options: &[&str]) -> (Running, String) {
     let mut process = Command::new(env!("CARGO_BIN_EXE_minimq"))
         .env_clear()
@@ -243,7 +259,7 @@ fn minimq(folder: &Path, options: &[&str]) -> (Running, String) {
 }
 
 #[tokio::test]
-async fn minimq_serves_the_console_unless_told_not_to() {
+async fn minimq_serves_the_console_unless_disabled() {
     let folder = tempfile::tempdir().unwrap();
     let (_with, told) = minimq(folder.path(), &[]);
     let (_, address) = told.split_once("console      http://").expect(&told);
@@ -258,7 +274,7 @@ async fn minimq_serves_the_console_unless_told_not_to() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slave_is_shown_with_what_it_lacks() {
+async fn a_slave_is_shown_with_its_lag() {
     let cluster = Cluster::builder().start().await.unwrap();
     let store = tempfile::tempdir().unwrap();
     let settings = [
@@ -280,27 +296,29 @@ async fn a_slave_is_shown_with_what_it_lacks() {
         .args(settings.flat_map(|setting| ["--set", setting]))
         .stdout(Stdio::null())
         .spawn();
-    let _slave = Running(slave.unwrap());
+    let slave = Running(slave.unwrap());
     let client = Client::connect(cluster.name_server()).await.unwrap();
     let producer = client.producer("sellers").build().await.unwrap();
     producer.send(Message::new("Orders", "one")).await.unwrap();
     let console = Console::start(cluster.name_server(), &[]);
-    let page = console.until("/", "slave 1, 0 B behind").await;
+    let page = console.until("/", ">0 B behind</a>").await;
     assert!(page.contains("<div>master</div>"), "{page}");
+    let page = console.until("/replication", "up to date").await;
+    for text in [
+        "1 slave connected",
+        "slave 1",
+        // The master has the default role.
+        "Sends do not wait for slaves",
+    ] {
+        assert!(page.contains(text), "{text}: {page}");
+    }
+    drop(slave);
+    console.until("/replication", "on one disk only").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_topics_come_in_parts() {
-    let cluster = Cluster::builder().start().await.unwrap();
-    let client = Client::connect(cluster.name_server()).await.unwrap();
-    let admin = client.admin();
-    for n in 0..1_000 {
-        let topic = TopicConfig::new(format!("topic-{n:04}"));
-        admin
-            .create_topic(&cluster.brokers()[0], &topic)
-            .await
-            .unwrap();
-    }
+async fn a_thousand_topics_and_groups_are_divided_into_pages() {
+    let cluster = crowd().await;
     let console = Console::start(cluster.name_server(), &[]);
     let first = console.until("/topics", "1,000 topics").await;
     assert!(first.contains("topic-0049") && !first.contains("topic-0050"));
@@ -311,13 +329,31 @@ async fn a_thousand_topics_come_in_parts() {
         found.contains("topic-0777") && found.contains("1 topic<"),
         "{found}"
     );
+    let message = console.page("/messages?topic=Everything").await;
+    let message = link(&message, "/message?topic=Everything");
+    console.until("/diagnosis", "1,000 times").await;
+    for (path, field, last) in [
+        ("/topic?name=Everything", "groups", "group-0999"),
+        (&message, "groups", "group-0999"),
+        ("/group?name=everybody", "topics", "topic-0999"),
+        ("/group?name=everybody", "queues", "topic-0999"),
+        (
+            "/diagnosis?kind=group+without+consumers",
+            "page",
+            "group-0999",
+        ),
+    ] {
+        let first = console.page(path).await;
+        assert!(first.matches("<tr>").count() <= 102, "{path}: {first}");
+        assert!(first.contains(&format!("{field}=2")), "{path}: {first}");
+        let last_part = console.page(&format!("{path}&{field}=999999")).await;
+        assert!(last_part.contains(last), "{path}: {last_part}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_name_server_every_page_says_so() {
-    let gone = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let addr = gone.local_addr().unwrap().to_string();
-    drop(gone);
+async fn without_a_name_server_every_page_shows_the_error() {
+    let addr = format!("127.0.0.1:{}", ports::free(1));
     let console = Console::start(&addr, &[]);
     for path in ["/", "/topics", "/groups", "/dead-letters", "/filters"] {
         let answer = console.ask(&format!("GET {path}"), &[], "").await;

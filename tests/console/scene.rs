@@ -1,4 +1,4 @@
-//! A cluster in use, a console for it, and requests by hand.
+//! A cluster with messages and groups, a console for it, and HTTP requests.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use minimq::Cluster;
 use minimq_client::{Client, Filter, Message, MessageQueue, Outcome, StartFrom};
-use minimq_protocol::body::TopicConfig;
+use minimq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// How long a condition may take to come true.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// Text that would do harm if it were not kept as text.
+/// Text that would run a script if a page did not escape it.
 pub(crate) const HOSTILE: &str = "\"'></title></textarea><script>document.title='taken'</script><img src=x onerror=\"document.title='taken'\">";
 
 /// A program; killed when dropped.
@@ -32,7 +32,7 @@ pub(crate) struct Console {
     pub(crate) address: String,
 }
 
-/// What came back.
+/// An HTTP response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -40,7 +40,7 @@ pub(crate) struct Answer {
     pub(crate) body: String,
 }
 
-/// The tool with nothing of the caller's environment.
+/// `mqadmin`, without the environment variables of the test.
 pub(crate) fn tool(name_server: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mqadmin"));
     command
@@ -75,7 +75,7 @@ impl Console {
         ask(&self.address, request, headers, body).await
     }
 
-    /// A page that must be there.
+    /// A page, which must exist.
     pub(crate) async fn page(&self, target: &str) -> String {
         let answer = self.ask(&format!("GET {target}"), &[], "").await;
         assert_eq!(answer.status, 200, "{target}: {answer:?}");
@@ -90,7 +90,7 @@ impl Console {
             .await
     }
 
-    /// Sends a form and that of the page that asks whether it is to be done.
+    /// Sends a form, and then the form of the confirmation page. Returns that page and the last answer.
     pub(crate) async fn act(&self, path: &str, fields: &[(&str, &str)]) -> (String, Answer) {
         let asked = self.post(path, fields).await;
         assert_eq!(asked.status, 200, "{asked:?}");
@@ -154,7 +154,7 @@ pub(crate) async fn ask(
         .write_all(format!("{text}\r\n{body}").as_bytes())
         .await
         .unwrap();
-    // Programs that the other side has started may keep the connection open: the length tells the end.
+    // The connection may stay open, because child processes of the server inherit it. So the length tells where the answer ends.
     let mut answer = Vec::new();
     let (head, body) = loop {
         let read = tokio::time::timeout(PATIENCE, stream.read_buf(&mut answer)).await;
@@ -174,8 +174,44 @@ pub(crate) async fn ask(
     Answer { status, head, body }
 }
 
-/// A cluster of two brokers. `billing` consumes Orders, `shipping` has left and is behind, `audit` rejects what Returns holds,
-/// `picky` has uploaded a filter that keeps every third order above ten.
+/// A cluster with a thousand topics and groups, but no consumers. Each group consumes a topic of its own and `Everything`; the group
+/// `everybody` consumes all topics.
+pub(crate) async fn crowd() -> Cluster {
+    let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+    let client = Client::connect(cluster.name_server()).await.unwrap();
+    let (admin, broker) = (client.admin(), &cluster.brokers()[0]);
+    let create = async |topic: &str, groups: &[&str]| {
+        let config = TopicConfig::new(topic);
+        admin.create_topic(broker, &config).await.unwrap();
+        let queue = MessageQueue::new(topic, "broker-a", 0);
+        for group in groups {
+            let set = admin.set_consumer_offset(broker, group, &queue, 0);
+            set.await.unwrap();
+        }
+    };
+    let names = |kind| (1..1_000).map(move |n| format!("{kind}-{n:04}"));
+    let groups: Vec<String> = names("group").chain(["everybody".to_owned()]).collect();
+    let groups: Vec<&str> = groups.iter().map(String::as_str).collect();
+    for group in &groups {
+        let config = SubscriptionGroupConfig::new(*group);
+        admin.create_group(broker, &config).await.unwrap();
+    }
+    // The broker creates this topic when a group connects.
+    create("%RETRY%everybody", &[]).await;
+    create("Everything", &groups).await;
+    for (topic, group) in names("topic").zip(&groups) {
+        create(&topic, &[group, "everybody"]).await;
+    }
+    let message = Message::new("Everything", "one for all");
+    let queue = MessageQueue::new("Everything", "broker-a", 0);
+    let producer = client.producer("sellers").build().await.unwrap();
+    producer.send_to(&queue, message).await.unwrap();
+    client.shutdown().await;
+    cluster
+}
+
+/// A cluster of two brokers. The group `billing` consumes Orders; `shipping` has no members and a lag; `audit` fails to consume
+/// Returns; `picky` has uploaded a filter that keeps every third order above ten.
 pub(crate) struct Scene {
     pub(crate) cluster: Cluster,
     pub(crate) client: Client,
@@ -239,7 +275,7 @@ impl Scene {
             .subscribe("Orders", Filter::wasm_file(module).unwrap())
             .start_from(StartFrom::Beginning)
             .run(|_| async {});
-        // They stay connected as long as the client.
+        // Dropping them would disconnect them.
         std::mem::forget((
             producer,
             billing,
@@ -248,6 +284,9 @@ impl Scene {
         ));
         let console = Console::start(cluster.name_server(), &[]);
         console.until("/dead-letters", "audit").await;
+        // The topic is listed before it has the message.
+        let dead = "/messages?topic=%25DLQ%25audit";
+        console.until(dead, "one pair of shoes").await;
         Self {
             cluster,
             client,

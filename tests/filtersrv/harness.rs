@@ -1,4 +1,4 @@
-//! The program with its log, routes, and consumers that write down what they get.
+//! The filter server program with its log, routes, and consumers that record their messages.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command as Process, ExitStatus, Stdio};
@@ -16,7 +16,7 @@ pub(crate) use crate::shared::*;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The program; ends with the test.
+/// The filter server program. It ends with the test.
 pub(crate) struct FilterServer {
     process: Child,
     pub(crate) address: String,
@@ -24,7 +24,7 @@ pub(crate) struct FilterServer {
 }
 
 impl FilterServer {
-    /// Returns when it has registered with the broker.
+    /// Starts the program, and returns when it has registered at the broker.
     pub(crate) async fn start(broker: &str, settings: &[&str]) -> Self {
         let broker = broker.to_owned();
         let settings: Vec<String> = settings.iter().map(|set| format!("--set={set}")).collect();
@@ -67,7 +67,7 @@ impl FilterServer {
         }
     }
 
-    /// Everything it has logged.
+    /// Its log output so far.
     pub(crate) fn log(&self) -> String {
         self.log.lock().unwrap().clone()
     }
@@ -80,7 +80,7 @@ impl FilterServer {
         self.process.try_wait().unwrap().is_none()
     }
 
-    /// Waits until it has ended.
+    /// Waits until the process has ended.
     pub(crate) async fn ended(mut self) -> ExitStatus {
         tokio::task::spawn_blocking(move || self.process.wait().unwrap())
             .await
@@ -95,7 +95,7 @@ impl Drop for FilterServer {
     }
 }
 
-/// Waits for a condition; says which one never came.
+/// Waits for a condition. Panics with its description after the time limit.
 pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let begin = Instant::now();
     while !holds().await {
@@ -104,7 +104,7 @@ pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     }
 }
 
-/// A client that looks at routes often.
+/// A client that refreshes its routes often.
 pub(crate) async fn client(cluster: &Cluster) -> Client {
     let client = Client::builder()
         .name_servers(cluster.name_server())
@@ -113,7 +113,7 @@ pub(crate) async fn client(cluster: &Cluster) -> Client {
     client.build().await.unwrap()
 }
 
-/// A topic of so many queues.
+/// Creates a topic with this many queues.
 pub(crate) async fn topic(client: &Client, cluster: &Cluster, name: &str, queues: i32) {
     let config = TopicConfig {
         read_queue_nums: queues,
@@ -128,7 +128,7 @@ pub(crate) async fn topic(client: &Client, cluster: &Cluster, name: &str, queues
     .await;
 }
 
-/// Messages with these values of `SequenceId`.
+/// Sends messages with these values of `SequenceId`.
 pub(crate) async fn send(client: &Client, topic: &str, numbers: std::ops::Range<u32>) {
     let producer = client.producer("PG").build().await.unwrap();
     for n in numbers {
@@ -137,8 +137,8 @@ pub(crate) async fn send(client: &Client, topic: &str, numbers: std::ops::Range<
     }
 }
 
-/// The filter servers in the route of a topic; with what they say of themselves if they are not the wanted ones, so
-/// that a stranger can be told.
+/// Waits until the route of a topic contains exactly these filter servers. The error shows what other filter servers report about
+/// themselves.
 pub(crate) async fn wait_for_route(client: &Client, topic: &str, wanted: &[&str]) {
     let begin = Instant::now();
     let mut wanted = wanted.to_vec();
@@ -182,7 +182,7 @@ fn listed(route: &TopicRouteData) -> Vec<String> {
     listed
 }
 
-/// What a consumer got.
+/// The messages that a consumer got.
 #[derive(Clone, Default)]
 pub(crate) struct Got(Arc<Mutex<Vec<u32>>>);
 
@@ -201,7 +201,7 @@ impl Got {
         all
     }
 
-    /// Waits until every one of these has come; nothing else may, and none twice.
+    /// Waits until each of these messages has been delivered once, and no other.
     pub(crate) async fn exactly(&self, wanted: impl Iterator<Item = u32>) {
         let wanted: Vec<u32> = wanted.collect();
         let begin = Instant::now();
@@ -217,15 +217,15 @@ impl Got {
     }
 }
 
-/// How a test's consumer pulls.
+/// Settings of a test's consumer.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct How {
     pub(crate) broadcast: bool,
-    /// Messages a pull; 0 for the usual number.
+    /// Messages per pull. 0: the default.
     pub(crate) batch: i32,
 }
 
-/// A consumer from the beginning of the topic; it writes `SequenceId` down.
+/// A consumer that begins with the first message, and records each `SequenceId`.
 pub(crate) async fn consumer(
     client: &Client,
     group: &str,
@@ -252,7 +252,7 @@ pub(crate) async fn consumer(
     (consumer.await.unwrap(), got)
 }
 
-/// How many messages of the topic the group has not passed; `None` before it has stored anything.
+/// The group's lag in the topic. `None` if it has not committed any offset.
 pub(crate) async fn lag(client: &Client, group: &str, topic: &str) -> Option<i64> {
     let stats = client.admin().consume_stats(group, Some(topic)).await;
     let queues = stats.ok()?.offset_table.into_values();

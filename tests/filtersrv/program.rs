@@ -1,5 +1,5 @@
-//! The program itself: it starts from the supplied file, says when it serves, tells of its filters, takes itself off
-//! the broker's list before it ends, and says when its account may not do its work.
+//! The program `mqfiltersrv`: it starts with the supplied configuration file, announces when it is ready, reports its filters, unregisters
+//! before it ends, and logs if its account lacks a permission.
 
 use std::time::Duration;
 
@@ -79,7 +79,7 @@ async fn the_program_filters_a_hundred_messages_and_leaves_in_order() {
         (100, 30)
     );
 
-    // Told to end, it is off the list first and serves those who have not seen that yet.
+    // When it has to stop, it first unregisters, and still serves consumers that have not noticed that.
     server.signal(Signal::TERM);
     wait_for_route(&client, "TopicA", &[]).await;
     let answer = call(&raw, &server.address, pull(90)).await;
@@ -90,7 +90,7 @@ async fn the_program_filters_a_hundred_messages_and_leaves_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_says_when_its_account_may_not_subscribe() {
+async fn the_log_names_a_missing_permission_of_its_account() {
     let folder = tempfile::tempdir().unwrap();
     let accounts = folder.path().join("plain_acl.yml");
     let text = "accounts:

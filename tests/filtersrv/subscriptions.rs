@@ -35,7 +35,7 @@ async fn a_consumer_without_any_filter_server_waits_and_then_gets_all_from_the_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_broadcasting_two_members_get_each_what_their_own_filter_wants() {
+async fn two_broadcasting_members_each_get_the_messages_of_their_own_filter() {
     let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
     let broker = &cluster.brokers()[0];
     let servers = [
@@ -75,7 +75,7 @@ async fn in_broadcasting_two_members_get_each_what_their_own_filter_wants() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_whose_filter_wants_nothing_reaches_the_end_and_commits_it() {
+async fn a_group_whose_filter_matches_nothing_reaches_the_end_and_commits_it() {
     let cluster = Cluster::builder().start().await.unwrap();
     let client = client(&cluster).await;
     topic(&client, &cluster, "TopicA", 2).await;
@@ -93,7 +93,7 @@ async fn a_group_whose_filter_wants_nothing_reaches_the_end_and_commits_it() {
 
 /// With this project's client; `tests/interop` has the stock one.
 #[tokio::test(flavor = "multi_thread")]
-async fn bodies_around_8_kib_arrive_as_they_were_compressed_or_not() {
+async fn bodies_of_about_8_kib_arrive_unchanged() {
     let cluster = Cluster::builder().start().await.unwrap();
     let client = client(&cluster).await;
     topic(&client, &cluster, "TopicA", 1).await;

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
 # Runs the interoperability suites against our own binaries: clusters on free ports, in temporary folders.
-# against-ours.sh [GROUP...], a group being main, one, acl, tls, filter or pairs (all of them); the binaries must be built (cargo build --bins).
+# against-ours.sh [GROUP...], a group being main, one, acl, tls, filter, pairs or failover (all of them); the binaries must be built (cargo build --bins).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 bin=$PWD/${BIN:-target/debug}
 groups=("$@")
-[ ${#groups[@]} -gt 0 ] || groups=(main one acl tls filter pairs)
+[ ${#groups[@]} -gt 0 ] || groups=(main one acl tls filter pairs failover)
 
 root=$(mktemp -d)
 stop_all() {
+  rm -f "$root/failover/running" # ends the clients of that group
   # Filter servers first: one that outlives its broker looks for it at the same port, where another run may have one by then.
   for file in "$root"/*/filtersrv.pid "$root"/*/*.pid; do
     [ -f "$file" ] || continue
@@ -20,7 +21,20 @@ stop_all() {
 }
 trap 'stop_all; wait 2>/dev/null || true; rm -rf "$root" || true' EXIT
 
-free_port() { python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'; }
+# The first of 20 free ports. They lie below those of outgoing connections, which could take the ports of a killed broker.
+free_ports() {
+  python3 -c '
+import random, socket
+while True:
+    first = random.randrange(5000, 9000, 20)
+    try:
+        for port in range(first, first + 20): socket.create_server(("127.0.0.1", port)).close()
+    except OSError: continue
+    print(first); break'
+}
+
+# A broker also listens two ports below its own.
+free_port() { echo $(($(free_ports) + 2)); }
 
 wait_for() { # PORT LOG
   for _ in $(seq 300); do
@@ -30,18 +44,28 @@ wait_for() { # PORT LOG
   echo "nothing listens on port $1"; cat "$2"; return 1
 }
 
-# cluster NAME KEY=VALUE...: a name server and a broker with these keys; sets dir and namesrv. The script
-# start-broker.sh in dir stops the broker if it runs and starts it on the same store.
+# cluster NAME KEY=VALUE...: a name server and a broker with these keys; sets dir and namesrv.
 cluster() {
   dir=$root/$1
-  mkdir -p "$dir"
-  shift
   namesrv=127.0.0.1:$(free_port)
-  local broker; broker=$(free_port)
-  "$bin/mqnamesrv" --listen "$namesrv" --set "kvConfigPath=$dir/kvConfig.json" \
-    --set "configStorePath=$dir/namesrv.properties" >"$dir/namesrv.log" 2>&1 &
+  name_server "${namesrv#*:}"
+  broker "$(free_port)" "${@:2}"
+}
+
+# name_server PORT ARGUMENT...: a name server in dir.
+name_server() {
+  mkdir -p "$dir"
+  "$bin/mqnamesrv" --listen "127.0.0.1:$1" --set "kvConfigPath=$dir/kvConfig.json" \
+    --set "configStorePath=$dir/namesrv.properties" "${@:2}" >"$dir/namesrv.log" 2>&1 &
   echo $! >"$dir/namesrv.pid"
-  wait_for "${namesrv#*:}" "$dir/namesrv.log"
+  wait_for "$1" "$dir/namesrv.log"
+}
+
+# broker PORT KEY=VALUE...: a broker in dir. The script start-broker.sh there stops it if it runs and starts it on the same store.
+broker() {
+  mkdir -p "$dir"
+  local broker=$1
+  shift
   {
     echo "namesrvAddr=$namesrv"
     echo "listenPort=$broker"
@@ -65,6 +89,7 @@ until [ "\$(grep -c 'boot success' $dir/broker.log)" -gt "\${started:-0}" ]; do
   sleep 0.05
 done
 SCRIPT
+  touch "$dir/broker.log"
   chmod +x "$dir/start-broker.sh"
   "$dir/start-broker.sh" || { cat "$dir/broker.log"; return 1; }
 }
@@ -135,7 +160,11 @@ for group in "${groups[@]}"; do
         done
       done
       ;;
-    *) echo "no group $group: main, one, acl, tls, filter or pairs"; exit 1 ;;
+    failover)
+      source tests/interop/failover.sh
+      failover
+      ;;
+    *) echo "no group $group: main, one, acl, tls, filter, pairs or failover"; exit 1 ;;
   esac
   stop_all
 done

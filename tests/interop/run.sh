@@ -38,7 +38,7 @@ build() {
 run() {
   echo "== $1: ${chosen[*]}"
   shift
-  (cd "$scratch" && timeout 900 "$@" "$namesrv" "${chosen[@]}" ${options[@]+"${options[@]}"} < /dev/fd/3) | tee "$scratch/lines"
+  (cd "$scratch" && timeout "${TIME_LIMIT:-900}" "$@" "$namesrv" "${chosen[@]}" ${options[@]+"${options[@]}"} < /dev/fd/3) | tee "$scratch/lines"
   local last
   last=$(tail -n 1 "$scratch/lines")
   if [[ $last =~ ^([0-9]+)\ passed,\ ([0-9]+)\ failed$ ]]; then
@@ -58,7 +58,7 @@ choose() {
 }
 
 pair="pair-send pair-receive"
-both="basic restart transaction sql request-reply query trace acl tls speed $pair"
+both="basic restart transaction sql request-reply query trace acl tls speed failover $pair"
 for client in $clients; do
   jvm=(-Duser.home="$scratch" -Drocketmq.client.logRoot="$scratch/logs")
   [ "$client" = "${client%-rocketmq}" ] || jvm+=(-Drocketmq.serialize.type=ROCKETMQ)
@@ -66,7 +66,7 @@ for client in $clients; do
     java4) version=$java4 suites_of="$both mqadmin filter" ;;
     java4-rocketmq) version=$java4 suites_of="$both mqadmin filter" jvm+=(-Drocketmq.message.compressType=LZ4) ;;
     java5*) version=$java5 suites_of="$both mqadmin" jvm+=(-Drocketmq.message.compressType=ZSTD) ;;
-    go) version=go suites_of="basic transaction sql request-reply trace acl tls $pair" ;;
+    go) version=go suites_of="basic transaction sql request-reply trace acl tls failover $pair" ;;
     ours) version=ours suites_of=$pair ;;
     *) echo "no such client: $client"; exit 2 ;;
   esac

@@ -1,4 +1,4 @@
-//! Brokers and clusters: who is there, figures, settings, permissions, clean-ups; and one that is away.
+//! Commands about brokers and clusters: lists, figures, settings, permissions, clean-up, and a broker that does not answer.
 
 use std::net::TcpListener;
 
@@ -43,7 +43,7 @@ fn the_cluster_is_listed_with_figures() {
             .is_some_and(|version| !version.is_empty())
     );
     assert!(lab.ok("clusterList -m").contains("#InTotalToday"));
-    // So many rounds, one JSON document a line.
+    // With a number of rounds, each line is a JSON document.
     let run = lab.line("clusterList -i 0 --times 3 -o json");
     assert_eq!((run.status, run.out.lines().count()), (0, 3), "{run:?}");
 }
@@ -104,7 +104,7 @@ fn figures_and_settings_of_brokers_are_shown_and_changed() {
         json,
         json!({ "key": "maxMessageSize", "value": "4194304", "brokers": [lab.broker(1)] })
     );
-    // Refused keys: the broker, the code and its reason are named.
+    // If a key is refused, the error names the broker, the code and the reason.
     let err = lab.fails(
         "updateBrokerConfig -b broker-b -k brokerConfigPath -v /tmp/x",
         3,
@@ -144,7 +144,7 @@ fn write_permission_is_taken_and_given_back() {
 }
 
 #[test]
-fn clean_ups_are_done_at_one_broker_a_cluster_or_everywhere() {
+fn cleaning_runs_at_one_broker_a_cluster_or_everywhere() {
     let lab = Lab::shared();
     for command in [
         "cleanExpiredCQ",
@@ -167,9 +167,9 @@ fn clean_ups_are_done_at_one_broker_a_cluster_or_everywhere() {
 }
 
 #[test]
-fn what_one_of_two_brokers_did_not_do_is_said_with_status_4() {
+fn a_failure_of_one_of_two_brokers_is_reported_with_status_4() {
     let lab = Lab::start(&[], 1);
-    // A second broker is registered and not there.
+    // A second broker is registered, but does not run.
     let free = TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()

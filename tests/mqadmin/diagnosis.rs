@@ -1,16 +1,16 @@
-//! `clusterDiagnose`: what it finds only in clusters that are made so.
+//! `clusterDiagnose`: findings that need a specially prepared cluster.
 
 use minimq_client::{Client, Filter, StartFrom};
 use serde_json::Value;
 
 use crate::support::{Lab, finish, runtime, tool, until};
 
-/// A module that never comes to an end.
+/// A module that runs forever.
 const ENDLESS: &str = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\")) (func (export \"filter\") (result i32) (loop $on (br $on)) (i32.const 1)))";
 
-/// The first finding of a kind.
+/// The first finding of this kind.
 fn finding(lab: &Lab, kind: &str) -> Option<Value> {
-    // A member that comes or goes meanwhile makes the status 4.
+    // The status is 4 if a member joins or leaves during the diagnosis.
     let run = lab.line("clusterDiagnose -o json");
     let told: Value = serde_json::from_str(&run.out).ok()?;
     let mut findings = told["findings"].as_array()?.iter();
@@ -18,11 +18,12 @@ fn finding(lab: &Lab, kind: &str) -> Option<Value> {
 }
 
 #[test]
-fn queues_that_no_member_consumes_are_told() {
+fn queues_that_no_member_consumes_are_reported() {
     let lab = Lab::start(&[], 1);
     lab.topic("HalfOne", 2);
     lab.topic("HalfTwo", 2);
-    // Each member takes half of the queues of its topic: the other half belongs to the member that does not subscribe it.
+    // Each member only consumes half of the queues of its topic. The other half is assigned to the member that has not subscribed to the
+    // topic.
     let runtime = runtime();
     let _members = runtime.block_on(async {
         let mut members = Vec::new();
@@ -47,7 +48,7 @@ fn queues_that_no_member_consumes_are_told() {
 }
 
 #[test]
-fn a_new_member_that_finishes_nothing_is_told_and_its_group_has_a_lag() {
+fn a_new_member_without_progress_is_reported_and_its_group_has_a_lag() {
     let lab = Lab::start(&[], 1);
     lab.topic("Stuck", 2);
     for queue in [0, 0, 1] {
@@ -91,7 +92,7 @@ fn a_new_member_that_finishes_nothing_is_told_and_its_group_has_a_lag() {
 }
 
 #[test]
-fn a_filter_that_fails_is_told_with_its_last_error() {
+fn a_failing_filter_is_reported_with_its_last_error() {
     let lab = Lab::start(&[], 1);
     lab.topic("Endless", 1);
     until("the filter server in the route", || {
@@ -120,7 +121,7 @@ fn a_filter_that_fails_is_told_with_its_last_error() {
 }
 
 #[test]
-fn name_servers_that_know_other_brokers_are_told() {
+fn name_servers_that_know_other_brokers_are_reported() {
     let (one, other) = (Lab::start(&[], 1), Lab::start(&[], 1));
     let servers = format!("{};{}", one.name_server(), other.name_server());
     let run = finish(tool().args(["clusterDiagnose", "-n", &servers]));

@@ -186,7 +186,7 @@ fn topics_groups_settings_and_figures_are_exported() {
 }
 
 #[test]
-fn monitoring_tells_of_a_group_that_falls_behind() {
+fn monitoring_reports_a_group_that_falls_behind() {
     let lab = Lab::shared();
     lab.topic("Watched", 1);
     lab.send("Watched", "hello", "-b broker-a -i 0");

@@ -1,4 +1,4 @@
-//! Filters: what filter servers run, modules tried here and given to them.
+//! Commands about filters: listing, testing and uploading them.
 
 use std::io::Write;
 use std::path::Path;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Lab, bare, finish, rows, until};
 
-/// Keeps messages whose property `SequenceId` divided by `by` leaves `rest`.
+/// A filter that keeps messages whose `SequenceId` has the remainder `rest` when divided by `by`.
 pub(crate) fn modulo(by: u32, rest: u32) -> String {
     format!(
         r#"(module (import "minimq" "property_i64" (func $i64 (param i32 i32 i32) (result i32)))
@@ -20,7 +20,7 @@ pub(crate) fn modulo(by: u32, rest: u32) -> String {
     )
 }
 
-/// A module that answers its own error.
+/// A module that returns an error of its own.
 pub(crate) const FAILING: &str = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\")) (func (export \"filter\") (result i32) i32.const -7))";
 
 #[test]
@@ -88,7 +88,7 @@ fn a_module_is_tried_on_a_file_and_on_a_topic() {
 }
 
 #[test]
-fn a_module_is_given_to_the_filter_servers_and_listed() {
+fn a_module_is_uploaded_to_the_filter_servers_and_listed() {
     let lab = Lab::shared();
     lab.topic("Pushed", 1);
     until("the filter servers in the route", || {
@@ -145,7 +145,7 @@ fn a_module_is_given_to_the_filter_servers_and_listed() {
     );
     let err = lab.fails("filterList -a 127.0.0.1:1", 2);
     assert!(err.contains("127.0.0.1:1"), "{err}");
-    // A broker is no filter server.
+    // A broker is not a filter server.
     let err = lab.fails(&format!("filterList -a {}", lab.broker(0)), 3);
     assert!(err.contains("CODE: 3"), "{err}");
     lab.fails(&format!("filterPush {module} -t NoSuchTopic -g G"), 5);
@@ -167,7 +167,7 @@ fn a_new_project_passes_its_own_test_without_a_registry() {
     );
     assert_eq!(tested.status, 0, "{tested:?}");
     assert!(tested.out.contains("1 passed"), "{tested:?}");
-    // What people wrote there stays.
+    // Existing files are not overwritten.
     let again = bare(&format!("filterNew {}", project.display()));
     assert_eq!(again.status, 3, "{again:?}");
     assert!(again.err.contains("exists already"), "{again:?}");

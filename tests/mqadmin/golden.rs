@@ -1,11 +1,11 @@
-//! What the stock tool of 4.9.8 printed for the same calls: headings, keys and fixed words are here too, and where it has
-//! values ours has some.
+//! Compares the output with recorded output of the stock tool of 4.9.8: headings, keys and fixed texts must be the same, and values must
+//! exist where the stock tool has some.
 
 use serde_json::Value;
 
 use crate::support::{Lab, commit, rows, until};
 
-/// Calls recorded for a command: (words behind the command, standard output).
+/// The recorded calls of a command: (its arguments, standard output).
 fn recorded(command: &str) -> Vec<(String, String)> {
     let path = format!(
         "{}/tests/golden/mqadmin/{command}.json",
@@ -23,7 +23,7 @@ fn recorded(command: &str) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Headings of a text, each from # to the next.
+/// The column headings of a text. Each begins with #.
 fn headings(text: &str) -> Vec<String> {
     let lines = text.lines().filter(|line| line.starts_with('#'));
     lines
@@ -53,7 +53,7 @@ fn tables_have_the_stock_headings_in_the_stock_order() {
             (lab.line(&line).status == 0).then_some(())
         });
     }
-    // Ours, the command recorded, and a part of the line that was recorded.
+    // Our command, the recorded command, and a part of the recorded line.
     let calls = [
         ("clusterList", "clusterList", "-n 127.0.0.1:9876"),
         ("clusterList -m", "clusterList", " -m"),
@@ -97,7 +97,7 @@ fn tables_have_the_stock_headings_in_the_stock_order() {
             .iter()
             .find(|(line, out)| line.contains(part) && out.starts_with('#'))
             .unwrap_or_else(|| panic!("{command} {part} is not recorded"));
-        // A table that is repeated has its headings once more.
+        // A repeated table repeats its headings.
         let mut stock = headings(stock);
         stock.dedup();
         let count = headings(&own).len();
@@ -110,7 +110,7 @@ fn tables_have_the_stock_headings_in_the_stock_order() {
 }
 
 #[test]
-fn a_broker_tells_every_figure_that_a_stock_broker_tells() {
+fn a_broker_reports_every_value_that_a_stock_broker_reports() {
     let lab = Lab::shared();
     let (_, stock) = recorded("brokerStatus").remove(0);
     let own = lab.json("brokerStatus -b broker-a");
@@ -119,7 +119,7 @@ fn a_broker_tells_every_figure_that_a_stock_broker_tells() {
     for line in stock.lines() {
         let (key, value) = line.split_once(':').unwrap();
         let key = key.trim();
-        // The name of one holds the path of the store; delay levels have figures once they were used.
+        // One key contains the path of the store, and delay levels only have figures after they were used.
         if key.contains('/') || key.starts_with("scheduleMessageOffset_") || value.trim().is_empty()
         {
             continue;
@@ -132,10 +132,10 @@ fn a_broker_tells_every_figure_that_a_stock_broker_tells() {
 }
 
 #[test]
-fn fixed_words_of_the_stock_tool_are_said() {
+fn fixed_texts_of_the_stock_tool_are_printed() {
     let lab = Lab::shared();
     lab.topic("WordsT", 1);
-    // Each line of the recorded output, with what differs from cluster to cluster replaced.
+    // The lines of the recorded output, without the parts that differ between clusters.
     let own_of = |text: &str| {
         text.replace("127.0.0.1:10911", lab.broker(0))
             .replace("127.0.0.1:9876", lab.name_server())
@@ -168,7 +168,7 @@ fn a_broker_lists_every_setting_that_a_stock_broker_lists() {
     let own = own[lab.broker(0)].as_object().unwrap();
     let key = |line: &str| line.split_once('=').map(|(key, _)| key.trim().to_owned());
     let stock = calls[0].1.lines().skip(1).filter_map(key);
-    // Copied from old pages into most configuration files, and so listed by most brokers.
+    // Most configuration files contain these obsolete keys, so most brokers list them.
     let copied = [
         "storePathConsumeQueue",
         "storePathIndex",
@@ -192,7 +192,7 @@ fn a_broker_lists_every_setting_that_a_stock_broker_lists() {
         .output()
         .unwrap();
     let said = String::from_utf8(printed.stderr).unwrap();
-    // Keys without effect are told; there is none that it does not know.
+    // The command reports keys without effect, but no unknown keys.
     assert!(
         printed.status.success() && !said.contains("there is no key"),
         "{said}"
@@ -219,7 +219,7 @@ fn help_has_the_usage_and_the_long_options_of_the_stock_tool() {
             text.contains(&format!("usage: mqadmin {command}")),
             "{text}"
         );
-        // Some names of the stock tool have blanks; those cannot be typed.
+        // Some option names of the stock tool contain spaces, so they cannot be used.
         assert!(
             long.contains(' ') || text.contains(&format!("--{long}")),
             "{long}: {text}"

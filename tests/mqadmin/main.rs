@@ -13,6 +13,8 @@ mod name_servers;
 mod offline;
 mod offsets;
 mod overview;
+#[path = "../support/ports.rs"]
+mod ports;
 mod replicas;
 mod servers;
 mod shapes;

@@ -1,42 +1,42 @@
-//! The changing parts of the tool's output (addresses, times, ids, figures) replaced, so that the rest can be compared.
+//! Replaces the variable parts of the tool's output (addresses, times, ids, figures), so that the rest can be compared.
 
-/// Parts that are known to the test, and what stands for them.
+/// Variable parts that the test knows, with their replacements.
 #[derive(Default)]
 pub(crate) struct Masks {
     known: Vec<(String, String)>,
 }
 
 impl Masks {
-    /// `name` in angle brackets stands for the address, as wide as it, so that tables stay aligned.
+    /// Replaces an address by `<name>`, padded to the same width so that tables stay aligned.
     pub(crate) fn hide_address(&mut self, address: &str, name: &str) {
         let shown = format!("{:.<15}", format!("<{name}>"));
         self.replace(address, shown);
     }
 
-    /// `name` in angle brackets stands for `text`.
+    /// Replaces `text` by `<name>`.
     pub(crate) fn hide(&mut self, text: &str, name: &str) {
         self.replace(text, format!("<{name}>"));
     }
 
     fn replace(&mut self, text: &str, shown: String) {
-        // A port may have been another's before.
+        // Another server may have had this port before.
         self.known.retain(|(known, _)| known != text);
         self.known.push((text.to_owned(), shown));
-        // What holds another known part goes first.
+        // Longer texts are replaced first, since they may contain shorter ones.
         self.known.sort_by_key(|(text, _)| usize::MAX - text.len());
     }
 
-    /// Without what changes from run to run.
+    /// Replaces everything that differs between runs.
     pub(crate) fn steady(&self, text: &str) -> String {
         let mut out = text.to_owned();
         for (text, shown) in &self.known {
             out = out.replace(text, shown);
         }
-        // Of two members that disagree, the broker lists those that have sent a heartbeat since.
+        // If two members disagree, the broker lists only those that have sent a heartbeat since.
         masked_tokens(&out).replace("<mixed>, <mixed>", "<mixed>")
     }
 
-    /// The same without figures, and with the blanks between columns as two.
+    /// The same, but also replaces figures, and reduces the space between columns to two characters.
     pub(crate) fn loose(&self, text: &str) -> String {
         let mut out = String::new();
         for line in self.steady(text).lines() {
@@ -50,7 +50,7 @@ impl Masks {
     }
 }
 
-/// Ids, times and ports of clients in a text.
+/// Replaces ids, times and ports of clients.
 fn masked_tokens(text: &str) -> String {
     let mut out = String::new();
     let mut rest = text;
@@ -67,8 +67,7 @@ fn masked_tokens(text: &str) -> String {
     out
 }
 
-/// How many bytes the text begins with that change from run to run, and what stands for them. A word that does not change is
-/// taken as a whole.
+/// The length of the variable part at the beginning of the text, and its replacement. A constant word is returned unchanged as a whole.
 fn token(text: &str) -> (usize, String) {
     let word = text
         .find(|c: char| !c.is_ascii_alphanumeric())
@@ -103,7 +102,7 @@ fn token(text: &str) -> (usize, String) {
     }
 }
 
-/// Each number as `N`, each run of blanks as two, each unit of sizes as `B`.
+/// Replaces each number by `N`, several spaces by two, and each unit of size by `B`.
 fn without_figures(line: &str) -> String {
     let mut out = String::new();
     let mut chars = line.chars().peekable();
@@ -127,7 +126,7 @@ fn without_figures(line: &str) -> String {
 }
 
 #[test]
-fn what_changes_is_replaced_and_the_rest_stays() {
+fn changing_parts_are_replaced_and_the_rest_is_kept() {
     let mut masks = Masks::default();
     masks.hide_address("127.0.0.1:41234", "broker-a");
     assert_eq!(

@@ -20,7 +20,7 @@ pub(crate) fn turn_byte(store: &Path, body: &[u8]) {
 }
 
 #[test]
-fn a_store_is_checked_and_shown_and_what_is_torn_is_told_with_its_place() {
+fn a_store_is_checked_and_shown_and_damage_is_reported_with_its_offset() {
     let outer = tempfile::tempdir().unwrap();
     let data = outer.path().join("data");
     let cluster = runtime()

@@ -1,4 +1,4 @@
-//! The whole cluster: status, top, what is wrong with it, its settings; lists and what only our brokers tell.
+//! Commands about the whole cluster: status, top, diagnosis, settings, lists, and requests that only mini-MQ brokers answer.
 
 use serde_json::{Value, json};
 
@@ -88,7 +88,7 @@ fn status_shows_name_servers_brokers_filter_servers_and_groups_on_one_screen() {
 }
 
 #[test]
-fn what_is_looked_at_on_a_screen_fits_80_columns() {
+fn tables_for_screens_fit_80_columns() {
     let lab = Lab::shared();
     let group = "the-group-that-sends-all-invoices-of-the-whole-company-by-mail";
     lab.ok(&format!("updateSubGroup -c DefaultCluster -g {group}"));
@@ -111,7 +111,7 @@ fn what_is_looked_at_on_a_screen_fits_80_columns() {
 
 fn kinds(lab: &Lab) -> Vec<(String, String)> {
     let run = lab.line("clusterDiagnose --timeout 2 --output json");
-    // A member that comes or goes meanwhile is told as something not done.
+    // If a member joins or leaves during the diagnosis, the command reports that it is incomplete.
     assert!([0, 4].contains(&run.status), "{run:?}");
     let json: Value = serde_json::from_str(&run.out).unwrap();
     json["findings"]
@@ -133,7 +133,7 @@ fn kinds(lab: &Lab) -> Vec<(String, String)> {
 }
 
 #[test]
-fn what_is_wrong_with_a_cluster_is_told_with_reason_and_remedy() {
+fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
     use minimq_client::{Client, Filter};
     let lab = Lab::start(&[], 1);
     lab.topic("Sick", 2);
@@ -145,11 +145,11 @@ fn what_is_wrong_with_a_cluster_is_told_with_reason_and_remedy() {
     assert!(sound.is_some(), "in a sound cluster: {found:?}");
     assert!(lab.ok("clusterDiagnose").contains("nothing found"));
 
-    // A group behind that nobody consumes.
+    // A group with a lag, but without members.
     lab.send("Sick", "hello", "-b broker-a -i 0");
     lab.ok("updateSubGroup -c DefaultCluster -g LeftCG");
     commit(&lab, "LeftCG", "Sick", 0);
-    // Two members that subscribe differently.
+    // Two members with different subscriptions.
     let runtime = runtime();
     let _members = runtime.block_on(async {
         let mut members = Vec::new();
@@ -165,7 +165,7 @@ fn what_is_wrong_with_a_cluster_is_told_with_reason_and_remedy() {
         }
         members
     });
-    // A broker that is registered and not there.
+    // A broker that is registered, but does not run.
     let free = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
@@ -343,5 +343,5 @@ fn shells_get_their_completion() {
     }
     let run = bare("completion tcsh");
     assert_eq!(run.status, 1);
-    assert!(run.err.contains("bash, zsh and fish"), "{run:?}");
+    assert!(run.err.contains("bash, zsh or fish"), "{run:?}");
 }

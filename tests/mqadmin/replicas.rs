@@ -1,12 +1,24 @@
-//! What operators see of replication: `haStatus`, `status`, `clusterDiagnose`.
+//! Commands about replication: `haStatus`, `status`, `clusterDiagnose`, `getSyncStateSet`.
+
+use std::cell::Cell;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::time::Duration;
 
 use minimq::{Cluster, ClusterBuilder};
 use minimq_broker::broker::Running;
 use minimq_broker::{Broker, BrokerConfig};
 use minimq_common::config::{Config, Sources};
+use minimq_namesrv::{NameServer, NamesrvConfig};
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::header::{ReportMemberRequest, ReportMemberResponse};
+use minimq_remoting::{Client, ClientConfig};
 use serde_json::Value;
 
-use crate::support::{Lab, runtime, until};
+use crate::ports;
+use crate::shapes::{Seen, Shapes};
+use crate::support::{Lab, bare, runtime, until};
 
 fn lab(builder: ClusterBuilder) -> Lab {
     let cluster = runtime().block_on(builder.start()).unwrap();
@@ -30,7 +42,7 @@ const ALL_KINDS: [&str; 5] = [
 ];
 
 #[test]
-fn a_slave_that_keeps_up_is_told_by_each_command() {
+fn every_command_shows_a_slave_that_keeps_up() {
     let lab = lab(Cluster::builder().replicas(2).filter_servers(0));
     let slave = lab.cluster.slaves()[0].clone();
     lab.topic("Copied", 1);
@@ -52,7 +64,7 @@ fn a_slave_that_keeps_up_is_told_by_each_command() {
     let text = lab.ok(&format!("haStatus -b {slave}"));
     assert!(text.contains("#Diff\t0"), "{text}");
 
-    // A send is answered when the slave has the message.
+    // The send is answered when the slave has the message.
     let settings = lab.json("getBrokerConfig -b broker-a");
     assert_eq!(settings[lab.broker(0)]["brokerRole"], "SYNC_MASTER");
 
@@ -64,17 +76,17 @@ fn a_slave_that_keeps_up_is_told_by_each_command() {
     assert_eq!(findings(&lab, &ALL_KINDS), Vec::<Value>::new());
 }
 
-/// A slave whose master is not there: no broker has port 0.
-async fn lonely(lab: &Lab, folder: &std::path::Path) -> Running {
+/// Starts a slave of this broker that copies the log from this address.
+async fn slave(lab: &Lab, folder: &std::path::Path, broker: &str, log: &str) -> Running {
     let mut sources = Sources::default();
     for (key, value) in [
         ("bindAddress", "127.0.0.1"),
         ("listenPort", "0"),
-        ("brokerName", "broker-x"),
+        ("brokerName", broker),
         ("brokerRole", "SLAVE"),
         ("brokerId", "1"),
         ("namesrvAddr", lab.name_server()),
-        ("haMasterAddress", "127.0.0.1:1"),
+        ("haMasterAddress", log),
         ("storePathRootDir", folder.to_str().unwrap()),
         ("mappedFileSizeCommitLog", "1048576"),
     ] {
@@ -85,13 +97,14 @@ async fn lonely(lab: &Lab, folder: &std::path::Path) -> Running {
 }
 
 #[test]
-fn what_is_wrong_with_copies_is_told() {
+fn replication_problems_are_reported() {
     let lab = lab(Cluster::builder()
         .filter_servers(0)
         .set("brokerRole", "SYNC_MASTER"));
     let folder = tempfile::tempdir().unwrap();
     let runtime = runtime();
-    let slave = runtime.block_on(lonely(&lab, folder.path()));
+    // Nothing listens at this address.
+    let slave = runtime.block_on(slave(&lab, folder.path(), "broker-x", "127.0.0.1:1"));
     let found = until("the findings", || {
         let found = findings(&lab, &ALL_KINDS);
         (found.len() == 3).then_some(found)
@@ -105,4 +118,107 @@ fn what_is_wrong_with_copies_is_told() {
     let text = lab.ok("haStatus -b broker-x");
     assert!(text.contains("#Trouble"), "{text}");
     runtime.block_on(slave.stop()).unwrap();
+}
+
+#[test]
+fn a_slave_that_lacks_more_than_sends_wait_for_is_pointed_out() {
+    // This port accepts connections but sends nothing, like a very slow master.
+    let (lab, slow) = until("a free port above the broker's", || {
+        let builder = Cluster::builder().filter_servers(0);
+        let lab = lab(builder.set("haSlaveFallbehindMax", "5000"));
+        let mut port = lab.broker(0).parse::<SocketAddr>().unwrap();
+        port.set_port(port.port() + 1);
+        Some((lab, TcpListener::bind(port).ok()?))
+    });
+    let folder = tempfile::tempdir().unwrap();
+    let runtime = runtime();
+    let log = slow.local_addr().unwrap().to_string();
+    let slave = runtime.block_on(slave(&lab, folder.path(), "broker-a", &log));
+    lab.send("Copied", "hello", "-b broker-a -i 0");
+    assert_eq!(findings(&lab, &ALL_KINDS), Vec::<Value>::new());
+    for _ in 0..2 {
+        lab.send("Copied", &"x".repeat(3000), "-b broker-a -i 0");
+    }
+    let found = findings(&lab, &ALL_KINDS);
+    assert_eq!(found.len(), 1, "{found:?}");
+    assert_eq!(found[0]["kind"], "copy far behind");
+    let what = found[0]["what"].as_str().unwrap();
+    for part in [
+        &format!("broker-a (1) at {}", slave.advertised()),
+        "KiB are missing",
+    ] {
+        assert!(what.contains(part), "{what}");
+    }
+    runtime.block_on(slave.stop()).unwrap();
+}
+
+/// A single name server with `enableControllerInNamesrv`.
+fn agreeing(addr: &str, folder: &std::path::Path) -> minimq_namesrv::Running {
+    let mut sources = Sources::default();
+    let (_, port) = addr.rsplit_once(':').unwrap();
+    for (key, value) in [
+        ("bindAddress", "127.0.0.1"),
+        ("listenPort", port),
+        ("enableControllerInNamesrv", "true"),
+        ("controllerDLegerPeers", &format!("n0-{addr}")),
+        ("controllerDLegerSelfId", "n0"),
+        ("controllerStorePath", folder.to_str().unwrap()),
+    ] {
+        sources.set_key(key, value);
+    }
+    let config: Config<NamesrvConfig> = Config::load(&sources).unwrap();
+    NameServer::start(Arc::new(config)).unwrap()
+}
+
+#[test]
+fn masters_and_in_sync_sets_are_shown_as_the_name_servers_agree_on_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let addr = format!("127.0.0.1:{}", ports::free(1));
+    let runtime = runtime();
+    let server = runtime.block_on(async { agreeing(&addr, folder.path()) });
+    let client = runtime.block_on(async { Client::new(ClientConfig::default()).unwrap() });
+    let epoch = Cell::new(0);
+    let report = |id: i64| {
+        let header = ReportMemberRequest {
+            broker_name: "broker-a",
+            broker_id: id,
+            store_id: "s",
+            broker_addr: &format!("10.0.0.{id}:10911"),
+            ha_server_addr: &format!("10.0.0.{id}:10912"),
+            epoch: epoch.get(),
+            newest_epoch: epoch.get(),
+            electable: true,
+            ..ReportMemberRequest::default()
+        };
+        let request = Command::request_with(request::REPORT_MEMBER, &header);
+        let answer = runtime.block_on(client.call(&addr, request, Duration::from_secs(5)));
+        let answer = answer.unwrap();
+        assert_eq!(answer.code, 0);
+        epoch.set(answer.header::<ReportMemberResponse<'_>>().unwrap().epoch);
+    };
+    let command = format!("getSyncStateSet -n {addr} -b broker-a");
+    let text = until("both brokers", || {
+        report(0);
+        report(1);
+        let run = bare(&command);
+        let kinds = ["\nInSyncReplica", "\nNotInSyncReplica"];
+        kinds
+            .iter()
+            .all(|kind| run.out.contains(kind))
+            .then_some(run.out)
+    });
+    let expected = "\n#brokerName\tbroker-a\n#MasterBrokerId\t0\n#MasterAddr\t10.0.0.0:10911\n#MasterEpoch\t1\n\
+        #SyncStateSetEpoch\t1\n#SyncStateSetNums\t1\n\n\
+        InSyncReplica:\tReplicaIdentity{brokerName='broker-a', brokerId=0, brokerAddress='10.0.0.0:10911', alive=true}\n\n\
+        NotInSyncReplica:\tReplicaIdentity{brokerName='broker-a', brokerId=1, brokerAddress='10.0.0.1:10911', alive=true}\n";
+    assert_eq!(text, expected);
+    let json = bare(&format!(
+        "getSyncStateSet -a {addr} -n {addr} --output json"
+    ));
+    Shapes::documented().check("getSyncStateSet", &json.out, &mut Seen::new());
+    let json: Value = serde_json::from_str(&json.out).unwrap();
+    assert_eq!(json["broker-a"]["masterBrokerId"], 0, "{json}");
+    let unknown = bare(&format!("getSyncStateSet -n {addr} -b broker-x"));
+    assert_eq!(unknown.status, 5, "{unknown:?}");
+    runtime.block_on(server.stop(Duration::ZERO));
 }

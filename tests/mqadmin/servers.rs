@@ -1,4 +1,4 @@
-//! How servers are asked: one connection each, several at once with a limit, and not for ever.
+//! How the tool sends its requests: over one connection per server, to several servers at once up to a limit, and with a timeout.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -12,14 +12,14 @@ use minimq_protocol::code::response;
 
 use crate::support::{Lab, finish, register_ghost, tool};
 
-/// What a server of these tests has seen.
+/// The connections and requests that a test server has counted.
 #[derive(Debug, Default, Clone, Copy)]
 struct Counts {
     connections: usize,
     requests: usize,
 }
 
-/// Reads one frame; nothing at the end of the connection.
+/// Reads one frame. `None` at the end of the connection.
 fn frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
     let mut length = [0; 4];
     stream.read_exact(&mut length).ok()?;
@@ -29,7 +29,7 @@ fn frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
     Some(frame)
 }
 
-/// Passes everything on to a server and counts; its address.
+/// Starts a proxy that counts connections and requests. Returns its address.
 fn counting_proxy(target: &str) -> (String, Arc<Mutex<Counts>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap().to_string();
@@ -81,14 +81,15 @@ fn a_command_has_one_connection_to_each_server() {
     }
 }
 
-/// Requests that wait for their answers at servers of these tests.
+/// Counts the requests that wait for an answer at all test servers.
 #[derive(Default)]
 struct Waiting {
     now: Mutex<(usize, usize)>,
     changed: Condvar,
 }
 
-/// A broker that answers, with a refusal, only once so many wait for an answer at all such brokers; or at once, if it is let go.
+/// Starts a broker that refuses requests, but only after this many requests are waiting at all such brokers together, or after it was
+/// released.
 fn together(waiting: &Arc<Waiting>, wanted: usize) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap().to_string();
@@ -107,7 +108,7 @@ fn together(waiting: &Arc<Waiting>, wanted: usize) -> String {
                         now = waiting.changed.wait(now).unwrap();
                     }
                     drop(now);
-                    // One more than allowed would be seen in this time.
+                    // A further request would arrive within this time.
                     thread::sleep(Duration::from_millis(100));
                     waiting.now.lock().unwrap().0 -= 1;
                     let answer = Command::response_to(&request, response::SYSTEM_ERROR)
@@ -123,7 +124,7 @@ fn together(waiting: &Arc<Waiting>, wanted: usize) -> String {
 }
 
 #[test]
-fn brokers_are_asked_at_once_but_no_more_than_allowed() {
+fn brokers_are_asked_in_parallel_up_to_the_limit() {
     for allowed in [1, 3] {
         let lab = Lab::start(&[], 1);
         let waiting: Arc<Waiting> = Arc::default();
@@ -131,7 +132,7 @@ fn brokers_are_asked_at_once_but_no_more_than_allowed() {
             let addr = together(&waiting, allowed);
             register_ghost(&lab, &format!("ghost-{index}"), &addr);
         }
-        // If it asked fewer at once than that, nobody would answer, and it would tell of a time-out.
+        // With fewer requests at a time no broker would answer, and the command would report a timeout.
         let run = lab.line(&format!("clusterList --parallel {allowed} --timeout 60"));
         assert_eq!(run.status, 4, "{run:?}");
         assert_eq!(run.err.matches("not here").count(), 6, "{run:?}");
@@ -140,7 +141,7 @@ fn brokers_are_asked_at_once_but_no_more_than_allowed() {
 }
 
 #[test]
-fn a_server_that_never_answers_is_given_up_after_the_time_asked_for() {
+fn a_request_to_a_silent_server_ends_at_the_configured_timeout() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = silent.local_addr().unwrap().to_string();
     let begin = Instant::now();
@@ -150,7 +151,7 @@ fn a_server_that_never_answers_is_given_up_after_the_time_asked_for() {
         run.err.contains(&addr) && run.err.contains(" within "),
         "{run:?}"
     );
-    // Not after the 5 s that it takes else; a name server is tried no longer.
+    // Sooner than after the default of 5 s. The limit also applies to name servers.
     let run = finish(tool().args(["topicList", "-n", &addr, "--timeout", "0.2"]));
     assert_eq!((run.status, run.out.as_str()), (2, ""), "{run:?}");
     assert!(run.err.contains(&addr), "{run:?}");
@@ -158,7 +159,7 @@ fn a_server_that_never_answers_is_given_up_after_the_time_asked_for() {
 }
 
 #[test]
-fn times_are_shown_in_the_zone_asked_for() {
+fn times_are_shown_in_the_requested_zone() {
     let lab = Lab::shared();
     lab.topic("Zoned", 1);
     lab.send("Zoned", "hello", "-b broker-a -i 0");
@@ -174,7 +175,7 @@ fn times_are_shown_in_the_zone_asked_for() {
         "-o",
         "0",
     ];
-    // Zone files as a small image has them: not those asked for.
+    // A folder without the requested time zone, as in small container images.
     let few = tempfile::tempdir().unwrap();
     std::fs::write(few.path().join("UTC"), "").unwrap();
     let shown = |zone: &str, folder: &str| {

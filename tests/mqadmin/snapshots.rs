@@ -1,6 +1,6 @@
-//! Every command on one cluster: its text as kept in `snapshots/COMMAND.txt`, the names and types of its JSON as
-//! documented in `mqadmin/JSON.md`. What changes from run to run is masked. To keep what is printed now:
-//! `MQADMIN_SNAPSHOTS=write cargo test -p minimq --test mqadmin snapshots`.
+//! Runs every command with one cluster. Its text output must match `snapshots/COMMAND.txt`, and the fields of its JSON must match
+//! `mqadmin/JSON.md`. Parts that differ between runs are masked. To update the files: `MQADMIN_SNAPSHOTS=write cargo test -p minimq --test
+//! mqadmin snapshots`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::offline::turn_byte;
 use crate::shapes::{Seen, Shapes};
 use crate::support::{Lab, Run, bare, commit, finish, runtime, tool, until};
 
-/// What was printed, by command.
+/// The collected output, by command.
 #[derive(Default)]
 struct Book {
     masks: Masks,
@@ -23,33 +23,35 @@ struct Book {
     seen: Seen,
 }
 
-/// Printed in other tests (whose JSON is compared too), or only of brokers and clients of another kind.
+/// Fields that only other tests print, or only brokers and clients of RocketMQ.
 const ELSEWHERE: &[&str] = &[
     "aclList/",
     "console/",
     "consumed/0: .remark",
     "filterList/0: [].filters[].lastError",
     "found/0: .bodyHex",
+    "getSyncStateSet/",
     "haStatus/",
     "message/0: .bodyHex",
     "queryMsgById/4: ",
+    "replica/",
 ];
 
-/// How an output is made comparable.
+/// How an output is masked before it is compared.
 #[derive(Clone, Copy)]
 enum Kept<'k> {
-    /// But for ids, addresses and times, as it is.
+    /// Replaces ids, addresses and times.
     Steady,
-    /// Without figures.
+    /// Replaces figures too.
     Loose,
-    /// Only the lines that begin with one of these, as they are.
+    /// Keeps only the lines that begin with one of these texts.
     Only(&'k [&'k str]),
-    /// The same without figures.
+    /// The same, and replaces figures too.
     OnlyLoose(&'k [&'k str]),
 }
 
 impl Book {
-    /// Goes on with this cluster.
+    /// Continues with another cluster.
     fn know(&mut self, lab: &Lab) {
         self.name_server = lab.name_server().to_owned();
         self.masks.hide_address(lab.name_server(), "name srv");
@@ -57,7 +59,7 @@ impl Book {
         for (addr, name) in brokers {
             self.masks.hide_address(addr, name);
         }
-        // Their order is that of their ports.
+        // Sorted by port.
         for addr in lab.cluster.filter_servers() {
             self.masks.hide_address(addr, "filter srv");
         }
@@ -90,7 +92,7 @@ impl Book {
         page.push_str(&format!("$ mqadmin {line}\n{shown}"));
     }
 
-    /// It must be done; as text and as JSON.
+    /// Runs a command that must succeed, with text output and with JSON.
     fn take(&mut self, kept: Kept, lines: &[&str]) {
         for line in lines {
             self.text(kept, line);
@@ -112,7 +114,7 @@ impl Book {
         shapes.check(words[0], &run.out, &mut self.seen);
     }
 
-    /// It is not done; what it says then, and its status.
+    /// Runs a command that must fail with this status, and records its message.
     fn refused(&mut self, line: &str) {
         self.not_done(Kept::Steady, line);
     }
@@ -125,7 +127,7 @@ impl Book {
         self.keep(line, &text, kept);
     }
 
-    /// Compares with what was kept, or keeps it.
+    /// Compares the output with the snapshot files, or writes them.
     fn close(self) {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mqadmin/snapshots");
         if std::env::var("MQADMIN_SNAPSHOTS").is_ok_and(|value| value == "write") {
@@ -142,7 +144,7 @@ impl Book {
             }
         }
         assert!(differing.is_empty(), "{}", differing.join("\n"));
-        // Every command, and no page of one that is gone.
+        // Every command has a snapshot, and there is none for an unknown command.
         let commands: BTreeSet<String> = commands().into_iter().collect();
         assert_eq!(
             self.pages.keys().cloned().collect::<BTreeSet<_>>(),
@@ -153,7 +155,7 @@ impl Book {
             path.file_stem().unwrap().to_str().unwrap().to_owned()
         });
         assert_eq!(files.collect::<BTreeSet<_>>(), commands);
-        // Every field that is documented has been printed.
+        // Every documented field was printed.
         let missing: Vec<String> = Shapes::documented()
             .all_fields()
             .difference(&self.seen)
@@ -171,7 +173,7 @@ fn lines_of(text: &str, beginnings: &[&str]) -> String {
     lines.map(|line| format!("{line}\n")).collect()
 }
 
-/// The commands of the list.
+/// All commands that the tool lists.
 fn commands() -> Vec<String> {
     let list = bare("").out;
     let lines = list.lines().filter_map(|line| line.strip_prefix("   "));
@@ -188,7 +190,7 @@ fn every_command_has_its_json_documented() {
 }
 
 #[test]
-fn every_command_prints_what_was_kept_and_json_as_documented() {
+fn every_command_prints_its_snapshot_and_the_documented_json() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
     let data = path("data");
@@ -211,8 +213,8 @@ fn every_command_prints_what_was_kept_and_json_as_documented() {
     book.close();
 }
 
-/// Two brokers whose addresses are in the order of their names, as are their filter servers: what is sorted by address
-/// stands in one order then.
+/// Starts two brokers whose addresses sort like their names, and filter servers likewise. So output that is sorted by address always has
+/// the same order.
 fn start(data: &Path) -> Lab {
     loop {
         let builder = Cluster::builder()
@@ -235,7 +237,7 @@ fn topics(lab: &Lab, book: &mut Book) {
             "updateTopic -b broker-b -t SnapB -r 1 -w 1",
         ],
     );
-    // Both brokers are in its route.
+    // Both brokers have the topic.
     lab.topic("Snap", 2);
     until("the filter servers in the route", || {
         let route = lab.json("topicRoute -t Snap");
@@ -277,7 +279,7 @@ fn topics(lab: &Lab, book: &mut Book) {
 
 /// The id of the first message.
 fn messages(lab: &Lab, book: &mut Book) -> String {
-    // Each is sent twice: as text and as JSON.
+    // Every message is sent twice: once with text output, once with JSON.
     book.take(
         Kept::Steady,
         &["sendMessage -t Snap -p hello -k order-1 -c TagA -b broker-a -i 0"],
@@ -315,7 +317,7 @@ fn messages(lab: &Lab, book: &mut Book) -> String {
     ] {
         book.refused(line);
     }
-    // What was traced is in the index a moment later.
+    // The traces appear in the index a moment later.
     let sent = lab.json("sendMessage -t Snap -p traced -m true -b broker-b -i 0");
     let traced = sent["id"].as_str().unwrap().to_owned();
     until("the trace", || {
@@ -354,10 +356,10 @@ fn brokers(lab: &Lab, book: &mut Book) {
             "top --once",
         ],
     );
-    // It is master already.
+    // The broker is master already.
     book.take(Kept::Loose, &[&format!("electMaster -b {}", lab.broker(0))]);
     book.refused("electMaster -b broker-a");
-    // Not the rates: a broker has them only after ten seconds.
+    // Without the rates, which a broker only has after ten seconds.
     let figures = ["brokerVersionDesc", "commitLogM", "msgPut", "runtime"];
     book.take(Kept::OnlyLoose(&figures), &["brokerStatus -b broker-a"]);
     book.take(Kept::Loose, &["haStatus -b broker-a"]);
@@ -388,7 +390,7 @@ fn brokers(lab: &Lab, book: &mut Book) {
             "configCheck -c DefaultCluster",
         ],
     );
-    // Of a script that long only the first line is kept.
+    // Only the first line of this long script is compared.
     let page = book.pages.get_mut("completion").unwrap();
     *page = page
         .lines()
@@ -407,6 +409,7 @@ fn brokers(lab: &Lab, book: &mut Book) {
         "cleanExpiredCQ -c NoCluster",
         "clusterAclConfigVersion -b broker-a",
         "completion tcsh",
+        "getSyncStateSet",
         "clusterList --timeout soon",
     ] {
         book.refused(line);
@@ -429,7 +432,7 @@ fn groups(lab: &Lab, book: &mut Book, first: &str) {
     ] {
         book.refused(&format!("{command} -g NoSuchCG"));
     }
-    // Offsets of a group without members.
+    // Commands about the offsets of a group without members.
     lab.ok("updateTopic -c DefaultCluster -t %RETRY%SnapCG -r 1 -w 1");
     until("the route of the retry topic", || {
         (lab.line("topicRoute -t %RETRY%SnapCG").status == 0).then_some(())
@@ -455,7 +458,7 @@ fn groups(lab: &Lab, book: &mut Book, first: &str) {
     members(lab, book, first);
 }
 
-/// With a member, a producer, and members that disagree.
+/// Commands that need a member, a producer, or members with different subscriptions.
 fn members(lab: &Lab, book: &mut Book, first: &str) {
     let runtime = runtime();
     let (clients, _running) = runtime.block_on(async {
@@ -560,7 +563,7 @@ fn members(lab: &Lab, book: &mut Book, first: &str) {
     );
     book.refused("consumerStatus -g SnapCG -i nobody");
     book.refused("producerConnection -g NoSuchPG -t Snap");
-    // What they hold and disagree on changes from moment to moment.
+    // The held pulls and differing subscriptions change all the time.
     book.take(
         Kept::OnlyLoose(&["#Addr"]),
         &["heldPulls", "mixedSubscriptions"],
@@ -585,7 +588,7 @@ fn members(lab: &Lab, book: &mut Book, first: &str) {
     });
     let skip = "skipAccumulatedMessage -g SnapCG -t Snap";
     book.take(Kept::Loose, &[line, skip]);
-    // Last, for which queue it goes to is not known.
+    // This comes last, because the queue of its message is random.
     book.json(&["queryMsgById", "-i", offset_id, "-s", "true"]);
     runtime.block_on(async {
         for client in clients {
@@ -627,7 +630,7 @@ fn filters(lab: &Lab, book: &mut Book, folder: &Path) {
     book.refused("filterTest /no/such/module -t Snap");
     let project = folder.join("big-orders");
     let new = format!("filterNew {}", project.display());
-    // Taken twice: as text and as JSON.
+    // Runs twice: once with text output, once with JSON.
     book.take(Kept::Steady, &[&format!("{new} --dry-run")]);
     std::fs::create_dir(&project).unwrap();
     book.refused(&new);
@@ -685,7 +688,7 @@ fn stores(book: &mut Book, store: &Path) {
     book.refused("console --host 0.0.0.0");
 }
 
-/// One byte of a stored message is turned while its broker is away.
+/// One byte of a stored message is changed while its broker is stopped.
 fn damage(book: &mut Book, data: &Path) {
     let store = data.join("broker-a");
     turn_byte(&store, b"hello");
@@ -715,7 +718,7 @@ fn damage(book: &mut Book, data: &Path) {
         Kept::Loose,
         "queryMsgByOffset -t Snap -b broker-a -i 0 -o 0",
     );
-    // What follows it is served.
+    // The messages after it can be consumed.
     book.take(
         Kept::Loose,
         &["queryMsgByOffset -t Snap -b broker-a -i 0 -o 1"],
@@ -738,7 +741,7 @@ fn accounts(book: &mut Book) {
             "updateGlobalWhiteAddr -b broker-a -g 10.10.10.1",
         ],
     );
-    // An account is deleted once.
+    // An account can only be deleted once.
     let deleted = "deleteAclConfig -b broker-a -a AdmUserAK";
     book.json(&deleted.split_whitespace().collect::<Vec<_>>());
     book.json(&made.split_whitespace().collect::<Vec<_>>());

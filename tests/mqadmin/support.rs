@@ -1,4 +1,4 @@
-//! A cluster that the tests of this program share while any of them runs, and the tool run against it.
+//! A cluster that all running tests share, and functions that run the tool with it.
 
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, Weak};
@@ -12,7 +12,7 @@ use crate::shapes::{Seen, Shapes};
 /// How long a condition may take to come true.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What a run of the tool left behind.
+/// The result of a run of the tool.
 #[derive(Debug)]
 pub(crate) struct Run {
     pub(crate) status: i32,
@@ -20,14 +20,14 @@ pub(crate) struct Run {
     pub(crate) err: String,
 }
 
-/// A cluster of two brokers with a filter server each.
+/// A cluster with two brokers and two filter servers.
 pub(crate) struct Lab {
     pub(crate) cluster: Cluster,
 }
 
 static SHARED: Mutex<Weak<Lab>> = Mutex::new(Weak::new());
 
-/// The tool with nothing of the caller's environment that it looks at.
+/// The tool, without the environment variables that it would read.
 pub(crate) fn tool() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mqadmin"));
     for name in [
@@ -43,7 +43,7 @@ pub(crate) fn tool() -> Command {
     command
 }
 
-/// Runs to the end.
+/// Runs a command to its end.
 pub(crate) fn finish(command: &mut Command) -> Run {
     let output = command.output().unwrap();
     Run {
@@ -53,17 +53,17 @@ pub(crate) fn finish(command: &mut Command) -> Run {
     }
 }
 
-/// Runs the tool with these words alone.
+/// Runs the tool with only these arguments.
 pub(crate) fn bare(line: &str) -> Run {
     finish(tool().args(line.split_whitespace()))
 }
 
-/// Waits until it gives something.
+/// Waits until the function returns a value.
 pub(crate) fn until<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
     attempt(look).unwrap_or_else(|| panic!("not in time: {what}"))
 }
 
-/// The same; nothing if it gave nothing in time.
+/// The same. `None` after the time limit.
 pub(crate) fn attempt<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let begin = Instant::now();
     loop {
@@ -85,7 +85,7 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
 }
 
 impl Lab {
-    /// The cluster in use, or a new one.
+    /// The shared cluster, or a new one if no test uses it.
     pub(crate) fn shared() -> Arc<Self> {
         let mut shared = SHARED
             .lock()
@@ -98,7 +98,7 @@ impl Lab {
         lab
     }
 
-    /// A cluster of its own with these broker keys.
+    /// Starts a separate cluster with these broker keys.
     pub(crate) fn start(settings: &[(&str, &str)], brokers: usize) -> Self {
         let mut builder = Cluster::builder().brokers(brokers);
         for (key, value) in settings {
@@ -116,17 +116,17 @@ impl Lab {
         self.cluster.brokers().get(index).unwrap()
     }
 
-    /// Runs the tool with these words and this cluster's name server.
+    /// Runs the tool with these arguments and this cluster's name server.
     pub(crate) fn run(&self, words: &[&str]) -> Run {
         finish(tool().args(words).args(["-n", self.name_server()]))
     }
 
-    /// The same for a line without quotes.
+    /// The same for a command line, which is split at spaces.
     pub(crate) fn line(&self, line: &str) -> Run {
         self.run(&line.split_whitespace().collect::<Vec<_>>())
     }
 
-    /// It must be done; its text.
+    /// Runs a command that must succeed, and returns its text output.
     pub(crate) fn ok(&self, line: &str) -> String {
         let run = self.line(line);
         assert_eq!((run.status, run.err.as_str()), (0, ""), "{line}: {run:?}");
@@ -137,7 +137,7 @@ impl Lab {
         run.out
     }
 
-    /// It must be done; its JSON.
+    /// Runs a command that must succeed, and returns its JSON.
     pub(crate) fn json(&self, line: &str) -> Value {
         let words: Vec<&str> = line
             .split_whitespace()
@@ -149,7 +149,7 @@ impl Lab {
         serde_json::from_str(&run.out).unwrap_or_else(|error| panic!("{line}: {error}: {run:?}"))
     }
 
-    /// It must fail with that status; what it says then. Nothing is printed as if it had been done.
+    /// Runs a command that must fail with this status, and returns its error message. Standard output must be empty.
     pub(crate) fn fails(&self, line: &str, status: i32) -> String {
         let run = self.line(line);
         assert_eq!(run.status, status, "{line}: {run:?}");
@@ -160,7 +160,7 @@ impl Lab {
         run.err
     }
 
-    /// A topic at both brokers, known to the name server.
+    /// Creates a topic at both brokers, and waits until the name server knows it.
     pub(crate) fn topic(&self, name: &str, queues: u32) {
         self.ok(&format!(
             "updateTopic -c DefaultCluster -t {name} -r {queues} -w {queues}"
@@ -172,7 +172,7 @@ impl Lab {
         });
     }
 
-    /// Sends one message to a queue of a broker; its unique id.
+    /// Sends one message to a queue of a broker. Returns its unique id.
     pub(crate) fn send(&self, topic: &str, body: &str, rest: &str) -> String {
         let sent = self.json(&format!("sendMessage -t {topic} -p {body} {rest}"));
         assert_eq!(sent["status"], "SEND_OK");
@@ -181,7 +181,7 @@ impl Lab {
 }
 
 impl Lab {
-    /// Waits until so many messages of a topic are in its queues.
+    /// Waits until the topic has this many messages.
     pub(crate) fn stored(&self, topic: &str, count: i64) {
         until("the messages in their queues", || {
             let run = self.line(&format!("topicStatus -t {topic} --output json"));
@@ -195,7 +195,7 @@ impl Lab {
     }
 }
 
-/// The table's rows as words, without headings.
+/// The rows of a table, split into words, without the headings.
 pub(crate) fn rows(text: &str) -> Vec<Vec<&str>> {
     text.lines()
         .filter(|line| !line.starts_with('#') && !line.is_empty())
@@ -203,7 +203,7 @@ pub(crate) fn rows(text: &str) -> Vec<Vec<&str>> {
         .collect()
 }
 
-/// Registers a broker that is not there.
+/// Registers a broker that does not run.
 pub(crate) fn register_ghost(lab: &Lab, name: &str, addr: &str) {
     use minimq_protocol::body::RegisterBrokerBody;
     use minimq_protocol::code::{request, response};
@@ -224,7 +224,7 @@ pub(crate) fn register_ghost(lab: &Lab, name: &str, addr: &str) {
             .call(lab.name_server(), request, Duration::from_secs(5))
             .await
             .unwrap();
-        // The registration lives as long as its connection: to the end of the process.
+        // The registration lasts as long as its connection, which stays open until the process ends.
         std::mem::forget(client);
         answer
     });

@@ -1,4 +1,4 @@
-//! On a terminal: colour, and questions before something is destroyed.
+//! The tool on a terminal: colours, and questions before dangerous commands.
 
 use std::io::{Read, Write};
 use std::process::{Child, Stdio};
@@ -12,7 +12,7 @@ use minimq::{Cluster, Data};
 
 use crate::support::{Lab, bare, runtime, tool, until};
 
-/// Runs the tool on a terminal, types the answer; its status and all that the terminal showed.
+/// Runs the tool on a terminal and types an answer. Returns its status and the whole output.
 fn on_terminal(name_server: &str, line: &str, answer: &str, no_colour: bool) -> (i32, String) {
     let typed = |terminal: &mut std::fs::File, _: &Child| {
         terminal.write_all(answer.as_bytes()).unwrap();
@@ -20,7 +20,7 @@ fn on_terminal(name_server: &str, line: &str, answer: &str, no_colour: bool) -> 
     answered_on_terminal(name_server, line, typed, no_colour)
 }
 
-/// The same with any answer. The terminal is always left as it was.
+/// The same with any answer. Checks that the tool restores the terminal's settings.
 fn answered_on_terminal(
     name_server: &str,
     line: &str,
@@ -49,19 +49,19 @@ fn answered_on_terminal(
     let modes = || tcgetattr(&controller).unwrap().local_modes;
     let before = modes();
     let mut child = command.spawn().unwrap();
-    // This process keeps no end of the terminal's other side.
+    // This process must close its copy of the terminal.
     drop(command);
     let mut terminal = std::fs::File::from(controller.try_clone().unwrap());
     let mut answer = Some(answer);
     let mut shown = Vec::new();
     let mut buffer = [0; 4096];
-    // The end is an error once the last program has gone.
+    // Reading returns an error when the last program has ended.
     while let Ok(count) = terminal.read(&mut buffer) {
         if count == 0 {
             break;
         }
         shown.extend_from_slice(&buffer[..count]);
-        // Typed when it is asked for, so that its echo does not come in between.
+        // The answer is typed after the question, so that its echo does not mix with other output.
         let says = |text: &[u8]| shown.windows(text.len()).any(|part| part == text);
         let asked = says(b"[y/N]") || says(b"q: end");
         if let Some(answer) = answer.take_if(|_| asked) {
@@ -74,7 +74,7 @@ fn answered_on_terminal(
 }
 
 #[test]
-fn a_dangerous_command_says_what_it_will_do_and_asks() {
+fn a_dangerous_command_describes_its_effect_and_asks() {
     let lab = Lab::shared();
     lab.topic("Asked", 1);
     let exists = || lab.line("topicRoute -t Asked").status == 0;
@@ -88,7 +88,7 @@ fn a_dangerous_command_says_what_it_will_do_and_asks() {
         );
         assert!(exists());
     }
-    // A dry run asks nothing, and neither does a pipe.
+    // There is no question in a dry run or without a terminal.
     let (status, shown) = on_terminal(lab.name_server(), &format!("{line} --dry-run"), "", false);
     assert!(
         status == 0 && shown.contains("Nothing was changed."),
@@ -102,7 +102,7 @@ fn a_dangerous_command_says_what_it_will_do_and_asks() {
 }
 
 #[test]
-fn every_command_that_destroys_something_asks_and_does_nothing_if_the_answer_is_no() {
+fn every_dangerous_command_asks_and_does_nothing_after_no() {
     let lab = Lab::shared();
     for line in [
         "deleteTopic -c DefaultCluster -t AskedT",
@@ -115,20 +115,20 @@ fn every_command_that_destroys_something_asks_and_does_nothing_if_the_answer_is_
         "wipeWritePerm -b broker-a",
         "deleteAclConfig -b broker-a -a AskedAK",
     ] {
-        // No name server: it is asked before anybody is called.
+        // There is no name server: the question comes before the first request.
         let (status, shown) = on_terminal("127.0.0.1:1", line, "n\n", false);
         assert_eq!(status, 1, "{line}: {shown}");
         for part in ["This ", "Go on? [y/N]", "not done: ", "--yes", "--dry-run"] {
             assert!(shown.contains(part), "{line}: {part}: {shown}");
         }
-        // Answered with yes it goes on, to find nobody there.
+        // After the answer yes, the command continues and finds no name server.
         let (status, shown) = on_terminal("127.0.0.1:1", line, "y\n", false);
         assert_eq!(status, 2, "{line}: {shown}");
         let run = lab.line(&format!("{line} --dry-run"));
         assert!([0, 5].contains(&run.status), "{line}: {run:?}");
         assert!(!run.out.contains("success"), "{line}: {run:?}");
     }
-    // Nothing was wiped by a dry run.
+    // The dry run has not changed any permission.
     let routes = lab.json("topicRoute -t TBW102");
     let queues = routes["queueDatas"].as_array().unwrap();
     assert!(
@@ -140,7 +140,7 @@ fn every_command_that_destroys_something_asks_and_does_nothing_if_the_answer_is_
 }
 
 #[test]
-fn a_bar_shows_how_far_the_check_of_a_store_is() {
+fn a_bar_shows_the_progress_of_a_store_check() {
     let folder = tempfile::tempdir().unwrap();
     let builder = Cluster::builder().data(Data::Folder(folder.path().to_owned()));
     let cluster = runtime().block_on(builder.start()).unwrap();
@@ -158,7 +158,7 @@ fn a_bar_shows_how_far_the_check_of_a_store_is() {
             shown.contains("% ") && shown.contains(" left"),
             "{command}: {shown:?}"
         );
-        // It is wiped away at the end, and is not there for a pipe.
+        // The bar is removed at the end. Without a terminal there is none.
         let run = bare(&line);
         assert_eq!((run.status, run.err.as_str()), (0, ""), "{run:?}");
         assert!(!run.out.contains(" left\r"), "{run:?}");
@@ -166,16 +166,16 @@ fn a_bar_shows_how_far_the_check_of_a_store_is() {
 }
 
 #[test]
-fn top_goes_on_until_q_is_typed() {
+fn top_runs_until_q_is_typed() {
     let lab = Lab::shared();
     let (status, shown) = on_terminal(lab.name_server(), "top --interval 0.1", "xq", false);
     assert!(status == 0 && shown.contains("#Broker"), "{shown}");
-    // Keys are no part of the picture.
+    // Typed keys are not shown.
     assert!(!shown.contains("xq"), "{shown}");
 }
 
 #[test]
-fn a_signal_ends_top_and_leaves_the_terminal_as_it_was() {
+fn a_signal_ends_top_and_the_terminal_is_restored() {
     let lab = Lab::shared();
     for signal in [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT] {
         let end = |_: &mut std::fs::File, child: &Child| {
@@ -188,7 +188,7 @@ fn a_signal_ends_top_and_leaves_the_terminal_as_it_was() {
 }
 
 #[test]
-fn colour_is_there_on_a_terminal_unless_it_is_not_wanted() {
+fn colours_are_used_on_a_terminal_unless_disabled() {
     let lab = Lab::shared();
     let (status, shown) = on_terminal(lab.name_server(), "clusterList", "", false);
     assert!(

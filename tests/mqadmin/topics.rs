@@ -1,11 +1,11 @@
-//! Topics: made, changed, looked at, deleted.
+//! Commands about topics: create, change, show, delete.
 
 use serde_json::json;
 
 use crate::support::{Lab, rows, until};
 
 #[test]
-fn a_topic_is_made_changed_shown_and_deleted() {
+fn a_topic_can_be_created_changed_shown_and_deleted() {
     let lab = Lab::shared();
     let (a, b) = (lab.broker(0), lab.broker(1));
     let made = lab.ok("updateTopic -c DefaultCluster -t Shown -r 3 -w 2 -p 6");
@@ -78,7 +78,7 @@ fn a_topic_is_made_changed_shown_and_deleted() {
             .unwrap()
             .contains(&json!("Shown"))
     );
-    // What brokers made for themselves is no news to people; scripts read JSON, which has all.
+    // The text output omits system topics. JSON, which is for scripts, contains all topics.
     for own in [
         "TBW102",
         "broker-a",
@@ -98,7 +98,7 @@ fn a_topic_is_made_changed_shown_and_deleted() {
         "{clusters}"
     );
 
-    // A patch leaves what is not named.
+    // A patch only changes the given settings.
     let patched = lab.ok("updateTopic -b broker-a -t Shown -w 3 --patch");
     assert!(
         patched.contains("readQueueNums=3, writeQueueNums=3"),
@@ -132,7 +132,7 @@ fn a_topic_is_made_changed_shown_and_deleted() {
     until("the route gone", || {
         (lab.line("topicRoute -t Shown").status == 5).then_some(())
     });
-    // Deleting what is not there is no failure.
+    // Deleting a missing topic succeeds.
     assert_eq!(
         lab.json("deleteTopic -c DefaultCluster -t Shown")["topic"],
         "Shown"
@@ -151,7 +151,7 @@ fn an_ordered_topic_has_an_order_configuration() {
         lab.ok("updateOrderConf -t Ordered -m get"),
         "get orderConf success. topic=[Ordered], orderConf=[broker-a:2;broker-b:2]\n"
     );
-    // One broker's part leaves the other's.
+    // Changing one broker's part does not change the other's.
     let made = lab.ok("updateTopic -b broker-a -t Ordered -r 4 -w 4 -o true");
     assert!(made.contains("set broker orderConf."), "{made}");
     let got = lab.json("updateOrderConf -t Ordered -m get");
@@ -182,14 +182,14 @@ fn a_patched_topic_has_an_order_configuration_of_its_own_queues() {
         "{made}"
     );
     assert_eq!(conf(), "broker-a:4;broker-b:3");
-    // It stays one when the queues change.
+    // The topic remains ordered when its queues change.
     lab.ok("updateTopic -b broker-a -t PatchedOrder -r 6 -w 6 --patch");
     assert_eq!(conf(), "broker-a:6;broker-b:3");
     lab.ok("updateOrderConf -t PatchedOrder -m delete");
 }
 
 #[test]
-fn queues_are_shared_out_evenly_and_completely() {
+fn queues_are_distributed_evenly_and_completely() {
     let lab = Lab::shared();
     lab.topic("Shared", 4);
     let text = lab.ok("allocateMQ -t Shared -i 10.0.0.1,10.0.0.2,10.0.0.3");
@@ -239,7 +239,7 @@ fn a_dry_run_shows_the_requests_and_changes_nothing() {
         .iter()
         .map(|one| (one["addr"].as_str().unwrap(), one["code"].as_i64().unwrap()))
         .collect();
-    // By address, those asked at once.
+    // Requests that are sent at the same time are sorted by address.
     assert_eq!(
         sent,
         [(a.min(b), 215), (a.max(b), 215), (lab.name_server(), 216)]
@@ -253,7 +253,7 @@ fn a_dry_run_shows_the_requests_and_changes_nothing() {
         topics.lines().any(|t| t == "TBW102") && !topics.contains("NeverMade"),
         "{topics}"
     );
-    // What only reads runs as ever.
+    // Commands that only read are not affected.
     assert_eq!(
         lab.ok("topicClusterList -t TBW102 --dry-run"),
         "DefaultCluster\n"

@@ -1,4 +1,4 @@
-//! Messages by files and pipes: send, consume, tail.
+//! Sending and consuming messages with files and pipes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Lab, Run, finish, rows, tool, until};
 
-/// Runs the tool with this on standard input.
+/// Runs the tool with this text on standard input.
 fn with_input(lab: &Lab, line: &str, input: &str) -> Run {
     let mut child = tool()
         .args(line.split_whitespace())
@@ -40,7 +40,7 @@ fn bodies(lines: &str) -> Vec<String> {
 }
 
 #[test]
-fn messages_go_in_by_lines_files_and_json_and_come_out_again() {
+fn messages_from_lines_files_and_json_can_be_exported_again() {
     let lab = Lab::shared();
     lab.topic("Piped", 1);
     let run = with_input(
@@ -65,7 +65,7 @@ fn messages_go_in_by_lines_files_and_json_and_come_out_again() {
     assert_eq!(lab.ok("consume Piped --each body -c 2"), "one\ntwo\n");
     assert_eq!(lab.ok("consume Piped -s NoSuchTag"), "");
 
-    // What consume writes, send reads: to another topic.
+    // `sendMessage` can read what `consumeMessage` has written.
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("piped.jsonl");
     let file = file.display();
@@ -136,7 +136,7 @@ fn files_saved_by_windows_hold_the_same_messages() {
 }
 
 #[test]
-fn what_is_exported_comes_back_whole() {
+fn exported_messages_can_be_imported_without_loss() {
     let lab = Lab::shared();
     let folder = tempfile::tempdir().unwrap();
     let binary = folder.path().join("binary");
@@ -156,7 +156,7 @@ fn what_is_exported_comes_back_whole() {
         assert_eq!(lab.json(line)["bodyHex"], "009f92960aff", "{line}");
     }
     let exported = lab.ok("consume Exported --each json");
-    // As a consumer gives messages back: with properties of the client's own.
+    // Messages that a consumer has sent back, with properties that the client has added.
     let exported = exported.replace(
         r#""properties":{"#,
         r#""properties":{"RETRY_TOPIC":"Exported","ORIGIN_MESSAGE_ID":"7","#,
@@ -183,7 +183,7 @@ fn a_group_consumes_and_its_offsets_are_stored() {
     assert_eq!(out, "three\n");
 }
 
-/// A tool that goes on, ended when dropped.
+/// A command that runs until this is dropped.
 struct Going(std::process::Child);
 
 impl Drop for Going {
@@ -215,7 +215,7 @@ fn tail_shows_new_messages_that_match() {
             .unwrap(),
     );
     let mut lines = BufReader::new(child.0.stdout.take().unwrap()).lines();
-    // Its pulls wait at the broker.
+    // Waits until the broker holds its pulls.
     until("the held pulls", || {
         let pulls = lab.json("heldPulls");
         let own = pulls
@@ -234,7 +234,7 @@ fn tail_shows_new_messages_that_match() {
     );
     drop(child);
 
-    // The last ones of each queue, and then an end.
+    // Prints the last messages of each queue, and ends.
     lab.stored("Tailed", 3);
     let mut all: Vec<String> = bodies(&lab.ok("tail Tailed --last 10 --max 3 -o json"));
     all.sort();

@@ -53,7 +53,7 @@ fn unknown_commands_are_named_with_a_near_one() {
 }
 
 #[test]
-fn commands_answer_to_the_names_that_people_type_first() {
+fn commands_have_the_names_that_people_try_first() {
     let lab = Lab::shared();
     for line in ["createTopic -t Typed", "create topic -t Typed"] {
         lab.ok(&format!("{line} -c DefaultCluster"));
@@ -189,7 +189,7 @@ fn a_missing_or_wrong_option_is_named() {
 }
 
 #[test]
-fn what_is_not_there_is_said_with_status_5() {
+fn missing_objects_are_reported_with_status_5() {
     let lab = Lab::shared();
     for line in [
         "topicRoute -t NoSuchTopic",
@@ -301,7 +301,7 @@ fn the_stock_liberties_with_arguments_work() {
 }
 
 #[test]
-fn output_that_goes_to_no_terminal_has_no_colour_and_a_reader_that_leaves_is_no_failure() {
+fn output_to_a_pipe_has_no_colour_and_may_be_closed_early() {
     let lab = Lab::shared();
     assert!(!lab.ok("clusterList").contains('\x1b'));
     let (reader, writer) = std::io::pipe().unwrap();

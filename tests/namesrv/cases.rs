@@ -1,4 +1,4 @@
-//! Faults that RocketMQ had or has, each with the number of its case where it has one, over the wire.
+//! Requests and situations that RocketMQ's name server handled wrongly at some time, tested over real connections.
 
 use std::time::{Duration, Instant};
 
@@ -32,9 +32,8 @@ fn text(body: &[u8]) -> String {
     String::from_utf8(body.to_vec()).unwrap()
 }
 
-/// route-01
 #[test]
-fn a_promoted_slave_stands_under_one_id_only() {
+fn a_promoted_slave_is_listed_under_one_id_only() {
     let server = NameServer::start(&[]);
     let (mut a, mut b) = (server.peer(), server.peer());
     a.register(&Broker::new("bx", "127.0.0.1:1001", 0).topic("TX", 4, 4));
@@ -51,9 +50,8 @@ fn a_promoted_slave_stands_under_one_id_only() {
     assert_eq!(addrs(&mut a, "TX"), both);
 }
 
-/// route-02, route-03
 #[test]
-fn queues_follow_the_version_and_unnamed_topics_stay() {
+fn queues_follow_the_version_and_missing_topics_remain() {
     let server = NameServer::start(&[]);
     let mut peer = server.peer();
     let broker = |queues, timestamp, counter| {
@@ -79,9 +77,8 @@ fn queues_follow_the_version_and_unnamed_topics_stay() {
     assert_eq!(queues(&mut peer, "TX"), [(2, 1, 6)]);
 }
 
-/// route-04
 #[test]
-fn a_wiped_write_permission_outlasts_heartbeats() {
+fn a_removed_write_permission_survives_heartbeats() {
     let server = NameServer::start(&[]);
     let mut peer = server.peer();
     let bx = Broker::new("bx", "127.0.0.1:1001", 0)
@@ -183,7 +180,7 @@ fn requests_with_missing_or_wrong_fields_are_answered() {
 }
 
 #[test]
-fn routes_are_given_to_strange_clients_as_to_others() {
+fn unknown_clients_get_the_same_routes_as_others() {
     let server = NameServer::start(&[]);
     let mut peer = server.peer();
     peer.register(&Broker::new("bx", "127.0.0.1:1001", 0).topic("TX", 4, 4));
@@ -199,7 +196,7 @@ fn routes_are_given_to_strange_clients_as_to_others() {
     json.extend((header.len() as u32).to_be_bytes());
     json.extend(header.as_bytes());
     let mut binary = ask(SerializeType::Rocketmq).to_frame().to_vec();
-    // Behind both lengths and the code.
+    // After both lengths and the code.
     binary[10] = 99;
     for frame in [json, binary] {
         peer.send(&frame);
@@ -210,7 +207,7 @@ fn routes_are_given_to_strange_clients_as_to_others() {
 }
 
 #[test]
-fn each_client_gets_the_flavour_it_reads() {
+fn each_client_gets_a_json_flavour_that_it_can_read() {
     let server = NameServer::start(&[]);
     let mut peer = server.peer();
     peer.register(&Broker::new("bé", "127.0.0.1:1001", 0).topic("TX", 4, 4));
@@ -253,7 +250,7 @@ fn old_and_odd_registrations_are_understood() {
     let server = NameServer::start(&[]);
     let mut peer = server.peer();
     let broker = Broker::new("bx", "127.0.0.1:1001", 0).topic("TX", 4, 4);
-    // Before 3.0.11: the table alone, the filter servers not said.
+    // Brokers before 3.0.11 send only the table, without filter servers.
     let mut with_filters = broker.clone();
     with_filters.filter_servers = vec!["127.0.0.1:7777".into()];
     peer.register(&with_filters);
@@ -267,7 +264,7 @@ fn old_and_odd_registrations_are_understood() {
     assert_eq!(queues(&mut peer, "TOld"), [(3, 2, 6)]);
     let filters = peer.route("TX").unwrap().filter_server_table;
     assert_eq!(filters["127.0.0.1:1001"], ["127.0.0.1:7777"]);
-    // The misspelt time counts: the same version is no change.
+    // The misspelt field for the time counts too, so the same version is not a change.
     let version = DataVersion {
         counter: 2,
         timestamp: 70,
@@ -289,7 +286,7 @@ fn old_and_odd_registrations_are_understood() {
         ..version
     }));
     assert_eq!(answer.ext.get("changed"), Some("true"));
-    // Compressed, and compressed wrongly.
+    // A compressed body, and one that cannot be decompressed.
     let mut compressed = broker.clone().topic("TZ", 5, 5).version(8, 8);
     compressed.compressed = true;
     assert_eq!(peer.register(&compressed).code, 0);
@@ -310,12 +307,12 @@ fn old_and_odd_registrations_are_understood() {
     let answer = peer.call(wrong);
     assert_eq!((answer.code, answer.remark()), (1, "crc32 not match"));
     assert!(peer.route("TW").is_none());
-    // No body at all: no topics, and no filter servers any more.
+    // Without a body there are no topics, and the filter servers are removed.
     let mut empty = broker.request().with_body("");
     empty.ext.remove("bodyCrc32");
     assert_eq!(peer.call(empty).code, 0);
     assert!(peer.route("TX").unwrap().filter_server_table.is_empty());
-    // One-way: no answer, but done.
+    // One-way requests get no answer, but take effect.
     let mut oneway = broker.clone().topic("TOne", 1, 1).version(10, 10).request();
     oneway.mark_oneway();
     peer.send(&oneway.to_frame());
@@ -345,7 +342,7 @@ fn one_topic_of_a_broker_that_has_not_registered_is_refused() {
 }
 
 #[test]
-fn a_broker_goes_with_its_connection() {
+fn a_broker_is_removed_when_its_connection_ends() {
     let server = NameServer::start(&[]);
     let mut reader = server.peer();
     let mut peer = server.peer();
@@ -358,7 +355,7 @@ fn a_broker_goes_with_its_connection() {
 }
 
 #[test]
-fn a_silent_broker_goes_and_its_connection_is_closed() {
+fn a_silent_broker_is_removed_and_its_connection_is_closed() {
     let server = NameServer::start(&["brokerInactiveTime=300", "scanNotActiveBrokerInterval=20"]);
     let mut silent = server.peer();
     silent.register(&Broker::new("by", "127.0.0.1:1002", 0).topic("TY", 4, 4));
@@ -370,7 +367,7 @@ fn a_silent_broker_goes_and_its_connection_is_closed() {
 }
 
 #[test]
-fn a_late_unregistration_does_not_wipe_a_fresh_registration() {
+fn a_late_unregistration_does_not_remove_a_newer_registration() {
     let server = NameServer::start(&[]);
     let (mut before, mut after) = (server.peer(), server.peer());
     let broker = Broker::new("bx", "127.0.0.1:1001", 0).topic("TX", 4, 4);
@@ -389,7 +386,7 @@ fn a_late_unregistration_does_not_wipe_a_fresh_registration() {
     assert!(after.route("TX").is_none());
 }
 
-/// What a read brings is answered in its order, whatever takes longer.
+/// Requests that arrive together are answered in their order, even if some take longer.
 #[test]
 fn answers_keep_the_order_of_their_requests() {
     let server = NameServer::start(&[]);
@@ -426,7 +423,7 @@ fn answers_keep_the_order_of_their_requests() {
             4 => assert_eq!(answer.ext.get("value"), Some(round.to_string().as_str())),
             5 => {
                 let list = TopicList::from_json(&answer.body).unwrap().topic_list;
-                // Besides, two that every broker has.
+                // Every broker has two further topics.
                 assert_eq!(list.len(), 3002 - 1 - usize::try_from(round).unwrap());
             }
             _ => assert_eq!(answer.code, 0),
@@ -435,7 +432,7 @@ fn answers_keep_the_order_of_their_requests() {
 }
 
 #[test]
-fn frames_that_are_none_end_the_connection_and_only_that() {
+fn invalid_frames_end_only_their_own_connection() {
     let mut server = NameServer::start(&[]);
     let mut good = server.peer();
     for bytes in [
@@ -454,7 +451,8 @@ fn frames_that_are_none_end_the_connection_and_only_that() {
     assert!(server.is_alive());
 }
 
-/// Fifty thousand topics arrive while others read; the longest wait is printed, not judged: other tests run too.
+/// Other clients read routes while fifty thousand topics are registered. The longest wait is only printed, since other tests run at the
+/// same time.
 #[test]
 fn a_large_registration_does_not_stop_readers() {
     let server = NameServer::start(&[]);
@@ -486,7 +484,7 @@ fn a_large_registration_does_not_stop_readers() {
     assert!(count > 0);
 }
 
-/// While a large registration has the only turn, another large request is refused at once instead of piling up.
+/// While a large registration runs and no other may run, further large requests are refused at once instead of waiting.
 #[test]
 fn too_many_large_requests_are_answered_busy() {
     let server = NameServer::start(&["maxSlowRequests=1", "maxWaitingRequests=1"]);
@@ -497,7 +495,7 @@ fn too_many_large_requests_are_answered_busy() {
             broker = broker.topic(&format!("Topic{attempt}of{topic}"), 4, 4);
         }
         large.send(&broker.request().to_frame());
-        // Its first topic shows that it is being worked on; it may be done before the next request comes.
+        // When its first topic is visible, the registration is running. It may be finished before the next request arrives.
         let first = format!("Topic{attempt}of0");
         wait_for("the registration to begin", || {
             other.route(&first).map(|_| ())

@@ -1,4 +1,4 @@
-//! What is kept on disk and who may change it: settings, KV configuration, access control.
+//! Data on disk and the permission to change it: settings, KV configuration, access control.
 
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SIGNATURE, SigningKey};
@@ -54,7 +54,7 @@ fn paths_cannot_be_changed_by_request() {
 }
 
 #[test]
-fn settings_are_changed_by_request_and_nonsense_does_no_harm() {
+fn settings_are_changed_by_request_and_invalid_requests_change_nothing() {
     let mut server = NameServer::start(&[]);
     let mut peer = server.peer();
     let mut update = |body: &[u8]| {
@@ -101,7 +101,7 @@ fn settings_that_cannot_take_effect_are_refused_with_the_reason() {
         ),
         ("noSuchKey=1", 1, "there is no key noSuchKey"),
     ] {
-        // What is refused takes the rest of the request along.
+        // If one setting is refused, the others of the request are not changed either.
         for body in [
             body.to_owned(),
             format!("orderMessageEnable=true\n{body}"),
@@ -148,7 +148,7 @@ fn kv_values_survive_a_restart_and_order_topics_reach_brokers_and_routes() {
         Some("bx:4")
     );
     assert_eq!(peer.route("TY").unwrap().order_topic_conf, None);
-    // By value, as 3.x; without a namespace the code means something else.
+    // Requests by value, as in RocketMQ 3.x. Without a namespace these codes have another meaning.
     let by_value = [("namespace", "PROJECT_CONFIG"), ("key", "p1")];
     let answer = peer.call(with_fields(217, &by_value));
     assert_eq!(answer.ext.get("value"), Some("10.0.0.1;10.0.0.2"));
@@ -167,7 +167,7 @@ fn kv_values_survive_a_restart_and_order_topics_reach_brokers_and_routes() {
     let folder = server.stop();
     let server = NameServer::start_in(folder, &["returnOrderTopicConfigToBroker=false"], &[]);
     let mut peer = server.peer();
-    // The change of settings was stored too.
+    // The changed settings were stored too.
     assert!(
         text(&peer.call(Command::request(319)).body)
             .contains("returnOrderTopicConfigToBroker=false\n")

@@ -1,4 +1,4 @@
-//! A name server process and raw sockets to it.
+//! A name server process, and plain connections to it.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,7 +18,7 @@ use minimq_protocol::header::{GetRouteInfoRequest, RegisterBrokerRequest};
 use minimq_protocol::{Command, frame};
 use tempfile::TempDir;
 
-/// Nothing here takes longer unless it is broken.
+/// Nothing in these tests should take longer.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) fn golden(path: &str) -> PathBuf {
@@ -27,14 +27,14 @@ pub(crate) fn golden(path: &str) -> PathBuf {
         .join(path)
 }
 
-/// The program with these arguments, apart from the machine's environment; its home is `folder`.
+/// The program with these arguments, without the test's environment variables. Its home folder is `folder`.
 pub(crate) fn program(folder: &Path, arguments: &[&str]) -> Process {
     let mut process = Process::new(env!("CARGO_BIN_EXE_mqnamesrv"));
     process.args(arguments).env_clear().env("HOME", folder);
     process
 }
 
-/// A running `mqnamesrv`, killed when dropped.
+/// A running `mqnamesrv`. It is killed when this is dropped.
 pub(crate) struct NameServer {
     child: Child,
     pub(crate) addr: SocketAddr,
@@ -42,7 +42,7 @@ pub(crate) struct NameServer {
 }
 
 impl NameServer {
-    /// On a free port, with these settings.
+    /// Starts it on a free port, with these settings.
     pub(crate) fn start(sets: &[&str]) -> Self {
         Self::start_in(tempfile::tempdir().unwrap(), sets, &[])
     }
@@ -87,7 +87,7 @@ impl NameServer {
         self.child.id()
     }
 
-    /// What it logged so far.
+    /// Its log so far.
     pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("stderr.log")).unwrap()
     }
@@ -96,7 +96,7 @@ impl NameServer {
         self.child.try_wait().unwrap().is_none()
     }
 
-    /// Asks it to end.
+    /// Sends SIGTERM.
     pub(crate) fn terminate(&self) {
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
@@ -106,7 +106,7 @@ impl NameServer {
         wait_for("the name server to end", || self.child.try_wait().unwrap())
     }
 
-    /// Ends it, and gives its folder to the next one.
+    /// Stops it, and returns its folder for the next start.
     pub(crate) fn stop(mut self) -> TempDir {
         self.terminate();
         assert!(self.wait().success());
@@ -121,7 +121,7 @@ impl Drop for NameServer {
     }
 }
 
-/// Asks again and again until there is something.
+/// Calls the function until it returns a value.
 pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + PATIENCE;
     loop {
@@ -133,7 +133,7 @@ pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T 
     }
 }
 
-/// A connection to it.
+/// A connection to the name server.
 pub(crate) struct Peer {
     stream: TcpStream,
     opaque: i32,
@@ -148,7 +148,7 @@ impl Peer {
         Self { stream, opaque: 0 }
     }
 
-    /// A request and its answer.
+    /// Sends a request and returns its answer.
     pub(crate) fn call(&mut self, mut request: Command) -> Command {
         self.opaque += 1;
         request.opaque = self.opaque;
@@ -172,7 +172,7 @@ impl Peer {
         answer
     }
 
-    /// The next answer, or `None` when the connection has ended.
+    /// The next answer. `None` if the connection has ended.
     pub(crate) fn try_answer(&mut self) -> Option<Command> {
         let mut frame = vec![0; 4];
         self.stream.read_exact(&mut frame).ok()?;
@@ -199,7 +199,7 @@ impl Peer {
         ))
     }
 
-    /// The route of a topic; `None` when there is none (17).
+    /// The route of a topic. `None` if the topic is unknown (17).
     pub(crate) fn route(&mut self, topic: &str) -> Option<TopicRouteData> {
         let answer = self.route_answer(topic);
         match answer.code {
@@ -210,7 +210,7 @@ impl Peer {
     }
 }
 
-/// What a broker says when it registers.
+/// The content of a broker's registration.
 #[derive(Debug, Clone)]
 pub(crate) struct Broker {
     pub(crate) cluster: String,
@@ -240,7 +240,7 @@ impl Broker {
             filter_servers: Vec::new(),
             compressed: false,
         }
-        // Every broker has topics from the start. One that registers a single topic tells of a change.
+        // Every broker has system topics. A registration with a single topic would count as a change of known topics.
         .topic("SELF_TEST_TOPIC", 1, 1)
         .topic("BenchmarkTest", 1, 1)
     }
@@ -289,7 +289,7 @@ impl Broker {
     }
 }
 
-/// A request with these ext fields.
+/// A request with these header fields.
 pub(crate) fn with_fields(code: i32, fields: &[(&str, &str)]) -> Command {
     let request = Command::request(code);
     fields.iter().fold(request, |request, (key, value)| {

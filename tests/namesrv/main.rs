@@ -1,10 +1,15 @@
 //! The real `mqnamesrv` over sockets: recorded conversations (`replay`), reported faults (`cases`), what is
 //! kept and who may change it (`changes`), the program itself
-//! (`program`), random input (`soak`).
+//! (`program`), random input (`soak`), three of them that agree (`consensus`).
 
 mod cases;
 mod changes;
+mod consensus;
 mod harness;
+#[path = "../support/ports.rs"]
+mod ports;
 mod program;
+#[path = "../support/random.rs"]
+mod random;
 mod replay;
 mod soak;

@@ -25,7 +25,7 @@ fn conf() -> String {
 }
 
 #[test]
-fn it_starts_from_the_supplied_file_and_keeps_changes_in_it() {
+fn the_program_starts_with_the_supplied_file_and_stores_changes_in_it() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("namesrv.conf");
     std::fs::write(&file, conf()).unwrap();
@@ -110,7 +110,7 @@ fn it_lists_its_keys_and_ends() {
 }
 
 #[test]
-fn a_wrong_start_ends_with_one_clear_sentence() {
+fn a_failed_start_prints_one_clear_sentence() {
     let server = NameServer::start(&[]);
     let taken = server.addr.to_string();
     for (arguments, words) in [
@@ -160,7 +160,7 @@ fn a_wrong_start_ends_with_one_clear_sentence() {
 }
 
 #[test]
-fn the_signal_ends_it_after_open_requests_are_answered() {
+fn after_a_signal_open_requests_are_answered_before_the_end() {
     let mut server = NameServer::start(&[]);
     let mut peer = server.peer();
     let mut broker = Broker::new("bx", "127.0.0.1:1001", 0);

@@ -1,6 +1,6 @@
-//! Recorded conversations with a 4.9.8 name server (golden/frames). Every recorded request is sent as it was, byte by
-//! byte; every recorded answer is asked for again, after a state has been built from which it must come out. What may
-//! differ stands in `mask.tsv`, with reasons. The files of golden/bodies are the bodies of these frames.
+//! Replays recorded connections with a RocketMQ 4.9.8 name server (golden/frames). Each recorded request is sent unchanged, and must get an
+//! answer with the recorded form. For each recorded answer, the test first creates the state that it describes, and then requests it again.
+//! `mask.tsv` lists the allowed differences with reasons. The files in golden/bodies are the bodies of these frames.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use serde_json::Value as Index;
 
 use crate::harness::{Broker, NameServer, Peer, golden, with_fields};
 
-/// All codes of the name server of which anything was recorded.
+/// All request codes of the name server with recorded frames.
 const CODES: [i64; 20] = [
     100, 101, 102, 103, 104, 105, 106, 205, 206, 216, 219, 224, 304, 311, 312, 313, 318, 319, 322,
     327,
@@ -31,7 +31,7 @@ struct Recorded {
     serialize: SerializeType,
     bytes: Bytes,
     command: Command,
-    /// Ext fields of the request that an answer belongs to.
+    /// Header fields of the request that belongs to an answer.
     asked: Vec<(String, String)>,
 }
 
@@ -71,7 +71,7 @@ fn one(entry: &Index) -> Option<Recorded> {
     })
 }
 
-/// The entries of the mask file, and those that were needed.
+/// The entries of the mask file, and which of them were used.
 struct Mask {
     entries: BTreeSet<(String, String)>,
     used: RefCell<BTreeSet<(String, String)>>,
@@ -97,7 +97,7 @@ impl Mask {
         }
     }
 
-    /// Whether a difference is allowed; only to be asked when there is one.
+    /// Whether a difference is allowed. Marks the entry as used, so call this only if there is a difference.
     fn allows(&self, code: i32, what: &str) -> bool {
         let exact = (code.to_string(), what.to_owned());
         let any = ("*".to_owned(), what.to_owned());
@@ -130,7 +130,7 @@ fn recorded_requests_are_answered_as_recorded() {
         let sent = &recorded.command;
         let file = &recorded.file;
         if sent.is_oneway() {
-            // 4.9.8 brokers tell of a change without waiting: the next answer is that of the next request.
+            // Brokers of 4.9.8 register a change with a one-way request. So the next answer belongs to the next request.
             assert_eq!(recorded.request_code, request::REGISTER_BROKER, "{file}");
             assert_registered(&mut peer, sent, file);
             replayed += 1;
@@ -152,7 +152,7 @@ fn recorded_requests_are_answered_as_recorded() {
     assert!(replayed > 60, "only {replayed} recorded requests");
 }
 
-/// All topics of a recorded registration are routable with their queues, and its filter servers stand beside them.
+/// All topics of a recorded registration have routes with their queues and the broker's filter servers.
 fn assert_registered(peer: &mut Peer, sent: &Command, file: &str) {
     let header: RegisterBrokerRequest<'_> = sent.header().unwrap();
     let body =
@@ -189,7 +189,7 @@ fn assert_registered(peer: &mut Peer, sent: &Command, file: &str) {
 }
 
 #[test]
-fn recorded_answers_come_out_of_a_state_built_for_them() {
+fn recorded_answers_are_given_for_an_equal_state() {
     let mask = Mask::read();
     let all = recorded();
     let mut replayed = BTreeMap::<i32, usize>::new();
@@ -214,7 +214,7 @@ fn recorded_answers_come_out_of_a_state_built_for_them() {
     );
 }
 
-/// The request that a recorded answer belongs to. Its fields were recorded, its body and version follow from them.
+/// The request that belongs to a recorded answer. Its fields were recorded; body and version are derived from them.
 fn asked_again(recorded: &Recorded) -> Command {
     let fields: Vec<(&str, &str)> = recorded
         .asked
@@ -239,7 +239,7 @@ fn asked_again(recorded: &Recorded) -> Command {
     }
 }
 
-/// Registers what the recorded answer tells of, and sets what it holds.
+/// Creates the state that the recorded answer describes: brokers, topics and settings.
 fn build_state(peer: &mut Peer, recorded: &Recorded, all: &[Recorded]) {
     let asked = |key: &str| {
         let field = recorded.asked.iter().find(|(name, _)| name == key);
@@ -313,7 +313,7 @@ fn put(peer: &mut Peer, namespace: &str, key: &str, value: &str) {
     );
 }
 
-/// Registers the brokers of a route with the topic; a slave without it.
+/// Registers the brokers of a route: masters with the topic, slaves without it.
 fn register_route(peer: &mut Peer, topic: &str, route: &TopicRouteData) {
     for data in &route.broker_datas {
         let queue = route
@@ -341,8 +341,8 @@ fn register_route(peer: &mut Peer, topic: &str, route: &TopicRouteData) {
     }
 }
 
-/// The lab cluster by its recorded table of brokers (106), with all topics of the recorded list: those of the list by
-/// cluster (224) at broker-a and broker-b, the others at broker-c.
+/// Creates the recorded cluster: the brokers of answer 106 with all topics of answer 206. The topics of answer 224 are at broker-a and
+/// broker-b, the others at broker-c.
 fn register_lab(peer: &mut Peer, recorded: &Recorded, all: &[Recorded]) {
     let body_of = |code, client: &str| {
         let found = all
@@ -411,7 +411,7 @@ fn compare(recorded: &Recorded, actual: &Command, mask: &Mask) {
     }
 }
 
-/// Two JSON bodies of the same length with the same content, but for the order of lists and what else is masked.
+/// Checks that two JSON bodies have the same length and content. The order of lists and masked parts may differ.
 fn compare_bodies(expected: &[u8], actual: &[u8], code: i32, file: &str, mask: &Mask) {
     let text = |body: &[u8]| String::from_utf8(body.to_vec()).unwrap();
     let (expected, actual) = (text(expected), text(actual));
@@ -428,7 +428,7 @@ fn compare_bodies(expected: &[u8], actual: &[u8], code: i32, file: &str, mask: &
         differences.insert("brokerAddr");
     }
     assert_eq!(left, right, "{file}");
-    // Members stand in the same order: only lists and tables may be ordered otherwise.
+    // Fields must be in the same order. Only lists and tables may have another order.
     assert_eq!(actual.len(), expected.len(), "{file}: {actual}");
     let mut unordered = (expected.clone(), actual.clone());
     if differences.contains("brokerAddr") {
@@ -441,7 +441,7 @@ fn compare_bodies(expected: &[u8], actual: &[u8], code: i32, file: &str, mask: &
     for what in differences {
         assert!(mask.allows(code, what), "{file}: {what} differs: {actual}");
     }
-    // The flavour shows in the keys that are numbers.
+    // The flavours differ in how they write keys that are numbers.
     for form in ["{0:", "{\"0\":"] {
         assert_eq!(
             actual.contains(form),
@@ -451,7 +451,7 @@ fn compare_bodies(expected: &[u8], actual: &[u8], code: i32, file: &str, mask: &
     }
 }
 
-/// The value with lists and members sorted.
+/// The value with sorted lists and fields.
 fn canonical(value: &Value<'_>) -> String {
     let sorted = |mut parts: Vec<String>| {
         parts.sort();

@@ -8,26 +8,7 @@ use minimq_common::memory::Memory;
 use minimq_protocol::{Command, SerializeType};
 
 use crate::harness::{Broker, NameServer, Peer, with_fields};
-
-/// Numbers that look random; the same each time for a seed (xorshift).
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
-    }
-
-    fn below(&mut self, limit: usize) -> usize {
-        usize::try_from(self.next() % limit as u64).unwrap()
-    }
-
-    fn one_of<'a, T>(&mut self, all: &'a [T]) -> &'a T {
-        &all[self.below(all.len())]
-    }
-}
+use crate::random::Random;
 
 const CODES: [i32; 26] = [
     100, 101, 102, 103, 104, 105, 106, 205, 206, 216, 217, 218, 219, 224, 304, 311, 312, 313, 318,
@@ -108,7 +89,7 @@ fn request(random: &mut Random) -> Vec<u8> {
 
 /// Sends random requests on one connection after the other.
 fn disturb(server: std::net::SocketAddr, seed: u64, end: &AtomicBool, sent: &AtomicU64) {
-    let mut random = Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
+    let mut random = Random::new(seed);
     while !end.load(Ordering::Relaxed) {
         let Ok(stream) = TcpStream::connect(server) else {
             continue;
@@ -131,7 +112,7 @@ fn disturb(server: std::net::SocketAddr, seed: u64, end: &AtomicBool, sent: &Ato
 }
 
 #[test]
-fn random_frames_do_no_harm_and_memory_stays_flat() {
+fn random_frames_cause_no_errors_and_memory_does_not_grow() {
     let seconds = std::env::var("MINIMQ_SOAK_S").map_or(20, |text| text.parse().unwrap());
     let mut server = NameServer::start(&[
         "maxTopics=300",

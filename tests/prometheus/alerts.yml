@@ -10,6 +10,13 @@ tests:
       - {series: 'up{job="minimq-broker",instance="b:5557"}', values: '1x60'}
       - {series: 'minimq_nameserver_broker{broker_name="a",instance="n:5558"}', values: '1x60'}
       - {series: 'minimq_storage_writable{node_id="a"}', values: '1x60'}
+      - {series: 'minimq_replication_slaves{node_id="a"}', values: '2x60'}
+      # Restarted.
+      - {series: 'minimq_replication_slaves{node_id="b"}', values: '1x10 0 1x49'}
+      - {series: 'minimq_replication_missing_bytes{node_id="a",slave="s"}', values: '4096x60'}
+      # Newly added; it says the same of itself.
+      - {series: 'minimq_replication_missing_bytes{node_id="b",slave="s"}', values: '900000000 600000000 300000000 0x57'}
+      - {series: 'minimq_replication_missing_bytes{node_id="b"}', values: '900000000 600000000 300000000 0x57'}
       - {series: 'minimq_storage_free_bytes{node_id="a"}', values: '50x60'}
       - {series: 'rocketmq_storage_size_bytes{node_id="a"}', values: '50x60'}
       - {series: 'rocketmq_consumer_lag_latency_milliseconds{is_system="false"}', values: '900x60'}
@@ -39,6 +46,9 @@ tests:
       - {series: 'up{job="minimq-namesrv",instance="n:5558"}', values: '1x60'}
       - {series: 'minimq_nameserver_broker{broker_name="a",broker_id="0",instance="n:5558"}', values: '1x10 _x50'}
       - {series: 'minimq_storage_writable{node_id="a"}', values: '0x60'}
+      - {series: 'minimq_replication_slaves{node_id="a"}', values: '2x30 1x30'}
+      - {series: 'minimq_replication_missing_bytes{node_id="a",slave="s"}', values: '0+100000000x60'}
+      - {series: 'minimq_replication_missing_bytes{node_id="a"}', values: '0+100000000x60'}
       - {series: 'minimq_storage_free_bytes{node_id="a"}', values: '12x60'}
       - {series: 'rocketmq_storage_size_bytes{node_id="a"}', values: '88x60'}
       - {series: 'rocketmq_consumer_lag_latency_milliseconds{is_system="false"}', values: '0+60000x60'}
@@ -61,6 +71,8 @@ tests:
           - {labels: '{alertname="MinimqDown"}', value: 1}
           - {labels: '{alertname="MinimqBrokerGone"}', value: 1}
           - {labels: '{alertname="MinimqBrokerTakesNoMessages"}', value: 1}
+          - {labels: '{alertname="MinimqSlaveMissing"}', value: 1}
+          - {labels: '{alertname="MinimqSlaveFarBehind"}', value: 1}
           - {labels: '{alertname="MinimqDiskAlmostFull"}', value: 1}
           - {labels: '{alertname="MinimqConsumerBehind"}', value: 1}
           - {labels: '{alertname="MinimqQueueStuck"}', value: 1}

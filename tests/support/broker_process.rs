@@ -1,4 +1,4 @@
-//! A broker as a process of its own, and raw requests to it.
+//! Runs a broker as a process, and sends plain requests to it.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -20,14 +20,14 @@ use minimq_protocol::{Command, sys_flag};
 
 const QUEUES: i32 = 3;
 
-/// A broker process on a free port; killed when dropped.
+/// A broker process on a free port. It is killed when this is dropped.
 pub(crate) struct Broker {
     process: Child,
     pub(crate) address: String,
 }
 
 impl Broker {
-    /// Starts on a store, with these settings beside the usual ones of tests.
+    /// Starts a broker with this store, and with these settings in addition to those of all tests.
     pub(crate) fn start(store: &Path, settings: &[&str]) -> Self {
         let mut process = Process::new(env!("CARGO_BIN_EXE_mqbroker"))
             .env_remove("MINIMQ_NAMESRV_ADDR")
@@ -55,7 +55,7 @@ impl Broker {
                 break rest.split(']').next().unwrap().to_owned();
             }
         };
-        // Its output is read on, so that it never waits for a reader.
+        // The rest of the output has to be read, or the broker would block when the pipe is full.
         std::thread::spawn(move || lines.for_each(drop));
         Self { process, address }
     }
@@ -66,6 +66,19 @@ impl Broker {
     }
 }
 
+impl Broker {
+    /// Asks it to stop, and waits until it has.
+    #[allow(
+        dead_code,
+        reason = "some tests that share this file only kill brokers"
+    )]
+    pub(crate) fn stop(mut self) {
+        let id = rustix::process::Pid::from_child(&self.process);
+        rustix::process::kill_process(id, rustix::process::Signal::TERM).unwrap();
+        assert!(self.process.wait().unwrap().success());
+    }
+}
+
 impl Drop for Broker {
     fn drop(&mut self) {
         let _ = self.process.kill();
@@ -73,7 +86,7 @@ impl Drop for Broker {
     }
 }
 
-/// A connection that ends with its broker.
+/// A connection that ends when the broker does.
 pub(crate) struct Wire {
     stream: TcpStream,
     buffer: BytesMut,
@@ -130,17 +143,20 @@ impl Wire {
             subscription: Some("*"),
             ..PullMessageRequest::default()
         };
-        let command = Command::request_with(request::PULL_MESSAGE, &header);
+        self.call(&Command::request_with(request::PULL_MESSAGE, &header))
+    }
+
+    pub(crate) fn call(&mut self, command: &Command) -> Command {
         self.stream.write_all(&command.to_frame()).unwrap();
         self.next().unwrap()
     }
 }
 
-/// Queue and offset → body.
+/// Bodies by queue and offset.
 pub(crate) type Messages = BTreeMap<(i32, i64), String>;
 
-/// Sends until the broker is gone; gives what was acknowledged. Messages answered with a code of `less` are stored, and
-/// promised no more. Tells `answers` with each answer whether it acknowledged its message.
+/// Sends messages until the broker ends. Returns the acknowledged ones. An answer with a code in `less` means that the message is stored,
+/// but may be lost. Reports to `answers` for each answer whether it acknowledges its message.
 pub(crate) fn produce(
     address: &str,
     name: &str,
@@ -176,12 +192,12 @@ pub(crate) fn produce(
             let known = acknowledged.insert((queue_id, header.queue_offset), body);
             assert_eq!(known, None, "one offset, two messages");
         }
-        // Nobody listens any more when the kill has been decided.
+        // The receiver is gone when the test has decided to kill the broker.
         let _ = answers.send(promised);
     }
 }
 
-/// Everything that can be pulled.
+/// Pulls all messages.
 pub(crate) fn pull_all(broker: &Broker) -> Messages {
     let mut wire = Wire::connect(&broker.address).unwrap();
     let mut found = Messages::new();

@@ -1,6 +1,8 @@
-//! The whole cluster through its real programs: mixed traffic with an invariant checker, while roles restart, die, move
-//! and go missing.
+//! Tests of a cluster of real processes. Producers and consumers of all kinds run while roles are stopped, killed, moved and absent;
+//! afterwards a checker compares what was acknowledged with what was delivered.
 
+#[path = "../support/ports.rs"]
+mod ports;
 mod processes;
 mod roles;
 mod soak;

@@ -1,4 +1,4 @@
-//! The programs as child processes: started on free ports, started again on the same ones, stopped or killed.
+//! Runs the programs as child processes, which can be stopped or killed, and started again on the same ports.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -6,16 +6,18 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// One running program; killed when dropped.
+use crate::ports;
+
+/// A running program. It is killed when this is dropped.
 struct Program {
     child: Child,
-    /// What its ready line names.
+    /// The address in its start message.
     address: String,
 }
 
 impl Program {
-    /// Starts it and waits for the line that says it serves; the address is what stands between `before` and the next
-    /// of `]`, ` ` or the line's end.
+    /// Starts the program and waits for its start message. The address is the text after `before`, up to the next `]`, ` ` or the
+    /// end of the line.
     fn start(binary: &str, sets: &[(&str, String)], arguments: &[&str], before: &str) -> Self {
         let mut command = Command::new(binary);
         command.args(arguments).env_remove("MINIMQ_NAMESRV_ADDR");
@@ -31,13 +33,13 @@ impl Program {
         let address = loop {
             let line = lines
                 .next()
-                .unwrap_or_else(|| panic!("{binary} ended before it served"))
+                .unwrap_or_else(|| panic!("{binary} ended before it was ready"))
                 .unwrap();
             if let Some((_, rest)) = line.split_once(before) {
                 break rest.split([']', ' ']).next().unwrap().to_owned();
             }
         };
-        // Its output is read on, so that it never waits for a reader.
+        // The rest of the output has to be read, or the program would block when the pipe is full.
         std::thread::spawn(move || lines.for_each(drop));
         Self { child, address }
     }
@@ -55,10 +57,10 @@ impl Drop for Program {
     }
 }
 
-/// How a role ends.
+/// How a role is ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
-    /// SIGTERM: it drains.
+    /// SIGTERM: the role finishes open requests.
     Stopped,
     /// SIGKILL.
     Killed,
@@ -73,7 +75,7 @@ impl End {
     }
 }
 
-/// A role that can be started again as it was.
+/// A role of the cluster, which can be started again with the same settings.
 pub(crate) struct Role {
     start: Box<dyn Fn(&str) -> Program + Send>,
     running: Option<Program>,
@@ -82,7 +84,7 @@ pub(crate) struct Role {
 
 impl Role {
     fn new(start: impl Fn(&str) -> Program + Send + 'static) -> Self {
-        let running = start("127.0.0.1:0");
+        let running = start(&free_address());
         Self {
             address: running.address.clone(),
             start: Box::new(start),
@@ -90,12 +92,12 @@ impl Role {
         }
     }
 
-    /// Where it listens, or listened last.
+    /// The address on which it listens, or did before it ended.
     pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    /// Its process.
+    /// Its process id.
     pub(crate) fn pid(&self) -> u32 {
         self.running.as_ref().expect("it runs").child.id()
     }
@@ -104,27 +106,32 @@ impl Role {
         self.running.take().expect("it runs").end(how.signal());
     }
 
-    /// Starts it where it was.
+    /// Starts it again on the same port.
     pub(crate) fn start(&mut self) {
         self.running = Some((self.start)(&self.address));
     }
 
-    /// Starts it on another free port.
+    /// Starts it again on another port.
     pub(crate) fn start_elsewhere(&mut self) {
-        let running = (self.start)("127.0.0.1:0");
+        let running = (self.start)(&free_address());
         assert_ne!(running.address, self.address);
         self.address.clone_from(&running.address);
         self.running = Some(running);
     }
 }
 
-/// Name server, brokers and a filter server beside each, in a temporary folder.
+/// A name server, brokers, and a filter server for each broker. The files are in a temporary folder.
 pub(crate) struct Cluster {
-    // In this order they end when dropped.
+    // The fields are dropped in this order, which is the right one for stopping the roles.
     pub(crate) filter_servers: Vec<Role>,
     pub(crate) brokers: Vec<Role>,
     pub(crate) name_server: Role,
     _folder: tempfile::TempDir,
+}
+
+/// An address that stays free while its role is down. A broker also listens two ports below its own, and one above.
+fn free_address() -> String {
+    format!("127.0.0.1:{}", ports::free(4) + 2)
 }
 
 fn port(address: &str) -> String {
@@ -149,7 +156,7 @@ fn broker(folder: PathBuf, name: String, name_server: String) -> Role {
             ("diskSpaceCleanForciblyRatio", "100".to_owned()),
             ("transactionTimeOut", "1000".to_owned()),
             ("transactionCheckInterval", "1000".to_owned()),
-            // At one a second the usual 15 checks would be over before a producer is back.
+            // With one check per second, the default of 15 checks would be used up before a producer is connected again.
             ("transactionCheckMax", "1000".to_owned()),
         ];
         let before = format!("The broker[{name}, ");
@@ -157,16 +164,16 @@ fn broker(folder: PathBuf, name: String, name_server: String) -> Role {
     })
 }
 
-fn filter_server(beside: String) -> Role {
+fn filter_server(broker_address: String) -> Role {
     Role::new(move |address| {
-        let arguments = ["--broker", &beside, "--listen", address];
+        let arguments = ["--broker", &broker_address, "--listen", address];
         let before = "The Filter Server boot success, ";
         Program::start(env!("CARGO_BIN_EXE_mqfiltersrv"), &[], &arguments, before)
     })
 }
 
 impl Cluster {
-    /// Another filter server beside the first broker, where that is now.
+    /// Starts another filter server for the first broker, at the broker's present address.
     pub(crate) fn start_filter_server(&mut self) {
         self.filter_servers
             .push(filter_server(self.brokers[0].address().to_owned()));

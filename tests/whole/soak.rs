@@ -1,5 +1,5 @@
-//! A soak: consumers that crash, that lag, that leave and return. Every group gets every acknowledged message, and the
-//! broker's memory stays where it was.
+//! A long test with consumers that crash, and consumers that stop and return later. Every group gets every acknowledged message, and
+//! the broker's memory does not grow.
 
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -18,29 +18,29 @@ use super::roles::soak_or;
 use super::traffic::{connect, eventually, producer};
 
 const TOPIC: &str = "soak";
-/// What the broker's own memory may be larger in the second half than in the first.
+/// How much the broker's memory may grow from the first half of the test to the second.
 const SLACK_KIB: u64 = 8 * 1024;
-/// Senders, each of which sends the next message when the last was answered and a little time has passed.
+/// Number of producers. Each waits for the answer and pauses before it sends its next message.
 const SENDERS: u64 = 4;
 
 type Numbers = Arc<Mutex<HashSet<u64>>>;
 
-/// How the members of a group end.
+/// How the members of a group leave.
 #[derive(Clone, Copy)]
 enum Leaves {
-    /// Never, before the end.
+    /// They stay until the end.
     Not,
-    /// As a process that is killed: nothing is said to the broker, what was got is forgotten.
+    /// Like a killed process: without unregistering, and without committing their progress.
     Crashing,
-    /// As one that is stopped, to be away for a while.
+    /// They stop properly, and the group has no member for a while.
     Lagging,
 }
 
-/// A consumer group with one member at a time.
+/// A consumer group that has at most one member at a time.
 struct Group {
     got: Numbers,
     stop: Arc<AtomicBool>,
-    /// Members there were.
+    /// Number of members so far.
     lives: Arc<AtomicU64>,
     thread: JoinHandle<()>,
 }
@@ -67,7 +67,7 @@ impl Group {
     }
 }
 
-/// One life of a group's member, on threads of its own. Gives whether it was the last.
+/// Runs one member of a group on threads of its own, until it leaves. Returns whether it was the last.
 fn live(
     name: &'static str,
     leaves: Leaves,
@@ -77,7 +77,7 @@ fn live(
 ) -> bool {
     let (up, down) = match leaves {
         Leaves::Not => (Duration::MAX, Duration::ZERO),
-        // Longer than the locks of the one that died are waited for.
+        // Long enough for the new member to get the queues that the crashed one had locked.
         Leaves::Crashing => (Duration::from_secs(5), Duration::ZERO),
         Leaves::Lagging => (Duration::from_secs(1), Duration::from_secs(2)),
     };
@@ -93,7 +93,7 @@ fn live(
     });
     let last = stop.load(Ordering::Relaxed);
     if matches!(leaves, Leaves::Crashing) && !last {
-        // Its tasks and sockets are gone before it could say a word.
+        // This ends its tasks and closes its sockets before it can unregister.
         runtime.shutdown_timeout(Duration::from_secs(10));
         drop((client, consumer));
     } else {
@@ -126,7 +126,7 @@ async fn member(client: &Client, group: &str, got: &Numbers) -> PushConsumer {
         .unwrap()
 }
 
-/// A process's own memory, KiB.
+/// Memory of a process without files (`RssAnon`), KiB.
 fn rss_anon(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let line = status.lines().find(|line| line.starts_with("RssAnon:"));
@@ -135,7 +135,8 @@ fn rss_anon(pid: u32) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn consumers_crash_lag_and_return_and_the_brokers_memory_stays_flat() {
+async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_memory_stays_constant()
+ {
     let cluster = Cluster::start(1);
     let name_server = cluster.name_server.address();
     let client = connect(name_server).await;

@@ -1,6 +1,9 @@
-//! Mixed traffic and what must hold of it: every acknowledged message is delivered at least once to every group that
-//! wants it, each queue in order, no delayed one early, no message of a transaction that was rolled back, none that a
-//! filter drops, each question its own answer.
+//! Producers and consumers of all kinds, and a checker. It requires that:
+//!
+//! * every acknowledged message is delivered at least once to each group that subscribes to it
+//! * messages of an ordered queue arrive in order, and delayed messages not too early
+//! * messages of rolled-back transactions, and messages that a filter drops, are not delivered
+//! * each request gets its own reply
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,14 +19,17 @@ use tokio::task::JoinHandle;
 
 use super::processes::Cluster;
 
-/// After an outage everything flows again within 35 s; under load of a slow machine it may be more.
+/// After an outage, all messages are delivered again within 35 s; a slow machine may need longer.
 const LONG: Duration = Duration::from_secs(120);
 
 /// Waits for a condition.
 pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let begin = Instant::now();
     while !condition().await {
-        assert!(begin.elapsed() < LONG, "not within {LONG:?}: {what}");
+        assert!(
+            begin.elapsed() < LONG,
+            "after {LONG:?} still waiting until {what}"
+        );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -33,7 +39,7 @@ fn now_ms() -> i64 {
     i64::try_from(now.as_millis()).unwrap()
 }
 
-/// The kinds of traffic; each has a topic of its name.
+/// The kinds of messages. Each has its own topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Plain,
@@ -66,69 +72,74 @@ impl Kind {
     }
 }
 
-/// What was promised and what came.
+/// What has to be delivered, and what was.
 #[derive(Debug, Default)]
 struct Ledger {
-    /// Numbers that a group must get, by kind.
-    owed: BTreeMap<Kind, BTreeSet<u64>>,
-    /// Numbers that it got.
+    /// Numbers of the messages that must be delivered, by kind.
+    expected: BTreeMap<Kind, BTreeSet<u64>>,
+    /// Numbers of the delivered messages.
     got: BTreeMap<Kind, BTreeSet<u64>>,
-    /// Deliveries of numbers that were there already.
+    /// Number of repeated deliveries.
     repeated: u64,
-    /// Largest offset delivered of each queue of the ordered topic.
+    /// Largest delivered offset of each queue of the ordered topic.
     ordered: BTreeMap<String, i64>,
-    /// What must not happen, in words.
-    broken: Vec<String>,
+    /// Descriptions of all errors.
+    errors: Vec<String>,
 }
 
-type Book = Arc<Mutex<Ledger>>;
+type SharedLedger = Arc<Mutex<Ledger>>;
 
 fn number(delivery: &Delivery) -> u64 {
     String::from_utf8_lossy(delivery.body()).parse().unwrap()
 }
 
-fn owe(book: &Book, kind: Kind, number: u64) {
-    book.lock().owed.entry(kind).or_default().insert(number);
+fn expect_message(ledger: &SharedLedger, kind: Kind, number: u64) {
+    ledger
+        .lock()
+        .expected
+        .entry(kind)
+        .or_default()
+        .insert(number);
 }
 
-fn note(book: &Book, kind: Kind, delivery: &Delivery) {
-    let mut book = book.lock();
+fn note(ledger: &SharedLedger, kind: Kind, delivery: &Delivery) {
+    let mut ledger = ledger.lock();
     let number = number(delivery);
-    let new = book.got.entry(kind).or_default().insert(number);
-    book.repeated += u64::from(!new);
+    let new = ledger.got.entry(kind).or_default().insert(number);
+    ledger.repeated += u64::from(!new);
     match kind {
         Kind::Ordered => {
             let offset = delivery.queue_offset();
             let queue = delivery.queue().to_string();
-            let last = book.ordered.entry(queue.clone()).or_insert(-1);
+            let last = ledger.ordered.entry(queue.clone()).or_insert(-1);
             let ahead = offset > *last + 1;
             *last = offset.max(*last);
             if ahead {
-                let text = format!("{queue}: offset {offset} came before those under it");
-                book.broken.push(text);
+                let text = format!("{queue}: offset {offset} was delivered before an earlier one");
+                ledger.errors.push(text);
             }
         }
         Kind::Delayed => {
-            // Level 1 is one second.
+            // Delay level 1 is one second.
             let early = delivery.born_ms() + 1000 - now_ms();
             if early > 20 {
-                let text = format!("message {number} came {early} ms before it was due");
-                book.broken.push(text);
+                let text = format!("message {number} was delivered {early} ms too early");
+                ledger.errors.push(text);
             }
         }
         Kind::Transaction if rolls_back(number) => {
-            let text = format!("message {number} was rolled back and came");
-            book.broken.push(text);
+            let text = format!("message {number} was delivered although it was rolled back");
+            ledger.errors.push(text);
         }
         Kind::Filtered if !passes(number) => {
-            let text = format!("message {number} came though the filter drops it");
-            book.broken.push(text);
+            let text = format!("message {number} was delivered although the filter drops it");
+            ledger.errors.push(text);
         }
         _ => {}
     }
 }
 
-/// One in four transactions is rolled back, one is left to the checker.
+/// Of four transactions, one is rolled back, and one is decided by the broker's check.
 fn rolls_back(number: u64) -> bool {
     number % 4 == 3
 }
@@ -140,16 +151,16 @@ fn state_of(number: u64) -> TransactionState {
     }
 }
 
-/// What the example filter keeps.
+/// Whether the example filter keeps this message.
 fn passes(number: u64) -> bool {
     number > 10 && number.is_multiple_of(3)
 }
 
-/// Traffic of all kinds, from its own clients.
+/// Running producers and consumers of all kinds.
 pub(crate) struct Traffic {
-    book: Book,
+    ledger: SharedLedger,
     stop: Arc<AtomicBool>,
-    /// Each gives its producer back: while one lives, the broker can ask it how a transaction ended.
+    /// They return their producers, which must stay connected so that the broker can check open transactions.
     senders: Vec<JoinHandle<Producer>>,
     consumers: Vec<PushConsumer>,
     clients: Vec<Client>,
@@ -174,7 +185,7 @@ pub(crate) async fn producer(client: &Client, group: &str) -> Producer {
         .unwrap()
 }
 
-/// Sends one message of a kind; gives whether it was acknowledged, so that it is owed.
+/// Sends one message of a kind. Returns whether it must be delivered.
 async fn send(producer: &Producer, kind: Kind, number: u64) -> bool {
     let message = Message::new(kind.topic(), number.to_string());
     match kind {
@@ -189,7 +200,7 @@ async fn send(producer: &Producer, kind: Kind, number: u64) -> bool {
                 2 => TransactionState::Unknown,
                 _ => state_of(number),
             };
-            // Once the half message is stored, the checker's word holds, also if the end was not told.
+            // Once the half message is stored, its state counts even if the commit is lost: the broker checks it later.
             let Ok(transaction) = producer.begin(message).await else {
                 return false;
             };
@@ -211,7 +222,7 @@ async fn send(producer: &Producer, kind: Kind, number: u64) -> bool {
 }
 
 impl Traffic {
-    /// Creates the topics on every broker, and starts to send and to consume.
+    /// Creates the topics on every broker, and starts producers and consumers.
     pub(crate) async fn start(cluster: &Cluster) -> Self {
         let name_server = cluster.name_server.address();
         let (asking, answering) = (connect(name_server).await, connect(name_server).await);
@@ -231,22 +242,22 @@ impl Traffic {
             })
             .await;
         }
-        let book = Book::default();
+        let ledger = SharedLedger::default();
         let stop = Arc::new(AtomicBool::new(false));
         let mut consumers = Vec::new();
         let answers = producer(&answering, "answers").await;
         for kind in KINDS {
-            consumers.push(consume(&answering, kind, &book, &answers).await);
+            consumers.push(consume(&answering, kind, &ledger, &answers).await);
         }
         let mut senders = Vec::new();
         for kind in KINDS {
             let producer = producer(&asking, &format!("{}-producer", kind.topic())).await;
-            let (book, stop) = (book.clone(), stop.clone());
+            let (ledger, stop) = (ledger.clone(), stop.clone());
             senders.push(tokio::spawn(async move {
                 let mut number = 0;
                 while !stop.load(Ordering::Relaxed) {
                     if send(&producer, kind, number).await {
-                        owe(&book, kind, number);
+                        expect_message(&ledger, kind, number);
                     }
                     number += 1;
                     tokio::time::sleep(Duration::from_millis(2)).await;
@@ -255,7 +266,7 @@ impl Traffic {
             }));
         }
         Self {
-            book,
+            ledger,
             stop,
             senders,
             consumers,
@@ -263,34 +274,34 @@ impl Traffic {
         }
     }
 
-    /// Waits until messages that are sent from now on are sent and consumed, of every kind.
-    pub(crate) async fn flows(&self) {
+    /// Waits until new messages of every kind are acknowledged and delivered.
+    pub(crate) async fn wait_until_delivered(&self) {
         let counts = |table: &BTreeMap<Kind, BTreeSet<u64>>| -> Vec<usize> {
             KINDS
                 .map(|kind| table.get(&kind).map_or(0, BTreeSet::len))
                 .to_vec()
         };
-        let (owed, got) = {
-            let book = self.book.lock();
-            (counts(&book.owed), counts(&book.got))
+        let (expected, got) = {
+            let ledger = self.ledger.lock();
+            (counts(&ledger.expected), counts(&ledger.got))
         };
         let begin = Instant::now();
         loop {
             let now = {
-                let book = self.book.lock();
-                (counts(&book.owed), counts(&book.got))
+                let ledger = self.ledger.lock();
+                (counts(&ledger.expected), counts(&ledger.got))
             };
             let grew = |now: &[usize], before: &[usize]| {
                 now.iter()
                     .zip(before)
                     .all(|(now, before)| *now > before + 10)
             };
-            if grew(&now.0, &owed) && grew(&now.1, &got) {
+            if grew(&now.0, &expected) && grew(&now.1, &got) {
                 return;
             }
             assert!(
                 begin.elapsed() < LONG,
-                "no flow of {KINDS:?}: acknowledged {owed:?}, now {:?}; delivered {got:?}, now {:?}",
+                "no new messages of {KINDS:?}: acknowledged {expected:?}, now {:?}; delivered {got:?}, now {:?}",
                 now.0,
                 now.1
             );
@@ -298,7 +309,7 @@ impl Traffic {
         }
     }
 
-    /// Stops sending, waits until all that is owed came, and checks the rest.
+    /// Stops sending, waits until every acknowledged message is delivered, and checks the other requirements.
     pub(crate) async fn end(self) {
         self.stop.store(true, Ordering::Relaxed);
         let mut producers = Vec::new();
@@ -306,13 +317,14 @@ impl Traffic {
             producers.push(sender.await.unwrap());
         }
         let missing = || -> BTreeMap<Kind, Vec<u64>> {
-            let book = self.book.lock();
-            book.owed
+            let ledger = self.ledger.lock();
+            ledger
+                .expected
                 .iter()
-                .filter_map(|(kind, owed)| {
+                .filter_map(|(kind, expected)| {
                     let none = BTreeSet::new();
-                    let got = book.got.get(kind).unwrap_or(&none);
-                    let missing: Vec<u64> = owed.difference(got).copied().collect();
+                    let got = ledger.got.get(kind).unwrap_or(&none);
+                    let missing: Vec<u64> = expected.difference(got).copied().collect();
                     (!missing.is_empty()).then_some((*kind, missing))
                 })
                 .collect()
@@ -321,7 +333,7 @@ impl Traffic {
         while !missing().is_empty() {
             assert!(
                 begin.elapsed() < LONG,
-                "acknowledged and not delivered: {:?}",
+                "acknowledged but not delivered: {:?}",
                 missing()
             );
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -332,18 +344,23 @@ impl Traffic {
         for client in &self.clients {
             client.shutdown().await;
         }
-        let book = self.book.lock();
-        assert!(book.broken.is_empty(), "{:#?}", book.broken);
-        let sizes: Vec<_> = book
-            .owed
+        let ledger = self.ledger.lock();
+        assert!(ledger.errors.is_empty(), "{:#?}", ledger.errors);
+        let sizes: Vec<_> = ledger
+            .expected
             .iter()
-            .map(|(kind, owed)| (*kind, owed.len()))
+            .map(|(kind, expected)| (*kind, expected.len()))
             .collect();
-        println!("acknowledged {sizes:?}, repeated {}", book.repeated);
+        println!("acknowledged {sizes:?}, repeated {}", ledger.repeated);
     }
 }
 
-async fn consume(client: &Client, kind: Kind, book: &Book, answers: &Producer) -> PushConsumer {
+async fn consume(
+    client: &Client,
+    kind: Kind,
+    ledger: &SharedLedger,
+    answers: &Producer,
+) -> PushConsumer {
     let filter = match kind {
         Kind::Filtered => Filter::wasm(include_str!("../../filtersrv/examples/sequence_id.wat")),
         _ => Filter::all(),
@@ -352,12 +369,12 @@ async fn consume(client: &Client, kind: Kind, book: &Book, answers: &Producer) -
         .push_consumer(format!("{}-consumer", kind.topic()))
         .subscribe(kind.topic(), filter)
         .start_from(StartFrom::Beginning);
-    let book = book.clone();
+    let ledger = ledger.clone();
     match kind {
         Kind::Ordered => {
             builder
                 .run_ordered(move |message: Delivery| {
-                    note(&book, kind, &message);
+                    note(&ledger, kind, &message);
                     async { Ok::<_, std::convert::Infallible>(()) }
                 })
                 .await
@@ -366,11 +383,11 @@ async fn consume(client: &Client, kind: Kind, book: &Book, answers: &Producer) -
             let answers = answers.clone();
             builder
                 .run(move |message: Delivery| {
-                    note(&book, kind, &message);
+                    note(&ledger, kind, &message);
                     let answers = answers.clone();
                     async move {
                         let body = format!("answer {}", number(&message));
-                        // An answer that is lost is a question that is asked anew.
+                        // If the reply is lost, the producer sends a new request.
                         let _ = answers.reply(&message, body).await;
                     }
                 })
@@ -379,7 +396,7 @@ async fn consume(client: &Client, kind: Kind, book: &Book, answers: &Producer) -
         _ => {
             builder
                 .run(move |message: Delivery| {
-                    note(&book, kind, &message);
+                    note(&ledger, kind, &message);
                     async {}
                 })
                 .await

@@ -32,6 +32,7 @@ public final class Interop {
         switch (suite) {
             case "basic": new Basic(checks).run(); break;
             case "restart": new Restart(checks).run(); break;
+            case "failover": new Failover(checks).run(); break;
             case "transaction": new Features(checks).transaction(); break;
             case "sql": new Features(checks).sql(); break;
             case "request-reply": new Features(checks).requestReply(); break;

@@ -1,45 +1,22 @@
 //! A master and its slave as processes that are killed in turn: in the end both have the same log, byte by byte, and the
 //! slave alone has every message that was acknowledged as copied.
 
-#[path = "support/broker_process.rs"]
-mod broker_process;
-#[path = "support/ports.rs"]
-mod ports;
-
-use std::path::Path;
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
 
-use broker_process::{Broker, Messages, Wire, produce, pull_all};
-use minimq_protocol::code::response;
+use minimq_protocol::Command;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::ElectMasterRequest;
+
+use crate::broker_process::{Broker, Messages, Wire, produce};
+use crate::{LONG, log, ports, pull_when_shown, until};
 
 const ROUNDS: usize = 3;
-/// Longer than anything takes.
-const LONG: Duration = Duration::from_secs(40);
 
-/// A whole log; behind its end there are only zeros.
-fn log(store: &Path) -> Vec<u8> {
-    let files = std::fs::read_dir(store.join("commitlog")).unwrap();
-    let mut files: Vec<_> = files.map(|file| file.unwrap().path()).collect();
-    files.sort();
-    let mut log: Vec<u8> = files
-        .iter()
-        .flat_map(|file| std::fs::read(file).unwrap())
-        .collect();
-    let end = log
-        .iter()
-        .rposition(|byte| *byte != 0)
-        .map_or(0, |last| last + 1);
-    log.truncate(end);
-    log
-}
-
-fn until(what: &str, mut so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !so() {
-        assert!(begun.elapsed() < LONG, "{what} did not happen in time");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+fn promote(slave: &Broker) {
+    let mut wire = Wire::connect(&slave.address).unwrap();
+    let header = ElectMasterRequest { force: false };
+    let answer = wire.call(&Command::request_with(request::ELECT_MASTER, &header));
+    assert_eq!(answer.code, response::SUCCESS, "{}", answer.remark());
 }
 
 #[test]
@@ -99,7 +76,10 @@ fn a_slave_has_what_was_acknowledged_as_copied_whoever_was_killed() {
     });
     master.kill();
     drop(here);
-    let found = pull_all(&slave);
+    // The master may have died before it told the slave that the last messages are confirmed. Consumers get these when the
+    // slave is master.
+    promote(&slave);
+    let found = pull_when_shown(&slave, acknowledged.keys().copied());
     for (place, body) in &acknowledged {
         assert_eq!(found.get(place), Some(body), "{place:?}");
     }

@@ -1,0 +1,334 @@
+//! Three name servers that agree on the masters of broker sets: they elect a leader, survive the kill of one and the
+//! restart of all, and refuse what does not belong to them.
+
+use std::time::Instant;
+
+use minimq_protocol::Command;
+use minimq_protocol::body::{BrokerReplicasInfo, ReplicasInfo};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{
+    AgreeRequest, GetMetaDataResponse, ReportMemberRequest, ReportMemberResponse,
+};
+use tempfile::TempDir;
+
+use crate::harness::{NameServer, wait_for};
+use crate::ports;
+
+/// `controllerDLegerPeers` for free ports.
+fn peers(ids: &[u64]) -> (String, Vec<String>) {
+    let first = ports::free(u16::try_from(ids.len()).unwrap());
+    let addrs = (first..)
+        .take(ids.len())
+        .map(|port| format!("127.0.0.1:{port}"));
+    let addrs: Vec<String> = addrs.collect();
+    let list = ids
+        .iter()
+        .zip(&addrs)
+        .map(|(id, addr)| format!("n{id}-{addr}"));
+    (list.collect::<Vec<_>>().join(";"), addrs)
+}
+
+fn start(folder: TempDir, list: &str, id: u64, addr: &str) -> NameServer {
+    let own = format!("controllerDLegerSelfId=n{id}");
+    let list = format!("controllerDLegerPeers={list}");
+    let sets = ["enableControllerInNamesrv=true", &own, &list];
+    NameServer::start_in(folder, &sets, &["--listen", addr])
+}
+
+fn start_all(list: &str, addrs: &[String]) -> Vec<NameServer> {
+    let one = |(id, addr): (u64, &String)| start(tempfile::tempdir().unwrap(), list, id, addr);
+    (0..).zip(addrs).map(one).collect()
+}
+
+/// The address of the leader, once all of these know the same one.
+fn leader(servers: &[NameServer]) -> String {
+    wait_for("a leader", || {
+        let told = servers.iter().map(|server| {
+            let answer = server
+                .peer()
+                .call(Command::request(request::CONTROLLER_GET_METADATA_INFO));
+            let header: GetMetaDataResponse<'_> = answer.header().unwrap();
+            header
+                .controller_leader_address
+                .map(|addr| addr.into_owned())
+        });
+        let mut told: Vec<Option<String>> = told.collect();
+        told.dedup();
+        let [Some(leader)] = told.as_slice() else {
+            return None;
+        };
+        let alive = servers
+            .iter()
+            .any(|server| server.addr.to_string() == *leader);
+        alive.then(|| leader.clone())
+    })
+}
+
+/// A broker of the set `broker-a` reports to all of them, as brokers do every second. Gives the epoch and the version of the
+/// in-sync set that they know.
+fn report(
+    servers: &[NameServer],
+    id: i64,
+    (epoch, version): (i64, i64),
+    in_sync: Option<&str>,
+) -> (i64, i64) {
+    let header = ReportMemberRequest {
+        broker_name: "broker-a",
+        broker_id: id,
+        store_id: &format!("store {id}"),
+        broker_addr: &format!("127.0.0.1:{}", 1000 + id),
+        ha_server_addr: &format!("127.0.0.1:{}", 2000 + id),
+        epoch,
+        newest_epoch: epoch,
+        log_epoch: epoch,
+        log_end: 77,
+        intact: true,
+        electable: true,
+        leaving: false,
+        in_sync: in_sync.map(Into::into),
+        version: in_sync.map(|_| version),
+    };
+    let known = servers.iter().map(|server| {
+        let answer = server
+            .peer()
+            .call(Command::request_with(request::REPORT_MEMBER, &header));
+        assert_eq!(answer.code, 0, "{}", answer.remark());
+        let answer: ReportMemberResponse<'_> = answer.header().unwrap();
+        (answer.epoch, answer.version)
+    });
+    known.max().unwrap()
+}
+
+/// What the leader says about `broker-a`.
+fn told(servers: &[NameServer]) -> Option<ReplicasInfo> {
+    let leader = leader(servers);
+    let server = servers
+        .iter()
+        .find(|server| server.addr.to_string() == leader)?;
+    let request = Command::request(request::CONTROLLER_GET_SYNC_STATE_DATA);
+    let answer = server.peer().call(request.with_body(r#"["broker-a"]"#));
+    if answer.code == response::CONTROLLER_NOT_LEADER {
+        return None;
+    }
+    assert_eq!(answer.code, 0, "{}", answer.remark());
+    let mut info = BrokerReplicasInfo::from_json(&answer.body).unwrap();
+    info.replicas_info_table.remove("broker-a")
+}
+
+fn ids(info: &ReplicasInfo) -> (Vec<i64>, Vec<i64>) {
+    let ids = |all: &[minimq_protocol::body::ReplicaIdentity]| {
+        all.iter().map(|one| one.broker_id).collect()
+    };
+    (ids(&info.in_sync_replicas), ids(&info.not_in_sync_replicas))
+}
+
+#[test]
+fn three_agree_though_one_is_killed_and_all_start_again() {
+    let (list, addrs) = peers(&[0, 1, 2]);
+    let mut servers = start_all(&list, &addrs);
+    let mut known = (0, 0);
+    let first = wait_for("a master", || {
+        // A master that does not report its epoch in time is elected anew.
+        let reports_epoch = known.0 > 0;
+        known = report(&servers, 0, known, None);
+        report(&servers, 1, known, None);
+        told(&servers).filter(|info| reports_epoch && ids(info) == (vec![0], vec![1]))
+    });
+    assert_eq!((first.master_broker_id, first.master_epoch), (Some(0), 1));
+    assert_eq!(first.master_address.as_deref(), Some("127.0.0.1:1000"));
+    assert!(first.in_sync_replicas[0].alive);
+
+    // The leader is killed. The others go on, and agree on what is new.
+    let dead = leader(&servers);
+    let place = addrs.iter().position(|addr| *addr == dead).unwrap();
+    let mut killed = servers.remove(place);
+    let folder = std::mem::replace(&mut killed.folder, tempfile::tempdir().unwrap());
+    drop(killed);
+    let begin = Instant::now();
+    wait_for("the in-sync set without the killed one", || {
+        // The master reports last. If it fell silent before its slave, that one could be elected.
+        report(&servers, 1, known, None);
+        known = report(&servers, 0, known, Some("0,1"));
+        told(&servers).filter(|info| ids(info) == (vec![0, 1], vec![]))
+    });
+    println!(
+        "agreed again {:?} after the kill of the leader",
+        begin.elapsed()
+    );
+
+    // It comes back, and all start again, on what they have.
+    let id = u64::try_from(place).unwrap();
+    servers.insert(place, start(folder, &list, id, &dead));
+    wait_for("the killed one to follow", || {
+        let log = servers[place].log();
+        log.contains("leads the name servers").then_some(())
+    });
+    let folders: Vec<TempDir> = servers.into_iter().map(NameServer::stop).collect();
+    let again = (0..).zip(&addrs).zip(folders);
+    let servers: Vec<_> = again
+        .map(|((id, addr), folder)| start(folder, &list, id, addr))
+        .collect();
+    let info = wait_for("the state of before", || told(&servers));
+    assert_eq!(ids(&info), (vec![0, 1], vec![]));
+    assert_eq!((info.master_broker_id, info.master_epoch), (Some(0), 1));
+    assert!(
+        !info.in_sync_replicas[0].alive,
+        "no broker has reported since"
+    );
+
+    // A broker with the id of the master and another store, as after the loss of a disk, is not told to be master.
+    let other = ReportMemberRequest {
+        broker_name: "broker-a",
+        store_id: "another",
+        broker_addr: "127.0.0.1:1000",
+        ha_server_addr: "127.0.0.1:2000",
+        ..ReportMemberRequest::default()
+    };
+    for server in &servers {
+        let request = Command::request_with(request::REPORT_MEMBER, &other);
+        let answer = server.peer().call(request);
+        let answer: ReportMemberResponse<'_> = answer.header().unwrap();
+        assert_eq!((answer.epoch, answer.master_broker_id), (0, None));
+    }
+
+    // Without the others the leader shows nothing that may be old.
+    let last = leader(&servers);
+    let mut servers = servers;
+    servers.retain(|server| server.addr.to_string() == last);
+    let answer = servers[0]
+        .peer()
+        .call(Command::request(request::CONTROLLER_GET_SYNC_STATE_DATA));
+    assert_eq!(answer.code, response::CONTROLLER_NOT_LEADER);
+    let remark = answer.remark();
+    assert!(remark.contains("more than half"), "{remark}");
+}
+
+#[test]
+fn a_name_server_that_lost_its_store_is_named_and_replaced_by_one_with_a_new_id() {
+    let (list, addrs) = peers(&[0, 1, 2]);
+    let mut servers = start_all(&list, &addrs);
+    leader(&servers);
+    // A name server may know the leader before it has the entry that names the members.
+    for (server, to) in servers.iter().zip(["n0", "n1", "n2"]) {
+        wait_for("the members", || {
+            let header = AgreeRequest {
+                step: "hello",
+                to,
+                store: None,
+            };
+            let request = Command::request_with(request::AGREE, &header);
+            let answer = server.peer().call(request);
+            let hello: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
+            (hello["members"].as_object()?.len() == 3).then_some(())
+        });
+    }
+    // The first one would begin a new group, if it did not ask the others.
+    drop(servers.remove(0));
+    let empty = start(tempfile::tempdir().unwrap(), &list, 0, &addrs[0]);
+    wait_for("the advice", || {
+        empty
+            .log()
+            .contains("Start this name server with an id that none had, as n3")
+            .then_some(())
+    });
+    leader(&servers);
+    drop(empty);
+
+    let list = list.replace("n0-", "n3-");
+    let folders: Vec<TempDir> = servers.into_iter().map(NameServer::stop).collect();
+    let again = (1..).zip(&addrs[1..]).zip(folders);
+    let again = again.map(|((id, addr), folder)| start(folder, &list, id, addr));
+    let mut servers: Vec<_> = again.collect();
+    servers.push(start(tempfile::tempdir().unwrap(), &list, 3, &addrs[0]));
+    wait_for("the new one to take part", || {
+        let logs: String = servers.iter().map(NameServer::log).collect();
+        logs.contains("agree from now on").then_some(())
+    });
+    leader(&servers);
+}
+
+#[test]
+fn different_lists_and_two_with_one_id_are_named_and_agree_on_nothing() {
+    let (list, addrs) = peers(&[0, 1, 2]);
+    let one = start(tempfile::tempdir().unwrap(), &list, 0, &addrs[0]);
+    let other = format!("{list};n3-127.0.0.1:1");
+    let two = start(tempfile::tempdir().unwrap(), &other, 1, &addrs[1]);
+    // It listens elsewhere than the list says, where another one has its id.
+    let twin = start(tempfile::tempdir().unwrap(), &list, 0, "127.0.0.1:0");
+    for (server, cause) in [
+        (&one, "make it the same everywhere"),
+        (
+            &two,
+            "4 name servers, which survive the loss of 1; 3 do too",
+        ),
+        (&twin, "another name server answers at"),
+    ] {
+        wait_for(cause, || server.log().contains(cause).then_some(()));
+    }
+    let answer = one
+        .peer()
+        .call(Command::request(request::CONTROLLER_GET_METADATA_INFO));
+    let header: GetMetaDataResponse<'_> = answer.header().unwrap();
+    assert_eq!(header.controller_leader_id, None);
+    let answer = one
+        .peer()
+        .call(Command::request(request::CONTROLLER_GET_SYNC_STATE_DATA));
+    assert_eq!(answer.code, response::CONTROLLER_NOT_LEADER);
+}
+
+#[test]
+fn requests_of_strangers_and_large_ones_change_nothing() {
+    let (list, addrs) = peers(&[0]);
+    let servers = start_all(&list, &addrs);
+    leader(&servers);
+    let mut peer = servers[0].peer();
+    let mut ask = |step, to, store, body: Vec<u8>| {
+        let header = AgreeRequest { step, to, store };
+        let request = Command::request_with(request::AGREE, &header);
+        let answer = peer.call(request.with_body(body));
+        (answer.code, answer.remark().to_owned(), answer.body)
+    };
+    let (_, _, hello) = ask("hello", "n0", None, vec![]);
+    let hello: serde_json::Value = serde_json::from_slice(&hello).unwrap();
+    let store = hello["server"]["store"].as_str();
+    for (step, to, store, body, cause) in [
+        (
+            "hello",
+            "n1",
+            None,
+            vec![],
+            "this name server is n0, and n1 for",
+        ),
+        ("vote", "n0", None, vec![], "another group"),
+        ("vote", "n0", Some("x"), vec![], "another group"),
+        ("vote", "n0", store, vec![b' '; 5 << 20], "more than"),
+        ("vote", "n0", store, b"{\"vote\"".to_vec(), "EOF"),
+        ("snapshot", "n0", store, b"[]".to_vec(), "invalid length"),
+        ("else", "n0", store, vec![], "there is no step else"),
+    ] {
+        let (code, remark, _) = ask(step, to, store, body);
+        assert!(
+            code == 1 && remark.contains(cause),
+            "{step}: {code} {remark}"
+        );
+    }
+    // It leads on.
+    report(&servers, 0, (0, 0), None);
+    wait_for("the broker", || told(&servers));
+}
+
+#[test]
+fn a_name_server_alone_has_no_new_file_and_does_not_know_the_requests() {
+    let server = NameServer::start(&[]);
+    let codes = [
+        request::CONTROLLER_GET_METADATA_INFO,
+        request::AGREE,
+        request::REPORT_MEMBER,
+    ];
+    for code in codes {
+        assert_eq!(server.peer().call(Command::request(code)).code, 3);
+    }
+    let files = std::fs::read_dir(server.folder.path()).unwrap();
+    let names: Vec<_> = files.map(|file| file.unwrap().file_name()).collect();
+    assert_eq!(names, ["stderr.log"]);
+}

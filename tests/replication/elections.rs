@@ -1,0 +1,125 @@
+//! Three brokers elect their master by three name servers, while producers go on: one master is killed, the next one stops, and
+//! at last no name server is left.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use minimq_client::Client;
+use minimq_common::config::{Config, Sources};
+use minimq_namesrv::{NameServer, Running};
+
+use crate::broker_process::Broker;
+use crate::load::{Load, QUEUES, check};
+use crate::{LONG, log, ports, until};
+
+/// Name servers that agree, and their addresses.
+pub(crate) fn name_servers(folder: &Path) -> (Vec<Running>, String) {
+    let first = ports::free(3);
+    let addresses = [0, 1, 2].map(|id| format!("127.0.0.1:{}", first + id));
+    let peers = [0, 1, 2].map(|id| format!("n{id}-{}", addresses[id]));
+    let start = |id: usize| {
+        let mut sources = Sources::default();
+        let folder = folder.join(format!("n{id}"));
+        for (key, value) in [
+            ("listenPort", &*(usize::from(first) + id).to_string()),
+            ("bindAddress", "127.0.0.1"),
+            ("kvConfigPath", folder.join("kv.json").to_str().unwrap()),
+            ("enableControllerInNamesrv", "true"),
+            ("controllerDLegerPeers", &peers.join(";")),
+            ("controllerDLegerSelfId", &format!("n{id}")),
+            ("controllerStorePath", folder.to_str().unwrap()),
+        ] {
+            sources.set_key(key, value);
+        }
+        NameServer::start(Arc::new(Config::load(&sources).unwrap())).unwrap()
+    };
+    ([0, 1, 2].map(start).into(), addresses.join(";"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_master_is_replaced_and_nothing_acknowledged_is_lost() {
+    let folder = tempfile::tempdir().unwrap();
+    let (servers, addresses) = name_servers(folder.path());
+    let store = |id: usize| folder.path().join(format!("b{id}"));
+    let start = |id: usize| {
+        let settings = [
+            "brokerRole=SYNC_MASTER",
+            "enableControllerMode=true",
+            &format!("brokerId={id}"),
+            &format!("namesrvAddr={addresses}"),
+        ];
+        Broker::start(&store(id), &settings)
+    };
+    let mut brokers = [0, 1, 2].map(|id| Some(start(id)));
+    let client = Client::connect(&addresses).await.unwrap();
+    let producer = client.producer("P").new_topic_queues(QUEUES);
+    let producer = producer.build().await.unwrap();
+    let load = Load::start(&producer);
+    // Which broker answers, once so many more messages are copied.
+    let master = || {
+        let copied = || load.sent.lock().copied.len();
+        let before = copied();
+        until("new messages on slaves", || copied() > before + 300);
+        load.sent.lock().copied.last().unwrap().id.host.to_string()
+    };
+    let place = |brokers: &[Option<Broker>; 3], address: &str| {
+        let is_it = |broker: &Option<Broker>| broker.as_ref().is_some_and(|b| b.address == address);
+        brokers.iter().position(is_it).unwrap()
+    };
+
+    let first = master();
+    let killed = place(&brokers, &first);
+    brokers[killed].take().unwrap().kill();
+    let begun = Instant::now();
+    let second = master();
+    assert_ne!(first, second);
+    println!("messages are taken {:?} after a kill", begun.elapsed());
+
+    brokers[killed] = Some(start(killed));
+    let stopped = place(&brokers, &second);
+    // The one that comes back may take over when it has all.
+    let in_sync = async |wanted: usize| {
+        let (admin, begun) = (client.admin(), Instant::now());
+        let any = addresses.split(';').next().unwrap();
+        // The leader may change meanwhile.
+        let count = async || {
+            let leader = admin.leading_name_server(any).await.ok()??;
+            let sets = admin.in_sync_sets(&leader, &["b0".to_owned()]).await.ok()?;
+            Some(sets.replicas_info_table.get("b0")?.in_sync_replicas.len())
+        };
+        while count().await != Some(wanted) {
+            assert!(begun.elapsed() < LONG, "{wanted} brokers are not in sync");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    in_sync(3).await;
+    let begun = Instant::now();
+    brokers[stopped].take().unwrap().stop();
+    let third = master();
+    assert_ne!(second, third);
+    println!("messages are taken {:?} after a stop", begun.elapsed());
+
+    // The one that is left in sync answers, so the master goes on.
+    in_sync(2).await;
+    for server in servers {
+        server.stop(Duration::ZERO).await;
+    }
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    assert_eq!(master(), third);
+
+    let sent = load.end().await;
+    let left: Vec<usize> = (0..3).filter(|id| brokers[*id].is_some()).collect();
+    until("the same log on both", || {
+        log(&store(left[0])) == log(&store(left[1]))
+    });
+    let master = brokers[place(&brokers, &third)].as_ref().unwrap();
+    check(master, sent.copied.iter());
+    println!(
+        "{} messages copied, {} not, {} failures",
+        sent.copied.len(),
+        sent.alone.len(),
+        sent.failures.len()
+    );
+    client.shutdown().await;
+}

@@ -1,0 +1,64 @@
+//! Replication between broker processes that are killed and replaced.
+
+#[path = "../support/broker_process.rs"]
+mod broker_process;
+mod elections;
+mod failover;
+mod kills;
+mod load;
+mod mistakes;
+mod partitions;
+#[path = "../support/ports.rs"]
+mod ports;
+#[path = "../support/random.rs"]
+mod random;
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use broker_process::{Broker, Messages, pull_all};
+
+/// Longer than anything takes.
+const LONG: Duration = Duration::from_secs(40);
+
+/// A whole log; behind its end there are only zeros.
+fn log(store: &Path) -> Vec<u8> {
+    let files = std::fs::read_dir(store.join("commitlog")).unwrap();
+    let mut files: Vec<_> = files.map(|file| file.unwrap().path()).collect();
+    files.sort();
+    let mut log: Vec<u8> = files
+        .iter()
+        .flat_map(|file| match std::fs::read(file) {
+            // A running broker renames and removes its spare file.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+            read => read.unwrap(),
+        })
+        .collect();
+    let end = log
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .map_or(0, |last| last + 1);
+    log.truncate(end);
+    log
+}
+
+/// All messages of a broker, as soon as it shows those at `places`, or after [`LONG`]. A synchronous master may answer a send before the
+/// message is in its queue, and a new one first waits for its slaves.
+fn pull_when_shown(broker: &Broker, places: impl Iterator<Item = (i32, i64)> + Clone) -> Messages {
+    let begun = Instant::now();
+    loop {
+        let found = pull_all(broker);
+        if places.clone().all(|place| found.contains_key(&place)) || begun.elapsed() > LONG {
+            return found;
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+fn until(what: &str, mut so: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !so() {
+        assert!(begun.elapsed() < LONG, "{what} did not happen in time");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
