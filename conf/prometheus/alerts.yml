@@ -24,6 +24,13 @@ groups:
         annotations:
           summary: "Broker {{ $labels.node_id }} takes no messages; its /readyz says why"
 
+      - alert: MinimqNameServerLeaderless
+        expr: minimq_nameserver_leaderless > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The name server {{ $labels.instance }} takes no part in elections of masters; mqadmin clusterDiagnose says what to do"
+
       - alert: MinimqSlaveMissing
         expr: minimq_replication_slaves - max_over_time(minimq_replication_slaves[3d]) < 0
         for: 2m

@@ -18,6 +18,10 @@ impl Monitored for State {
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
         let topics = i64::try_from(self.view.topic_count()).unwrap_or(i64::MAX);
         series.one("minimq_nameserver_topics", "Topics of all brokers", topics)?;
+        let consensus = self.consensus.as_ref();
+        let leaderless = consensus.is_some_and(|consensus| consensus.leader().is_none());
+        let help = "1 while this name server should elect masters with others, but knows no leader";
+        series.one("minimq_nameserver_leaderless", help, i64::from(leaderless))?;
         let help = "1 for each registered broker";
         let mut family = series.family("minimq_nameserver_broker", help)?;
         for (name, broker) in self.view.cluster_info().broker_addr_table {

@@ -64,6 +64,16 @@ fn leader(servers: &[NameServer]) -> String {
     })
 }
 
+/// Whether `mqadmin clusterDiagnose` says that this name server knows no leader.
+fn is_diagnosed(server: &NameServer) -> bool {
+    let output = std::process::Command::new(env!("CARGO_BIN_EXE_mqadmin"))
+        .args(["clusterDiagnose", "-n", &server.addr.to_string()])
+        .output()
+        .unwrap();
+    let finding = format!("ERROR name server without leader: {}", server.addr);
+    String::from_utf8_lossy(&output.stdout).contains(&finding)
+}
+
 /// A broker of the set `broker-a` reports to all of them, as brokers do every second. Gives the epoch and the version of the
 /// in-sync set that they know.
 fn report(
@@ -201,6 +211,37 @@ fn three_agree_though_one_is_killed_and_all_start_again() {
     assert_eq!(answer.code, response::CONTROLLER_NOT_LEADER);
     let remark = answer.remark();
     assert!(remark.contains("more than half"), "{remark}");
+    wait_for("the diagnosis", || is_diagnosed(&servers[0]).then_some(()));
+}
+
+#[test]
+fn metrics_say_whether_a_name_server_knows_a_leader() {
+    let (list, addrs) = peers(&[0, 1]);
+    let port = ports::free(1);
+    let sets = [
+        "enableControllerInNamesrv=true",
+        "controllerDLegerSelfId=n0",
+        &format!("controllerDLegerPeers={list}"),
+        "metricsExporterType=PROM",
+        "metricsPromExporterHost=127.0.0.1",
+        &format!("metricsPromExporterPort={port}"),
+    ];
+    let folder = || tempfile::tempdir().unwrap();
+    let _first = NameServer::start_in(folder(), &sets, &["--listen", &addrs[0]]);
+    let leaderless_becomes = |value: &str| {
+        wait_for(&format!("the value {value}"), || {
+            let answer = ureq::get(format!("http://127.0.0.1:{port}/metrics")).call();
+            let text = answer.ok()?.body_mut().read_to_string().ok()?;
+            let mut lines = text.lines();
+            let line = lines.find(|line| line.starts_with("minimq_nameserver_leaderless"))?;
+            line.ends_with(value).then_some(())
+        });
+    };
+    leaderless_becomes("1");
+    let second = start(folder(), &list, 1, &addrs[1]);
+    leaderless_becomes("0");
+    drop(second);
+    leaderless_becomes("1");
 }
 
 #[test]
@@ -231,7 +272,10 @@ fn a_name_server_that_lost_its_store_is_named_and_replaced_by_one_with_a_new_id(
             .contains("Start this name server with an id that none had, as n3")
             .then_some(())
     });
-    leader(&servers);
+    assert!(is_diagnosed(&empty));
+    wait_for("the others to have a leader", || {
+        (!servers.iter().any(is_diagnosed)).then_some(())
+    });
     drop(empty);
 
     let list = list.replace("n0-", "n3-");

@@ -9,6 +9,7 @@ tests:
     input_series:
       - {series: 'up{job="minimq-broker",instance="b:5557"}', values: '1x60'}
       - {series: 'minimq_nameserver_broker{broker_name="a",instance="n:5558"}', values: '1x60'}
+      - {series: 'minimq_nameserver_leaderless', values: '0x60'}
       - {series: 'minimq_storage_writable{node_id="a"}', values: '1x60'}
       - {series: 'minimq_replication_slaves{node_id="a"}', values: '2x60'}
       # Restarted.
@@ -61,6 +62,7 @@ tests:
       - {series: 'rocketmq_storage_dispatch_behind_bytes', values: '99999999x60'}
       - {series: 'minimq_filter_failures_total', values: '0+3x60'}
       - {series: 'minimq_damaged_parts', values: '1x60'}
+      - {series: 'minimq_nameserver_leaderless', values: '1x60'}
       - {series: 'process_open_fds{job="minimq-broker"}', values: '900x60'}
       - {series: 'process_max_fds{job="minimq-broker"}', values: '1000x60'}
       - {series: 'minimq_metrics_series_left_out', values: '5x60'}
@@ -81,6 +83,7 @@ tests:
           - {labels: '{alertname="MinimqDispatchBehind"}', value: 1}
           - {labels: '{alertname="MinimqFilterFails"}', value: 1}
           - {labels: '{alertname="MinimqDamagedRecords"}', value: 1}
+          - {labels: '{alertname="MinimqNameServerLeaderless"}', value: 1}
           - {labels: '{alertname="MinimqFewFilesLeft"}', value: 1}
           - {labels: '{alertname="MinimqSeriesLeftOut"}', value: 1}
 

@@ -159,7 +159,7 @@ async fn diagnose(cx: &Context) -> Outcome {
     Ok(report.missing(missing))
 }
 
-/// Finds name servers that do not answer, or that know other brokers than the first one.
+/// Finds name servers that do not answer, that cannot elect masters, or that know other brokers than the first one.
 async fn name_servers(cx: &Context) -> Vec<Finding> {
     let servers = cx.admin.name_servers();
     let answers = cx
@@ -181,6 +181,16 @@ async fn name_servers(cx: &Context) -> Vec<Finding> {
                 continue;
             }
         };
+        // A name server without elections refuses the request.
+        if let Ok(None) = cx.admin.leading_name_server(server).await {
+            found.push(finding(
+                Severity::Error,
+                "name server without leader",
+                server,
+                "it takes no part in elections; a lost master is replaced only while more than half of the name servers do",
+                "start the other name servers of controllerDLegerPeers; if they run, this one's log names the cause, such as a lost disk",
+            ));
+        }
         let own: BTreeSet<String> = info
             .broker_addr_table
             .into_values()

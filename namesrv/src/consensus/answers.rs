@@ -24,6 +24,8 @@ use super::state::BrokerSet;
 
 /// Maximum size of a request other than a snapshot, bytes.
 const MAX_BODY: usize = 4 << 20;
+/// A leader that no majority has answered for this long counts as none. The others have begun an election by then.
+const CUT_OFF_MS: u64 = 5_000;
 
 /// Answer with this code and remark.
 pub(super) struct Refusal(i32, String);
@@ -198,9 +200,14 @@ impl Consensus {
         }
     }
 
-    fn leader(&self) -> Option<ServerId> {
-        let leader = self.raft.get()?.metrics().borrow().current_leader;
-        leader.map(ServerId)
+    /// The leader, if this name server takes part in a group that can elect masters.
+    pub(crate) fn leader(&self) -> Option<ServerId> {
+        let now = self.raft.get()?.metrics().borrow().clone();
+        // openraft keeps a leader that has lost its majority until it hears of a newer one.
+        let is_cut_off = now.current_leader == Some(self.id.0)
+            && now.millis_since_quorum_ack.is_none_or(|ms| ms > CUT_OFF_MS);
+        let works = now.running_state.is_ok() && !is_cut_off;
+        now.current_leader.filter(|_| works).map(ServerId)
     }
 
     fn metadata(&self, done: Command) -> Command {
