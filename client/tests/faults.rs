@@ -144,6 +144,14 @@ async fn a_broker_that_is_busy_for_longer_than_the_request_timeout_keeps_its_cli
             .map(|one| one.client_addr)
             .collect::<Vec<_>>()
     };
+    // The first heartbeat may time out before the broker has registered the group's topic.
+    eventually("the group is known", async || {
+        admin
+            .consumer_connections("faults-consumer", None)
+            .await
+            .is_ok()
+    })
+    .await;
     let before = connections().await;
     assert_eq!(before.len(), 1);
     proxy.set(Fault::Delay(Duration::from_secs(2)));
@@ -268,7 +276,7 @@ async fn a_silent_name_server_is_replaced_by_the_next() {
         .build()
         .await
         .unwrap();
-    alone.route("hole").await.unwrap();
+    eventually("it answers", async || alone.route("hole").await.is_ok()).await;
     second.set(Fault::Stale);
     eventually("it is asked on a new connection", async || {
         alone.route("hole").await.is_ok()

@@ -5,6 +5,7 @@ mod support;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use minimq_client::{Batching, Client, Error, Message, ProducerBuilder, SendStatus};
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
@@ -212,7 +213,11 @@ async fn the_number_of_concurrent_sends_is_limited() {
     let full = client.producer("full").max_in_flight(1);
     let full = full.timeout(Duration::from_millis(200)).build().await;
     let full = full.unwrap();
-    let (one, two) = tokio::join!(full.send(message("one")), full.send(message("two")));
+    // The first send keeps its permit until it is polled again, however late the second one begins.
+    let mut one = full.send(message("one"));
+    assert!((&mut one).now_or_never().is_none());
+    let two = full.send(message("two")).await;
+    let one = one.await;
     assert!(matches!(one, Err(Error::SendFailed { .. })), "{one:?}");
     let error = two.unwrap_err();
     assert!(matches!(error, Error::Timeout { .. }), "{error:?}");
@@ -260,13 +265,16 @@ async fn a_batch_is_sent_at_its_maximum_size_number_or_time() {
         ..never
     };
     let producer = with("size", by_size).await;
-    let waiting = tokio::spawn(many(producer.clone(), 20));
-    eventually("full ones go", async || batches() >= 3 + 3).await;
-    // The remaining messages are sent when they are due, or by the shutdown.
-    producer.shutdown().await;
-    waiting.await.unwrap();
+    // In one task, so that all messages are in batches before the shutdown begins.
+    let ending = async {
+        eventually("full ones go", async || batches() >= 3 + 3).await;
+        // The remaining messages are sent when they are due, or by the shutdown.
+        producer.shutdown().await;
+    };
+    tokio::join!(many(producer.clone(), 20), ending);
+    // Long enough for all three messages to join the batch on a busy machine.
     let by_time = Batching {
-        linger: Duration::from_millis(20),
+        linger: Duration::from_secs(1),
         ..never
     };
     let before = batches();

@@ -210,8 +210,10 @@ async fn the_connection_of_a_slow_reader_is_not_closed() {
 
 #[tokio::test]
 async fn idle_connections_are_closed_and_busy_ones_are_not() {
+    // Long enough that the busy connection does not count as idle while the machine stalls.
+    let idle = Duration::from_secs(2);
     let (probe, server) = serve(Limits {
-        idle: SHORT,
+        idle,
         ..Default::default()
     });
     let mut silent = Raw::connect(server.local_addr()).await;
@@ -220,7 +222,7 @@ async fn idle_connections_are_closed_and_busy_ones_are_not() {
     let mut busy = Raw::connect(server.local_addr()).await;
     let start = std::time::Instant::now();
     let mut opaque = 0;
-    while start.elapsed() < 5 * SHORT {
+    while start.elapsed() < 2 * idle {
         opaque += 1;
         busy.call(&request(ECHO, opaque, b"")).await;
         tokio::time::sleep(SHORT / 5).await;

@@ -112,6 +112,8 @@ fn run_and_kill(root: &Path, round: u32, after: Duration) -> Vec<(i64, Acknowled
         .spawn()
         .unwrap();
     let mut out = BufReader::new(child.stdout.take().unwrap());
+    let (sender, begun) = std::sync::mpsc::channel();
+    *FIRST.lock().unwrap() = Some(sender);
     let reader = std::thread::spawn(move || {
         let (mut acknowledged, mut line) = (Vec::new(), String::new());
         let mut first = true;
@@ -125,8 +127,6 @@ fn run_and_kill(root: &Path, round: u32, after: Duration) -> Vec<(i64, Acknowled
         }
         acknowledged
     });
-    let (sender, begun) = std::sync::mpsc::channel();
-    *FIRST.lock().unwrap() = Some(sender);
     // It is killed at a random moment after it has started to append.
     let _ = begun.recv_timeout(Duration::from_secs(60));
     std::thread::sleep(after);

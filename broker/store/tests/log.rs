@@ -538,7 +538,9 @@ fn a_sender_is_told_at_its_time_limit_that_the_sync_is_still_running() {
         ..sync_config()
     };
     let (log, _) = open(&config, &disk);
-    warm(&log);
+    // Not `warm`, whose flush would have to end within the short time limit.
+    append_one(&log, message("W", 0, b"", "")).unwrap();
+    log.flush().unwrap();
     raw.hold_syncs(true);
     let result = append_one(&log, message("T", 0, b"m", "")).unwrap();
     assert_eq!(wait_flushed(&log, result.end()), FlushOutcome::TimedOut);

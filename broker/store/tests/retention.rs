@@ -250,6 +250,8 @@ fn above_the_threshold_messages_are_refused_with_path_and_reason_until_there_is_
         store.append_blocking(&[message("t", 0, &[b'x'; 1_000], "")], &mut outcomes);
         outcomes[0].as_ref().unwrap();
     }
+    // Otherwise the queue's files may find no room, and messages are refused for that reason.
+    assert!(store.dispatcher().wait_for(store.log().max_offset(), LONG));
     let used = used_bytes(&disk);
     disk.set_capacity(Some(used * 100 / 93));
     store.cleaner().check_disks();

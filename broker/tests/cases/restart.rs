@@ -146,6 +146,7 @@ async fn delayed_messages_are_delivered_once_and_in_order_after_the_log_was_full
         refused.load(std::sync::atomic::Ordering::Relaxed) > 0
     })
     .await;
+    broker.until_readable("T", 0, 1).await;
     let count = || broker.state().store.reader().max_offset("T", 0).get();
     assert!((1..19).contains(&count()), "{} have room", count());
     std::fs::remove_dir(&third).unwrap();

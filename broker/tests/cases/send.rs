@@ -259,6 +259,8 @@ async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer()
         gone.write(&Send::new("T", 0, b"m").command()).await;
         drop(gone);
     }
+    // Connections are accepted in order: after this answer, none of the others still waits for that.
+    ok(&broker.connect().await.create_topic("Last", 1, 1, 6).await);
     let state = broker.state();
     until("all connections are gone", || {
         broker.connections() == 1 && state.store.dispatch_behind_bytes() == 0

@@ -4,6 +4,8 @@
 pub mod applications;
 pub mod fake;
 pub mod invariants;
+#[path = "../../../tests/support/ports.rs"]
+mod ports;
 pub mod proxy;
 
 use std::collections::BTreeMap;
@@ -44,6 +46,11 @@ fn config<T: minimq_common::config::Section>(settings: &[(&str, &str)]) -> Confi
 /// Clients reach a broker behind a proxy at this address.
 const BEHIND: &str = "127.0.0.2";
 
+/// A port that stays free while its broker restarts. A broker also listens two ports below it and one above.
+fn broker_port() -> u16 {
+    ports::free(4) + 2
+}
+
 async fn name_server(dir: &std::path::Path, port: u16) -> minimq_namesrv::Running {
     let (kv, port) = (dir.join("kv.json"), port.to_string());
     let settings = [
@@ -74,14 +81,14 @@ impl Cluster {
 
     async fn start_known_by(host: &'static str, settings: &[(&str, &str)]) -> Self {
         let dir = TemporaryFolder::new().unwrap();
-        let name_server = name_server(dir.path(), 0).await;
+        let name_server = name_server(dir.path(), ports::free(1)).await;
         let mut cluster = Self {
             name_server_port: name_server.local_addr().port(),
             name_server,
             broker: None,
-            port: 0,
+            port: broker_port(),
             second: None,
-            second_port: 0,
+            second_port: broker_port(),
             dir,
             settings: settings
                 .iter()
@@ -104,21 +111,19 @@ impl Cluster {
 
     pub async fn start_broker(&mut self) {
         let running = self.run_broker("broker-a", self.port).await;
-        self.port = running.local_addr().port();
         self.broker = Some(running);
     }
 
     /// Ends the broker and starts it on the same store at another port.
     pub async fn move_broker(&mut self) {
         self.stop_broker().await;
-        self.port = 0;
+        self.port = broker_port();
         self.start_broker().await;
     }
 
     /// Starts a second broker.
     pub async fn start_second_broker(&mut self) {
         let running = self.run_broker("broker-b", self.second_port).await;
-        self.second_port = running.local_addr().port();
         self.second = Some(running);
     }
 

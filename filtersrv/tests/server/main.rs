@@ -4,6 +4,8 @@
 mod access;
 mod hostile;
 mod limits;
+#[path = "../../../tests/support/ports.rs"]
+mod ports;
 mod pulls;
 mod repository;
 mod shared;

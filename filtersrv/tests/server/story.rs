@@ -266,6 +266,12 @@ async fn after_a_restart_of_the_broker_the_filter_server_is_listed_again_and_ser
         broker.filter_servers() == [own.clone()]
     })
     .await;
+    // Pulls have a connection of their own, which is made again only after a pause.
+    until_some("pulls reach the broker again", || async {
+        let pulled = member.pull(0).await;
+        (!pulled.remark.starts_with("Pull Callback Exception, ")).then_some(())
+    })
+    .await;
     // No new upload is needed: the filter server has kept the filter.
     let ids: Vec<_> = member
         .consume(0, 50)

@@ -139,7 +139,8 @@ pub(crate) struct Setting {
 impl Setting {
     pub(crate) async fn start(sets: &[&str]) -> Self {
         let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
-        let broker = broker(folder.path(), 0, &[]).await;
+        // These ports stay free while the broker restarts. It also listens two ports below its own and one above.
+        let broker = broker(folder.path(), crate::ports::free(4) + 2, &[]).await;
         let broker_addr = broker.local_addr();
         let server = filter_server(&broker_addr.to_string(), sets).await;
         Self {
@@ -156,6 +157,16 @@ impl Setting {
 
     pub(crate) async fn send(&self, topic: &str, properties: &[(&str, &str)], body: &[u8]) {
         send(&client(), self.broker_addr, topic, properties, body).await;
+        self.until_readable().await;
+    }
+
+    /// Waits until all messages can be pulled. The broker answers a send before that.
+    async fn until_readable(&self) {
+        let running = self.broker.as_ref().unwrap().0.as_ref().unwrap();
+        until("all messages can be pulled", || {
+            running.broker.store.dispatch_behind_bytes() == 0
+        })
+        .await;
     }
 
     /// Messages `SequenceId` 0 … `count` − 1.
@@ -171,6 +182,7 @@ impl Setting {
             )
             .await;
         }
+        self.until_readable().await;
     }
 }
 

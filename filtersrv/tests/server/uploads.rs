@@ -187,7 +187,8 @@ async fn one_module_of_many_groups_is_uploaded_at_once_and_compiled_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unused_filters_are_forgotten_and_used_ones_are_not() {
     let broker = fake();
-    let server = filter_server(&broker.addr(), &["filterExpiry=400"]).await;
+    // Long enough that the used filter does not expire while the machine stalls.
+    let server = filter_server(&broker.addr(), &["filterExpiry=3000"]).await;
     let (used, unused) = (
         Member::new(server.local_addr(), "A", "T"),
         Member::new(server.local_addr(), "B", "T"),
