@@ -300,8 +300,9 @@ async fn senders_wait_while_too_much_waits() {
         let before = sizes(&fake).len();
         let messages: Vec<_> = (0..7).map(|n| message(&n.to_string())).collect();
         let sent = send(&producer, messages).await;
-        // On a busy machine the second batch may begin so late that it is not due together with the first one. Then try again.
-        if sizes(&fake).len() == before + 1 {
+        // On a busy machine the second batch or the last message may begin so late that it is not due together with the first
+        // batch. Then try again.
+        if sizes(&fake).len() == before + 1 && sent[6].is_err() {
             break sent.into_iter().map(Result::unwrap_err).collect();
         }
     };

@@ -12,6 +12,7 @@ use minimq_client::rebalance::Allocation;
 use minimq_client::{
     Client, CompressionType, Delivery, Error, Message, StartFrom, TransactionState,
 };
+use minimq_remoting::CallError;
 use parking_lot::Mutex;
 use support::applications::{reading, writing};
 use support::{Cluster, Seen, eventually};
@@ -154,7 +155,9 @@ async fn hooks_can_refuse_messages_and_traces_contain_all_messages() {
         "{refused:?}"
     );
     eventually("it is consumed", async || log.0.lock().len() == 2).await;
-    assert_eq!(*log.0.lock(), ["sent hooked true", "consumed 1 Done"]);
+    // The consumer may get the message before the producer gets its answer.
+    log.0.lock().sort();
+    assert_eq!(*log.0.lock(), ["consumed 1 Done", "sent hooked true"]);
     // The shutdown sends the recorded traces.
     client.shutdown().await;
     let reader = cluster.client().await;
@@ -532,6 +535,37 @@ async fn a_failing_broker_is_avoided() {
         }
         cluster.start_second_broker().await;
     }
+}
+
+/// The client pauses between attempts to connect. A send in that pause says nothing about the broker.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_is_back_is_not_avoided_for_a_failure_of_another_caller() {
+    let mut cluster = Cluster::start().await;
+    cluster.start_second_broker().await;
+    cluster.topic("back", 2).await;
+    let client = cluster.client().await;
+    let admin = client.admin();
+    let addresses = admin.broker_addresses(None).await.unwrap();
+    let first = cluster.broker_addr();
+    let second = addresses.iter().find(|addr| **addr != first).unwrap();
+    cluster.stop_second_broker().await;
+    eventually("the client pauses for long", async || {
+        matches!(
+            admin.broker_runtime(second).await,
+            Err(Error::Call(CallError::BackingOff { wait, .. })) if wait.as_millis() > 700
+        )
+    })
+    .await;
+    cluster.start_second_broker().await;
+    cluster.topic("back", 2).await;
+
+    let producer = client.producer("back-producer").avoid_slow_brokers(true);
+    let producer = producer.build().await.unwrap();
+    eventually("the second broker is used", async || {
+        let receipt = producer.send(Message::new("back", "x")).await.unwrap();
+        receipt.queue.broker_name == "broker-b"
+    })
+    .await;
 }
 
 /// All types can be used across an await on any thread.

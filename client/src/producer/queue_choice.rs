@@ -58,10 +58,9 @@ impl QueueChoice {
         now: Instant,
     ) -> Option<&'q MessageQueue> {
         let start = self.step(topic);
+        let is_other = |queue: &MessageQueue| last_broker != Some(&queue.broker_name);
         let Some(faults) = &self.faults else {
-            return next(queues, start, |queue| {
-                last_broker != Some(&queue.broker_name)
-            });
+            return next(queues, start, is_other);
         };
         let mut faults = faults.lock();
         let good = queues
@@ -69,7 +68,7 @@ impl QueueChoice {
             .cycle()
             .skip(start % queues.len().max(1))
             .take(queues.len())
-            .find(|queue| faults.is_available(&queue.broker_name, now));
+            .find(|queue| is_other(queue) && faults.is_available(&queue.broker_name, now));
         if good.is_some() {
             return good;
         }
@@ -191,14 +190,18 @@ mod tests {
 
     #[test]
     fn another_broker_is_tried_after_a_failure_if_there_is_one() {
-        let choice = QueueChoice::new(false);
-        let two = queues(&[("a", 3), ("b", 1)]);
-        assert!((0..20).all(|_| choice.choose("t", &two, Some("a")).unwrap().broker_name == "b"));
-        let one = queues(&[("a", 3)]);
-        assert_eq!(
-            choice.choose("t", &one, Some("a")).unwrap().broker_name,
-            "a"
-        );
+        for by_latency in [false, true] {
+            let choice = QueueChoice::new(by_latency);
+            let two = queues(&[("a", 3), ("b", 1)]);
+            assert!(
+                (0..20).all(|_| choice.choose("t", &two, Some("a")).unwrap().broker_name == "b")
+            );
+            let one = queues(&[("a", 3)]);
+            assert_eq!(
+                choice.choose("t", &one, Some("a")).unwrap().broker_name,
+                "a"
+            );
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_protocol::{Command, ExtFields, name, sys_flag};
+use minimq_remoting::CallError;
 use tokio::sync::{AcquireError, SemaphorePermit};
 use tokio::time::Instant;
 
@@ -312,8 +313,10 @@ impl Shared {
             Err(error) => (Err(Error::Call(error)), None),
         };
         self.after(outgoing, queue, &addr, &result, answer, begun.elapsed());
-        self.choice
-            .record(&queue.broker_name, result.is_ok().then(|| begun.elapsed()));
+        if !result.as_ref().is_err_and(is_local) {
+            self.choice
+                .record(&queue.broker_name, result.is_ok().then(|| begun.elapsed()));
+        }
         let may_repeat = !matches!(target, Target::Queue(_));
         self.judge(&addr, result, attempts, may_repeat)
     }
@@ -469,6 +472,14 @@ pub(super) async fn acquire<P>(
         return Err(late());
     }
     Ok(permit)
+}
+
+/// Whether the client refused the attempt without trying the broker, which may therefore be healthy.
+fn is_local(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Call(CallError::BackingOff { .. } | CallError::TooMany { .. })
+    )
 }
 
 /// Whether another broker takes the messages in the place of the one that was asked. Nothing was stored.
