@@ -341,10 +341,12 @@ impl Running {
     }
 }
 
-/// The bound sockets.
+/// The addresses on which the broker will listen.
 pub(crate) struct Listeners {
     pub(crate) addrs: Vec<SocketAddr>,
     pub(crate) port: u16,
+    /// Holds a port that the system chose until the server listens on it.
+    _reserved: Option<tokio::net::TcpSocket>,
 }
 
 impl Listeners {
@@ -353,23 +355,24 @@ impl Listeners {
         let ip = keys.bind_ip().map_err(StartError::Setting)?;
         let main = SocketAddr::new(ip, keys.server.listen_port);
         if main.port() == 0 {
-            // Found and let go: the server binds it again right away.
             let probe = |port| {
-                let listener = std::net::TcpListener::bind(SocketAddr::new(ip, port));
-                listener.and_then(|listener| listener.local_addr())
+                let socket = ha::port::reserve(SocketAddr::new(ip, port))?;
+                socket.local_addr().map(|addr| (addr, socket))
             };
-            let addr = probe(port).or_else(|_| probe(0)).map_err(|error| {
+            let (addr, socket) = probe(port).or_else(|_| probe(0)).map_err(|error| {
                 StartError::Listen(minimq_remoting::cannot_listen(&main, &error))
             })?;
             return Ok(Self {
                 addrs: vec![addr],
                 port: addr.port(),
+                _reserved: Some(socket),
             });
         }
         let vip = SocketAddr::new(ip, main.port().saturating_sub(2).max(1));
         Ok(Self {
             addrs: vec![main, vip],
             port: main.port(),
+            _reserved: None,
         })
     }
 
@@ -432,4 +435,27 @@ pub(crate) async fn identity(
         store_host,
         ha_address: format!("{}:{ha_port}", bracketed(&ha_host)),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use minimq_common::config::Sources;
+
+    use super::*;
+
+    #[test]
+    fn a_free_port_that_was_chosen_goes_to_no_other_listener() {
+        let mut sources = Sources::default();
+        sources.set_key("bindAddress", "127.0.0.1");
+        sources.set_key("listenPort", "0");
+        let keys = Config::<BrokerConfig>::load(&sources).unwrap().to_arc();
+        let chosen: Vec<_> = (0..100)
+            .map(|_| Listeners::bind(&keys, 0).unwrap())
+            .collect();
+        for _ in 0..2000 {
+            let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            let port = other.local_addr().unwrap().port();
+            assert!(chosen.iter().all(|one| one.port != port), "{port}");
+        }
+    }
 }

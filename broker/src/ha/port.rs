@@ -11,7 +11,7 @@ use std::os::unix::net as unix;
 use std::time::Duration;
 
 use tokio::io::AsyncReadExt;
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::{TcpSocket, UnixListener, UnixStream};
 
 use crate::broker::Broker;
 use crate::config::{BrokerConfig, BrokerRole};
@@ -55,9 +55,21 @@ fn release_socket(port: u16) -> io::Result<unix::SocketAddr> {
     unix::SocketAddr::from_abstract_name(format!("minimq/port-for-slaves/{port}"))
 }
 
+/// Binds `addr` without listening. The system then gives the port to nobody who asks for any free one, but a listener can still
+/// bind it by number.
+pub(crate) fn reserve(addr: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = match addr {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(addr)?;
+    Ok(socket)
+}
+
 /// If another mini-MQ broker holds `addr` as its port for slaves, asks it to release the port, and waits for the answer.
 pub(crate) async fn request_release(addr: SocketAddr) {
-    let is_taken = TcpListener::bind(addr).is_err_and(|e| e.kind() == io::ErrorKind::AddrInUse);
+    let is_taken = reserve(addr).is_err_and(|e| e.kind() == io::ErrorKind::AddrInUse);
     let ask = || {
         let stream = unix::UnixStream::connect_addr(&release_socket(addr.port())?)?;
         stream.set_nonblocking(true)?;
