@@ -380,8 +380,25 @@ impl Io {
         }
     }
 
-    /// Writes until nothing is left or the socket accepts no more.
+    /// Writes what waits, or discards it if the peer has closed the connection. That is no error yet: the socket may still
+    /// hold the peer's last frames, such as one-way sends and offsets. The connection ends when they have been read.
     fn poll_write(
+        &mut self,
+        connection: &Connection,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        match ready!(self.poll_write_all(connection, cx)) {
+            Err(error) if is_closed_by_peer(&error) => {
+                self.writing.clear();
+                self.unflushed = false;
+                Poll::Ready(Ok(()))
+            }
+            written => Poll::Ready(written),
+        }
+    }
+
+    /// Writes until nothing is left or the socket accepts no more.
+    fn poll_write_all(
         &mut self,
         connection: &Connection,
         cx: &mut Context<'_>,
@@ -422,7 +439,7 @@ impl Io {
     async fn farewell(&mut self, connection: &Connection) {
         self.take_outbox(connection);
         poll_fn(|cx| {
-            let written = self.poll_write(connection, cx);
+            let written = self.poll_write_all(connection, cx);
             if let (Poll::Ready(Ok(())), Stream::Tls(_)) = (written, &self.stream) {
                 let _ = Pin::new(&mut self.stream).poll_shutdown(cx);
             }
@@ -484,11 +501,14 @@ fn closed(connection: &Connection) -> CloseReason {
     connection.close_reason().unwrap_or(CloseReason::Shutdown)
 }
 
+fn is_closed_by_peer(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
+}
+
 fn failed(error: io::Error) -> CloseReason {
-    match error.kind() {
-        io::ErrorKind::ConnectionReset
-        | io::ErrorKind::UnexpectedEof
-        | io::ErrorKind::BrokenPipe => CloseReason::Peer,
-        _ => CloseReason::Io(Arc::new(error)),
+    match is_closed_by_peer(&error) {
+        true => CloseReason::Peer,
+        false => CloseReason::Io(Arc::new(error)),
     }
 }

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use common::*;
 use minimq_protocol::SerializeType::{Json, Rocketmq};
 use minimq_protocol::{Command, code::response};
-use minimq_remoting::{Answers, Connection, Limits, Server, ServerConfig, Service};
+use minimq_remoting::{Answers, CloseReason, Connection, Limits, Server, ServerConfig, Service};
 
 #[tokio::test]
 async fn each_answer_has_the_encoding_and_opaque_of_its_request() {
@@ -148,6 +148,33 @@ async fn an_unknown_code_is_answered_with_3_and_a_one_way_request_gets_no_answer
     .await;
     assert_eq!(raw.call(&request(ECHO, 79, b"call")).await.body, "call");
     assert_eq!(raw.call(&request(ECHO, 80, b"call")).await.body, "call");
+}
+
+/// Stock consumers commit their offsets one-way and close at once. With an unread answer, that resets the connection.
+#[tokio::test]
+async fn the_last_requests_of_a_peer_are_handled_though_it_takes_no_more_answers() {
+    // A small answer, and answers that pause the reading.
+    for unwanted in [&[ECHO][..], &[LARGE; 4]] {
+        let (probe, server) = serve(Limits::default());
+        let mut raw = Raw::connect(server.local_addr()).await;
+        let mut first = BytesMut::new();
+        for code in [BLOCK].iter().chain(unwanted) {
+            request(*code, 1, b"").encode(&mut first);
+        }
+        raw.write(&first).await;
+        until("the server waits", || !probe.requests.lock().is_empty()).await;
+
+        let mut last = request(ECHO, 2, b"last words");
+        last.mark_oneway();
+        raw.write(&last.to_frame().repeat(100)).await;
+        raw.stream.set_zero_linger().unwrap();
+        drop(raw);
+        probe.unblock.notify_one();
+
+        until("the connection ended", || !probe.closed.lock().is_empty()).await;
+        assert_eq!(probe.requests.lock().len(), 1 + unwanted.len() + 100);
+        assert!(matches!(probe.closed.lock()[0].1, CloseReason::Peer));
+    }
 }
 
 #[tokio::test]
