@@ -328,6 +328,8 @@ func offsets(c *checks) {
 		// A listener that has returned is not yet an offset that is noted.
 		await("offsets noted", 20, func() bool { return first.consumer.GetOffsetDiffMap()[topic] == 0 })
 		first.stop()
+		// The client commits one-way and does not wait, so a request on another connection could overtake the offsets.
+		await("offsets at the broker", 20, func() bool { return c.committed(group, topic, 4) == 60 })
 		c.sendAll(topic, numbered("n", 0, 20))
 		c.push(group, topic, "*").awaitExactly(numbered("n", 0, 20))
 	})
