@@ -38,10 +38,14 @@ pub(crate) fn shown(value: impl Into<Value>, text: impl ToString) -> Cell {
 }
 
 impl Cell {
-    /// Colours the whole row of this cell if `condition` holds. The column must have a heading.
-    pub(crate) fn colour_row_if(mut self, condition: bool, colour: Colour) -> Self {
-        self.row_colour = condition.then_some(colour);
+    /// Colours the whole row of this cell. The column must have a heading.
+    pub(crate) fn colour_row(mut self, colour: Option<Colour>) -> Self {
+        self.row_colour = colour;
         self
+    }
+
+    pub(crate) fn colour_row_if(self, condition: bool, colour: Colour) -> Self {
+        self.colour_row(condition.then_some(colour))
     }
 
     fn into_text(self) -> String {
@@ -83,7 +87,7 @@ impl Report {
     /// Adds a table to the text; the JSON form is a list with an object for each row.
     pub(crate) fn columns<T>(self, rows: &[T], columns: &[Column<T>]) -> Self {
         let (headings, text) = headings_and_rows(rows, columns);
-        self.table(&headings, text)
+        self.table(headings, text, None)
             .with_json(json_rows(rows, columns))
     }
 
@@ -95,7 +99,7 @@ impl Report {
         spare: &'static [&'static str],
     ) -> Self {
         let (headings, text) = headings_and_rows(rows, columns);
-        self.screen_table(&headings, text, spare)
+        self.table(headings, text, Some(spare))
     }
 
     /// Adds a table to the text only.
@@ -106,7 +110,7 @@ impl Report {
     ) -> Self {
         let headings: Vec<&'static str> = columns.iter().map(|(heading, _)| *heading).collect();
         let cells = |row: T| text_row(columns.iter().map(|(_, cell)| cell(&row)));
-        self.table(&headings, rows.into_iter().map(cells))
+        self.table(headings, rows.into_iter().map(cells).collect(), None)
     }
 }
 

@@ -52,15 +52,6 @@ pub(crate) struct Row {
     pub(crate) colour: Option<Colour>,
 }
 
-impl From<Vec<String>> for Row {
-    fn from(cells: Vec<String>) -> Self {
-        Self {
-            cells,
-            colour: None,
-        }
-    }
-}
-
 /// A part of the text.
 #[derive(Debug)]
 enum Block {
@@ -137,30 +128,17 @@ impl Report {
         self
     }
 
-    pub(crate) fn table<R: Into<Row>>(
+    /// Adds a table. With `spare` it is made to fit on the screen, first by leaving out these columns.
+    pub(crate) fn table(
         mut self,
-        headings: &[&'static str],
-        rows: impl IntoIterator<Item = R>,
+        headings: Vec<&'static str>,
+        rows: Vec<Row>,
+        spare: Option<&'static [&'static str]>,
     ) -> Self {
         self.blocks.push(Block::Table {
-            headings: headings.to_vec(),
-            rows: rows.into_iter().map(Into::into).collect(),
-            spare: None,
-        });
-        self
-    }
-
-    /// Adds a table that fits on the screen.
-    pub(crate) fn screen_table(
-        mut self,
-        headings: &[&'static str],
-        rows: impl IntoIterator<Item = Row>,
-        spare: &'static [&'static str],
-    ) -> Self {
-        self.blocks.push(Block::Table {
-            headings: headings.to_vec(),
-            rows: rows.into_iter().collect(),
-            spare: Some(spare),
+            headings,
+            rows,
+            spare,
         });
         self
     }
@@ -259,7 +237,7 @@ mod tests {
         };
         let report = Report::new(json!({ "a": 1 }))
             .painted(Colour::Green, "well")
-            .table(&["#Broker"], [row]);
+            .table(vec!["#Broker"], vec![row], None);
         assert_eq!(report.to_text(false), "well\n#Broker\nbroker-a\n");
         let coloured = report.to_text(true);
         assert!(coloured.contains("\x1b[32mwell\x1b[0m\n"), "{coloured:?}");

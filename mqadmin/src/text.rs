@@ -129,23 +129,27 @@ pub(crate) fn size(bytes: u64) -> String {
 mod tests {
     use super::*;
 
+    fn row(cells: &[&str]) -> Row {
+        Row {
+            cells: cells.iter().map(|&cell| cell.to_owned()).collect(),
+            colour: None,
+        }
+    }
+
     #[test]
     fn columns_are_as_wide_as_their_widest_cell() {
         let mut out = String::new();
-        let rows = [
-            Row::from(vec!["订单".to_owned(), "0".to_owned()]),
-            Row::from(vec!["orders-long".to_owned(), "1".to_owned()]),
-        ];
+        let rows = [row(&["订单", "0"]), row(&["orders-long", "1"])];
         table(&mut out, &["#Topic", "#QID"], &rows, false);
         assert_eq!(out, "#Topic       #QID\n订单         0\norders-long  1\n");
     }
 
     #[test]
     fn a_table_fits_the_screen_without_its_least_columns_and_ends_of_names() {
-        let row = ["a-very-long-group", "V4_9_8", "17"].map(str::to_owned);
+        let row = row(&["a-very-long-group", "V4_9_8", "17"]);
         let fitted = |width| {
             let mut headings = vec!["#Group", "#Version", "#Behind"];
-            let (mut rows, mut out) = ([Row::from(row.to_vec())], String::new());
+            let (mut rows, mut out) = ([row.clone()], String::new());
             fit(&mut headings, &mut rows, &["#Version"], width);
             table(&mut out, &headings, &rows, false);
             out

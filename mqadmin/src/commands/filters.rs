@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use minimq_client::admin::Expression;
+use minimq_protocol::body::FilterStats;
 use minimq_protocol::crc::body_crc;
 use minimq_protocol::json::Flavour;
 use minimq_protocol::message::MessageView;
@@ -10,14 +11,15 @@ use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use serde_json::json;
 
 use super::message_files::{Described, Lines};
+use super::overview::size;
 use super::printing::{Walk, span};
 use super::shape::{message_json, message_line, value_of};
 use super::wasm::{LocalFilter, read_module};
+use crate::columns::{Column, same};
 use crate::command::{CommandSpec, Kind, Outcome, long, optional, required, word};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::report::{Colour, Report, Row};
-use crate::text;
+use crate::report::{Colour, Report};
 
 /// How many failures of a test are listed.
 const TOLD: usize = 20;
@@ -270,55 +272,69 @@ async fn list(cx: &Context) -> Outcome {
         let mut value = value_of(&stats.to_json(Flavour::Standard));
         value["addr"] = addr.into();
         json.push(value);
-        let broker = stats
-            .broker_name
-            .clone()
-            .unwrap_or(stats.broker_addr.clone());
+        let broker = stats.broker_name.unwrap_or(stats.broker_addr);
+        let row = |filter| Listed {
+            addr: addr.to_owned(),
+            broker: broker.clone(),
+            filter,
+        };
         if stats.filters.is_empty() {
-            rows.push(Row::from(vec![
-                addr.to_owned(),
-                broker.clone(),
-                "(no filter)".to_owned(),
-            ]));
+            rows.push(row(None));
         }
-        for one in &stats.filters {
-            rows.push(Row {
-                cells: vec![
-                    addr.to_owned(),
-                    broker.clone(),
-                    format!("{}@{}", one.topic, one.consumer_group),
-                    one.class_name.clone(),
-                    one.hash.chars().take(12).collect(),
-                    one.state.clone(),
-                    one.received.to_string(),
-                    one.matched.to_string(),
-                    one.failed.to_string(),
-                    format!("{:.1}", one.p50_nanos as f64 / 1000.0),
-                    format!("{:.1}", one.p99_nanos as f64 / 1000.0),
-                    text::size(u64::try_from(one.memory).unwrap_or(0)),
-                ],
-                colour: (one.state != "active").then_some(Colour::Yellow),
-            });
-        }
+        rows.extend(stats.filters.into_iter().map(Some).map(row));
     }
-    let headings = [
-        "#Filter Server",
-        "#Broker",
-        "#Topic@Group",
-        "#Class",
-        "#Hash",
-        "#State",
-        "#Received",
-        "#Matched",
-        "#Failed",
-        "#P50(us)",
-        "#P99(us)",
-        "#Memory",
-    ];
     let spare = &[
         "#Hash", "#Class", "#Broker", "#P50(us)", "#Memory", "#P99(us)",
     ];
     Ok(Report::new(json.into())
-        .screen_table(&headings, rows, spare)
+        .screen_columns(&rows, LIST_COLUMNS, spare)
         .missing(missing))
+}
+
+/// A row of `filterList`. A filter server without filters has one row too.
+struct Listed {
+    addr: String,
+    broker: String,
+    filter: Option<FilterStats>,
+}
+
+const LIST_COLUMNS: &[Column<Listed>] = &[
+    ("#Filter Server", "", |row| same(&*row.addr)),
+    ("#Broker", "", |row| same(&*row.broker)),
+    ("#Topic@Group", "", |row| match &row.filter {
+        Some(one) => same(format!("{}@{}", one.topic, one.consumer_group)),
+        None => same("(no filter)"),
+    }),
+    ("#Class", "", |row| {
+        same(row.filter.as_ref().map(|one| &*one.class_name))
+    }),
+    ("#Hash", "", |row| {
+        same(row.filter.as_ref().map(|one| format!("{:.12}", one.hash)))
+    }),
+    ("#State", "", |row| {
+        let state = row.filter.as_ref().map(|one| &*one.state);
+        same(state).colour_row_if(state.is_some_and(|state| state != "active"), Colour::Yellow)
+    }),
+    ("#Received", "", |row| {
+        same(row.filter.as_ref().map(|one| one.received))
+    }),
+    ("#Matched", "", |row| {
+        same(row.filter.as_ref().map(|one| one.matched))
+    }),
+    ("#Failed", "", |row| {
+        same(row.filter.as_ref().map(|one| one.failed))
+    }),
+    ("#P50(us)", "", |row| {
+        same(row.filter.as_ref().map(|one| micros(one.p50_nanos)))
+    }),
+    ("#P99(us)", "", |row| {
+        same(row.filter.as_ref().map(|one| micros(one.p99_nanos)))
+    }),
+    ("#Memory", "", |row| {
+        same(row.filter.as_ref().map(|one| size(one.memory)))
+    }),
+];
+
+fn micros(nanos: i64) -> String {
+    format!("{:.1}", nanos as f64 / 1000.0)
 }

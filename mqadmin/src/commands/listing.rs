@@ -1,11 +1,12 @@
 //! Lists that the stock tool does not have: keys of a namespace, groups of brokers, accounts.
 
+use minimq_protocol::body::PlainAccessConfig;
 use minimq_protocol::json::Flavour;
 use serde_json::json;
 
 use super::internals::{chosen, is_foreign, parts};
 use super::shape::value_of;
-use crate::columns::same;
+use crate::columns::{Cell, Column, json_rows, same, shown};
 use crate::command::{CommandSpec, Opt, Outcome, optional, required};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -47,10 +48,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 
 async fn keys(cx: &Context) -> Outcome {
     let table = cx.admin.list_kv(cx.text("namespace")?).await?;
-    let rows = table
-        .iter()
-        .map(|(key, value)| vec![key.clone(), value.clone()]);
-    Ok(Report::new(json!(table)).table(&["#Key", "#Value"], rows))
+    Ok(Report::new(json!(table)).text_columns(
+        &table,
+        &[
+            ("#Key", |(key, _)| same(key.as_str())),
+            ("#Value", |(_, value)| same(value.as_str())),
+        ],
+    ))
 }
 
 async fn groups(cx: &Context) -> Outcome {
@@ -92,39 +96,39 @@ async fn accounts(cx: &Context) -> Outcome {
     let (mut rows, mut json) = (Vec::new(), Vec::new());
     for (addr, rules) in done {
         let white = rules.global_white_addrs.unwrap_or_default();
-        let mut accounts = Vec::new();
-        for account in rules.plain_access_configs.unwrap_or_default() {
-            let list = |values: &Option<Vec<String>>| values.clone().unwrap_or_default().join(",");
-            let text = |value: &Option<String>| value.clone().unwrap_or_default();
-            accounts.push(json!({
-                "accessKey": account.access_key, "admin": account.admin, "whiteRemoteAddress": account.white_remote_address,
-                "defaultTopicPerm": account.default_topic_perm, "defaultGroupPerm": account.default_group_perm,
-                "topicPerms": account.topic_perms, "groupPerms": account.group_perms,
-            }));
-            rows.push(vec![
-                addr.to_owned(),
-                text(&account.access_key),
-                account.admin.to_string(),
-                text(&account.white_remote_address),
-                text(&account.default_topic_perm),
-                text(&account.default_group_perm),
-                list(&account.topic_perms),
-                list(&account.group_perms),
-            ]);
-        }
-        json.push(json!({ "addr": addr, "globalWhiteAddrs": white, "accounts": accounts }));
+        let accounts = rules.plain_access_configs.into_iter().flatten();
+        let own: Vec<_> = accounts.map(|account| (addr.to_owned(), account)).collect();
+        json.push(json!({ "addr": addr, "globalWhiteAddrs": white, "accounts": json_rows(&own, ACCOUNT_COLUMNS) }));
+        rows.extend(own);
     }
-    let headings = [
-        "#Addr",
-        "#Account",
-        "#Admin",
-        "#White Address",
-        "#Topics",
-        "#Groups",
-        "#Topic Perms",
-        "#Group Perms",
-    ];
-    Ok(Report::new(json.into())
-        .table(&headings, rows)
-        .missing(missing))
+    let report = Report::default().columns(&rows, ACCOUNT_COLUMNS);
+    Ok(report.with_json(json.into()).missing(missing))
+}
+
+/// The address of a broker, and one of its accounts.
+const ACCOUNT_COLUMNS: &[Column<(String, PlainAccessConfig)>] = &[
+    ("#Addr", "", |(addr, _)| same(addr.as_str())),
+    ("#Account", "accessKey", |(_, one)| {
+        same(one.access_key.clone())
+    }),
+    ("#Admin", "admin", |(_, one)| same(one.admin)),
+    ("#White Address", "whiteRemoteAddress", |(_, one)| {
+        same(one.white_remote_address.clone())
+    }),
+    ("#Topics", "defaultTopicPerm", |(_, one)| {
+        same(one.default_topic_perm.clone())
+    }),
+    ("#Groups", "defaultGroupPerm", |(_, one)| {
+        same(one.default_group_perm.clone())
+    }),
+    ("#Topic Perms", "topicPerms", |(_, one)| {
+        permissions(one.topic_perms.as_deref())
+    }),
+    ("#Group Perms", "groupPerms", |(_, one)| {
+        permissions(one.group_perms.as_deref())
+    }),
+];
+
+fn permissions(list: Option<&[String]>) -> Cell {
+    shown(list, list.unwrap_or_default().join(","))
 }

@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 
 use minimq_client::Error;
+use minimq_protocol::body::FilterServerStats;
 use minimq_protocol::version;
 use serde_json::{Value, json};
 
 use super::brokers::{first_rate, number};
 use super::progress::{GroupProgress, all_groups};
-use crate::columns::{Column, json_rows, same, shown};
+use crate::columns::{Cell, Column, json_rows, same, shown};
 use crate::command::{CommandSpec, Kind, Outcome, default, long};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
-use crate::report::{Colour, Form, Report, Row};
+use crate::report::{Colour, Form, Report};
 use crate::text;
 
 /// A disk usage from here on is highlighted. Brokers start to delete at 0.75 and refuse messages at 0.90.
@@ -58,10 +59,7 @@ pub(super) struct BrokerState {
 
 impl BrokerState {
     pub(super) fn disk(&self) -> f64 {
-        let ratio = |key: &str| {
-            let table = self.figures.as_ref().ok()?;
-            table.get(key)?.parse::<f64>().ok()
-        };
+        let ratio = |key: &str| self.figure(key)?.parse::<f64>().ok();
         ratio("commitLogDiskRatio")
             .into_iter()
             .chain(ratio("consumeQueueDiskRatio"))
@@ -93,41 +91,19 @@ impl BrokerState {
         }
     }
 
-    fn json(&self) -> Value {
-        let empty = BTreeMap::new();
-        let table = self.figures.as_ref().unwrap_or(&empty);
-        json!({
-            "cluster": self.place.cluster, "broker": self.place.broker, "id": self.place.id, "addr": self.place.addr,
-            "role": self.role(), "health": self.health(), "error": self.figures.as_ref().err(),
-            "version": table.get("brokerVersionDesc"), "inTps": first_rate(table, "putTps"),
-            "outTps": first_rate(table, "getTransferedTps"), "diskRatio": self.disk(),
-            "dispatchBehindBytes": number(table, "dispatchBehindBytes"), "uptime": table.get("runtime"),
-            "copyMissingBytes": self.missing,
-        })
+    /// Returns a figure of a broker that has answered.
+    fn figure(&self, key: &str) -> Option<&str> {
+        self.figures.as_ref().ok()?.get(key).map(String::as_str)
     }
 
-    fn row(&self) -> Row {
-        let mut cells = vec![
-            self.place.cluster.clone(),
-            self.place.broker.clone(),
-            self.role(),
-            self.place.addr.clone(),
-            self.health().to_owned(),
-        ];
-        if let Ok(table) = &self.figures {
-            cells.extend([
-                table.get("brokerVersionDesc").cloned().unwrap_or_default(),
-                format!("{:.1}", first_rate(table, "putTps")),
-                format!("{:.1}", first_rate(table, "getTransferedTps")),
-                format!("{:.0}%", self.disk() * 100.0),
-                size(number(table, "dispatchBehindBytes")),
-            ]);
-            cells.extend(self.missing.map(size));
-        }
-        Row {
-            cells,
-            colour: self.colour(),
-        }
+    /// A cell whose text is empty if the broker is away.
+    fn measured(&self, value: impl Into<Value>, text: String) -> Cell {
+        shown(value, self.figures.as_ref().map_or("", |_| &text))
+    }
+
+    fn rate(&self, key: &str) -> Cell {
+        let rate = (self.figures.as_ref()).map_or(0.0, |table| first_rate(table, key));
+        self.measured(rate, format!("{rate:.1}"))
     }
 }
 
@@ -135,24 +111,39 @@ pub(super) fn size(bytes: i64) -> String {
     text::size(u64::try_from(bytes).unwrap_or(0))
 }
 
-const BROKER_HEADINGS: [&str; 11] = [
-    "#Cluster",
-    "#Broker",
-    "#Role",
-    "#Addr",
-    "#Health",
-    "#Version",
-    "#In/s",
-    "#Out/s",
-    "#Disk",
-    "#Behind",
-    "#Not Copied",
+const BROKER_COLUMNS: &[Column<BrokerState>] = &[
+    ("#Cluster", "cluster", |one| same(&*one.place.cluster)),
+    ("#Broker", "broker", |one| same(&*one.place.broker)),
+    ("", "id", |one| same(one.place.id)),
+    ("#Role", "role", |one| same(one.role())),
+    ("#Addr", "addr", |one| same(&*one.place.addr)),
+    ("#Health", "health", |one| {
+        same(one.health()).colour_row(one.colour())
+    }),
+    ("", "error", |one| same(one.figures.as_ref().err().cloned())),
+    ("#Version", "version", |one| {
+        same(one.figure("brokerVersionDesc"))
+    }),
+    ("", "uptime", |one| same(one.figure("runtime"))),
+    ("#In/s", "inTps", |one| one.rate("putTps")),
+    ("#Out/s", "outTps", |one| one.rate("getTransferedTps")),
+    ("#Disk", "diskRatio", |one| {
+        one.measured(one.disk(), format!("{:.0}%", one.disk() * 100.0))
+    }),
+    ("#Behind", "dispatchBehindBytes", |one| {
+        let figures = one.figures.as_ref();
+        let bytes = figures.map_or(0, |table| number(table, "dispatchBehindBytes"));
+        one.measured(bytes, size(bytes))
+    }),
+    ("#Not Copied", "copyMissingBytes", |one| {
+        shown(one.missing, one.missing.map(size).unwrap_or_default())
+    }),
 ];
 
-/// The last one is only of interest where there are slaves.
-fn broker_headings(brokers: &[BrokerState]) -> &'static [&'static str] {
+/// The columns of the text. The last one is only of interest where there are slaves.
+fn broker_columns(brokers: &[BrokerState]) -> &'static [Column<BrokerState>] {
     let has_slaves = brokers.iter().any(|broker| broker.place.id != 0);
-    &BROKER_HEADINGS[..BROKER_HEADINGS.len() - usize::from(!has_slaves)]
+    &BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)]
 }
 
 /// Columns that are left out on a narrow screen.
@@ -242,11 +233,30 @@ const GROUP_SPARE: &[&str] = &["#Version"];
 
 const NAME_SERVER_COLUMNS: &[Column<(String, Option<Error>)>] = &[
     ("#Name Server", "addr", |(addr, _)| same(addr.as_str())),
-    ("#Health", "reached", |(_, error)| {
-        let away = error.is_some();
-        shown(!away, if away { "AWAY" } else { "OK" }).colour_row_if(away, Colour::Red)
+    ("#Health", "reached", |(_, error)| reached(error.is_none())),
+];
+
+/// The address of a filter server, and its figures if it has answered.
+const FILTER_SERVER_COLUMNS: &[Column<(String, Option<FilterServerStats>)>] = &[
+    ("#Filter Server", "addr", |(addr, _)| same(addr.as_str())),
+    ("#Health", "reached", |(_, stats)| reached(stats.is_some())),
+    ("#Broker", "", |(_, stats)| {
+        same(stats.as_ref().and_then(|one| one.broker_name.as_deref()))
+    }),
+    ("#Filters", "filters", |(_, stats)| {
+        same(stats.as_ref().map(|one| one.filters.len()))
+    }),
+    ("#Instances", "", |(_, stats)| {
+        same(stats.as_ref().map(|one| one.instances))
+    }),
+    ("#Memory", "", |(_, stats)| {
+        same(stats.as_ref().map(|one| size(one.instance_memory)))
     }),
 ];
+
+fn reached(answers: bool) -> Cell {
+    shown(answers, if answers { "OK" } else { "AWAY" }).colour_row_if(!answers, Colour::Red)
+}
 
 async fn status(cx: &Context) -> Outcome {
     let mut missing = Vec::new();
@@ -268,58 +278,28 @@ async fn status(cx: &Context) -> Outcome {
     let filters = cx.admin.filter_servers().await.unwrap_or_default();
     let filters: Vec<String> = filters.into_values().flatten().collect();
     let figures = cx.all(&filters, |addr| cx.admin.filter_stats(addr)).await;
-    let (mut filter_rows, mut filter_json) = (Vec::new(), Vec::new());
+    let mut filter_servers = Vec::new();
     for (addr, answer) in filters.iter().zip(figures) {
-        let (cells, colour) = match &answer {
-            Ok(stats) => (
-                vec![
-                    addr.clone(),
-                    "OK".to_owned(),
-                    stats.broker_name.clone().unwrap_or_default(),
-                    stats.filters.len().to_string(),
-                    stats.instances.to_string(),
-                    text::size(u64::try_from(stats.instance_memory).unwrap_or(0)),
-                ],
-                None,
-            ),
-            Err(error) => {
-                missing.push(Failure::describe_error_at(addr, error));
-                (vec![addr.clone(), "AWAY".to_owned()], Some(Colour::Red))
-            }
-        };
-        filter_json.push(json!({
-            "addr": addr, "reached": answer.is_ok(), "filters": answer.as_ref().ok().map(|stats| stats.filters.len()),
-        }));
-        filter_rows.push(Row { cells, colour });
+        let answer = answer.map_err(|error| missing.push(Failure::describe_error_at(addr, &error)));
+        filter_servers.push((addr.clone(), answer.ok()));
     }
-    let (groups, untold) = busiest(cx).await?;
-    missing.extend(untold);
+    let (groups, unanswered) = busiest(cx).await?;
+    missing.extend(unanswered);
     let json = json!({
         "nameServers": json_rows(&name_servers, NAME_SERVER_COLUMNS),
-        "brokers": brokers.iter().map(BrokerState::json).collect::<Vec<_>>(),
-        "filterServers": filter_json,
+        "brokers": json_rows(&brokers, BROKER_COLUMNS),
+        "filterServers": json_rows(&filter_servers, FILTER_SERVER_COLUMNS),
         "groups": json_rows(&groups, GROUP_COLUMNS),
     });
     let mut report = Report::default()
         .columns(&name_servers, NAME_SERVER_COLUMNS)
         .line("")
-        .screen_table(
-            broker_headings(&brokers),
-            brokers.iter().map(BrokerState::row),
-            BROKER_SPARE,
-        );
-    if !filter_rows.is_empty() {
-        let headings = [
-            "#Filter Server",
-            "#Health",
-            "#Broker",
-            "#Filters",
-            "#Instances",
-            "#Memory",
-        ];
-        report = report
-            .line("")
-            .screen_table(&headings, filter_rows, &["#Memory"]);
+        .screen_columns(&brokers, broker_columns(&brokers), BROKER_SPARE);
+    if !filter_servers.is_empty() {
+        report =
+            report
+                .line("")
+                .screen_columns(&filter_servers, FILTER_SERVER_COLUMNS, &["#Memory"]);
     }
     if !groups.is_empty() {
         report = report
@@ -366,7 +346,7 @@ async fn round(cx: &Context) -> Outcome {
     let now = text::now_ms();
     let json = json!({
         "time": now, "inTps": incoming, "outTps": outgoing,
-        "brokers": brokers.iter().map(BrokerState::json).collect::<Vec<_>>(),
+        "brokers": json_rows(&brokers, BROKER_COLUMNS),
         "groups": json_rows(&groups, GROUP_COLUMNS),
     });
     let away = brokers.iter().filter_map(|broker| {
@@ -384,11 +364,7 @@ async fn round(cx: &Context) -> Outcome {
                 text::time_or_na(now)
             ),
         )
-        .screen_table(
-            broker_headings(&brokers),
-            brokers.iter().map(BrokerState::row),
-            BROKER_SPARE,
-        )
+        .screen_columns(&brokers, broker_columns(&brokers), BROKER_SPARE)
         .line("")
         .screen_columns(&groups, GROUP_COLUMNS, GROUP_SPARE)
         .missing(away.collect::<Vec<_>>())

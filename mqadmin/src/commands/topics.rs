@@ -317,8 +317,7 @@ async fn route(cx: &Context) -> Outcome {
         let text = serde_json::to_string_pretty(&json).unwrap_or_default();
         return Ok(Report::new(json).line(text));
     }
-    let mut rows: Vec<Vec<String>> = Vec::new();
-    let (mut reads, mut writes) = (0, 0);
+    let mut rows = Vec::new();
     for queues in &route.queue_datas {
         let broker = route
             .broker_datas
@@ -332,35 +331,44 @@ async fn route(cx: &Context) -> Outcome {
                 .collect();
             format!("{{{}}}", list.join(", "))
         });
-        let cluster = broker.and_then(|b| b.cluster.clone()).unwrap_or_default();
-        reads += queues.read_queue_nums;
-        writes += queues.write_queue_nums;
-        rows.push(vec![
-            cluster,
-            queues.broker_name.clone(),
-            addresses.unwrap_or_default(),
-            queues.read_queue_nums.to_string(),
-            queues.write_queue_nums.to_string(),
-            queues.perm.to_string(),
-        ]);
+        rows.push(RouteRow {
+            cluster: broker.and_then(|b| b.cluster.clone()),
+            broker: queues.broker_name.clone(),
+            addresses,
+            reads: queues.read_queue_nums,
+            writes: queues.write_queue_nums,
+            perm: Some(queues.perm),
+        });
     }
-    let total = rows.len();
-    rows.push(vec![
-        "Total:".into(),
-        total.to_string(),
-        String::new(),
-        reads.to_string(),
-        writes.to_string(),
-    ]);
-    let headings = [
-        "#ClusterName",
-        "#BrokerName",
-        "#BrokerAddrs",
-        "#ReadQueue",
-        "#WriteQueue",
-        "#Perm",
-    ];
-    Ok(Report::new(json).table(&headings, rows))
+    rows.push(RouteRow {
+        cluster: Some("Total:".to_owned()),
+        broker: rows.len().to_string(),
+        addresses: None,
+        reads: rows.iter().map(|row| row.reads).sum(),
+        writes: rows.iter().map(|row| row.writes).sum(),
+        perm: None,
+    });
+    Ok(Report::new(json).text_columns(
+        rows,
+        &[
+            ("#ClusterName", |row| same(row.cluster.as_deref())),
+            ("#BrokerName", |row| same(&*row.broker)),
+            ("#BrokerAddrs", |row| same(row.addresses.as_deref())),
+            ("#ReadQueue", |row| same(row.reads)),
+            ("#WriteQueue", |row| same(row.writes)),
+            ("#Perm", |row| same(row.perm)),
+        ],
+    ))
+}
+
+/// A row of `topicRoute --list`: one broker, or the total of all.
+struct RouteRow {
+    cluster: Option<String>,
+    broker: String,
+    addresses: Option<String>,
+    reads: i32,
+    writes: i32,
+    perm: Option<i32>,
 }
 
 async fn status(cx: &Context) -> Outcome {
@@ -449,12 +457,19 @@ async fn list(cx: &Context) -> Outcome {
             rows.extend(
                 groups
                     .into_iter()
-                    .map(|group| vec![cluster.clone(), topic.clone(), group]),
+                    .map(|group| (cluster.clone(), topic.clone(), group)),
             );
         }
     }
     Ok(Report::new(json.into())
-        .table(&["#Cluster Name", "#Topic", "#Consumer Group"], rows)
+        .text_columns(
+            rows,
+            &[
+                ("#Cluster Name", |(cluster, _, _)| same(&**cluster)),
+                ("#Topic", |(_, topic, _)| same(&**topic)),
+                ("#Consumer Group", |(_, _, group)| same(&**group)),
+            ],
+        )
         .missing(missing))
 }
 
