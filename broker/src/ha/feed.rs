@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use minimq_store::{CommitLog, StoreError};
-use tokio::io::AsyncWriteExt;
-use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::WriteHalf;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::broker::Broker;
@@ -164,8 +164,10 @@ impl Broker {
         stream.set_nodelay(true).map_err(ConnectionError::from)?;
         let (mut reading, mut writing) = stream.split();
         let mut offsets = Offsets::default();
-        let requested = self.next_offset(&mut reading, &mut offsets).await?;
-        // A mini-MQ slave begins with the offset −1, and continues with frames.
+        // A mini-MQ slave begins with the offset −1, and continues with frames. If this master is slow, a real offset may
+        // follow. Only the first one is read here, so that such a slave is still recognised.
+        let first = (&mut reading).take(size_of::<i64>() as u64);
+        let requested = self.next_offset(first, &mut offsets).await?;
         let mut frames = (requested == -1).then(FrameReader::default);
         let at = match &mut frames {
             Some(frames) => {
@@ -226,12 +228,12 @@ impl Broker {
     /// The next offset that a slave sends.
     async fn next_offset(
         &self,
-        reading: &mut ReadHalf<'_>,
+        mut reading: impl AsyncRead + Unpin,
         offsets: &mut Offsets,
     ) -> Result<i64, ConnectionError> {
         let mut received = BytesMut::new();
         loop {
-            exchange::read(reading, &mut received, self.receive_limit()).await?;
+            exchange::read(&mut reading, &mut received, self.receive_limit()).await?;
             if let Some(offset) = offsets.newest(&received.split()) {
                 return Ok(offset);
             }

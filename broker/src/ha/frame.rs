@@ -46,7 +46,7 @@ pub(super) struct Greeting {
 impl Greeting {
     /// Encoded length.
     pub(super) const LEN: usize = 42;
-    const BEGIN: [u8; 10] = *b"MINIMQHA\0\x01";
+    pub(super) const BEGIN: [u8; 10] = *b"MINIMQHA\0\x01";
 
     pub(super) fn encode(&self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];

@@ -4,6 +4,8 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use super::frame::Greeting;
+
 /// Length of a block's head.
 pub(super) const HEAD_LEN: usize = 12;
 
@@ -116,10 +118,11 @@ pub(super) struct Part {
 
 /// The received bytes cannot be the head of a block.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("what answers there is not a master: it announces {len} bytes of a log at offset {at}")]
-pub(super) struct BadBlock {
-    at: i64,
-    len: i32,
+pub(super) enum BadBlock {
+    #[error("what answers there is not a master: it announces {len} bytes of a log at offset {at}")]
+    Head { at: i64, len: i32 },
+    #[error("it greeted so late that this slave took it for a RocketMQ master")]
+    LateGreeting,
 }
 
 impl Blocks {
@@ -131,12 +134,16 @@ impl Blocks {
             if received.len() < HEAD_LEN {
                 return Ok(None);
             }
+            // A greeting would pass for the head of a block, and an empty slave accepts any offset.
+            if received.starts_with(&Greeting::BEGIN) {
+                return Err(BadBlock::LateGreeting);
+            }
             let (at, len) = (received.get_i64(), received.get_i32());
             self.at = at;
             self.left = usize::try_from(len)
                 .ok()
                 .filter(|len| at >= 0 && *len <= LONGEST_BLOCK)
-                .ok_or(BadBlock { at, len })?;
+                .ok_or(BadBlock::Head { at, len })?;
         }
         let bytes = received.split_to(self.left.min(received.len())).freeze();
         if bytes.is_empty() && self.left > 0 {
@@ -244,5 +251,13 @@ mod tests {
         let mut received = BytesMut::from(&b"HTTP/1.1 400 Bad Request"[..]);
         let error = Blocks::default().next(&mut received).unwrap_err();
         assert!(error.to_string().contains("not a master"), "{error}");
+    }
+
+    #[test]
+    fn a_late_greeting_is_not_a_block() {
+        let challenge = Default::default();
+        let mut received = BytesMut::from(&Greeting { challenge }.encode()[..]);
+        let next = Blocks::default().next(&mut received);
+        assert_eq!(next, Err(BadBlock::LateGreeting));
     }
 }

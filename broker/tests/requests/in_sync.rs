@@ -85,6 +85,22 @@ pub(crate) async fn in_sync(master: &Harness, count: usize) {
     .await;
 }
 
+/// After a second without a greeting, a slave requests the log as from a RocketMQ master. If it were served that way, it would
+/// never be in sync. The greeting makes it connect again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_was_slow_still_greets_a_slave_of_its_own_kind() {
+    let master = Harness::start(&[]).await;
+    let address = &master.broker.identity.ha_address;
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let offsets = [-1, 0].map(i64::to_be_bytes).concat();
+    stream.write_all(&offsets).await.unwrap();
+    let mut answer = [0; 8];
+    stream.read_exact(&mut answer).await.unwrap();
+    assert_eq!(&answer, b"MINIMQHA");
+    drop(stream);
+    master.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_is_acknowledged_and_shown_when_all_slaves_in_sync_have_it() {
     let settings = [
