@@ -5,12 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use minimq_client::Client;
+use minimq_client::{Client, Message, SendStatus};
 use minimq_common::config::{Config, Sources};
 use minimq_namesrv::{NameServer, Running};
 
 use crate::broker_process::Broker;
-use crate::load::{Load, QUEUES, check};
+use crate::load::{Heard, Load, QUEUES, check};
 use crate::{LONG, log, ports, until};
 
 /// Name servers that agree, and their addresses.
@@ -53,6 +53,21 @@ async fn a_lost_master_is_replaced_and_nothing_acknowledged_is_lost() {
     };
     let mut brokers = [0, 1, 2].map(|id| Some(start(id)));
     let client = Client::connect(&addresses).await.unwrap();
+    let in_sync = async |wanted: usize| {
+        let (admin, begun) = (client.admin(), Instant::now());
+        let any = addresses.split(';').next().unwrap();
+        // The leader may change meanwhile.
+        let count = async || {
+            let leader = admin.leading_name_server(any).await.ok()??;
+            let sets = admin.in_sync_sets(&leader, &["b0".to_owned()]).await.ok()?;
+            Some(sets.replicas_info_table.get("b0")?.in_sync_replicas.len())
+        };
+        while count().await != Some(wanted) {
+            assert!(begun.elapsed() < LONG, "{wanted} brokers are not in sync");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    in_sync(3).await;
     let producer = client.producer("P").new_topic_queues(QUEUES);
     let producer = producer.build().await.unwrap();
     let load = Load::start(&producer);
@@ -70,29 +85,22 @@ async fn a_lost_master_is_replaced_and_nothing_acknowledged_is_lost() {
 
     let first = master();
     let killed = place(&brokers, &first);
+    // Slaves copy this message at once, but its new topic only with the next tables.
+    let delayed = Message::new("Later", "delayed").delay_level(2);
+    let delayed = producer.send(delayed).await.unwrap();
+    assert_eq!(delayed.status, SendStatus::Stored);
     brokers[killed].take().unwrap().kill();
     let begun = Instant::now();
     let second = master();
     assert_ne!(first, second);
     println!("messages are taken {:?} after a kill", begun.elapsed());
+    let later = Heard::start(&client, "later", "Later").await;
+    later.until(&["delayed"]);
+    later.end().await;
 
     brokers[killed] = Some(start(killed));
     let stopped = place(&brokers, &second);
     // The one that comes back may take over when it has all.
-    let in_sync = async |wanted: usize| {
-        let (admin, begun) = (client.admin(), Instant::now());
-        let any = addresses.split(';').next().unwrap();
-        // The leader may change meanwhile.
-        let count = async || {
-            let leader = admin.leading_name_server(any).await.ok()??;
-            let sets = admin.in_sync_sets(&leader, &["b0".to_owned()]).await.ok()?;
-            Some(sets.replicas_info_table.get("b0")?.in_sync_replicas.len())
-        };
-        while count().await != Some(wanted) {
-            assert!(begun.elapsed() < LONG, "{wanted} brokers are not in sync");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
     in_sync(3).await;
     let begun = Instant::now();
     brokers[stopped].take().unwrap().stop();

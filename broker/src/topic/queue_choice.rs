@@ -26,7 +26,8 @@ impl Broker {
     /// Creates an entry for a topic that has messages but no entry. The former master may have been lost before its slave copied the entry.
     /// Without it, consumers would not find the message.
     fn topic_of_lost_master(&self, topic: &str, queue_id: i32) -> Option<Arc<TopicConfig>> {
-        if !self.role.was_elected() {
+        let has_failed_over = self.elections.as_ref().is_some_and(|it| it.epoch() > 1);
+        if !has_failed_over && !self.role.was_elected() {
             return None;
         }
         let usual = self.config.get().broker.default_topic_queue_nums;
