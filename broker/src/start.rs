@@ -356,7 +356,7 @@ impl Listeners {
         let main = SocketAddr::new(ip, keys.server.listen_port);
         if main.port() == 0 {
             let probe = |port| {
-                let socket = ha::port::reserve(SocketAddr::new(ip, port))?;
+                let socket = minimq_remoting::address::reserve(SocketAddr::new(ip, port))?;
                 socket.local_addr().map(|addr| (addr, socket))
             };
             let (addr, socket) = probe(port).or_else(|_| probe(0)).map_err(|error| {

@@ -1,7 +1,24 @@
-//! Finds this machine's own address, resolves names, and normalises the addresses of peers.
+//! Finds this machine's own address, reserves ports, resolves names, and normalises the addresses of peers.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+
+use tokio::net::TcpSocket;
+
+/// Binds `addr` without listening. The system then gives the port to nobody who asks for any free one, but a listener can still
+/// bind it by number.
+///
+/// # Errors
+/// If the address is in use, or not one of this machine.
+pub fn reserve(addr: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = match addr {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(addr)?;
+    Ok(socket)
+}
 
 /// The address at which other machines reach this one: that of the interface with the default route, else that of any
 /// interface other than loopback, IPv4 first. Loopback if there is no other.

@@ -1,11 +1,12 @@
 //! The name servers of a cluster: one, or several that elect the masters of broker sets.
 
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
 use minimq_common::config::{Config, Sources};
 use minimq_namesrv::{NameServer, Running, StartError};
+use minimq_remoting::address::reserve;
 
 use super::{ClusterError, Ports};
 
@@ -19,14 +20,13 @@ pub(crate) fn start(
     let mut addresses: Vec<_> = (0..count)
         .map(|index| SocketAddr::new(host, ports.name_server(index)))
         .collect();
+    // Each name server must know all ports in advance. They stay reserved until all servers listen.
+    let mut reserved = Vec::new();
     if count > 1 && ports == Ports::Free {
-        // Each name server must know all ports in advance. The ports are reserved together, so that they differ.
-        let free = addresses.iter().map(TcpListener::bind);
-        let free = free
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(StartError::Listen)?;
-        for (address, listener) in addresses.iter_mut().zip(free) {
-            address.set_port(listener.local_addr().map_err(StartError::Listen)?.port());
+        for address in &mut addresses {
+            let socket = reserve(*address).map_err(StartError::Listen)?;
+            *address = socket.local_addr().map_err(StartError::Listen)?;
+            reserved.push(socket);
         }
     }
     let peers = addresses.iter().enumerate();

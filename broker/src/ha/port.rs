@@ -10,8 +10,9 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net as unix;
 use std::time::Duration;
 
+use minimq_remoting::address::reserve;
 use tokio::io::AsyncReadExt;
-use tokio::net::{TcpSocket, UnixListener, UnixStream};
+use tokio::net::{UnixListener, UnixStream};
 
 use crate::broker::Broker;
 use crate::config::{BrokerConfig, BrokerRole};
@@ -53,18 +54,6 @@ fn no_port(port: u16, why: &dyn std::fmt::Display) -> String {
 /// Address of the Unix socket on which a broker takes requests to release `port`. It is abstract: no file is left behind.
 fn release_socket(port: u16) -> io::Result<unix::SocketAddr> {
     unix::SocketAddr::from_abstract_name(format!("minimq/port-for-slaves/{port}"))
-}
-
-/// Binds `addr` without listening. The system then gives the port to nobody who asks for any free one, but a listener can still
-/// bind it by number.
-pub(crate) fn reserve(addr: SocketAddr) -> io::Result<TcpSocket> {
-    let socket = match addr {
-        SocketAddr::V4(_) => TcpSocket::new_v4()?,
-        SocketAddr::V6(_) => TcpSocket::new_v6()?,
-    };
-    socket.set_reuseaddr(true)?;
-    socket.bind(addr)?;
-    Ok(socket)
 }
 
 /// If another mini-MQ broker holds `addr` as its port for slaves, asks it to release the port, and waits for the answer.
