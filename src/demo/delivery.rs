@@ -120,8 +120,14 @@ impl Tour {
             .client
             .producer("demo-transactions-producer")
             .transaction_checker(move |message| {
-                log.add(body(&message));
-                async { TransactionState::Commit }
+                // On a slow disk the broker also asks about the others, or twice, and every commit is delivered.
+                let what = body(&message);
+                let state = match what == "left open" && !log.all().contains(&what) {
+                    true => TransactionState::Commit,
+                    false => TransactionState::Unknown,
+                };
+                log.add(what);
+                async move { state }
             })
             .build()
             .await
