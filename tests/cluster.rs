@@ -232,22 +232,43 @@ async fn three_name_servers_elect_the_masters_and_change_them_on_request() {
         }
     };
     is_master(&cluster.brokers()[0]).await;
-    let leader = admin.leading_name_server(any).await.unwrap().unwrap();
-    let refused = admin
-        .elect_member(&leader, "broker-a", Some(7), false)
-        .await;
-    let refused = refused.unwrap_err().to_string();
+    // A leader refuses if the others do not confirm it in time.
+    let elect = async |id: i64| {
+        let begun = Instant::now();
+        loop {
+            if let Ok(Some(leader)) = admin.leading_name_server(any).await {
+                match admin
+                    .elect_member(&leader, "broker-a", Some(id), false)
+                    .await
+                {
+                    Err(error) if error.code() == Some(response::CONTROLLER_NOT_LEADER) => {}
+                    answer => return answer,
+                }
+            }
+            assert!(begun.elapsed() < 30 * SECOND, "no name server leads");
+            tokio::time::sleep(SECOND / 50).await;
+        }
+    };
+    let refused = elect(7).await.unwrap_err().to_string();
     assert!(refused.contains("does not report"), "{refused}");
     // The broker itself does not decide.
     let refused = admin.elect_master(&cluster.slaves()[0], true).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("name servers elect"), "{refused}");
-    let elected = admin
-        .elect_member(&leader, "broker-a", Some(2), false)
-        .await;
-    elected.unwrap();
+    elect(2).await.unwrap();
     is_master(&cluster.slaves()[1]).await;
     cluster.stop().await;
+}
+
+async fn is_master_with_a_slave(admin: &minimq_client::admin::Admin, broker: &str) {
+    let begun = Instant::now();
+    loop {
+        match admin.replication(broker).await {
+            Ok(state) if state.master && state.in_sync_slave_nums == 1 => return,
+            state => assert!(begun.elapsed() < 30 * SECOND, "{broker}: {state:?}"),
+        }
+        tokio::time::sleep(SECOND / 50).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -266,18 +287,7 @@ async fn a_master_that_hands_over_becomes_a_slave_without_a_restart_of_the_clust
     let turns = [(&first, &second), (&second, &first), (&first, &second)];
     for (turn, (master, slave)) in turns.into_iter().enumerate() {
         // The send only succeeds if the slave has the message.
-        let begun = Instant::now();
-        while admin
-            .replication(master)
-            .await
-            .is_ok_and(|it| it.in_sync_slave_nums == 0)
-        {
-            assert!(
-                begun.elapsed() < 30 * SECOND,
-                "{slave} does not follow {master}"
-            );
-            tokio::time::sleep(SECOND / 50).await;
-        }
+        is_master_with_a_slave(&admin, master).await;
         send_and_pull(&sender, master, &format!("Turn{turn}")).await;
         let elected = admin.elect_master(slave, false).await.unwrap();
         assert!(elected.handed_over, "{elected:?}");
@@ -287,11 +297,7 @@ async fn a_master_that_hands_over_becomes_a_slave_without_a_restart_of_the_clust
     let cluster = builder().start().await.unwrap();
     let admin = minimq_client::Client::connect(cluster.name_server()).await;
     let admin = admin.unwrap().admin();
-    let settings = admin.replication(&cluster.brokers()[0]).await.unwrap();
-    assert!(
-        settings.master && settings.in_sync_slave_nums == 1,
-        "{settings:?}"
-    );
+    is_master_with_a_slave(&admin, &cluster.brokers()[0]).await;
     assert!(
         !admin
             .replication(&cluster.slaves()[0])

@@ -47,7 +47,7 @@ async fn a_slave_replaces_a_lost_master_and_continues_its_work() {
     has_all(&slave, &master).await;
     // What a consumer says on its connection is known as long as that lasts.
     slave.register_consumer("G", "T", ("TAG", "*"), 1).await;
-    master.stop().await;
+    let _ports = master.lose().await;
 
     let elected = elect(&slave, false).await;
     assert_eq!(elected.code, 0, "{}", elected.remark());
@@ -170,7 +170,7 @@ async fn a_new_topic_is_found_though_its_messages_were_not_shown_yet() {
     assert_eq!(sent.code, response::FLUSH_SLAVE_TIMEOUT);
     has_all(&slave, &master).await;
     assert!(slave.broker.store.queues().of_topic("NEW").is_empty());
-    master.stop().await;
+    let _ports = master.lose().await;
 
     let elected = elect(&slave, true).await;
     assert_eq!(elected.code, 0, "{}", elected.remark());
@@ -203,7 +203,7 @@ async fn a_slave_that_restarted_without_its_master_knows_whom_it_replaces() {
     master.create_topic("T", 1).await;
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
     until("the tables", async || slave.broker.topics.contains("T")).await;
-    master.stop().await;
+    let _ports = master.lose().await;
     *names.master.lock().unwrap() = None;
 
     let slave = slave.restart().await;

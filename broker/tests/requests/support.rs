@@ -159,6 +159,14 @@ impl Harness {
         self.running.stop().await.unwrap();
     }
 
+    /// Stops the broker and keeps its ports. Its slaves go on calling them, and must not reach the broker of another test.
+    pub(crate) async fn lose(self) -> [tokio::net::TcpSocket; 2] {
+        let identity = self.broker.identity.clone();
+        self.stop().await;
+        [identity.address, identity.ha_address]
+            .map(|address| minimq_remoting::address::reserve(address.parse().unwrap()).unwrap())
+    }
+
     pub(crate) async fn restart(self) -> Self {
         self.restart_as(&[]).await
     }

@@ -406,7 +406,11 @@ func (p *plan) CheckLocalTransaction(m *primitive.MessageExt) primitive.LocalTra
 
 func (p *plan) state(words string, step int) primitive.LocalTransactionState {
 	list := strings.Split(words, ",")
-	switch list[min(step, len(list)-1)] {
+	if step >= len(list) {
+		// The broker asks again if an answer is slow, and would deliver a second commit too.
+		return primitive.UnkonwnState
+	}
+	switch list[step] {
 	case "commit":
 		return primitive.CommitMessageState
 	case "rollback":

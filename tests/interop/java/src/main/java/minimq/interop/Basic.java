@@ -533,6 +533,9 @@ final class Basic {
                     for (Inbox m : members) owned.addAll(queues(m.consumer, topic));
                     return owned.size() == 8 && new HashSet<>(owned).size() == 8 && members.stream().allMatch(m -> queues(m.consumer, topic).size() <= step[1]);
                 });
+                // Each queue that moves may repeat a message or two, however few were sent.
+                int sent = acked.size();
+                await("sending goes on", () -> acked.size() >= sent + 50);
             }
             stop.set(true);
             sender.join();

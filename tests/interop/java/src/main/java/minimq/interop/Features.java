@@ -92,7 +92,7 @@ final class Features {
             sendHalf(producer, topic, "commit at second check", "unknown,unknown,commit");
             sendHalf(producer, topic, "commit after exception", "throw,commit");
             // Half a minute and more with the default check interval of a broker.
-            await("all settled", 150, () -> inbox.messages.size() >= 3 && plan.checks.size() == 4 && plan.checks.get("commit at second check").size() >= 2);
+            await("all settled", 150, () -> new HashSet<>(inbox.bodies()).size() >= 3 && plan.checks.size() == 4 && plan.checks.get("commit at second check").size() >= 2);
             equal(Set.of("commit at first check", "commit at second check", "commit after exception"), new HashSet<>(inbox.bodies()), "delivered");
             MessageExt checked = plan.checks.get("rollback at first check").get(0);
             Message half = plan.halves.get(1);
@@ -345,7 +345,7 @@ final class Features {
                     want.add(body);
                 }
             }
-            List<Integer> stored = c.readAll(topic).stream().map(MessageExt::getStoreSize).toList();
+            List<Integer> stored = c.readAll(topic, 6).stream().map(MessageExt::getStoreSize).toList();
             that(stored.stream().filter(size -> size < 1000).count() == 3 && stored.stream().filter(size -> size > 8191).count() == 3,
                 "three are stored compressed, three are not: " + stored);
             DefaultMQPushConsumer consumer = c.consumer(c.name("GFilterBodies"));

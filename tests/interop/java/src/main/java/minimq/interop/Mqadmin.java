@@ -131,6 +131,8 @@ final class Mqadmin {
         command("updateOrderConf -m get -t " + ordered, "orderConf=\\[" + name + ":4\\]");
         command("updateOrderConf -m delete -t " + ordered, "delete orderConf success. topic=\\[" + ordered + "\\]");
         command("updateTopicPerm -b " + broker + " -t " + fresh + " -p 4", "update topic perm from 6 to 4 in " + b + " success\\.");
+        // The tool takes the old permission from the route.
+        c.check("mqadmin-permission-in-route", () -> Checks.await("permission 4", () -> c.admin().examineTopicRouteInfo(fresh).getQueueDatas().get(0).getPerm() == 4));
         command("updateTopicPerm -c " + cluster + " -t " + fresh + " -p 6", "update topic perm from 4 to 6 in " + b + " success\\.");
         command("topicList", "(?m)^" + topic + "$", "(?m)^" + fresh + "$", "TBW102");
         command("topicList -c", "#Cluster Name", cluster + " +" + topic + " +GAdmin");
