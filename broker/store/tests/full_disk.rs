@@ -167,19 +167,24 @@ fn fill_it(
     let (deleted, _) = store.log().delete_oldest_file().unwrap().unwrap();
     assert!(!disk.exists(&deleted));
     fill_again(&store, &mut stored, &body)?;
-    assert!(
-        store
-            .dispatcher()
-            .wait_for(store.log().max_offset(), Duration::from_secs(60))
-    );
+    // If each write needs new blocks, the last queue entries may have no room. The next start must add them.
+    let lacks_room = || {
+        let trouble = store.dispatcher().trouble();
+        opens == OpensFull::No && trouble.is_some_and(|why| why.reason.contains("No space"))
+    };
+    eventually("the messages are in their queue", || {
+        store.dispatcher().position() >= store.log().max_offset() || lacks_room()
+    });
     check(&store, &stored, &body);
     drop(store);
 
     // After a crash, the full store can be opened and has all messages.
     if opens == OpensFull::No {
-        let files = disk.list(&root.join("commitlog")).unwrap();
-        disk.remove_file(&root.join("commitlog").join(&files[0].name))
-            .unwrap();
+        // The start needs room for up to one log file, and for the file system's own metadata.
+        let folder = root.join("commitlog");
+        for file in &disk.list(&folder).unwrap()[..2] {
+            disk.remove_file(&folder.join(&file.name)).unwrap();
+        }
         // btrfs frees the blocks when it commits.
         disk.sync_all(root).unwrap();
     }
