@@ -192,6 +192,7 @@ impl Broker {
             tracing::error!(at, "a delayed half message, dropped");
             return Ok(());
         }
+        self.keep_topic_of_lost_master(&message, topic, queue_id);
         let queue_id = self.queue_now(topic, queue_id);
         let append = [AppendMessage {
             prepared_transaction_offset: message.prepared_transaction_offset(),

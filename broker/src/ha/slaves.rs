@@ -122,7 +122,7 @@ impl Slaves {
     }
 
     /// Where the log ended when this broker started, or became master.
-    pub(super) fn end_at_start(&self) -> i64 {
+    pub(crate) fn end_at_start(&self) -> i64 {
         self.end_at_start.load(Ordering::Relaxed)
     }
 

@@ -1,8 +1,7 @@
 //! Chooses the queue of a message if its sender did not. It is always one that consumers read.
 
-use std::sync::Arc;
-
 use minimq_protocol::body::TopicConfig;
+use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 
 use super::MAX_QUEUES;
@@ -19,16 +18,23 @@ impl Broker {
     /// no longer has that queue, another.
     pub fn queue_now(&self, topic: &str, chosen: i32) -> i32 {
         let known = self.topics.get(topic);
-        let known = known.or_else(|| self.topic_of_lost_master(topic, chosen));
         known.map_or(chosen, |topic| read_queue(&topic, chosen))
     }
 
-    /// Creates an entry for a topic that has messages but no entry. The former master may have been lost before its slave copied the entry.
-    /// Without it, consumers would not find the message.
-    fn topic_of_lost_master(&self, topic: &str, queue_id: i32) -> Option<Arc<TopicConfig>> {
+    /// Creates the entry of the topic for which a delayed or half message waits, if an earlier master took the message. That master
+    /// may have been lost before its slaves copied the entry. Without it, consumers would not find the message.
+    pub(crate) fn keep_topic_of_lost_master(
+        &self,
+        waiting: &MessageView,
+        topic: &str,
+        queue_id: i32,
+    ) {
         let has_failed_over = self.elections.as_ref().is_some_and(|it| it.epoch() > 1);
-        if !has_failed_over && !self.role.was_elected() {
-            return None;
+        let has_replaced_a_master = has_failed_over || self.role.was_elected();
+        // If this master took the message itself, a missing entry means that the topic was deleted since.
+        let is_inherited = waiting.physical_offset() < self.slaves.end_at_start();
+        if !has_replaced_a_master || !is_inherited || self.topics.contains(topic) {
+            return;
         }
         let usual = self.config.get().broker.default_topic_queue_nums;
         let usual = i32::try_from(usual).unwrap_or(MAX_QUEUES);
@@ -38,7 +44,8 @@ impl Broker {
             write_queue_nums: queues,
             ..TopicConfig::new(topic)
         };
-        self.add_topic(topic).ok()
+        // If there are too many topics, the message is stored all the same.
+        let _ = self.add_topic(topic);
     }
 
     /// Makes sure that a group's retry topic keeps the queues with unread messages.

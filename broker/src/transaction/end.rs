@@ -130,6 +130,7 @@ impl End {
         let (topic, queue_id) = half::real_queue(properties).ok_or_else(|| {
             Refusal::error("the half message names no topic and queue it is meant for")
         })?;
+        broker.keep_topic_of_lost_master(&self.half, topic, queue_id);
         let level = half::number(properties, property::DELAY).unwrap_or(0);
         (self.topic, self.queue_id) = (topic.to_owned(), queue_id);
         if level <= 0 {

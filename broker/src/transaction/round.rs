@@ -210,6 +210,11 @@ impl Round<'_> {
                 return Step::Next;
             }
         }
+        // Now, because a copy of the message counts as taken by this master.
+        if let Some((topic, queue_id)) = half::real_queue(message.properties()) {
+            self.broker
+                .keep_topic_of_lost_master(message, topic, queue_id);
+        }
         match decision {
             Decision::End => Step::End,
             Decision::Discard => self.discard(message, &half),

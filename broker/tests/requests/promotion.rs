@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{ElectMasterRequest, ElectMasterResponse};
+use minimq_protocol::header::{DeleteTopicRequest, ElectMasterRequest, ElectMasterResponse};
 
 use crate::copies::{NameServer, SLAVE, end, has_all};
 use crate::in_sync::{Slave, in_sync};
@@ -177,6 +177,40 @@ async fn a_new_topic_is_found_though_its_messages_were_not_shown_yet() {
     assert!(slave.broker.topics.contains("NEW"));
     until("the message", async || texts(&slave, "NEW").await == ["x"]).await;
     slave.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_topic_of_an_open_transaction_is_kept_though_the_slave_had_not_copied_it() {
+    let (_server, name_server) = NameServer::default().start();
+    let master = Harness::start(&[&name_server]).await;
+    let rounds = ["transactionCheckInterval=100", "transactionTimeOut=0"];
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], rounds[0], rounds[1], &name_server]).await;
+    let half = [("TRAN_MSG", "true"), ("PGROUP", "P")];
+    master.send("NEW", &half, "open").await;
+    has_all(&slave, &master).await;
+    let _ports = master.lose().await;
+    // The slave may have copied its tables just now.
+    slave.broker.topics.remove("NEW", 0);
+
+    assert_eq!(elect(&slave, true).await.code, 0);
+    until("the topic", async || slave.broker.topics.contains("NEW")).await;
+    slave.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delayed_message_does_not_bring_back_a_topic_that_the_new_master_has_deleted() {
+    let (_server, name_server) = NameServer::default().start();
+    let settings = [SLAVE[0], SLAVE[1], "messageDelayLevel=3s", &name_server];
+    let master = Harness::start(&settings).await;
+    assert_eq!(elect(&master, true).await.code, 0);
+    master.send("GONE", &[("DELAY", "1")], "later").await;
+    let sent_until = end(&master);
+    let header = DeleteTopicRequest { topic: "GONE" };
+    let delete = Command::request_with(request::DELETE_TOPIC_IN_BROKER, &header);
+    assert_eq!(master.call(delete).await.code, 0);
+    until("the delivery", async || end(&master) > sent_until).await;
+    assert!(!master.broker.topics.contains("GONE"));
+    master.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
