@@ -325,11 +325,9 @@ func offsets(c *checks) {
 		c.sendAll(topic, numbered("m", 0, 60))
 		first := c.push(group, topic, "*")
 		first.awaitExactly(numbered("m", 0, 60))
-		// A listener that has returned is not yet an offset that is noted.
-		await("offsets noted", 20, func() bool { return first.consumer.GetOffsetDiffMap()[topic] == 0 })
+		// Waits for the client's timer, 10 s. Its last commit is not reliable: it is one-way, and the client closes right after it.
+		await("offsets at the broker", 40, func() bool { return c.committed(group, topic, 4) == 60 })
 		first.stop()
-		// The client commits one-way and does not wait, so a request on another connection could overtake the offsets.
-		await("offsets at the broker", 20, func() bool { return c.committed(group, topic, 4) == 60 })
 		c.sendAll(topic, numbered("n", 0, 20))
 		c.push(group, topic, "*").awaitExactly(numbered("n", 0, 20))
 	})
