@@ -29,7 +29,7 @@ build() {
   built="$built $1 "
   case $1 in
     go) (cd "$here/go" && go build -o target/interop .) ;;
-    ours) (cd "$here/../.." && cargo build -q -p minimq-client --example interop) ;;
+    ours) (cd "$here/../.." && cargo build -q --workspace --example interop) ;;
     *) (cd "$here/java" && { mvn -q -B -o -Drocketmq.version="$1" compile >/dev/null 2>&1 || mvn -q -B -Drocketmq.version="$1" compile; }) ;;
   esac
 }
