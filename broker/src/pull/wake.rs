@@ -131,7 +131,8 @@ impl ArrivalListener {
 
 impl DispatchListener for ArrivalListener {
     fn is_waiting(&self) -> bool {
-        true
+        let broker = self.broker.upgrade();
+        broker.is_some_and(|broker| !broker.held.is_empty())
     }
 
     fn dispatched(&self, message: &Dispatched<'_>) {

@@ -232,6 +232,17 @@ fn the_listener_gets_each_message_when_it_is_readable() {
     );
 }
 
+#[test]
+fn the_listener_gets_a_delayed_message_though_no_consumer_waits() {
+    let (_, disk) = simulated();
+    let store = open(&small_config("/s"), &disk);
+    let listener = Arc::new(Listener::default());
+    store.on_dispatch(Some(Arc::clone(&listener) as _));
+    append(&store, message("SCHEDULE_TOPIC_XXXX", 0, b"later", ""));
+    until(|| listener.received.lock().len() == 2);
+    assert!(listener.received.lock()[0].starts_with("SCHEDULE_TOPIC_XXXX/0 1 "));
+}
+
 /// Appends as a connection does: without notifying other threads, and then dispatches.
 fn append_here(store: &Store, message: AppendMessage<'_>) {
     let mut outcomes = Vec::new();

@@ -18,7 +18,7 @@ use crate::commit_log::CommitLog;
 use crate::consume_queue::{ConsumeQueue, ConsumeQueues, Pushed};
 use crate::counters::add;
 use crate::damage::DamageList;
-use crate::delay_level::DelayLevels;
+use crate::delay_level::{DelayLevels, SCHEDULE_TOPIC};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::{Refusal, StoreError};
 use crate::gate::Gate;
@@ -56,7 +56,8 @@ pub struct Dispatched<'a> {
 /// Gets new messages, to answer held pulls.
 pub trait DispatchListener: Send + Sync {
     /// Whether any consumer is waiting. Called once per batch, after its entries are readable. A consumer that starts
-    /// to wait must check the maximum of its queue afterwards, or it may miss a message.
+    /// to wait must check the maximum of its queue afterwards, or it may miss a message. A batch with a delayed
+    /// message is passed on in any case, because a timer may wait for it.
     fn is_waiting(&self) -> bool;
 
     /// Called for each message that became readable, on the dispatch thread or on a sender's thread, so it must be
@@ -291,7 +292,7 @@ impl Dispatcher {
     /// Dispatches one batch. After an error the same batch is repeated: queues ignore entries that they already have.
     fn batch(&self, pass: &mut Pass, from: i64, limit: i64) -> Result<Batch, StoreError> {
         let begun = Instant::now();
-        let (mut timestamp, mut messages) = (0, 0);
+        let (mut timestamp, mut messages, mut delayed) = (0, 0, false);
         let filter_bits = self.filter_bits.read().clone();
         let Pass {
             follower,
@@ -304,6 +305,7 @@ impl Dispatcher {
                 return Ok(());
             }
             messages += 1;
+            delayed |= record.topic == SCHEDULE_TOPIC;
             bits.clear();
             if let Some(filter_bits) = &filter_bits {
                 filter_bits.bits_of(record, bits);
@@ -313,7 +315,7 @@ impl Dispatcher {
         if let Ok(Batch::Until(to) | Batch::Stuck { at: to, .. }) = batch {
             self.advance(from, to, timestamp, messages);
             if messages > 0 {
-                self.notify_listener(follower, from, to);
+                self.notify_listener(follower, from, to, delayed);
             }
             // Waiting consumers are notified before the index thread.
             self.progress.notify();
@@ -336,12 +338,12 @@ impl Dispatcher {
         self.position.store(to, Ordering::Release);
     }
 
-    /// Passes the messages in `[from, to)` to the listener.
-    fn notify_listener(&self, follower: &mut Follower, from: i64, to: i64) {
+    /// Passes the messages in `[from, to)` to the listener, if somebody waits or one of them is `delayed`.
+    fn notify_listener(&self, follower: &mut Follower, from: i64, to: i64, delayed: bool) {
         let Some(listener) = self.listener.read().clone() else {
             return;
         };
-        if !listener.is_waiting() {
+        if !delayed && !listener.is_waiting() {
             return;
         }
         follower.set_again(true);
