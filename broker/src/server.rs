@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use minimq_common::acl::AclError;
 use minimq_common::config::{Config, Section};
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
+use minimq_protocol::command::UsualSend;
 use minimq_remoting::{Answers, CloseReason, Connection, ServerTls, Service};
 
 use crate::broker::Broker;
@@ -39,6 +41,15 @@ impl Service for BrokerService {
 
     fn begin_of_read(&self, session: &mut Session) {
         session.timer.begin();
+    }
+
+    fn take_frame(&self, session: &mut Session, frame: &Bytes) -> bool {
+        // Access control needs the fields of a command.
+        if self.broker.access.is_some() {
+            return false;
+        }
+        let send = UsualSend::read(frame);
+        send.map(|send| session.sends.push_usual(send)).is_some()
     }
 
     fn request(&self, session: &mut Session, command: Command, answers: &mut Answers<'_>) {

@@ -1,6 +1,7 @@
 //! A stream of bytes as a connection reads it: frames are cut off until one is bad or not whole.
 
 use bytes::Bytes;
+use minimq_protocol::command::UsualSend;
 use minimq_protocol::frame::{self, Check};
 use minimq_protocol::header::{PullMessageRequest, RegisterBrokerRequest, SendMessageRequest};
 
@@ -13,9 +14,17 @@ pub(crate) fn run(data: &[u8]) {
         match frame::check(&stream, MAX_FRAME_LEN) {
             Ok(Check::Whole { len }) => {
                 assert!((8..=MAX_FRAME_LEN).contains(&len) && len <= stream.len());
-                let Ok(command) = frame::parse(stream.split_to(len)) else {
+                let whole = stream.split_to(len);
+                let usual = UsualSend::read(&whole);
+                let Ok(command) = frame::parse(whole) else {
+                    assert!(usual.is_none());
                     return;
                 };
+                if let Some(usual) = usual {
+                    assert_eq!((usual.id, &usual.body), (command.id(), &command.body));
+                    let header = SendMessageRequest::decode_v2(&command.ext);
+                    assert_eq!(Ok(usual.header()), header);
+                }
                 assert!(command.body.len() <= len - 8);
                 let _ = SendMessageRequest::decode_for(command.code, &command.ext);
                 let _ = SendMessageRequest::decode_v2(&command.ext);

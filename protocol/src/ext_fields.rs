@@ -304,8 +304,8 @@ impl fmt::Debug for ExtFields {
 
 /// Text that belongs to one command. Its memory is returned to the thread's spare buffers, so that escaped values do
 /// not need an allocation each. Every send in JSON has them, in its properties.
-#[derive(Default)]
-struct Arena(String);
+#[derive(Debug, Default)]
+pub(crate) struct Arena(String);
 
 /// The number of spare buffers of a thread (usually enough for the commands of one read), their largest size, and
 /// their total size.
@@ -341,11 +341,11 @@ thread_local! {
 }
 
 impl Arena {
-    fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.0
     }
 
-    fn text_mut(&mut self) -> &mut String {
+    pub(crate) fn text_mut(&mut self) -> &mut String {
         if self.0.capacity() == 0 {
             let spare = SPARE.try_with(|spare| spare.borrow_mut().take());
             self.0 = spare.ok().flatten().unwrap_or_default();

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use minimq_protocol::Command;
 
 use crate::answers::Answers;
@@ -20,6 +21,13 @@ pub trait Service: Send + Sync + 'static {
 
     /// Called before the complete frames of one read are handled.
     fn begin_of_read(&self, _session: &mut Self::Session) {}
+
+    /// Offers a complete frame before it is parsed, so that a service can read its most frequent requests faster.
+    /// Returns whether the service took it. It may only take requests with a JSON header, and must answer them in
+    /// [`end_of_read`](Self::end_of_read). Other frames go to [`request`](Self::request).
+    fn take_frame(&self, _session: &mut Self::Session, _frame: &Bytes) -> bool {
+        false
+    }
 
     /// Handles one request. Must not block. Answers through `answers`: at once, in
     /// [`end_of_read`](Self::end_of_read), or later through [`Answers::later`] or [`Answers::deferred`].

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use minimq_protocol::code::response;
-use minimq_protocol::{Command, frame};
+use minimq_protocol::{Command, SerializeType, frame};
 use tokio::io::AsyncWrite;
 use tokio::time::Sleep;
 use tokio_util::io::poll_read_buf;
@@ -167,8 +167,14 @@ impl<S: Service> Task<S> {
             if io.writing.len() >= limits.pause_bytes && !connection.is_client() {
                 break Handed::Paused;
             }
+            let is_busy = connection.in_flight() >= limits.in_flight;
             let command = match io.reader.next_frame() {
                 Ok(None) => break Handed::All,
+                Ok(Some(bytes)) if !is_busy && service.take_frame(session, &bytes) => {
+                    frames += 1;
+                    connection.set_peer_serialize(SerializeType::Json);
+                    continue;
+                }
                 Ok(Some(bytes)) => frame::parse(bytes),
                 Err(error) => Err(error),
             };
@@ -184,7 +190,7 @@ impl<S: Service> Task<S> {
             connection.set_peer_serialize(command.serialize);
             io.tally.request = command.code;
             let mut answers = Answers::new(&mut io.writing, connection, &mut io.tally);
-            if connection.in_flight() >= limits.in_flight {
+            if is_busy {
                 busy(&command, limits.in_flight, &mut answers);
             } else {
                 service.request(session, command, &mut answers);

@@ -14,6 +14,25 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 const SHORT: Duration = Duration::from_millis(150);
 
 #[tokio::test]
+async fn a_service_takes_frames_itself_only_below_the_in_flight_limit() {
+    let (probe, server) = serve(Limits {
+        in_flight: 1,
+        ..Default::default()
+    });
+    let mut raw = Raw::connect(server.local_addr()).await;
+    let taken = raw.call(&request(ECHO, 1, TAKEN)).await;
+    assert_eq!(
+        (taken.code, &taken.body[..]),
+        (response::SUCCESS, &b"1"[..])
+    );
+    assert!(probe.requests.lock().is_empty());
+
+    raw.send(&request(HOLD, 2, b"")).await;
+    let refused = raw.call(&request(ECHO, 3, TAKEN)).await;
+    assert_eq!(refused.code, response::SYSTEM_BUSY);
+}
+
+#[tokio::test]
 async fn past_the_in_flight_limit_requests_are_answered_busy() {
     let (probe, server) = serve(Limits {
         in_flight: 3,

@@ -60,13 +60,13 @@ pub async fn append_collected(
     timer: &mut ReadTimer,
     answers: &mut Answers<'_>,
 ) {
-    let mut commands = std::mem::take(&mut collected.commands);
+    let mut requests = std::mem::take(&mut collected.requests);
     let config = broker.config.to_arc();
     let replying = Replying { config: &config };
     if let Some(refusal) = busy(&broker.store, &config) {
-        for command in &commands {
-            answers.answers_to(command.code);
-            replying.refuse(answers, command.id(), &refusal);
+        for request in &requests {
+            answers.answers_to(request.code());
+            replying.refuse(answers, request.id(), &refusal);
         }
         return;
     }
@@ -81,12 +81,12 @@ pub async fn append_collected(
         made_topic: false,
     };
     let mut plans = emptied(std::mem::take(&mut collected.plans));
-    for command in &commands {
-        match planner.plan(command, &mut scratch) {
+    for request in &requests {
+        match planner.plan(request, &mut scratch) {
             Ok(plan) => plans.push(plan),
             Err(refusal) => {
-                answers.answers_to(command.code);
-                replying.refuse(answers, command.id(), &refusal);
+                answers.answers_to(request.code());
+                replying.refuse(answers, request.id(), &refusal);
             }
         }
     }
@@ -163,11 +163,11 @@ pub async fn append_collected(
     if plans.capacity() <= KEPT_MESSAGES {
         collected.plans = emptied(plans);
     }
-    commands.clear();
+    requests.clear();
     outcomes.clear();
     scratch.clear();
-    if commands.capacity() <= KEPT_MESSAGES {
-        collected.commands = commands;
+    if requests.capacity() <= KEPT_MESSAGES {
+        collected.requests = requests;
     }
     if outcomes.capacity() <= KEPT_MESSAGES {
         collected.outcomes = outcomes;

@@ -4,8 +4,9 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
+use minimq_protocol::command::UsualSend;
 use minimq_protocol::header::SendMessageRequest;
-use minimq_protocol::{Command, RequestId};
+use minimq_protocol::{Command, HeaderError, RequestId};
 use minimq_store::{AppendMessage, AppendOutcome, Store};
 
 use crate::stats::PutCache;
@@ -13,7 +14,7 @@ use crate::stats::PutCache;
 /// Sends of one read, and buffers used again for the next.
 #[derive(Debug)]
 pub struct Collected {
-    pub(super) commands: Vec<Command>,
+    pub(super) requests: Vec<SendRequest>,
     /// Empty between reads, as are `messages`: kept for their memory.
     pub(super) plans: Vec<Plan<'static>>,
     pub(super) messages: Vec<AppendMessage<'static>>,
@@ -27,7 +28,7 @@ impl Collected {
     /// Nothing yet.
     pub fn new(store: Arc<Store>) -> Self {
         Self {
-            commands: Vec::new(),
+            requests: Vec::new(),
             plans: Vec::new(),
             messages: Vec::new(),
             scratch: Vec::new(),
@@ -44,12 +45,52 @@ impl Collected {
 
     /// Keeps a send for the end of the read.
     pub fn push(&mut self, command: Command) {
-        self.commands.push(command);
+        self.requests.push(SendRequest::Parsed(command));
+    }
+
+    /// As [`Collected::push`], for a send that was read straight from its frame.
+    pub(crate) fn push_usual(&mut self, send: UsualSend) {
+        self.requests.push(SendRequest::Usual(send));
     }
 
     /// Whether the read held no send.
     pub fn is_empty(&self) -> bool {
-        self.commands.is_empty()
+        self.requests.is_empty()
+    }
+}
+
+/// A send as it was read.
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "a send must not allocate")]
+pub(super) enum SendRequest {
+    Usual(UsualSend),
+    Parsed(Command),
+}
+
+impl SendRequest {
+    pub(super) fn id(&self) -> RequestId {
+        match self {
+            Self::Usual(send) => send.id,
+            Self::Parsed(command) => command.id(),
+        }
+    }
+
+    pub(super) fn code(&self) -> i32 {
+        match self {
+            Self::Usual(send) => send.code,
+            Self::Parsed(command) => command.code,
+        }
+    }
+
+    /// Header, body, and the sender's version.
+    pub(super) fn parts(&self) -> Result<(SendMessageRequest<'_>, &[u8], i32), HeaderError> {
+        Ok(match self {
+            Self::Usual(send) => (send.header(), &send.body, send.version),
+            Self::Parsed(command) => {
+                let header = SendMessageRequest::decode_for(command.code, &command.ext)?;
+                (header, &command.body, command.version)
+            }
+        })
     }
 }
 

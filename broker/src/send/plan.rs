@@ -10,7 +10,7 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::SendMessageRequest;
 use minimq_protocol::properties::{Properties, name as property};
 use minimq_protocol::sys_flag::message as message_flag;
-use minimq_protocol::{Command, name, perm};
+use minimq_protocol::{name, perm};
 use minimq_store::AppendMessage;
 
 use crate::broker::Broker;
@@ -18,7 +18,7 @@ use crate::config::BrokerConfig;
 use crate::request::Refusal;
 use crate::topic::Wanted;
 
-use super::collected::Plan;
+use super::collected::{Plan, SendRequest};
 use super::properties::rewrite;
 use super::store::illegal_message;
 
@@ -41,7 +41,7 @@ impl Planner<'_> {
     /// Checks a request and plans its messages; its properties are written to `scratch`.
     pub(super) fn plan<'c>(
         &mut self,
-        command: &'c Command,
+        request: &'c SendRequest,
         scratch: &mut Vec<u8>,
     ) -> Result<Plan<'c>, Refusal> {
         if self.config.is_slave() {
@@ -50,16 +50,16 @@ impl Planner<'_> {
                 "service not available now. This broker is a slave (brokerRole): its master takes the messages",
             ));
         }
-        let header = SendMessageRequest::decode_for(command.code, &command.ext)?;
+        let (header, body, version) = request.parts()?;
         let (topic, queue_id) = self.target(&header)?;
         let multi_tag = match topic.topic_filter_type {
             TopicFilterType::MultiTag => message_flag::MULTI_TAGS,
             TopicFilterType::SingleTag => 0,
         };
         let plan = Plan {
-            id: command.id(),
-            code: command.code,
-            body: &command.body,
+            id: request.id(),
+            code: request.code(),
+            body,
             topic: Cow::Borrowed(header.topic),
             queue_id,
             sys_flag: header.sys_flag | multi_tag,
@@ -74,7 +74,7 @@ impl Planner<'_> {
         if plan.header.batch {
             self.batch(plan, scratch)
         } else {
-            self.single(plan, command.version, scratch)
+            self.single(plan, version, scratch)
         }
     }
 

@@ -9,7 +9,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::json_text::{Unescape, find_end, is_blank, is_number, parse_int, usual_int, usual_name};
+use super::json_text::{
+    Unescape, UsualEnd, find_end, is_blank, is_number, parse_int, usual_int, usual_name,
+};
 use super::{Command, SerializeType};
 use crate::byte_str::ByteStr;
 use crate::ext_fields::{ExtFields, Span};
@@ -158,7 +160,17 @@ impl Reader<'_, '_> {
     fn header(&mut self, members: &mut Members) -> Result<()> {
         self.blanks();
         self.expect(b'{', "no opening brace")?;
-        while self.member(|reader, name| members.read(reader, name))? {}
+        while self.member(|reader, name| members.read(reader, name))? {
+            if self.quick
+                && let Some(end) = self.text.get(self.at..).and_then(UsualEnd::read)
+            {
+                members.flag = end.flag;
+                members.language = Language::from_name(end.language);
+                members.opaque = end.opaque;
+                members.version = end.version;
+                return Ok(());
+            }
+        }
         self.blanks();
         if self.at < self.text.len() {
             return Err(self.stop("something behind the closing brace"));

@@ -39,6 +39,39 @@ pub(super) fn usual_int(text: &[u8], at: usize) -> Option<(i32, usize)> {
     None
 }
 
+/// The members after the ext fields, in the order and form in which Java and this crate write them, up to the end of
+/// the header.
+pub(super) struct UsualEnd<'h> {
+    pub(super) flag: i32,
+    pub(super) language: &'h [u8],
+    pub(super) opaque: i32,
+    pub(super) version: i32,
+}
+
+impl<'h> UsualEnd<'h> {
+    /// `None` if `text` has another form, or a remark.
+    #[inline]
+    pub(super) fn read(text: &'h [u8]) -> Option<Self> {
+        let int = |text: &'h [u8]| {
+            let (number, len) = usual_int(text, 0)?;
+            Some((number, text.get(len..)?))
+        };
+        let (flag, rest) = int(text.strip_prefix(b",\"flag\":")?)?;
+        let rest = rest.strip_prefix(b",\"language\":\"")?;
+        let (language, rest) = rest.split_at_checked(find_end(rest, 0, b'"')?)?;
+        let (opaque, rest) = int(rest.strip_prefix(b"\",\"opaque\":")?)?;
+        let encoding = b",\"serializeTypeCurrentRPC\":\"JSON\"";
+        let rest = rest.strip_prefix(encoding).unwrap_or(rest);
+        let (version, rest) = int(rest.strip_prefix(b",\"version\":")?)?;
+        (rest == b"}").then_some(Self {
+            flag,
+            language,
+            opaque,
+            version,
+        })
+    }
+}
+
 /// Position of the quote, or of the first backslash before it.
 ///
 /// Tests eight bytes at a time, because for short strings that is faster than starting `memchr`, which is used for

@@ -1,5 +1,5 @@
 //! [`Command`]: a request or an answer, and its encoders. `json` and `binary` read the two encodings of headers,
-//! `write` writes them.
+//! `write` writes them. [`UsualSend`] is a fast path for reading sends.
 //!
 //! A received command only refers to its frame. A command that the program creates owns its fields. Frequent answers
 //! are written without a command: [`encode_answer_head`] encodes a typed header directly into the output buffer.
@@ -7,8 +7,10 @@
 pub(crate) mod binary;
 pub(crate) mod json;
 mod json_text;
+mod usual_send;
 mod write;
 
+pub use usual_send::UsualSend;
 pub use write::{EncodedFields, FieldName};
 
 use bytes::{Bytes, BytesMut};

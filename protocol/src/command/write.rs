@@ -132,7 +132,11 @@ fn json_behind_fields(out: &mut BytesMut, head: &Head<'_>) -> bool {
 }
 
 fn put_int(out: &mut BytesMut, number: i32) {
-    out.put_slice(itoa::Buffer::new().format(number).as_bytes());
+    match number {
+        // Most codes and flags.
+        0..=9 => out.put_slice(&[b'0' + number as u8]),
+        _ => out.put_slice(itoa::Buffer::new().format(number).as_bytes()),
+    }
 }
 
 /// Writes `extFields`. The closing quote of a value is written together with what follows.

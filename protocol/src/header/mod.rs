@@ -158,7 +158,8 @@ impl<'a> FieldValue<'a> for Cow<'a, str> {
 }
 
 /// Reads the most frequent form of numbers: up to 18 digits and nothing else.
-fn short_number(digits: &[u8]) -> Option<i64> {
+#[inline]
+pub(crate) fn short_number(digits: &[u8]) -> Option<i64> {
     if digits.is_empty() || digits.len() > 18 {
         return None;
     }

@@ -48,6 +48,9 @@ pub struct Probe {
     pub forgetful: std::sync::atomic::AtomicBool,
 }
 
+/// The body of a request that the probe takes before it is parsed.
+pub const TAKEN: &[u8] = b"for the fast path";
+
 #[derive(Default)]
 pub struct Session {
     batch: Vec<RequestId>,
@@ -70,6 +73,17 @@ impl Service for Probe {
             self.opened.lock().push(connection.clone());
         }
         Session::default()
+    }
+
+    /// Takes the frames with the body [`TAKEN`], and answers them as [`BATCH`].
+    fn take_frame(&self, session: &mut Session, frame: &Bytes) -> bool {
+        let taken = frame.ends_with(TAKEN);
+        if taken {
+            session
+                .batch
+                .push(frame::parse(frame.clone()).unwrap().id());
+        }
+        taken
     }
 
     fn request(&self, session: &mut Session, request: Command, answers: &mut Answers<'_>) {
