@@ -24,6 +24,8 @@ pub struct RequestContext<'r, 'a> {
 /// The answer of a handler that answers at once.
 pub type Handled = Result<Command, Refusal>;
 
+type SlowWork = Box<dyn FnOnce(&Arc<Broker>, &Command) -> Handled + Send>;
+
 /// Success without fields, body or remark.
 pub fn success(request: &Command) -> Command {
     Command::response_to(request, response::SUCCESS)
@@ -55,6 +57,11 @@ impl RequestContext<'_, '_> {
         request: Command,
         work: impl FnOnce(&Arc<Broker>, &Command) -> Handled + Send + 'static,
     ) {
+        self.slow_boxed(request, Box::new(work));
+    }
+
+    /// Not generic: the compiler would otherwise make the code of two tasks for each of some fifty handlers.
+    fn slow_boxed(&mut self, request: Command, work: SlowWork) {
         let responder = self.answers.later(request.id());
         let broker = self.broker.clone();
         let id = request.id();

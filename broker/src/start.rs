@@ -228,17 +228,23 @@ impl Broker {
     }
 
     fn start_tasks(self: &Arc<Self>) {
-        self.tasks.spawn(self.clone().keep_registered());
-        self.tasks.spawn(self.clone().expire_filter_servers());
-        self.tasks.spawn(self.clone().send_notices());
-        self.tasks.spawn(self.clone().expire_clients());
-        self.tasks.spawn(self.clone().answer_due_pulls());
-        self.tasks.spawn(self.clone().save_periodically());
-        self.tasks.spawn(self.clone().sample_stats());
-        self.tasks.spawn(self.clone().check_transactions());
-        self.tasks.spawn(self.clone().watch_access());
-        self.tasks.spawn(self.clone().watch_slaves());
-        self.tasks.spawn(self.clone().take_part_in_elections());
+        // Boxed, so that the code of a task is compiled once for all of them.
+        let tasks: [Pin<Box<dyn Future<Output = ()> + Send>>; _] = [
+            Box::pin(self.clone().keep_registered()),
+            Box::pin(self.clone().expire_filter_servers()),
+            Box::pin(self.clone().send_notices()),
+            Box::pin(self.clone().expire_clients()),
+            Box::pin(self.clone().answer_due_pulls()),
+            Box::pin(self.clone().save_periodically()),
+            Box::pin(self.clone().sample_stats()),
+            Box::pin(self.clone().check_transactions()),
+            Box::pin(self.clone().watch_access()),
+            Box::pin(self.clone().watch_slaves()),
+            Box::pin(self.clone().take_part_in_elections()),
+        ];
+        for task in tasks {
+            self.tasks.spawn(task);
+        }
         if self.config.get().broker.enable_calc_filter_bit_map {
             let filters = self.registered_filters.clone();
             self.store.set_filter_bits(Some(filters));
