@@ -186,9 +186,12 @@ fn fails(arguments: &[&str]) -> String {
 
 #[test]
 fn the_program_prints_its_addresses_and_stops_on_ctrl_c() {
-    let (program, text) = Program::start(&["--memory", "--port", "0"]);
+    let (mut program, text) = Program::start(&["--memory", "--port", "0"]);
     assert!(text.contains("name server  127.0.0.1:"), "{text}");
+    let log = program.0.stderr.take().unwrap();
     assert!(program.end(rustix::process::Signal::INT).success());
+    let log = std::io::read_to_string(log).unwrap();
+    assert!(!log.contains("has no address left"), "{log}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use minimq_protocol::header::{
 use minimq_remoting::Connection;
 
 use super::{Answered, Patience, Refusal, State, done, log};
-use crate::registry::{Registration, Unregistration};
+use crate::registry::{Change, Registration, Unregistration};
 
 impl State {
     pub(super) fn register(
@@ -107,7 +107,14 @@ impl State {
                 ""
             }
         );
-        log(&changes);
+        // After a planned stop, a broker without an address is no cause for a warning.
+        let (down, others): (Vec<_>, Vec<_>) = changes
+            .into_iter()
+            .partition(|change| matches!(change, Change::BrokerDown { .. }));
+        log(&others);
+        for change in down {
+            tracing::info!("{change}");
+        }
         Ok(done(request))
     }
 
