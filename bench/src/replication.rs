@@ -101,7 +101,7 @@ fn catch_up(options: &ReplicationOptions) -> anyhow::Result<(f64, f64)> {
     // several times faster.
     rustix::fs::syncfs(File::open(slave.folder())?)?;
     let to = Folder(options.folder.join("copy"));
-    std::fs::create_dir_all(&to.0)?;
+    to.create()?;
     let begun = Instant::now();
     copy_files(&master.folder().join("commitlog"), &to.0, end as u64)?;
     let rate = |time: Duration| end / time.as_secs_f64();

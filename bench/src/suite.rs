@@ -97,6 +97,14 @@ pub(crate) struct Server {
 /// A folder that is removed when dropped.
 pub(crate) struct Folder(pub(crate) PathBuf);
 
+impl Folder {
+    pub(crate) fn create(&self) -> anyhow::Result<()> {
+        let path = self.0.display();
+        std::fs::create_dir_all(&self.0)
+            .with_context(|| format!("cannot create {path}: choose another place with --folder"))
+    }
+}
+
 impl Drop for Folder {
     fn drop(&mut self) {
         // If this fails, only a temporary folder is left.
@@ -144,7 +152,7 @@ impl Server {
 
     fn yardstick(folder: &Path, sync: bool) -> anyhow::Result<Self> {
         let folder = Folder(folder.join("append-echo"));
-        std::fs::create_dir_all(&folder.0)?;
+        folder.create()?;
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["append-echo", "--listen", "127.0.0.1:0", "--file"]);
         command.arg(folder.0.join("bodies"));
@@ -160,7 +168,7 @@ impl Server {
         folder: Folder,
         settings: &[&str],
     ) -> anyhow::Result<Self> {
-        std::fs::create_dir_all(&folder.0)?;
+        folder.create()?;
         let mut command = Command::new(program);
         for pair in [
             "bindAddress=127.0.0.1",
