@@ -8,7 +8,7 @@ use bytes::Bytes;
 use minimq_protocol::code::request::{SEND_BATCH_MESSAGE, SEND_MESSAGE_V2};
 use minimq_protocol::command::UsualSend;
 use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
-use minimq_protocol::{Command, SerializeType, frame};
+use minimq_protocol::{Command, Language, SerializeType, frame};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use support::frames::golden_frames;
@@ -49,6 +49,7 @@ fn the_recorded_sends_of_the_java_client_take_the_fast_path() {
         let plain = |(key, value): (&str, &str)| key.len() == 1 && !value.starts_with('-');
         if matches!(command.code, SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE)
             && command.serialize == SerializeType::Json
+            && command.language == Language::Java
             && command.ext.iter().all(plain)
             && SendMessageRequest::decode_v2(&command.ext).is_ok()
         {
@@ -68,6 +69,7 @@ fn other_forms_are_left_to_the_general_parser() {
         (r#""b":"Orders","#, ""),
         (r#""b":"Orders""#, r#""b":"Or\u0064ers""#),
         (r#""d":"4""#, r#""d":4"#),
+        (r#""d":"4""#, r#""d":"4","d":"4""#),
         (r#""e":"3""#, r#""e":"-1""#),
         (r#""h":"7""#, r#""h":"2147483648""#),
         (r#""j":"0""#, r#""j":"""#),

@@ -24,7 +24,8 @@ pub trait Service: Send + Sync + 'static {
 
     /// Offers a complete frame before it is parsed, so that a service can read its most frequent requests faster.
     /// Returns whether the service took it. It may only take requests with a JSON header, and must answer them in
-    /// [`end_of_read`](Self::end_of_read). Other frames go to [`request`](Self::request).
+    /// [`end_of_read`](Self::end_of_read), after [`Answers::answers_to`]. Other frames go to
+    /// [`request`](Self::request). No frame is offered while the connection has too many requests in flight.
     fn take_frame(&self, _session: &mut Self::Session, _frame: &Bytes) -> bool {
         false
     }

@@ -98,7 +98,12 @@ impl Fields {
             let [b'"', letter @ b'a'..=b'n', b'"', b':', b'"', ..] = *bytes.get(at..)? else {
                 return None;
             };
-            seen |= 1 << (letter - b'a');
+            let bit = 1 << (letter - b'a');
+            // Repeated fields are left to the general parser, which limits their number.
+            if seen & bit != 0 {
+                return None;
+            }
+            seen |= bit;
             let start = at + 5;
             let end = find_end(bytes, start, b'"')?;
             at = if letter == b'i' {
