@@ -35,7 +35,7 @@ pub struct EngineConfig {
     pub max_total_memory: usize,
     /// Largest body after decompression.
     pub max_body_size: usize,
-    /// Processor time that a filter may use for one message.
+    /// Processor time that a filter may use for one message. Decompressing the body does not count.
     pub message_timeout: Duration,
     /// Processor time that the start function, `_initialize` and `init` may use together.
     pub start_timeout: Duration,

@@ -113,14 +113,14 @@ impl Host {
         if !message_flag::is_compressed(message.sys_flag()) {
             return Some(message.body());
         }
-        let limit = self.max_body_size;
+        // A large body takes longer to decompress than a filter may run. The producer chose that body, so the time does
+        // not count against the filter. It is bounded all the same: once a message, up to `max_body_size`.
+        let decompress = || {
+            let kind = CompressionType::of_sys_flag(message.sys_flag()).ok()?;
+            kind.decompress(message.body(), self.max_body_size).ok()
+        };
         self.plain
-            .get_or_insert_with(|| {
-                CompressionType::of_sys_flag(message.sys_flag())
-                    .and_then(|kind| kind.decompress(message.body(), limit))
-                    .ok()
-                    .map(Bytes::from)
-            })
+            .get_or_insert_with(|| self.time.exclude(decompress).map(Bytes::from))
             .as_deref()
     }
 

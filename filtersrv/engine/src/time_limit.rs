@@ -61,6 +61,21 @@ impl TimeLimit {
         self.decide(self.begin.elapsed(), processor_time())
     }
 
+    /// Runs `work` of the server. Its processor time does not count, like the time that other threads had.
+    pub(crate) fn exclude<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        let before = processor_time();
+        let result = work();
+        self.grant(processor_time().saturating_sub(before));
+        result
+    }
+
+    fn grant(&mut self, time: Duration) {
+        self.begin_processor += time;
+        if let Some(first_look) = &mut self.first_look {
+            *first_look += time;
+        }
+    }
+
     fn decide(&mut self, since_begin: Duration, processor: Duration) -> Option<u64> {
         // The time of earlier calls is unknown, but it is not longer than the time until this call began.
         let before = since_begin.saturating_sub(self.running);
@@ -112,6 +127,16 @@ mod tests {
         assert_eq!(time.decide(ms(30), ms(104)), Some(11));
         assert_eq!(time.decide(ms(60), ms(111)), Some(ticks(ms(3) - TICK / 2)));
         assert_eq!(time.decide(ms(70), ms(114)), None);
+    }
+
+    #[test]
+    fn work_of_the_server_does_not_count_before_or_after_the_first_look() {
+        let mut time = limit();
+        time.grant(ms(30));
+        assert_eq!(time.decide(ms(31), ms(131)), Some(11));
+        time.grant(ms(30));
+        assert_eq!(time.decide(ms(65), ms(165)), Some(ticks(ms(6) - TICK / 2)));
+        assert_eq!(time.decide(ms(71), ms(171)), None);
     }
 
     #[test]

@@ -1,11 +1,13 @@
 //! The example filters: the text forms, and those built from source by `filtersrv/examples/build.sh`. How modules of
 //! other languages begin.
 
+mod support;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use bytes::Bytes;
-use minimq_filter_engine::{Engine, EngineConfig, Failure, FilterContext, Instance};
+use minimq_filter_engine::{Failure, FilterContext, Instance};
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::PropertiesBuf;
 
@@ -36,8 +38,7 @@ fn message(properties: &[(&str, &str)], body: &[u8]) -> MessageView<Bytes> {
 }
 
 fn start(module: &[u8]) -> Instance {
-    let engine = Engine::new(EngineConfig::default()).unwrap();
-    let filter = engine.compile(module).unwrap();
+    let filter = support::engine().compile(module).unwrap();
     filter.instantiate(FilterContext::default()).unwrap()
 }
 

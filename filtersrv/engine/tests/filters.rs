@@ -1,5 +1,7 @@
 //! What modules are accepted, what they are told of a message, and how their faults end.
 
+mod support;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,9 +14,7 @@ use minimq_protocol::compression::CompressionType;
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::PropertiesBuf;
 
-fn engine() -> Engine {
-    Engine::new(EngineConfig::default()).unwrap()
-}
+use support::engine;
 
 /// A filter whose body is `code`, with memory and the imports named.
 fn module(imports: &[(&str, &str)], code: &str) -> String {
@@ -470,6 +470,33 @@ fn bodies_are_decompressed_on_demand_and_never_beyond_the_limit() {
 }
 
 #[test]
+fn the_time_to_decompress_a_body_does_not_count_against_the_filter() {
+    // Large enough to take several times the limit on any machine.
+    const LEN: usize = 256 << 20;
+    let limit = Duration::from_millis(50);
+    let engine = Engine::new(EngineConfig {
+        max_body_size: LEN,
+        message_timeout: limit,
+        ..EngineConfig::default()
+    })
+    .unwrap();
+    let kind = CompressionType::Zlib;
+    let stored = kind.compress(&vec![0; LEN], 1).unwrap();
+    let large = message(&[], &stored, kind.sys_flag() | 1);
+    // The limit is checked at the head of a loop.
+    let after_reading = |again: i32| {
+        let code = format!(
+            "(local $read i32) (local.set $read (call $body (i32.const 0) (i32.const 0) (i32.const 8)))
+             (loop (br_if 0 (i32.const {again}))) (local.get $read)"
+        );
+        let text = module(&[("body", "(param i32 i32 i32) (result i32)")], &code);
+        verdict(&engine.compile(text.as_bytes()).unwrap(), &large)
+    };
+    assert_eq!(after_reading(0), Ok(true));
+    assert_eq!(after_reading(1), Err(Failure::TimedOut(limit)));
+}
+
+#[test]
 fn bad_pointers_are_answered_and_never_trap() {
     let m = message(&[("colour", "green")], b"body", 0);
     let far = [
@@ -501,7 +528,8 @@ fn bad_pointers_are_answered_and_never_trap() {
 
 #[test]
 fn endless_loops_end_at_the_time_limit() {
-    let filter = engine()
+    let filter = Engine::new(EngineConfig::default())
+        .unwrap()
         .compile(module(&[], "(loop (br 0)) i32.const 0").as_bytes())
         .unwrap();
     let mut instance = filter.instantiate(context()).unwrap();

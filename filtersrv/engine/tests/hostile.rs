@@ -1,10 +1,14 @@
 //! Modules that mean harm in ways that pass one check or another: what is refused, what is contained, and that the
 //! engine goes on.
 
+mod support;
+
 use bytes::Bytes;
 use minimq_filter_engine::{Engine, EngineConfig, Failure, FilterContext};
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::PropertiesBuf;
+
+use support::engine;
 
 const MEMORY: &str = "(memory (export \"memory\") 1)";
 const MARKER: &str = "(func (export \"minimq_filter_abi_1\"))";
@@ -45,13 +49,13 @@ fn message() -> MessageView<Bytes> {
     MessageView::parse(record.encode().unwrap()).unwrap()
 }
 
-fn engine() -> Engine {
-    Engine::new(EngineConfig::default()).unwrap()
-}
-
 /// What the filter says of one message, when it is taken at all.
 fn verdict(module: &str) -> Result<bool, Failure> {
-    let filter = engine().compile(module.as_bytes()).unwrap();
+    verdict_in(&engine(), module)
+}
+
+fn verdict_in(engine: &Engine, module: &str) -> Result<bool, Failure> {
+    let filter = engine.compile(module.as_bytes()).unwrap();
     let mut instance = filter.instantiate(FilterContext::default()).unwrap();
     assert!(instance.memory() <= 16 << 20);
     let verdict = instance.batch().run(&message());
@@ -286,14 +290,15 @@ fn very_long_names_and_endless_calls_are_answered() {
     };
     let whole = asks("(call $p (i32.const 0) (i32.const 65536) (i32.const 0) (i32.const 65536))");
     assert_eq!(verdict(&whole), Err(Failure::Guest(-1)), "absent");
+    let strict = Engine::new(EngineConfig::default()).unwrap();
     let timed_out = Err(Failure::TimedOut(std::time::Duration::from_millis(10)));
     let forever = asks(
         "(loop (drop (call $p (i32.const 0) (i32.const 65536) (i32.const 0) (i32.const 8))) (br 0)) i32.const 1",
     );
-    assert_eq!(verdict(&forever), timed_out);
+    assert_eq!(verdict_in(&strict, &forever), timed_out);
     let spam =
         asks("(loop (call $log (i32.const 0) (i32.const 0) (i32.const 65536)) (br 0)) i32.const 1");
-    assert_eq!(verdict(&spam), timed_out);
+    assert_eq!(verdict_in(&strict, &spam), timed_out);
 }
 
 #[test]
