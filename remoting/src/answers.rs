@@ -92,6 +92,7 @@ impl<'a> Answers<'a> {
         DeferredAnswers {
             connection: self.connection.clone(),
             requests: SmallVec::new(),
+            promised: 0,
             codes: SmallVec::new(),
             frames: FrameBuffer::new(),
             counted: self.tally.later(),
@@ -188,6 +189,8 @@ impl Drop for Responder {
 pub struct DeferredAnswers {
     connection: Connection,
     requests: SmallVec<[RequestId; 4]>,
+    /// Answers that count as in flight and are not prepared yet.
+    promised: usize,
     /// Codes of the answers, each with the number of consecutive answers that have it.
     codes: SmallVec<[(i32, u64); 1]>,
     frames: FrameBuffer,
@@ -208,6 +211,15 @@ impl DeferredAnswers {
     /// Whether no answer has been prepared yet.
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty()
+    }
+
+    /// Counts a request as in flight although its answer is only prepared later. A server that shuts down keeps the
+    /// connection open for it. Nobody waits for a one-way request, so it does not count.
+    pub fn promise(&mut self, to: RequestId) {
+        if !to.oneway {
+            self.connection.begin_in_flight(1);
+            self.promised += 1;
+        }
     }
 
     /// Prepares an answer, as [`Answers::answer_head`] does.
@@ -238,7 +250,10 @@ impl DeferredAnswers {
     }
 
     fn begin(&mut self, to: RequestId, code: i32) {
-        self.connection.begin_in_flight(1);
+        match self.promised {
+            0 => self.connection.begin_in_flight(1),
+            _ => self.promised -= 1,
+        }
         self.requests.push(to);
         match self.codes.last_mut() {
             Some((known, count)) if *known == code => *count += 1,
@@ -294,6 +309,9 @@ impl Drop for DeferredAnswers {
                 push_dropped(&mut self.frames, &self.connection, *to);
             }
             self.finish();
+        }
+        if self.promised > 0 {
+            self.connection.end_in_flight(self.promised);
         }
     }
 }

@@ -144,6 +144,7 @@ pub async fn append_collected(
                 end: 0,
                 slave_until: waits_for_slave.then_some(slave_until),
             });
+            waiting.deferred.promise(plan.id);
             waiting.all.push((code, stored));
             if waits {
                 waiting.end = end.max(waiting.end);

@@ -10,7 +10,7 @@ use minimq_store::{Appended, PhysicalOffset};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Harness, TIMEOUT, send_request, until};
+use crate::support::{Harness, TIMEOUT, new_client, send_request, until};
 
 /// The recorded connection between a Java master and its slave.
 pub(crate) fn recorded(file: &str) -> Vec<u8> {
@@ -261,6 +261,40 @@ async fn a_synchronous_master_answers_when_the_fastest_slave_has_the_message() {
         // The slave gets the last messages before the broker stops.
         master.stop().await;
         assert_eq!(copies.await.unwrap(), end);
+    }
+}
+
+/// Without its answer, the producer would send the stored message again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_stops_answers_the_sends_that_wait_for_a_slave() {
+    for (slave_timeout, expected) in [
+        ("slaveTimeout=20000", response::SUCCESS),
+        ("slaveTimeout=1000", response::FLUSH_SLAVE_TIMEOUT),
+    ] {
+        let master = Harness::start(&["brokerRole=SYNC_MASTER", slave_timeout]).await;
+        master.create_topic("T", 1).await;
+        let mut slave = Slave::begin(&master, 0).await;
+        until("a slave", async || {
+            master.broker.slaves.connected().len() == 1
+        })
+        .await;
+        let ((producer, _), addr) = (new_client(), master.addr.clone());
+        let idle = TcpStream::connect(&addr).await.unwrap();
+        let send = tokio::spawn(async move {
+            let request = send_request("T", &[], "waits");
+            producer.call(&addr, request, TIMEOUT).await
+        });
+        let (_, record) = slave.block().await.unwrap();
+        let stop = tokio::spawn(master.stop());
+        // The broker closes the connections on which nothing is in flight.
+        idle.readable().await.unwrap();
+        if expected == response::SUCCESS {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            slave.has(record.len() as i64).await;
+        }
+        assert_eq!(send.await.unwrap().unwrap().code, expected);
+        drop(slave);
+        stop.await.unwrap();
     }
 }
 
