@@ -14,7 +14,7 @@ use crate::counters::add;
 use crate::damage::DamageList;
 use crate::delay_level::DelayLevels;
 use crate::error::StoreError;
-use crate::index::Index;
+use crate::index::{Index, Key};
 use crate::offset::PhysicalOffset;
 use crate::signal::Signal;
 
@@ -93,7 +93,7 @@ impl Indexer {
             self.position().get(),
         );
         follower.set_again(true);
-        let mut failing = false;
+        let (mut keys, mut failing) = (Vec::new(), false);
         loop {
             self.dispatcher.progress().wait(LONG, || {
                 self.dispatcher.position() > self.position() || self.is_stopped()
@@ -101,7 +101,7 @@ impl Indexer {
             if self.is_stopped() {
                 return;
             }
-            match self.batch(&mut follower) {
+            match self.batch(&mut follower, &mut keys) {
                 Ok(()) => {
                     failing = false;
                     if self.position() >= self.dispatcher.position() {
@@ -118,15 +118,21 @@ impl Indexer {
         }
     }
 
-    fn batch(&self, follower: &mut Follower) -> Result<(), StoreError> {
+    /// Indexes one batch. `keys` is only kept for its memory.
+    fn batch(&self, follower: &mut Follower, keys: &mut Vec<Key>) -> Result<(), StoreError> {
         let from = self.position().get();
         let limit = self.dispatcher.position().get();
         debug_assert!(from <= limit, "the index follows the dispatcher");
         let mut records = 0;
+        keys.clear();
         let batch = follower.batch(from, limit, |record| {
             records += 1;
-            self.index.put(record)
+            Key::collect(record, keys);
+            Ok(())
         })?;
+        if records > 0 {
+            self.index.put_keys(keys)?;
+        }
         self.index.write_out()?;
         let to = match batch {
             Batch::Until(to) if to > from => to,

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::key::{Key, Place};
 use super::layout::{ENTRY_LEN, Entry, Geometry, HEADER_LEN, Header};
 use super::slots::Slots;
 use crate::error::StoreError;
@@ -118,23 +119,24 @@ impl IndexFile {
         }
     }
 
-    /// Adds a key in memory. Returns false if the file is full.
-    pub(super) fn put(
-        &self,
-        key_hash: i32,
-        physical: i64,
-        timestamp: i64,
-    ) -> Result<bool, StoreError> {
+    /// Adds the keys from `next` on in memory, and moves `next` behind each. Returns false if the file is full before
+    /// the last one.
+    pub(super) fn put(&self, keys: &[Key], next: &mut Place) -> Result<bool, StoreError> {
+        let keys = &keys[keys.partition_point(|key| key.place < *next)..];
         let mut state = self.state.lock();
-        if state.header.count >= self.geometry.entries {
-            return Ok(false);
+        let room = self.geometry.entries.saturating_sub(state.header.count) as usize;
+        if room > 0 && !keys.is_empty() {
+            let file = self.opened(&state)?;
+            state.file = Some(Arc::clone(&file));
+            for key in keys.iter().take(room) {
+                state
+                    .add(self.geometry, &*file, key)
+                    .map_err(self.error("read"))?;
+                *next = key.place;
+                next.number += 1;
+            }
         }
-        let file = self.opened(&state)?;
-        state
-            .add(self.geometry, &*file, key_hash, physical, timestamp)
-            .map_err(self.error("read"))?;
-        state.file = Some(file);
-        Ok(true)
+        Ok(keys.len() <= room)
     }
 
     /// Writes the entries added so far.
@@ -297,14 +299,8 @@ impl State {
         self.header.count - (self.pending.len() / ENTRY_LEN) as u32
     }
 
-    fn add(
-        &mut self,
-        geometry: Geometry,
-        file: &dyn DiskFile,
-        key_hash: i32,
-        physical: i64,
-        timestamp: i64,
-    ) -> io::Result<()> {
+    fn add(&mut self, geometry: Geometry, file: &dyn DiskFile, key: &Key) -> io::Result<()> {
+        let (key_hash, physical, timestamp) = (key.hash, key.place.physical, key.timestamp);
         let header = &mut self.header;
         let slot = self.slots.get_mut(geometry.slot_of(key_hash), file)?;
         let previous = if *slot > header.count { 0 } else { *slot };

@@ -3,6 +3,7 @@
 //! | module | what |
 //! |---|---|
 //! | [`table`] | all files: adding records, queries |
+//! | `key` | the keys of a record |
 //! | `file` | one file: chains of entries |
 //! | `slots` | the slots of the file that is being written |
 //! | `layout` | the format |
@@ -11,6 +12,7 @@
 //! Not here: the thread that follows the log (`dispatch`), and reading the records that were found (`read`).
 
 mod file;
+mod key;
 mod layout;
 mod slots;
 pub mod table;
@@ -18,5 +20,6 @@ pub mod table;
 mod tests;
 mod walk;
 
+pub(crate) use key::Key;
 pub use table::{Found, Index};
 pub(crate) use walk::{IndexEntries, IndexPlace, find_index_sizes, index_len};

@@ -14,14 +14,12 @@ use minimq_protocol::hash::index_key_hash;
 use minimq_protocol::time_zone;
 
 use super::file::{IndexFile, Wanted};
+use super::key::{Key, Place};
 use super::layout::{Geometry, Header};
 use crate::config::StoreConfig;
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::io::Disk;
-
-/// Transaction bits of a record that was rolled back.
-const ROLLBACK: i32 = 0xC;
 
 /// Result of a query. Only the hashes of the keys were compared.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -42,14 +40,8 @@ pub struct Index {
     disk: Arc<dyn Disk>,
     /// Oldest first.
     files: RwLock<Vec<Arc<IndexFile>>>,
-    resume: Mutex<Resume>,
-}
-
-/// When the index is opened, some keys of its last record may be missing.
-#[derive(Debug, Clone, Copy, Default)]
-struct Resume {
-    physical: i64,
-    keys_present: usize,
+    /// The keys before this place are in the index. After a crash, the last record may have only some of its keys.
+    next: Mutex<Place>,
 }
 
 impl Index {
@@ -63,7 +55,7 @@ impl Index {
             },
             disk,
             files: RwLock::default(),
-            resume: Mutex::default(),
+            next: Mutex::default(),
         }
     }
 
@@ -103,7 +95,7 @@ impl Index {
                 self.delete_last()?;
             }
         }
-        self.find_resume()
+        self.find_next()
     }
 
     /// Drops the files that contain records at or after `physical`, the new end of the log.
@@ -112,7 +104,7 @@ impl Index {
     /// When the disk fails.
     pub fn truncate(&self, physical: i64) -> Result<(), StoreError> {
         self.drop_from(|header| header.end_physical >= physical)?;
-        self.find_resume()
+        self.find_next()
     }
 
     /// Deletes the first file that is `unwanted` and all later ones.
@@ -142,19 +134,19 @@ impl Index {
             .map_err(|e| StoreError::io(file.path(), "delete", e))
     }
 
-    fn find_resume(&self) -> Result<(), StoreError> {
-        let mut resume = Resume::default();
+    fn find_next(&self) -> Result<(), StoreError> {
+        let mut next = Place::default();
         if let Some(last) = self.last() {
-            resume.physical = last.header().end_physical;
+            next.physical = last.header().end_physical;
             for file in self.files.read().iter().rev() {
-                let here = file.entries_at_end_of(resume.physical)?;
-                resume.keys_present += here as usize;
+                let here = file.entries_at_end_of(next.physical)?;
+                next.number += here;
                 if here + 1 < file.header().count {
                     break;
                 }
             }
         }
-        *self.resume.lock() = resume;
+        *self.next.lock() = next;
         Ok(())
     }
 
@@ -173,37 +165,22 @@ impl Index {
     /// # Errors
     /// When the disk fails, or is full.
     pub fn put(&self, record: &DispatchRecord<'_>) -> Result<(), StoreError> {
-        let physical = record.physical_offset.get();
+        let mut keys = Vec::new();
+        Key::collect(record, &mut keys);
+        self.put_keys(&keys)
+    }
+
+    /// As [`Index::put`], for the keys of many records. This takes the locks once, and the cache misses of the slots
+    /// overlap.
+    pub(crate) fn put_keys(&self, keys: &[Key]) -> Result<(), StoreError> {
         let mut file = match self.last() {
             Some(file) => file,
             None => self.add_file()?,
         };
-        if physical < file.header().end_physical
-            || record.damaged
-            || record.sys_flag & ROLLBACK == ROLLBACK
-        {
-            return Ok(());
-        }
-        let mut resume = self.resume.lock();
-        if resume.physical != physical {
-            *resume = Resume {
-                physical,
-                keys_present: 0,
-            };
-        }
-        let pieces = record.keys.split(' ').filter(|k| !k.is_empty());
-        for key in record
-            .uniq_key
-            .into_iter()
-            .chain(pieces)
-            .skip(resume.keys_present)
-        {
-            let key_hash = index_key_hash(record.topic, key);
-            while !file.put(key_hash, physical, record.store_timestamp)? {
-                file.flush()?;
-                file = self.add_file()?;
-            }
-            resume.keys_present += 1;
+        let mut next = self.next.lock();
+        while !file.put(keys, &mut next)? {
+            file.flush()?;
+            file = self.add_file()?;
         }
         Ok(())
     }

@@ -118,6 +118,28 @@ fn the_same_records_give_the_recorded_bytes_and_answers() {
 }
 
 #[test]
+fn batches_of_any_length_give_the_recorded_bytes_even_if_each_is_repeated() {
+    let golden = GoldenStore::unpack("clean");
+    let (records, levels) = (golden.records(), levels());
+    for len in [2, 7, records.len()] {
+        let folder = tempfile::tempdir().unwrap();
+        let index = empty(&golden.config(), folder.path());
+        for batch in records.chunks(len) {
+            let mut keys = Vec::new();
+            for bytes in batch {
+                let record = RecordRef::parse_slice(bytes).unwrap();
+                Key::collect(&DispatchRecord::of(&record, &levels), &mut keys);
+            }
+            index.put_keys(&keys).unwrap();
+            index.put_keys(&keys).unwrap();
+        }
+        index.flush().unwrap();
+        assert!(files(folder.path()).len() > 1, "a batch spans files");
+        assert_same_files(&golden.root(), folder.path());
+    }
+}
+
+#[test]
 fn an_index_continues_after_any_record_without_duplicates_or_gaps() {
     let golden = GoldenStore::unpack("clean");
     let records = golden.records();
