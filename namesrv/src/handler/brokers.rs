@@ -11,8 +11,8 @@ use minimq_protocol::header::{
 };
 use minimq_remoting::Connection;
 
-use super::{Answered, Patience, Refusal, State, done, log};
-use crate::registry::{Change, Registration, Unregistration};
+use super::{Answered, Patience, Refusal, State, done, log, log_planned};
+use crate::registry::{Registration, Unregistration};
 
 impl State {
     pub(super) fn register(
@@ -107,14 +107,7 @@ impl State {
                 ""
             }
         );
-        // After a planned stop, a broker without an address is no cause for a warning.
-        let (down, others): (Vec<_>, Vec<_>) = changes
-            .into_iter()
-            .partition(|change| matches!(change, Change::BrokerDown { .. }));
-        log(&others);
-        for change in down {
-            tracing::info!("{change}");
-        }
+        log_planned(&changes);
         Ok(done(request))
     }
 

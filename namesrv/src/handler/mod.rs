@@ -351,6 +351,16 @@ fn answer_all(state: &State, requests: &[Command], connection: &Connection) -> V
     requests.iter().map(answer).collect()
 }
 
+/// Logs the changes that a planned stop causes. A broker without an address is then no cause for a warning.
+fn log_planned(changes: &[Change]) {
+    for change in changes {
+        match change {
+            Change::LateUnregistration { .. } => tracing::warn!("{change}"),
+            _ => tracing::info!("{change}"),
+        }
+    }
+}
+
 /// Logs the changes.
 pub(crate) fn log(changes: &[Change]) {
     for change in changes {
