@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use minimq_protocol::code::response;
-use minimq_protocol::name;
 use minimq_remoting::Connection;
 use minimq_store::{Blocking, DispatchListener, Dispatched, ReadError};
 use parking_lot::Mutex;
@@ -135,13 +134,16 @@ impl DispatchListener for ArrivalListener {
         broker.is_some_and(|broker| !broker.held.is_empty())
     }
 
+    fn delayed_messages(&self) {
+        if let Some(broker) = self.broker.upgrade() {
+            broker.delay.arrived();
+        }
+    }
+
     fn dispatched(&self, message: &Dispatched<'_>) {
         let Some(broker) = self.broker.upgrade() else {
             return;
         };
-        if message.topic == name::SCHEDULE_TOPIC {
-            broker.delay.arrived();
-        }
         if broker.held.is_empty() {
             return;
         }

@@ -184,6 +184,10 @@ impl DispatchListener for Listener {
         self.waiting.load(Ordering::Acquire)
     }
 
+    fn delayed_messages(&self) {
+        self.received.lock().push("delayed".into());
+    }
+
     fn dispatched(&self, m: &Dispatched<'_>) {
         let properties = String::from_utf8_lossy(m.properties).replace('\u{1}', "=");
         self.received.lock().push(format!(
@@ -233,14 +237,14 @@ fn the_listener_gets_each_message_when_it_is_readable() {
 }
 
 #[test]
-fn the_listener_gets_a_delayed_message_though_no_consumer_waits() {
+fn the_listener_learns_of_delayed_messages_though_no_consumer_waits() {
     let (_, disk) = simulated();
     let store = open(&small_config("/s"), &disk);
     let listener = Arc::new(Listener::default());
     store.on_dispatch(Some(Arc::clone(&listener) as _));
     append(&store, message("SCHEDULE_TOPIC_XXXX", 0, b"later", ""));
-    until(|| listener.received.lock().len() == 2);
-    assert!(listener.received.lock()[0].starts_with("SCHEDULE_TOPIC_XXXX/0 1 "));
+    until(|| !listener.received.lock().is_empty());
+    assert_eq!(*listener.received.lock(), ["delayed"]);
 }
 
 /// Appends as a connection does: without notifying other threads, and then dispatches.

@@ -56,9 +56,11 @@ pub struct Dispatched<'a> {
 /// Gets new messages, to answer held pulls.
 pub trait DispatchListener: Send + Sync {
     /// Whether any consumer is waiting. Called once per batch, after its entries are readable. A consumer that starts
-    /// to wait must check the maximum of its queue afterwards, or it may miss a message. A batch with a delayed
-    /// message is passed on in any case, because a timer may wait for it.
+    /// to wait must check the maximum of its queue afterwards, or it may miss a message.
     fn is_waiting(&self) -> bool;
+
+    /// Called once for a batch with delayed messages, after they became readable, even if no consumer is waiting.
+    fn delayed_messages(&self) {}
 
     /// Called for each message that became readable, on the dispatch thread or on a sender's thread, so it must be
     /// quick.
@@ -338,12 +340,15 @@ impl Dispatcher {
         self.position.store(to, Ordering::Release);
     }
 
-    /// Passes the messages in `[from, to)` to the listener, if somebody waits or one of them is `delayed`.
+    /// Passes the messages in `[from, to)` to the listener, if a consumer waits. `delayed`: one of them is delayed.
     fn notify_listener(&self, follower: &mut Follower, from: i64, to: i64, delayed: bool) {
         let Some(listener) = self.listener.read().clone() else {
             return;
         };
-        if !delayed && !listener.is_waiting() {
+        if delayed {
+            listener.delayed_messages();
+        }
+        if !listener.is_waiting() {
             return;
         }
         follower.set_again(true);
@@ -419,8 +424,8 @@ pub(super) struct RecentQueues {
 }
 
 impl RecentQueues {
-    /// With eight bytes for each place, this is enough for some thousand busy queues.
-    const PLACES: usize = 4096;
+    /// With eight bytes for each place, this is enough for about ten thousand busy queues.
+    const PLACES: usize = 32 * 1024;
 
     /// Returns the queue, and creates it if necessary.
     fn find(&mut self, queues: &ConsumeQueues, topic: &str, queue_id: i32) -> &Arc<ConsumeQueue> {
