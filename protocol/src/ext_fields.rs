@@ -82,7 +82,7 @@ impl<'a> Text<'a> {
     pub(crate) fn as_str(self) -> &'a str {
         match self {
             // Checked when the frame was read.
-            Self::Head(bytes) => std::str::from_utf8(bytes).unwrap_or_default(),
+            Self::Head(bytes) => simdutf8::basic::from_utf8(bytes).unwrap_or_default(),
             Self::Arena(text) => text,
         }
     }

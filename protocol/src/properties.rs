@@ -212,7 +212,7 @@ impl<'a> Properties<'a> {
                 .is_some_and(|rest| rest.iter().all(|byte| *byte == 0));
             return Soundness::ZeroBytes { at, to_the_end };
         }
-        match std::str::from_utf8(self.0) {
+        match simdutf8::compat::from_utf8(self.0) {
             Ok(_) => Soundness::Sound,
             Err(error) => Soundness::NotUtf8 {
                 at: error.valid_up_to(),

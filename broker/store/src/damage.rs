@@ -22,7 +22,7 @@ const SECTOR: usize = 512;
 /// whole sector of them. Other zero bytes are unusual, but a producer may have sent them.
 #[must_use]
 pub fn is_torn(properties: &[u8]) -> bool {
-    if std::str::from_utf8(properties).is_err() {
+    if simdutf8::basic::from_utf8(properties).is_err() {
         return true;
     }
     if memchr::memchr(0, properties).is_none() {

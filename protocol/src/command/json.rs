@@ -38,7 +38,7 @@ fn read_header(
     quick: bool,
 ) -> std::result::Result<(), FrameError> {
     let mut members = Members::default();
-    let valid = std::str::from_utf8(&head).ok();
+    let valid = simdutf8::basic::from_utf8(&head).ok();
     let mut reader = Reader {
         text: &head,
         at: 0,

@@ -58,7 +58,7 @@ impl UsualSend {
         }
         let rest = rest.get(len..)?.strip_prefix(b",\"extFields\":{")?;
         let mut fields = Fields::default();
-        let len = fields.read(std::str::from_utf8(rest).ok()?)?;
+        let len = fields.read(simdutf8::basic::from_utf8(rest).ok()?)?;
         let end = UsualEnd::read(rest.get(len..)?)?;
         (end.flag & FLAG_RESPONSE == 0).then(|| Self {
             id: RequestId {

@@ -106,12 +106,14 @@ fn finish(out: &mut BytesMut, start: usize, head: &Head<'_>, fits: bool) {
     out[start + 4..start + PREFIX_LEN].copy_from_slice(&word.to_be_bytes());
 }
 
+#[inline]
 fn json_before_fields(out: &mut BytesMut, head: &Head<'_>) {
     out.put_slice(b"{\"code\":");
     put_int(out, head.code);
 }
 
 /// Always succeeds, because JSON can contain every number and text.
+#[inline]
 fn json_behind_fields(out: &mut BytesMut, head: &Head<'_>) -> bool {
     out.put_slice(b",\"flag\":");
     put_int(out, head.flag);
@@ -131,12 +133,9 @@ fn json_behind_fields(out: &mut BytesMut, head: &Head<'_>) -> bool {
     true
 }
 
+#[inline]
 fn put_int(out: &mut BytesMut, number: i32) {
-    match number {
-        // Most codes and flags.
-        0..=9 => out.put_slice(&[b'0' + number as u8]),
-        _ => out.put_slice(itoa::Buffer::new().format(number).as_bytes()),
-    }
+    out.put_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
 /// Writes `extFields`. The closing quote of a value is written together with what follows.
@@ -148,6 +147,7 @@ struct JsonSink<'o> {
 }
 
 impl<'o> JsonSink<'o> {
+    #[inline]
     fn new(out: &'o mut BytesMut) -> Self {
         Self {
             out,
@@ -156,6 +156,7 @@ impl<'o> JsonSink<'o> {
         }
     }
 
+    #[inline]
     fn begin_field(&mut self) {
         let before = match self.fields {
             0 => self.opening,
@@ -165,6 +166,7 @@ impl<'o> JsonSink<'o> {
         self.fields += 1;
     }
 
+    #[inline]
     fn begin_named(&mut self, name: &FieldName) {
         if self.fields == 0 {
             self.begin_field();
@@ -174,6 +176,7 @@ impl<'o> JsonSink<'o> {
         }
     }
 
+    #[inline]
     fn close(&mut self) {
         if self.fields > 0 {
             self.out.put_slice(b"\"}");
@@ -189,16 +192,19 @@ impl FieldSink for JsonSink<'_> {
         put_escaped(self.out, value);
     }
 
+    #[inline]
     fn put_named(&mut self, name: &FieldName, value: &str) {
         self.begin_named(name);
         put_escaped(self.out, value);
     }
 
+    #[inline]
     fn put_plain(&mut self, name: &FieldName, value: &str) {
         self.begin_named(name);
         self.out.put_slice(value.as_bytes());
     }
 
+    #[inline]
     fn put_encoded(&mut self, fields: &EncodedFields) {
         if !fields.fields.is_empty() {
             self.begin_field();
