@@ -15,8 +15,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use minimq_protocol::code::response;
 use minimq_protocol::{Command, SerializeType, frame};
-use tokio::io::AsyncWrite;
-use tokio::time::Sleep;
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Sleep, timeout};
 use tokio_util::io::poll_read_buf;
 
 use crate::answers::Answers;
@@ -33,6 +33,10 @@ use crate::stream::Stream;
 const BYTES_IN_A_ROW: usize = 512 << 10;
 /// A connection that ends reads and discards up to this many bytes.
 const MAX_UNREAD: usize = 1 << 20;
+/// After a shutdown, the peer has this long to read its last answers and to close the connection.
+const LINGER: Duration = Duration::from_secs(2);
+/// That wait ends sooner if the peer sends nothing for this long.
+const LINGER_SILENCE: Duration = Duration::from_millis(250);
 
 pub(crate) struct Task<S: Service> {
     pub(crate) connection: Connection,
@@ -106,6 +110,10 @@ impl<S: Service> Task<S> {
             .unwrap_or_else(|panic| panicked(&self.connection, &*panic));
         let connection = self.connection;
         self.io.farewell(&connection).await;
+        let is_drained = matches!(reason, CloseReason::Shutdown) && !connection.is_closed();
+        if is_drained && !connection.is_client() {
+            let _ = timeout(LINGER, self.io.linger()).await;
+        }
         connection.end(&reason);
         drop(self.io);
         self.service.closed(session, &connection, &reason);
@@ -463,6 +471,14 @@ impl Io {
         .await;
         self.writing.clear();
         self.account(connection);
+    }
+
+    /// Ends the output, and discards requests until the peer closes or falls silent. If a request arrived at the closed
+    /// socket, the kernel would reset the connection and drop the answers that it has not sent yet.
+    async fn linger(&mut self) {
+        let _ = self.stream.shutdown().await;
+        let mut unread = vec![0; buffer_pool::size_of_class(buffer_pool::SMALLEST)];
+        while let Ok(Ok(1..)) = timeout(LINGER_SILENCE, self.stream.read(&mut unread)).await {}
     }
 
     /// Ends timed-out calls and sets the timer to the next deadline. If the peer must be considered dead, returns for

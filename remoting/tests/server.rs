@@ -430,6 +430,28 @@ async fn late_requests_do_not_prevent_earlier_answers() {
 }
 
 #[tokio::test]
+async fn requests_after_the_last_answer_do_not_reset_the_connection() {
+    let (probe, server) = serve(Limits::default());
+    let mut raw = Raw::connect(server.local_addr()).await;
+    raw.call(&request(ECHO, 1, b"")).await;
+    let shutdown = tokio::spawn(async move { server.shutdown(Duration::from_secs(20)).await });
+    assert!(
+        raw.next().await.is_none(),
+        "the server has ended its output"
+    );
+    // From here on the clock only moves when all tasks wait, so a busy machine cannot use up the server's patience.
+    tokio::time::pause();
+    // After a reset, the second write would fail.
+    for _ in 0..10 {
+        raw.write(&request(ECHO, 2, b"too late").to_frame()).await;
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(probe.requests.lock().len(), 1);
+    drop(raw);
+    assert_eq!(shutdown.await.unwrap(), 0);
+}
+
+#[tokio::test]
 async fn a_panic_of_the_service_closes_only_its_connection() {
     let (probe, server) = serve(Limits::default());
     let mut raw = Raw::connect(server.local_addr()).await;
