@@ -41,6 +41,8 @@ use crate::transaction::{Asker, CopiesWaiting};
 
 /// How long in-flight requests may take when the broker stops.
 const DRAIN: Duration = Duration::from_secs(5);
+/// How long sends may still wait for a slave during that time.
+const SLAVE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// Why a broker did not start.
 #[derive(Debug, thiserror::Error)]
@@ -329,7 +331,16 @@ impl Running {
         broker.leave_set().await;
         broker.unregister().await;
         broker.release_pulls();
-        self.server.shutdown(DRAIN).await;
+        let cut_off = tokio::select! {
+            cut_off = self.server.shutdown(DRAIN) => cut_off,
+            never = broker.slaves.hurry(SLAVE_PATIENCE) => match never {},
+        };
+        if cut_off > 0 {
+            tracing::warn!(
+                connections = cut_off,
+                "connections were closed before all their requests were answered; producers may send stored messages again"
+            );
+        }
         let end = broker.store.log().max_offset();
         broker.slaves.finish(end.get()).await;
         broker.tasks.close();

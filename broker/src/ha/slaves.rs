@@ -6,6 +6,7 @@ mod set;
 mod waiting;
 
 use std::collections::{BTreeSet, HashMap};
+use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -179,6 +180,19 @@ impl Slaves {
         let begun = Instant::now();
         while begun.elapsed() < FAREWELL && self.connected().iter().any(lacks) {
             tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// For a broker that stops: fails waiting sends while no slave is connected, and all of them after `patience`. Their
+    /// connections are still open then, so the producers learn that the messages are stored here.
+    pub(crate) async fn hurry(&self, patience: Duration) -> Infallible {
+        let begun = Instant::now();
+        loop {
+            if begun.elapsed() >= patience || self.connected().is_empty() {
+                let left = self.state.lock().waiting.all();
+                left.tell(false);
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 

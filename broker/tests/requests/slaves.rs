@@ -267,11 +267,12 @@ async fn a_synchronous_master_answers_when_the_fastest_slave_has_the_message() {
 /// Without its answer, the producer would send the stored message again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_stops_answers_the_sends_that_wait_for_a_slave() {
-    for (slave_timeout, expected) in [
-        ("slaveTimeout=20000", response::SUCCESS),
-        ("slaveTimeout=1000", response::FLUSH_SLAVE_TIMEOUT),
+    for (what, expected) in [
+        ("acknowledges", response::SUCCESS),
+        ("is silent", response::FLUSH_SLAVE_TIMEOUT),
+        ("leaves", response::FLUSH_SLAVE_TIMEOUT),
     ] {
-        let master = Harness::start(&["brokerRole=SYNC_MASTER", slave_timeout]).await;
+        let master = Harness::start(&["brokerRole=SYNC_MASTER", "slaveTimeout=60000"]).await;
         master.create_topic("T", 1).await;
         let mut slave = Slave::begin(&master, 0).await;
         until("a slave", async || {
@@ -288,11 +289,14 @@ async fn a_master_that_stops_answers_the_sends_that_wait_for_a_slave() {
         let stop = tokio::spawn(master.stop());
         // The broker closes the connections on which nothing is in flight.
         idle.readable().await.unwrap();
-        if expected == response::SUCCESS {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-            slave.has(record.len() as i64).await;
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        match what {
+            "acknowledges" => slave.has(record.len() as i64).await,
+            "leaves" => slave.0.shutdown().await.unwrap(),
+            _ => {}
         }
-        assert_eq!(send.await.unwrap().unwrap().code, expected);
+        let answer = send.await.unwrap().unwrap();
+        assert_eq!(answer.code, expected, "the slave {what}");
         drop(slave);
         stop.await.unwrap();
     }
