@@ -189,8 +189,7 @@ impl Slaves {
         let begun = Instant::now();
         loop {
             if begun.elapsed() >= patience || self.connected().is_empty() {
-                let left = self.state.lock().waiting.all();
-                left.tell(false);
+                self.fail_waiting();
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -205,6 +204,10 @@ impl Slaves {
     /// Ends all connections, accepts no new ones, and fails all waiting sends.
     pub(crate) fn end_all(&self) {
         self.ended.cancel();
+        self.fail_waiting();
+    }
+
+    fn fail_waiting(&self) {
         let left = self.state.lock().waiting.all();
         left.tell(false);
     }

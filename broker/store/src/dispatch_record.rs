@@ -3,6 +3,7 @@
 use minimq_protocol::hash::tags_code;
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::properties::{Properties, name};
+use minimq_protocol::sys_flag::message::{TRANSACTION_ROLLBACK, transaction};
 
 use crate::delay_level::DelayLevels;
 use crate::offset::{PhysicalOffset, QueueOffset};
@@ -118,5 +119,16 @@ impl<'a> DispatchRecord<'a> {
     #[must_use]
     pub fn is_consumable(&self) -> bool {
         matches!(self.sys_flag & 0xC, 0x0 | 0x8)
+    }
+
+    /// Whether the index holds the keys of the record. It holds none of damaged and rolled-back records.
+    pub(crate) fn is_indexed(&self) -> bool {
+        !self.damaged && transaction(self.sys_flag) != TRANSACTION_ROLLBACK
+    }
+
+    /// The keys of the record in the order of the index: the unique key first.
+    pub(crate) fn index_keys(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        let pieces = self.keys.split(' ').filter(|key| !key.is_empty());
+        self.uniq_key.into_iter().chain(pieces)
     }
 }

@@ -11,7 +11,7 @@ use minimq_protocol::header::{
 };
 use minimq_remoting::Connection;
 
-use super::{Answered, Patience, Refusal, State, done, log, log_planned};
+use super::{Answered, Patience, Refusal, State, done, log, log_after};
 use crate::registry::{Registration, Unregistration};
 
 impl State {
@@ -107,7 +107,7 @@ impl State {
                 ""
             }
         );
-        log_planned(&changes);
+        log_after(&changes, true);
         Ok(done(request))
     }
 

@@ -351,25 +351,19 @@ fn answer_all(state: &State, requests: &[Command], connection: &Connection) -> V
     requests.iter().map(answer).collect()
 }
 
-/// Logs the changes that a planned stop causes. A broker without an address is then no cause for a warning.
-fn log_planned(changes: &[Change]) {
-    for change in changes {
-        match change {
-            Change::LateUnregistration { .. } => tracing::warn!("{change}"),
-            _ => tracing::info!("{change}"),
-        }
-    }
-}
-
 /// Logs the changes.
 pub(crate) fn log(changes: &[Change]) {
+    log_after(changes, false);
+}
+
+/// As [`log`]. After a `planned_stop`, a broker without an address is no cause for a warning.
+fn log_after(changes: &[Change], planned_stop: bool) {
     for change in changes {
         match change {
-            Change::Expired { .. }
-            | Change::LateUnregistration { .. }
-            | Change::BrokerDown { .. } => {
-                tracing::warn!("{change}");
+            Change::Expired { .. } | Change::LateUnregistration { .. } => {
+                tracing::warn!("{change}")
             }
+            Change::BrokerDown { .. } if !planned_stop => tracing::warn!("{change}"),
             _ => tracing::info!("{change}"),
         }
     }

@@ -4,9 +4,6 @@ use minimq_protocol::hash::index_key_hash;
 
 use crate::dispatch_record::DispatchRecord;
 
-/// Transaction bits of a record that was rolled back.
-const ROLLBACK: i32 = 0xC;
-
 /// One key of a record.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Key {
@@ -26,14 +23,12 @@ pub(super) struct Place {
 }
 
 impl Key {
-    /// Appends the keys of a record to `keys`: the unique key first. Damaged and rolled-back records have none.
+    /// Appends the keys of a record to `keys`, if the index holds them.
     pub(crate) fn collect(record: &DispatchRecord<'_>, keys: &mut Vec<Self>) {
-        if record.damaged || record.sys_flag & ROLLBACK == ROLLBACK {
+        if !record.is_indexed() {
             return;
         }
-        let pieces = record.keys.split(' ').filter(|key| !key.is_empty());
-        let texts = record.uniq_key.into_iter().chain(pieces);
-        keys.extend(texts.zip(0..).map(|(text, number)| Self {
+        keys.extend(record.index_keys().zip(0..).map(|(text, number)| Self {
             place: Place {
                 physical: record.physical_offset.get(),
                 number,

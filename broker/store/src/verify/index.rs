@@ -12,8 +12,6 @@ use crate::error::StoreError;
 use crate::index::{IndexEntries, IndexPlace};
 use crate::offset::PhysicalOffset;
 
-/// Transaction bits of a rolled-back record, which is not indexed.
-const ROLLBACK: i32 = 0xC;
 /// Bytes read at a time.
 const BLOCK: usize = 64 * 1024;
 
@@ -101,18 +99,15 @@ impl IndexCheck {
         record: &DispatchRecord<'_>,
         findings: &mut Findings,
     ) -> Result<(), StoreError> {
-        if self.sizes.is_none() || record.damaged || record.sys_flag & ROLLBACK == ROLLBACK {
+        if self.sizes.is_none() || !record.is_indexed() {
             return Ok(());
         }
         let at = record.physical_offset.get();
         while self.next.as_ref().is_some_and(|place| place.physical < at) {
             self.dangling(findings)?;
         }
-        let keys = record
-            .uniq_key
-            .into_iter()
-            .chain(record.keys.split(' ').filter(|key| !key.is_empty()));
-        let mut wanted: Vec<(i32, &str)> = keys
+        let mut wanted: Vec<(i32, &str)> = record
+            .index_keys()
             .map(|key| (index_key_hash(record.topic, key), key))
             .collect();
         while let Some(place) = self.next.as_ref().filter(|place| place.physical == at) {
