@@ -12,7 +12,7 @@ use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
 use minimq_store::{
     AppendResult, Blocking, LogRead, PhysicalOffset, QueueOffset, Store, StoreClock, StoreConfig,
 };
-use support::store::{LONG, bodies};
+use support::store::{LONG, bodies, dispatched};
 use support::{message, small_config};
 
 const PROPERTIES: &str = "KEYS\u{1}k\u{2}TAGS\u{1}TagA\u{2}UNIQ_KEY\u{1}0123456789ABCDEF";
@@ -58,7 +58,7 @@ fn cases_store(root: &Path) -> (StoreConfig, Vec<AppendResult>) {
             )
         })
         .collect();
-    assert!(store.dispatcher().wait_for(store.log().max_offset(), LONG));
+    dispatched(&store);
     store.close().unwrap();
     (config, last)
 }
@@ -219,7 +219,7 @@ fn a_queue_entry_beyond_the_end_of_the_log_loses_no_message() {
             "abort {abort}"
         );
         assert_eq!(append(&store, "ST2", 0, b"new").queue_offset.get(), 5);
-        assert!(store.dispatcher().wait_for(store.log().max_offset(), LONG));
+        dispatched(&store);
         assert_eq!(bodies(&store, "ST2", 0).len(), 6);
     }
 }
@@ -276,13 +276,13 @@ fn a_partly_lost_entry_does_not_hide_completely_lost_ones() {
     for number in 0..416 {
         append(&store, "T", 0, body(number).as_bytes());
         if number == 70 {
-            assert!(store.dispatcher().wait_for(store.log().max_offset(), LONG));
+            dispatched(&store);
             store.log_store().flush().unwrap();
             store.flush_queues().unwrap();
         }
     }
     store.log_store().flush().unwrap();
-    assert!(store.dispatcher().wait_for(store.log().max_offset(), LONG));
+    dispatched(&store);
     store.queues().get("T", 0).unwrap().write_out().unwrap();
     drop(store);
     // Loses a sector of the first of four files: entries 77 to 101, and of entry 102 the offset but not the length.
@@ -464,7 +464,7 @@ fn after_a_crash_only_files_that_the_checkpoint_does_not_cover_are_scanned() {
         append(&store, "T", 0, &[b'x'; 5000]);
     }
     store.log_store().flush().unwrap();
-    assert!(store.dispatcher().wait_for(store.log().max_offset(), LONG));
+    dispatched(&store);
     store.flush_queues().unwrap();
     drop(store);
     let store = open(&config);
@@ -560,6 +560,7 @@ fn a_part_marked_as_damaged_stays_so_if_a_later_scan_finds_whole_records_in_it()
     for _ in 0..3 {
         append(&store, "Other", 0, &body("other"));
     }
+    dispatched(&store);
     store.log_store().flush().unwrap();
     store.flush_queues().unwrap();
     drop(store);
