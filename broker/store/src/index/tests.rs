@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use minimq_protocol::hash::index_key_hash;
 use minimq_protocol::message::RecordRef;
 use serde_json::Value;
 
@@ -136,6 +137,34 @@ fn batches_of_any_length_give_the_recorded_bytes_even_if_each_is_repeated() {
         index.flush().unwrap();
         assert!(files(folder.path()).len() > 1, "a batch spans files");
         assert_same_files(&golden.root(), folder.path());
+    }
+}
+
+#[test]
+fn the_sizes_of_a_file_are_found_however_many_keys_a_record_has() {
+    for sizes in [(10, 40), (16, 64), (21, 30), (100, 400)] {
+        for keys_a_record in [1, 2, 5, 13, 50] {
+            let folder = tempfile::tempdir().unwrap();
+            let mut config = StoreConfig::new(folder.path());
+            (config.max_hash_slot_num, config.max_index_num) = sizes;
+            let index = empty(&config, folder.path());
+            let key = |number: u32| Key {
+                place: key::Place {
+                    physical: i64::from(number / keys_a_record) * 500,
+                    number: number % keys_a_record,
+                },
+                hash: index_key_hash("T", &format!("key{number}")),
+                timestamp: 1_000,
+            };
+            // Two full files and a part of a third.
+            let keys: Vec<_> = (0..sizes.1 * 5 / 2).map(key).collect();
+            index.put_keys(&keys).unwrap();
+            index.flush().unwrap();
+            let found =
+                |path: PathBuf| find_index_sizes(index_len(sizes), || std::fs::read(path).ok());
+            let found: Vec<_> = files(folder.path()).into_iter().map(found).collect();
+            assert_eq!(found, [Some(sizes); 3], "{keys_a_record} keys a record");
+        }
     }
 }
 

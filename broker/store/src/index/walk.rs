@@ -165,22 +165,29 @@ pub(crate) fn find_index_sizes(
 
 /// Finds the numbers of slots and entries with which header, slots and entries of a file are consistent. `None` for a
 /// file without entries.
+///
+/// The search starts with the fewest entries. With too few, the last entry seems to lie in the unused rest of the file,
+/// which shows at once. With too many it seems to be an earlier one, and that may be another key of the same record.
 fn infer_geometry(bytes: &[u8]) -> Option<(u32, u32)> {
-    let len = bytes.len() as u64;
-    let most = u32::try_from(len / SLOT_LEN).ok()?;
     let head: &[u8; HEADER_LEN] = bytes.first_chunk()?;
-    (1..most).find_map(|slots| {
-        let rest = len.checked_sub(HEADER_LEN as u64 + SLOT_LEN * u64::from(slots))?;
-        let entries = u32::try_from(rest / ENTRY_LEN as u64).ok()?;
-        if !rest.is_multiple_of(ENTRY_LEN as u64) || entries < 2 {
-            return None;
-        }
-        agrees(bytes, head, Geometry { slots, entries }).then_some((slots, entries))
-    })
+    let after_header = (bytes.len() - HEADER_LEN) as u64;
+    let with_entries = |entries: u32| {
+        let rest = after_header.checked_sub(ENTRY_LEN as u64 * u64::from(entries))?;
+        let slots = u32::try_from(rest / SLOT_LEN).ok()?;
+        (slots > 0 && rest.is_multiple_of(SLOT_LEN)).then_some(Geometry { slots, entries })
+    };
+    let unlimited = Geometry {
+        slots: 1,
+        entries: u32::MAX,
+    };
+    let header = Header::decode(head, unlimited);
+    (header.count..)
+        .map_while(with_entries)
+        .find(|geometry| agrees(bytes, &header, *geometry))
+        .map(|geometry| (geometry.slots, geometry.entries))
 }
 
-fn agrees(bytes: &[u8], head: &[u8; HEADER_LEN], geometry: Geometry) -> bool {
-    let header = Header::decode(head, geometry);
+fn agrees(bytes: &[u8], header: &Header, geometry: Geometry) -> bool {
     let entry = |number: u32| {
         let at = usize::try_from(geometry.entry_at(number)).ok()?;
         bytes
