@@ -72,6 +72,29 @@ fn a_store_is_checked_and_shown_and_damage_is_reported_with_its_offset() {
         "{run:?}"
     );
 
+    // The log is on other disks.
+    let disks = ["one", "two"].map(|disk| outer.path().join(disk));
+    std::fs::rename(store.join("commitlog"), &disks[1]).unwrap();
+    let run = bare(&format!("storeVerify {dir}"));
+    assert!(
+        run.status == 5 && run.err.contains("--commit-log"),
+        "{run:?}"
+    );
+    let elsewhere = format!(
+        "{dir} --commit-log {},{}",
+        disks[0].display(),
+        disks[1].display()
+    );
+    let run = bare(&format!("storeVerify {elsewhere}"));
+    let missing = format!("no folder {}", disks[0].display());
+    assert!(run.status == 5 && run.err.contains(&missing), "{run:?}");
+    std::fs::create_dir(&disks[0]).unwrap();
+    let run = bare(&format!("storeVerify {elsewhere} -o json"));
+    assert_eq!(serde_json::from_str::<Value>(&run.out).unwrap(), json);
+    let run = bare(&format!("storeDump {elsewhere} -t Stored"));
+    assert_eq!(run.out.lines().count(), 3, "{run:?}");
+    std::fs::rename(&disks[1], store.join("commitlog")).unwrap();
+
     // One byte of the second body is turned.
     let place = records[1]["commitLogOffset"].as_u64().unwrap();
     turn_byte(&store, b"second-body");

@@ -8,9 +8,10 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use minimq_store::delay_level::SCHEDULE_TOPIC;
 use minimq_store::verify::{Finding, ReaderOptions, StoreReader, VerifyReport};
 use minimq_store::{Store, StoreConfig, StoreError};
-use support::store::LONG;
+use support::store::{LONG, append, dispatched};
 use support::{golden, golden_config, manifest, message, open, real, small_config};
 
 const STORES: [&str; 8] = [
@@ -232,6 +233,41 @@ fn a_new_store_has_no_findings_and_every_wrong_byte_is_found() {
     std::fs::write(&queue, bytes).unwrap();
     std::fs::rename(root.join("aside"), root.join("consumequeue/two")).unwrap();
     assert!(verify(root).is_sound());
+}
+
+#[test]
+fn delayed_messages_match_whatever_the_levels_were_but_a_wrong_time_is_found() {
+    for enable_consume_queue_ext in [true, false] {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path();
+        for levels in ["7s 3d", "2m 0s"] {
+            let config = StoreConfig {
+                message_delay_level: levels.to_owned(),
+                enable_consume_queue_ext,
+                ..small_config(root)
+            };
+            let store = Store::open(&config, |_| {}).unwrap();
+            append(&store, message(SCHEDULE_TOPIC, 0, b"m", "DELAY\u{1}1"));
+            append(&store, message(SCHEDULE_TOPIC, 1, b"m", "DELAY\u{1}2"));
+            dispatched(&store);
+            store.close().unwrap();
+        }
+        let report = verify(root);
+        assert_eq!((report.findings.list, report.queues.matched), (vec![], 4));
+
+        // The last byte of the first delivery time.
+        let (kind, at) = match enable_consume_queue_ext {
+            true => ("consumequeue_ext", 9),
+            false => ("consumequeue", 19),
+        };
+        let path = root.join(format!("{kind}/{SCHEDULE_TOPIC}/0/{:020}", 0));
+        change(&path, at, std::fs::read(&path).unwrap()[at] ^ 1);
+        let list = verify(root).findings.list;
+        assert!(
+            matches!(list[..], [Finding::EntryWrong { number: 0, .. }]),
+            "{list:#?}"
+        );
+    }
 }
 
 #[test]

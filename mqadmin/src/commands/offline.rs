@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use minimq_protocol::message::RecordRef;
@@ -19,6 +19,11 @@ use crate::text;
 /// How many findings are listed.
 const TOLD: usize = 1000;
 const DIR: Opt = word("DIR", "The store: the broker's storePathRootDir");
+const LOG: Opt = long(
+    "commit-log",
+    Kind::Optional,
+    "The folders of the log, separated by commas, if the broker's storePathCommitLog is set",
+);
 const RUNNING: Opt = long(
     "while-running",
     Kind::Flag,
@@ -30,7 +35,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         name: "storeVerify",
         about: "Check every record, queue and index of a store on disk; nothing is changed",
         example: "storeVerify /var/lib/minimq/store",
-        options: &[DIR, RUNNING],
+        options: &[DIR, LOG, RUNNING],
         danger: None,
         run: |cx| Box::pin(async move { verify(cx) }),
     },
@@ -48,6 +53,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
                 "Only from this commit-log offset on",
             ),
             long("max", Kind::Optional, "Maximum number of records"),
+            LOG,
             RUNNING,
         ],
         danger: None,
@@ -66,17 +72,27 @@ fn failed(error: StoreError) -> Failure {
 
 fn open(cx: &Context) -> Result<StoreReader, Failure> {
     let path = Path::new(cx.text("DIR")?);
-    if !path.is_dir() {
-        return Err(Failure::NotFound(format!("no folder {}", path.display())));
-    }
-    if !path.join("commitlog").is_dir() {
+    let given = cx
+        .optional("commit-log")
+        .into_iter()
+        .flat_map(|list| list.split(','));
+    let commit_log_folders: Vec<PathBuf> = given.map(|folder| folder.trim().into()).collect();
+    let mut folders = std::iter::once(path).chain(commit_log_folders.iter().map(PathBuf::as_path));
+    if let Some(missing) = folders.find(|folder| !folder.is_dir()) {
         return Err(Failure::NotFound(format!(
-            "{} is not a store: it has no folder commitlog",
+            "no folder {}",
+            missing.display()
+        )));
+    }
+    if commit_log_folders.is_empty() && !path.join("commitlog").is_dir() {
+        return Err(Failure::NotFound(format!(
+            "{} is not a store: it has no folder commitlog; if the log is elsewhere, give --commit-log",
             path.display()
         )));
     }
     let options = ReaderOptions {
         while_running: cx.flag("while-running"),
+        commit_log_folders,
         most_findings: TOLD,
         ..ReaderOptions::default()
     };

@@ -55,7 +55,8 @@ pub struct ReaderOptions {
     pub commit_log_folders: Vec<PathBuf>,
     /// Known sizes. Those that are `None` are determined from the files.
     pub sizes: StoreSizes,
-    /// `messageDelayLevel`. Queue entries of delayed messages contain the delivery time in place of the tags.
+    /// `messageDelayLevel`, for the delivery time that a finding names as expected. Entries that were written with other
+    /// levels are no findings.
     pub message_delay_level: String,
     /// Maximum number of findings that are kept. All are counted.
     pub most_findings: usize,
