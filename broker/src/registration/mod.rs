@@ -118,12 +118,12 @@ impl Broker {
                 more
             });
             let next_period = last_period + self.registration_period();
-            let given_up = servers.next_given_up().unwrap_or(next_period);
+            let deadline = servers.next_deadline().unwrap_or(next_period);
             tokio::select! {
                 biased;
                 // Changes during the stop are not sent, because the broker unregisters itself.
                 () = self.stopping.cancelled() => return,
-                Some(Ok((server, end))) = calls.join_next() => servers.ended(&server, end),
+                Some(Ok((server, end))) = calls.join_next() => servers.ended(&server, end, Instant::now()),
                 () = self.registration.changed.notified() => {}
                 () = self.settings_changed.notified() => servers.set(self.name_servers()),
                 () = tokio::time::sleep_until(next_period.into()) => {
@@ -134,7 +134,7 @@ impl Broker {
                         self.tasks.spawn(self.clone().tell_if_versions_differ());
                     }
                 }
-                () = tokio::time::sleep_until(given_up.into()) => {}
+                () = tokio::time::sleep_until(deadline.into()) => {}
             }
         }
     }

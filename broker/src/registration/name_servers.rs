@@ -9,6 +9,9 @@ pub(super) const PATIENCE: Duration = Duration::from_millis(300);
 /// The same for a name server that has not answered yet: a start waits longer.
 pub(super) const FIRST_PATIENCE: Duration = Duration::from_secs(3);
 
+/// Seconds until a name server that did not answer is called again. After these, the periodic registration does it.
+const RETRY_AFTER: [u64; 4] = [1, 2, 4, 8];
+
 /// The configured name servers.
 #[derive(Debug, Default)]
 pub(super) struct NameServers(BTreeMap<String, NameServer>);
@@ -24,6 +27,10 @@ struct NameServer {
     has_answered: bool,
     /// It accepts a registration with a single topic.
     takes_parts: bool,
+    /// Number of calls in a row that it did not answer.
+    missed: usize,
+    /// When it is called again even without a change.
+    retry_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -69,12 +76,14 @@ impl NameServers {
         }
     }
 
-    /// The name servers to call now: those that lack changes and have no running call. For each, whether a registration with only the last
-    /// changed topic is enough.
+    /// The name servers to call now: those without a running call that lack changes or are due for a retry. For each,
+    /// whether a registration with only the last changed topic is enough.
     pub(super) fn call(&mut self, changes: u64, now: Instant) -> Vec<(String, bool)> {
         let mut called = Vec::new();
         for (name, server) in &mut self.0 {
-            if server.call.is_none() && server.told < changes {
+            let is_due = server.retry_at.is_some_and(|at| at <= now);
+            if server.call.is_none() && (server.told < changes || is_due) {
+                server.retry_at = None;
                 server.call = Some(Call {
                     begun: now,
                     changes,
@@ -87,7 +96,7 @@ impl NameServers {
     }
 
     /// A call has ended.
-    pub(super) fn ended(&mut self, name: &str, end: End) {
+    pub(super) fn ended(&mut self, name: &str, end: End, now: Instant) {
         let Some(server) = self.0.get_mut(name) else {
             return;
         };
@@ -97,6 +106,13 @@ impl NameServers {
         server.is_silent = end == End::Silence;
         server.takes_parts = end == End::Answered { takes_parts: true };
         server.has_answered |= !server.is_silent;
+        if server.is_silent {
+            let pause = RETRY_AFTER.get(server.missed);
+            server.retry_at = pause.map(|seconds| now + Duration::from_secs(*seconds));
+            server.missed += 1;
+        } else {
+            server.missed = 0;
+        }
         if end != End::PartRefused {
             server.told = call.changes;
         }
@@ -111,9 +127,10 @@ impl NameServers {
         up.map(|server| server.told).min().unwrap_or(changes)
     }
 
-    /// When [`NameServers::told`] may change without an answer.
-    pub(super) fn next_given_up(&self) -> Option<Instant> {
-        self.0.values().filter_map(NameServer::given_up_at).min()
+    /// When a retry is due, or [`NameServers::told`] may change without an answer.
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        let deadline = |server: &NameServer| server.retry_at.or(server.given_up_at());
+        self.0.values().filter_map(deadline).min()
     }
 }
 
@@ -140,27 +157,27 @@ mod tests {
         let mut servers = servers(&["a", "b"]);
         let start = Instant::now();
         assert_eq!(names(servers.call(1, start)), "a b");
-        servers.ended("a", KNOWS);
-        servers.ended("b", KNOWS);
+        servers.ended("a", KNOWS, start);
+        servers.ended("b", KNOWS, start);
         assert_eq!(servers.told(1, start), 1);
 
         // b hangs.
         assert_eq!(names(servers.call(2, start)), "a b");
         assert_eq!(servers.told(2, start), 1);
-        servers.ended("a", KNOWS);
+        servers.ended("a", KNOWS, start);
         assert_eq!(servers.told(2, start), 1);
-        assert_eq!(servers.next_given_up(), Some(start + PATIENCE));
+        assert_eq!(servers.next_deadline(), Some(start + PATIENCE));
         assert_eq!(servers.told(2, start + PATIENCE), 2);
         // The next change does not wait for it at all, nor does it for the end of that call.
         let later = start + PATIENCE;
         assert_eq!(names(servers.call(3, later)), "a");
-        servers.ended("a", KNOWS);
+        servers.ended("a", KNOWS, start);
         assert_eq!(servers.told(3, later), 3);
         // When it is back, it gets the changes that it has missed, and changes wait for it again.
-        servers.ended("b", KNOWS);
+        servers.ended("b", KNOWS, start);
         assert_eq!(servers.told(3, later), 2);
         assert_eq!(names(servers.call(3, later)), "b");
-        servers.ended("b", KNOWS);
+        servers.ended("b", KNOWS, start);
         assert_eq!(servers.told(3, later), 3);
     }
 
@@ -171,11 +188,34 @@ mod tests {
         assert_eq!(names(servers.call(1, now)), "a");
         assert_eq!(servers.told(1, now + PATIENCE), 0, "a start waits longer");
         assert_eq!(servers.told(1, now + FIRST_PATIENCE), 1);
-        servers.ended("a", End::Silence);
+        servers.ended("a", End::Silence, now);
         assert_eq!(servers.told(1, now), 1);
         assert_eq!(names(servers.call(1, now)), "");
         assert_eq!(names(servers.call(2, now)), "a");
         assert_eq!(NameServers::default().told(7, now), 7, "nobody to tell");
+    }
+
+    #[test]
+    fn a_name_server_that_is_down_is_called_again_after_growing_pauses() {
+        let mut servers = servers(&["a"]);
+        let mut now = Instant::now();
+        // The second outage starts with the shortest pause again.
+        for changes in [1, 3] {
+            assert_eq!(names(servers.call(changes, now)), "a");
+            for seconds in [1, 2, 4, 8] {
+                servers.ended("a", End::Silence, now);
+                assert_eq!(names(servers.call(changes, now)), "");
+                now += Duration::from_secs(seconds);
+                assert_eq!(servers.next_deadline(), Some(now));
+                assert_eq!(servers.call(changes, now), [("a".to_owned(), false)]);
+                assert_eq!(servers.told(changes, now), changes, "nobody waits for it");
+            }
+            servers.ended("a", End::Silence, now);
+            assert_eq!(servers.next_deadline(), None);
+            assert_eq!(names(servers.call(changes + 1, now)), "a");
+            servers.ended("a", TAKES_PARTS, now);
+            assert_eq!(servers.next_deadline(), None);
+        }
     }
 
     #[test]
@@ -186,14 +226,14 @@ mod tests {
             called.into_iter().map(|(_, alone)| alone).collect()
         };
         assert_eq!(alone(servers.call(1, now)), [false, false]);
-        servers.ended("old", KNOWS);
-        servers.ended("ours", TAKES_PARTS);
+        servers.ended("old", KNOWS, now);
+        servers.ended("ours", TAKES_PARTS, now);
         assert_eq!(alone(servers.call(2, now)), [false, true]);
-        servers.ended("old", KNOWS);
+        servers.ended("old", KNOWS, now);
         // The name server was restarted in the meantime.
-        servers.ended("ours", End::PartRefused);
+        servers.ended("ours", End::PartRefused, now);
         assert_eq!(servers.call(2, now), [("ours".to_owned(), false)]);
-        servers.ended("ours", TAKES_PARTS);
+        servers.ended("ours", TAKES_PARTS, now);
         assert_eq!(alone(servers.call(4, now)), [false, false], "two changes");
     }
 }

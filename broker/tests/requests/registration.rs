@@ -216,6 +216,26 @@ async fn a_name_server_that_hangs_does_not_delay_the_start_of_the_broker() {
     broker.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_registration_without_an_answer_is_repeated_before_the_period_ends() {
+    let name_server = NameServer::default();
+    name_server.hang();
+    let server = name_server.start();
+    let list = format!("namesrvAddr={}", server.local_addr());
+    let settings = [
+        list.as_str(),
+        "registerBrokerTimeoutMills=100",
+        "registerNameServerPeriod=60000",
+    ];
+    let broker = Harness::start(&settings).await;
+    name_server.hangs.store(false, Ordering::Relaxed);
+    until("a registration", async || {
+        name_server.codes().contains(&request::REGISTER_BROKER)
+    })
+    .await;
+    broker.stop().await;
+}
+
 /// A stock client gives up after 3 s and sends the message again, so it would be stored twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_name_server_that_hangs_delays_no_first_message_and_no_first_heartbeat() {
