@@ -191,6 +191,9 @@ pub(crate) fn produce(
             assert_eq!(header.queue_id, queue_id);
             let known = acknowledged.insert((queue_id, header.queue_offset), body);
             assert_eq!(known, None, "one offset, two messages");
+        } else {
+            // Without a pause, a slave that is no faster than its master would never catch up.
+            std::thread::sleep(Duration::from_millis(5));
         }
         // The receiver is gone when the test has decided to kill the broker.
         let _ = answers.send(promised);

@@ -425,12 +425,13 @@ fn a_store_on_a_full_disk_uses_the_space_of_the_spare_file_to_close() {
         append(&store, message("t", 0, b"m", "KEYS\u{1}k"));
     }
     dispatched(&store);
+    // The spare file has its name before it has its size.
     until(|| {
-        simulated
-            .paths()
-            .iter()
-            .filter(|p| p.starts_with("/s/commitlog"))
-            .count()
+        store
+            .log_store()
+            .counters()
+            .files_made
+            .load(Ordering::Relaxed)
             == 2
     });
     let used: usize = simulated

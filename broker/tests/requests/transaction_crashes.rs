@@ -88,7 +88,7 @@ async fn a_commit_that_crashed_before_its_op_message_is_delivered_and_checked_ag
     assert_eq!(arrived(&broker, TX, 0).await.body(), b"half body");
     assert_eq!(max(&broker, name::TRANS_OP_HALF_TOPIC), 0);
     answer_all(&broker, TRANSACTION_COMMIT).await;
-    assert!(max(&broker, TX) >= 2, "delivered again: at least once");
+    assert_eq!(arrived(&broker, TX, 1).await.body(), b"half body");
     broker.stop().await;
 }
 
