@@ -140,30 +140,43 @@ fn batches_of_any_length_give_the_recorded_bytes_even_if_each_is_repeated() {
     }
 }
 
+/// Writes an index with `count` keys and returns the sizes that are found for each of its files.
+fn sizes_found(sizes: (u32, u32), count: u32, keys_a_record: u32) -> Vec<Option<(u32, u32)>> {
+    let folder = tempfile::tempdir().unwrap();
+    let mut config = StoreConfig::new(folder.path());
+    (config.max_hash_slot_num, config.max_index_num) = sizes;
+    let index = empty(&config, folder.path());
+    let key = |number: u32| Key {
+        place: key::Place {
+            physical: i64::from(number / keys_a_record) * 500,
+            number: number % keys_a_record,
+        },
+        hash: index_key_hash("T", &format!("key{number}")),
+        timestamp: 1_000,
+    };
+    let keys: Vec<_> = (0..count).map(key).collect();
+    index.put_keys(&keys).unwrap();
+    index.flush().unwrap();
+    let found = |path| find_index_sizes(index_len(sizes), || std::fs::read(path).ok());
+    files(folder.path()).into_iter().map(found).collect()
+}
+
 #[test]
 fn the_sizes_of_a_file_are_found_however_many_keys_a_record_has() {
-    for sizes in [(10, 40), (16, 64), (21, 30), (100, 400)] {
+    for sizes in [(1, 50), (10, 40), (16, 64), (21, 30), (100, 400)] {
         for keys_a_record in [1, 2, 5, 13, 50] {
-            let folder = tempfile::tempdir().unwrap();
-            let mut config = StoreConfig::new(folder.path());
-            (config.max_hash_slot_num, config.max_index_num) = sizes;
-            let index = empty(&config, folder.path());
-            let key = |number: u32| Key {
-                place: key::Place {
-                    physical: i64::from(number / keys_a_record) * 500,
-                    number: number % keys_a_record,
-                },
-                hash: index_key_hash("T", &format!("key{number}")),
-                timestamp: 1_000,
-            };
             // Two full files and a part of a third.
-            let keys: Vec<_> = (0..sizes.1 * 5 / 2).map(key).collect();
-            index.put_keys(&keys).unwrap();
-            index.flush().unwrap();
-            let found =
-                |path: PathBuf| find_index_sizes(index_len(sizes), || std::fs::read(path).ok());
-            let found: Vec<_> = files(folder.path()).into_iter().map(found).collect();
+            let found = sizes_found(sizes, sizes.1 * 5 / 2, keys_a_record);
             assert_eq!(found, [Some(sizes); 3], "{keys_a_record} keys a record");
+        }
+    }
+}
+
+#[test]
+fn the_sizes_of_a_file_are_found_if_it_has_only_the_record_at_offset_0() {
+    for sizes in [(1, 50), (2, 50), (10, 40)] {
+        for keys in 1..=8 {
+            assert_eq!(sizes_found(sizes, keys, keys), [Some(sizes)], "{keys} keys");
         }
     }
 }

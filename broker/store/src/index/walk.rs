@@ -202,8 +202,10 @@ fn agrees(bytes: &[u8], header: &Header, geometry: Geometry) -> bool {
             .and_then(|rest| rest.first_chunk())
             .map(|value| u32::from_be_bytes(*value))
     };
-    if header.count < 2 || entry(header.count - 1).is_none_or(|e| e.physical != header.end_physical)
-    {
+    // An unused entry is all zeros, so it seems to belong to the first record of the log.
+    let is_last =
+        |entry: Entry| entry.physical == header.end_physical && entry.encode() != [0; ENTRY_LEN];
+    if header.count < 2 || !entry(header.count - 1).is_some_and(is_last) {
         return false;
     }
     let mut before = i64::MIN;
