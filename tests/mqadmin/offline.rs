@@ -89,7 +89,15 @@ fn a_store_is_checked_and_shown_and_damage_is_reported_with_its_offset() {
     let missing = format!("no folder {}", disks[0].display());
     assert!(run.status == 5 && run.err.contains(&missing), "{run:?}");
     std::fs::create_dir(&disks[0]).unwrap();
-    let run = bare(&format!("storeVerify {elsewhere} -o json"));
+    let run = bare(&format!(
+        "storeDump {dir} --commit-log {}",
+        disks[0].display()
+    ));
+    assert!(
+        run.status == 5 && run.err.contains("no file of a log"),
+        "{run:?}"
+    );
+    let run = bare(&format!("storeVerify {elsewhere}, -o json"));
     assert_eq!(serde_json::from_str::<Value>(&run.out).unwrap(), json);
     let run = bare(&format!("storeDump {elsewhere} -t Stored"));
     assert_eq!(run.out.lines().count(), 3, "{run:?}");

@@ -72,11 +72,14 @@ fn failed(error: StoreError) -> Failure {
 
 fn open(cx: &Context) -> Result<StoreReader, Failure> {
     let path = Path::new(cx.text("DIR")?);
-    let given = cx
-        .optional("commit-log")
+    let given = cx.optional("commit-log");
+    let commit_log_folders: Vec<PathBuf> = given
         .into_iter()
-        .flat_map(|list| list.split(','));
-    let commit_log_folders: Vec<PathBuf> = given.map(|folder| folder.trim().into()).collect();
+        .flat_map(|list| list.split(','))
+        .map(str::trim)
+        .filter(|folder| !folder.is_empty())
+        .map(PathBuf::from)
+        .collect();
     let mut folders = std::iter::once(path).chain(commit_log_folders.iter().map(PathBuf::as_path));
     if let Some(missing) = folders.find(|folder| !folder.is_dir()) {
         return Err(Failure::NotFound(format!(
@@ -96,7 +99,13 @@ fn open(cx: &Context) -> Result<StoreReader, Failure> {
         most_findings: TOLD,
         ..ReaderOptions::default()
     };
-    StoreReader::open(path, &options).map_err(failed)
+    let reader = StoreReader::open(path, &options).map_err(failed)?;
+    match given {
+        Some(folders) if reader.log_files().is_empty() => Err(Failure::NotFound(format!(
+            "no file of a log is in {folders}: give --commit-log the value of the broker's storePathCommitLog"
+        ))),
+        _ => Ok(reader),
+    }
 }
 
 /// A progress bar on a terminal, otherwise nothing.
