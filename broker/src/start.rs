@@ -41,8 +41,9 @@ use crate::transaction::{Asker, CopiesWaiting};
 
 /// How long in-flight requests may take when the broker stops.
 const DRAIN: Duration = Duration::from_secs(5);
-/// How long sends may still wait for a slave during that time.
-const SLAVE_PATIENCE: Duration = Duration::from_secs(3);
+/// How long sends may still wait for a slave during that time. The rest must be more than the 2 s that a producer gets
+/// to read its last answers, or its connection would count as cut off.
+const SLAVE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Why a broker did not start.
 #[derive(Debug, thiserror::Error)]
