@@ -280,7 +280,8 @@ async fn a_receipt_contains_the_ids_of_its_message() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// On one thread, so that all sends have started before the first batch makes room.
+#[tokio::test]
 async fn senders_wait_while_too_much_waits() {
     let (fake, client) = start().await;
     fake.script(request::SEND_BATCH_MESSAGE, |_| Reply::Wait);
@@ -300,9 +301,8 @@ async fn senders_wait_while_too_much_waits() {
         let before = sizes(&fake).len();
         let messages: Vec<_> = (0..7).map(|n| message(&n.to_string())).collect();
         let sent = send(&producer, messages).await;
-        // On a busy machine the second batch or the last message may begin so late that it is not due together with the first
-        // batch. Then try again.
-        if sizes(&fake).len() == before + 1 && sent[6].is_err() {
+        // On a busy machine a later batch may begin so late that it is not due together with the first. Then try again.
+        if sizes(&fake).len() == before + 1 {
             break sent.into_iter().map(Result::unwrap_err).collect();
         }
     };
@@ -326,17 +326,18 @@ async fn senders_wait_while_too_much_waits() {
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_leave_in_the_order_in_which_they_were_completed() {
     let (fake, client) = start().await;
-    let two = Batching {
-        max_messages: 2,
+    // Each message completes a batch, and there is room for all. Messages that wait for room have no order.
+    let one = Batching {
+        max_bytes: 1,
         ..NEVER
     };
-    let builder = client.producer("ordered").batching(two).max_in_flight(1);
+    let builder = client.producer("ordered").batching(one).max_in_flight(1);
     let producer = builder.timeout(LONG).build().await.unwrap();
     let bodies: Vec<_> = (0..400).map(|n| n.to_string()).collect();
-    // Room for four messages: the others wait for it, in order too.
     let sent = send(&producer, bodies.iter().map(|body| message(body)).collect()).await;
     assert!(sent.iter().all(Result::is_ok), "{sent:?}");
-    let arrived = batches(&fake).into_iter().flat_map(|(_, bodies)| bodies);
+    let arrived = fake.requests(request::SEND_MESSAGE_V2);
+    let arrived = arrived.into_iter().map(|request| request.body);
     assert_eq!(arrived.collect::<Vec<_>>(), bodies);
 }
 

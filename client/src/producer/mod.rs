@@ -168,7 +168,8 @@ impl Producer {
 
     /// Sends a message together with others that are sent at about the same time, see [`ProducerBuilder::batching`].
     /// The receipt has the message's own id and offset. If the future is dropped after it was polled, the message is
-    /// sent nevertheless.
+    /// sent nevertheless. Messages have no order: each batch may go to another queue, and a message that waits for room
+    /// in a batch may be overtaken. For order, see [`send_keyed`](Self::send_keyed).
     pub fn send_batched(
         &self,
         message: Message,
