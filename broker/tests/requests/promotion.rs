@@ -81,6 +81,31 @@ async fn a_slave_replaces_a_lost_master_and_continues_its_work() {
     after.stop().await;
 }
 
+/// The slave shows messages only as far as its master has confirmed them. That limit must end with the promotion.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_that_has_shown_everything_shows_new_messages_as_master() {
+    let (_server, name_server) = NameServer::default().start();
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
+    let master = Harness::start(&["brokerRole=SYNC_MASTER", &name_server]).await;
+    in_sync(&master, 1).await;
+    master.send("T", &[], "old").await;
+    until("the topic", async || slave.broker.topics.contains("T")).await;
+    until("the confirmation", async || {
+        texts(&slave, "T").await == ["old"]
+    })
+    .await;
+    let _ports = master.lose().await;
+
+    assert_eq!(elect(&slave, false).await.code, 0);
+    let sent = slave.call(send_request("T", &[], "new")).await;
+    assert_eq!(sent.code, response::SLAVE_NOT_AVAILABLE);
+    until("the new message", async || {
+        texts(&slave, "T").await == ["old", "new"]
+    })
+    .await;
+    slave.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_master_hands_over_and_becomes_a_slave() {
     let (_server, name_server) = NameServer::default().start();

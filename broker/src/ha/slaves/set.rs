@@ -78,6 +78,10 @@ impl Set {
             let (shown, now) = (log.dispatch_limit().get(), self.now(&store));
             self.in_sync.resume(shown, &now);
             self.limit = (shown < now.end).then_some(shown);
+            if self.limit.is_none() {
+                // The cap from the time as a slave would hide all new messages.
+                log.set_dispatch_cap(None);
+            }
         }
     }
 
