@@ -187,7 +187,7 @@ impl Broker {
         })
     }
 
-    fn log_end(&self) -> i64 {
+    pub(super) fn log_end(&self) -> i64 {
         self.store.log().max_offset().get()
     }
 

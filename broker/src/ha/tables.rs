@@ -24,6 +24,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const COPY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the master may take for a table.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the offsets of delayed messages and transactions wait for the part of the log that they cover.
+const LOG_LAG: Duration = Duration::from_secs(1);
 /// How long the deletion of a topic waits until the dispatcher has caught up with the log.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
@@ -64,17 +66,19 @@ impl Broker {
                     tracing::warn!("cannot copy the master's tables: {error}");
                     self.add_missing_topics().await;
                 }
-                Ok(()) if failed => tracing::info!("the master's tables can be copied again"),
+                Ok(_) if failed => tracing::info!("the master's tables can be copied again"),
                 _ => {}
             }
             failed = copied.is_err();
+            let lacked = copied.ok().flatten();
             // A message of a new topic cannot be consumed here before the topic is copied.
             let topics = self.store.queues().topic_count();
             let begun = Instant::now();
             loop {
                 tokio::time::sleep(RETRY).await;
                 let has_new = self.store.queues().topic_count() > topics;
-                if failed || has_new || begun.elapsed() >= COPY_INTERVAL {
+                let has_caught_up = lacked.is_some_and(|end| self.log_end() >= end);
+                if failed || has_new || has_caught_up || begun.elapsed() >= COPY_INTERVAL {
                     break;
                 }
             }
@@ -108,7 +112,8 @@ impl Broker {
         }
     }
 
-    pub(super) async fn copy_tables_once(self: &Arc<Self>) -> Result<(), String> {
+    /// If this slave is too far behind to take all offsets, returns the end of the master's log.
+    pub(super) async fn copy_tables_once(self: &Arc<Self>) -> Result<Option<i64>, String> {
         let master = self.master_places().await.clients;
         if master == self.identity.address {
             return Err(format!(
@@ -125,18 +130,30 @@ impl Broker {
         if compared.is_err() {
             return Err(format!("the log of {master} is not being copied"));
         }
+        let role = self.copy_role(&master).await;
+        let topics = self.copy_topics(&master).await;
+        let groups = self.copy_groups(&master).await;
+        let offsets = self.table(&master, request::GET_ALL_CONSUMER_OFFSET).await;
+        let delays = self.table(&master, request::GET_ALL_DELAY_OFFSET).await;
+        // These offsets pass a delayed or half message when the master has stored it again. A slave that took them without
+        // that part of the log, and became master, would never deliver the message.
+        let lacked = self.lacked_end(&master).await;
+        let has_log = lacked.is_none();
+        let offsets = offsets.and_then(|answer| self.take_offsets(&answer, has_log));
+        let delays = delays.and_then(|answer| self.take_delay_offsets(&answer, has_log));
         // A table that fails does not keep the others from being copied.
         let copied = [
             ("end of the log", end),
-            ("role", self.copy_role(&master).await),
-            ("topics", self.copy_topics(&master).await),
-            ("groups", self.copy_groups(&master).await),
-            ("offsets", self.copy_offsets(&master).await),
-            ("delay offsets", self.copy_delay_offsets(&master).await),
+            ("role", role),
+            ("topics", topics),
+            ("groups", groups),
+            ("offsets", offsets),
+            ("delay offsets", delays),
         ];
-        copied.into_iter().try_for_each(|(what, copied)| {
-            copied.map_err(|why| format!("{what} of {master}: {why}"))
-        })
+        for (what, copied) in copied {
+            copied.map_err(|why| format!("{what} of {master}: {why}"))?;
+        }
+        Ok(lacked)
     }
 
     async fn table(&self, master: &str, code: i32) -> Result<Command, TableError> {
@@ -147,12 +164,29 @@ impl Broker {
         }
     }
 
-    /// Asks where the master's log ends, which `haStatus` compares with the slave's.
-    async fn copy_log_end(&self, master: &str) -> Result<(), TableError> {
+    async fn log_end_of(&self, master: &str) -> Result<Option<i64>, TableError> {
         let answer = self.table(master, request::GET_BROKER_RUNTIME_INFO).await?;
         let figures = KvTable::from_json(&answer.body)?.table;
         let end = figures.get("commitLogMaxOffset");
-        if let Some(end) = end.and_then(|end| end.parse().ok()) {
+        Ok(end.and_then(|end| end.parse().ok()))
+    }
+
+    /// Waits briefly until this slave has all that the master's log holds now. If it does not, returns the end of that log.
+    async fn lacked_end(&self, master: &str) -> Option<i64> {
+        let Ok(end) = self.log_end_of(master).await else {
+            return Some(i64::MAX);
+        };
+        let lacked = || end.filter(|end| self.log_end() < *end);
+        let begun = Instant::now();
+        while lacked().is_some() && begun.elapsed() < LOG_LAG {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        lacked()
+    }
+
+    /// Asks where the master's log ends, which `haStatus` compares with the slave's.
+    async fn copy_log_end(&self, master: &str) -> Result<(), TableError> {
+        if let Some(end) = self.log_end_of(master).await? {
             self.master.progress.master_ends_at(end);
             let log = self.store.log();
             let first = log.min_offset().get().max(0);
@@ -221,18 +255,30 @@ impl Broker {
         Ok(())
     }
 
-    async fn copy_offsets(self: &Arc<Self>, master: &str) -> Result<(), TableError> {
-        let answer = self.table(master, request::GET_ALL_CONSUMER_OFFSET).await?;
-        self.offsets
-            .replace_all(ConsumerOffsetWrapper::from_json(&answer.body)?);
+    /// Without the master's whole log, the check of transactions keeps its offsets.
+    fn take_offsets(&self, answer: &Command, has_log: bool) -> Result<(), TableError> {
+        let mut table = ConsumerOffsetWrapper::from_json(&answer.body)?;
+        if !has_log {
+            let suffix = format!("@{}", name::TRANS_CONSUMER_GROUP);
+            let mut own = self.offsets.to_wrapper().offset_table;
+            own.retain(|key, _| key.ends_with(&suffix));
+            table.offset_table.retain(|key, _| !key.ends_with(&suffix));
+            table.offset_table.extend(own);
+        }
+        self.offsets.replace_all(table);
         Ok(())
     }
 
-    async fn copy_delay_offsets(self: &Arc<Self>, master: &str) -> Result<(), TableError> {
-        let answer = self.table(master, request::GET_ALL_DELAY_OFFSET).await?;
-        self.delay
-            .replace(DelayOffsetWrapper::from_json(&answer.body)?);
-        self.in_background(|broker| broker.delay.save());
+    fn take_delay_offsets(
+        self: &Arc<Self>,
+        answer: &Command,
+        has_log: bool,
+    ) -> Result<(), TableError> {
+        let table = DelayOffsetWrapper::from_json(&answer.body)?;
+        if has_log {
+            self.delay.replace(table);
+            self.in_background(|broker| broker.delay.save());
+        }
         Ok(())
     }
 

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{DeleteTopicRequest, ElectMasterRequest, ElectMasterResponse};
+use minimq_protocol::{Command, name};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::copies::{NameServer, SLAVE, end, has_all};
 use crate::in_sync::{Slave, in_sync};
@@ -101,6 +102,61 @@ async fn a_slave_that_has_shown_everything_shows_new_messages_as_master() {
     assert_eq!(sent.code, response::SLAVE_NOT_AVAILABLE);
     until("the new message", async || {
         texts(&slave, "T").await == ["old", "new"]
+    })
+    .await;
+    slave.stop().await;
+}
+
+/// With the master's offsets but without its log, the new master would take messages for delivered that it never got.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_delivers_a_delayed_message_whose_delivery_it_has_not_copied() {
+    let settings = ["messageDelayLevel=2s", "haHousekeepingInterval=600000"];
+    let master = Harness::start(&settings).await;
+    // The slave copies the log through a relay, and the tables directly.
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let fake = NameServer::default();
+    *fake.master.lock().unwrap() =
+        Some((relay.local_addr().unwrap().to_string(), master.addr.clone()));
+    let (_server, name_server) = fake.start();
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], settings[0], settings[1], &name_server]).await;
+    let mut streams = None;
+    let relaying = async {
+        loop {
+            let (near, _) = relay.accept().await.unwrap();
+            let far = TcpStream::connect(&master.broker.identity.ha_address)
+                .await
+                .unwrap();
+            let (near, far) = streams.insert((near, far));
+            let _ = tokio::io::copy_bidirectional(near, far).await;
+        }
+    };
+    let copying = async {
+        in_sync(&master, 1).await;
+        master.send("T", &[("DELAY", "1")], "later").await;
+        let sent = end(&master);
+        until("the copy", async || end(&slave) >= sent).await;
+    };
+    tokio::select! {
+        () = relaying => {}
+        () = copying => {}
+    }
+    // The connection stays open, but nothing passes any more.
+    master.send("OTHER", &[], "not copied").await;
+    until("the delivery", async || {
+        texts(&master, "T").await == ["later"]
+    })
+    .await;
+    let (checks, halves) = (name::TRANS_CONSUMER_GROUP, name::TRANS_HALF_TOPIC);
+    master.broker.offsets.commit(checks, halves, 0, 1);
+    master.broker.offsets.commit("G", "T", 0, 1);
+    let offsets = &slave.broker.offsets;
+    until("the tables", async || offsets.get("G", "T", 0) == Some(1)).await;
+    assert_eq!(offsets.get(checks, halves, 0), None);
+    let _ports = master.lose().await;
+
+    assert_eq!(elect(&slave, true).await.code, 0);
+    until("the delayed message", async || {
+        !texts(&slave, "T").await.is_empty()
     })
     .await;
     slave.stop().await;
