@@ -350,7 +350,7 @@ impl Running {
             broker.topics.save();
             broker.groups.save();
             broker.offsets.save();
-            broker.delay.save();
+            broker.save_delay_offsets();
             broker.save_filters();
             broker.store.on_dispatch(None);
             broker.store.close()

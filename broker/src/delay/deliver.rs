@@ -80,12 +80,22 @@ impl Broker {
             let period = self.config.get().store.flush_delay_offset_interval.max(1) as u64;
             if saved.elapsed() >= Duration::from_millis(period) {
                 saved = Instant::now();
-                self.delay.save();
+                self.save_delay_offsets();
             }
             let stopping = || self.stopping.is_cancelled() || self.delay.arrivals() != seen;
             self.delay
                 .wait(sleep.max(Duration::from_millis(1)), stopping);
         }
+    }
+
+    /// Syncs the log first. If the offsets reached the disk before the delivered messages, a power cut would lose these.
+    pub(crate) fn save_delay_offsets(&self) {
+        let has_delivered = !self.delay.to_wrapper().offset_table.is_empty();
+        if has_delivered && let Err(error) = self.store.log_store().flush() {
+            tracing::error!(%error, "the progress of delayed messages is not saved; a restart delivers them again");
+            return;
+        }
+        self.delay.save();
     }
 
     /// Ends the waiting of the delivery thread.

@@ -277,7 +277,7 @@ impl Broker {
         let table = DelayOffsetWrapper::from_json(&answer.body)?;
         if has_log {
             self.delay.replace(table);
-            self.in_background(|broker| broker.delay.save());
+            self.in_background(|broker| broker.save_delay_offsets());
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ mod access;
 mod administration;
 mod answers;
 mod copies;
+mod delays;
 mod epochs;
 mod in_sync;
 mod limits;
