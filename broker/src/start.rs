@@ -11,6 +11,7 @@ use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_common::monitoring::{Monitoring, Served};
 use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::name::SCHEDULE_TOPIC;
 use minimq_remoting::{
     Client, ClientConfig, Credentials, Latencies, Limits, Server, ServerConfig, ServerHandle,
     TlsError, address,
@@ -155,6 +156,9 @@ impl Broker {
         let topics = TopicTable::load(&root, &keys, now_ms)?;
         let groups = GroupTable::load(&root, now_ms)?;
         let access = access::open(&keys, clock.clone())?;
+        let delay = DelayQueue::load(&root)?;
+        let log_store = store.log_store();
+        delay.lower_to_ends(|queue_id| log_store.next_queue_offset(SCHEDULE_TOPIC, queue_id).get());
 
         let listeners = Listeners::bind(&keys, port)?;
         let (ha_port, slaves_port) = ha::port::listen(&keys, listeners.port);
@@ -177,7 +181,7 @@ impl Broker {
             notices: Notices::default(),
             held: HeldPulls::default(),
             locks: QueueLocks::default(),
-            delay: DelayQueue::load(&root)?,
+            delay,
             registered_filters: Arc::new(RegisteredFilters::load(
                 &root,
                 &keys,

@@ -55,6 +55,23 @@ impl DelayQueue {
         *self.offsets.lock() = table.offset_table;
     }
 
+    /// Reduces offsets beyond the end of their queue to that end, and saves them. After the log was cut, such an offset
+    /// would skip the next delayed messages.
+    pub(crate) fn lower_to_ends(&self, end_of_queue: impl Fn(i32) -> i64) {
+        let mut has_lowered = false;
+        for (level, offset) in self.offsets.lock().iter_mut() {
+            let end = end_of_queue(level.saturating_sub(1));
+            has_lowered |= *offset > end;
+            *offset = end.min(*offset);
+        }
+        if has_lowered {
+            tracing::warn!(
+                "offsets of delayed messages lay beyond the ends of their queues: delivery goes on with the next messages"
+            );
+            self.save();
+        }
+    }
+
     /// Writes the file if its content changed.
     pub fn save(&self) {
         self.file
