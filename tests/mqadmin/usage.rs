@@ -33,6 +33,33 @@ fn the_list_and_the_help_name_every_command_with_an_example() {
     }
 }
 
+/// The commands in a list of commands: (name, description in lower case without punctuation).
+fn descriptions(list: &str) -> Vec<(&str, String)> {
+    let mut found = Vec::new();
+    for line in list.lines().filter_map(|line| line.strip_prefix("   ")) {
+        let (name, about) = line.split_once(' ').unwrap();
+        let about = about.replace(|c: char| c.is_ascii_punctuation(), "");
+        found.push((name, about.trim().to_lowercase()));
+    }
+    found
+}
+
+#[test]
+fn no_command_has_a_description_of_the_stock_tool() {
+    let recorded = include_str!("../golden/mqadmin/no-arguments.json");
+    let recorded: Value = serde_json::from_str(recorded).unwrap();
+    let stock = descriptions(recorded[0]["stdout"].as_str().unwrap());
+    assert_eq!(stock.len(), 56);
+    let list = bare("--help").out;
+    let ours = descriptions(&list);
+    assert!(ours.len() >= stock.len(), "{list}");
+    for (name, about) in &ours {
+        for (_, theirs) in &stock {
+            assert_ne!(about, theirs, "{name}");
+        }
+    }
+}
+
 #[test]
 fn unknown_commands_are_named_with_a_near_one() {
     for line in ["topicRout -t X", "help topicRout"] {

@@ -15,7 +15,7 @@ use crate::report::Report;
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "updateAclConfig",
-        about: "Update acl config yaml file in broker",
+        about: "Create an account on brokers, or change its secret and permissions",
         example: "updateAclConfig -c DefaultCluster -a billing -s secret123 -t Orders=SUB",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),
@@ -42,7 +42,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "deleteAclConfig",
-        about: "Delete Acl Config Account in broker",
+        about: "Remove an account from brokers",
         example: "deleteAclConfig -c DefaultCluster -a billing",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),
@@ -54,7 +54,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "clusterAclConfigVersion",
-        about: "List all of acl config version information in cluster",
+        about: "Show which version of the access rules each broker has",
         example: "clusterAclConfigVersion -c DefaultCluster",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),
@@ -65,7 +65,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "updateGlobalWhiteAddr",
-        about: "Update global white address for acl Config File in broker",
+        about: "Set the addresses whose requests brokers accept without a signature",
         example: "updateGlobalWhiteAddr -c DefaultCluster -g 10.0.0.*,127.0.0.1",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),

@@ -15,7 +15,7 @@ const MAX_CONSUMERS: usize = 100_000;
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "allocateMQ",
-    about: "Allocate MQ",
+    about: "Preview how given consumers would share the queues of a topic",
     example: "allocateMQ -t Orders -i 10.0.0.1,10.0.0.2",
     options: &[
         required('t', "topic", "The topic"),

@@ -15,7 +15,7 @@ use crate::text;
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "clusterList",
-        about: "List all of clusters",
+        about: "List the brokers of all clusters with their rates and disk use",
         example: "clusterList",
         options: &[
             flag(
@@ -35,7 +35,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "brokerStatus",
-        about: "Fetch broker runtime status data",
+        about: "Show the runtime statistics of a broker, or of each one in a cluster",
         example: "brokerStatus -b 127.0.0.1:10911",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),
@@ -46,7 +46,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "getBrokerConfig",
-        about: "Get broker config by cluster or special broker!",
+        about: "Show the settings of a broker, or of each one in a cluster",
         example: "getBrokerConfig -b 127.0.0.1:10911",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),
@@ -57,7 +57,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "updateBrokerConfig",
-        about: "Update broker's config",
+        about: "Change a setting of a running broker, or of a cluster's masters",
         example: "updateBrokerConfig -b 127.0.0.1:10911 -k maxMessageSize -v 1048576",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),
@@ -70,7 +70,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "wipeWritePerm",
-        about: "Wipe write perm of broker in all name server you defined in the -n param",
+        about: "Keep producers away from a broker by making its routes read-only",
         example: "wipeWritePerm -b broker-a",
         options: &[required('b', "brokerName", "The broker's name")],
         danger: Some("keeps producers away from the broker"),
@@ -78,7 +78,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "addWritePerm",
-        about: "Add write perm of broker in all name server you defined in the -n param",
+        about: "Let producers use a broker again by making its routes writable",
         example: "addWritePerm -b broker-a",
         options: &[required('b', "brokerName", "The broker's name")],
         danger: None,

@@ -10,7 +10,7 @@ use crate::report::Report;
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "completion",
-    about: "Script that completes commands and options in a shell",
+    about: "Print a script that completes commands and options in a shell",
     example: "completion bash > /etc/bash_completion.d/mqadmin",
     options: &[word("SHELL", "bash, zsh or fish")],
     danger: None,

@@ -25,7 +25,7 @@ const DISK_NEAR: f64 = 0.05;
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "clusterDiagnose",
-    about: "Look for what is wrong with a cluster: each with reason and remedy",
+    about: "Find the problems of a cluster, each with its effect and remedy",
     example: "clusterDiagnose",
     options: &[
         optional('c', "clusterName", "Only this cluster's brokers"),

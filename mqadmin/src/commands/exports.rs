@@ -42,7 +42,7 @@ const KEPT: &[&str] = &[
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "exportMetadata",
-        about: "export metadata",
+        about: "Write the settings of topics and consumer groups to a JSON file",
         example: "exportMetadata -c DefaultCluster -f ./export",
         options: &[
             optional(
@@ -61,7 +61,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "exportConfigs",
-        about: "export configs",
+        about: "Write the main settings of a cluster's masters to a JSON file",
         example: "exportConfigs -c DefaultCluster -f ./export",
         options: &[
             required('c', "clusterName", "The cluster"),
@@ -72,7 +72,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "exportMetrics",
-        about: "export metrics",
+        about: "Write a cluster's rates, disk use and versions to a JSON file",
         example: "exportMetrics -c DefaultCluster -f ./export",
         options: &[
             required('c', "clusterName", "The cluster"),

@@ -12,7 +12,7 @@ use crate::report::Report;
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "filterNew",
-    about: "Make a small project with a filter in Rust and its test",
+    about: "Create a small Rust project with a filter and its test",
     example: "filterNew big-orders",
     options: &[word(
         "NAME",

@@ -27,7 +27,7 @@ const TOLD: usize = 20;
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "filterList",
-        about: "Filters that filter servers run, with their figures",
+        about: "List the filters that filter servers run, with their statistics",
         example: "filterList",
         options: &[optional(
             'a',
@@ -39,7 +39,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "filterTest",
-        about: "Run a filter module here, over a file or the messages of a topic",
+        about: "Run a filter module locally on a file or on the messages of a topic",
         example: "filterTest big-orders.wasm -t Orders --max 1000",
         options: &[
             word("MODULE", "The module: binary, text or base64"),

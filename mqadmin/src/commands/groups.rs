@@ -15,7 +15,7 @@ use crate::report::Report;
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "updateSubGroup",
-        about: "Update or create subscription group",
+        about: "Create a consumer group, or change its retry limit and other settings",
         example: "updateSubGroup -c DefaultCluster -g billing -r 3",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),
@@ -65,7 +65,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "deleteSubGroup",
-        about: "Delete subscription group from broker.",
+        about: "Remove a consumer group; with -c also its retry and dead-letter topics",
         example: "deleteSubGroup -c DefaultCluster -g billing",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),
@@ -78,7 +78,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "getConsumerConfig",
-        about: "Get consumer config by subscription group name!",
+        about: "Show the settings of a consumer group on each master",
         example: "getConsumerConfig -g billing",
         options: &[required('g', "groupName", "The consumer group")],
         danger: None,

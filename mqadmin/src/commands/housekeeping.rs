@@ -10,7 +10,7 @@ use crate::report::Report;
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cleanExpiredCQ",
-        about: "Clean expired ConsumeQueue on broker.",
+        about: "Delete the consume queues whose messages have all left the commit log",
         example: "cleanExpiredCQ -b 127.0.0.1:10911",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),
@@ -25,7 +25,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "cleanUnusedTopic",
-        about: "Clean unused topic on broker.",
+        about: "Delete the consume queues of topics that a broker no longer has",
         example: "cleanUnusedTopic -b 127.0.0.1:10911",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),
@@ -40,7 +40,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "deleteExpiredCommitLog",
-        about: "Delete expired CommitLog files",
+        about: "Delete commit log files older than fileReservedTime now",
         example: "deleteExpiredCommitLog -b 127.0.0.1:10911",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),

@@ -23,7 +23,7 @@ const CLUSTER: Opt = optional('c', "clusterName", "All masters of this cluster")
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "damagedRecords",
-        about: "Parts of the commit log that are never served, and why",
+        about: "List the damaged parts of the commit log, which are never delivered",
         example: "damagedRecords -b broker-a",
         options: &[BROKER, CLUSTER],
         danger: None,
@@ -31,7 +31,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "mixedSubscriptions",
-        about: "Members whose subscriptions differ from those of their group",
+        about: "List the consumers whose subscriptions differ from their group's",
         example: "mixedSubscriptions",
         options: &[BROKER, CLUSTER],
         danger: None,
@@ -39,7 +39,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "heldPulls",
-        about: "Pulls that wait at brokers for messages, by queue",
+        about: "List the pulls that wait for new messages, by queue",
         example: "heldPulls -b broker-a",
         options: &[BROKER, CLUSTER],
         danger: None,
@@ -47,7 +47,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "queueLocks",
-        about: "Queues locked for ordered consumption, and by whom",
+        about: "List the queues that are locked for ordered consumption, and by whom",
         example: "queueLocks -c DefaultCluster",
         options: &[BROKER, CLUSTER],
         danger: None,

@@ -22,7 +22,7 @@ const CLUSTER: Opt = optional('c', "clusterName", "All masters of this cluster")
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "kvList",
-        about: "Keys and values of a namespace of the name servers",
+        about: "List the keys and values of a namespace on the name servers",
         example: "kvList -s ORDER_TOPIC_CONFIG",
         options: &[required('s', "namespace", "The namespace")],
         danger: None,
@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "groupList",
-        about: "Consumer groups of brokers with their settings",
+        about: "List the consumer groups of brokers with their settings",
         example: "groupList -c DefaultCluster",
         options: &[BROKER, CLUSTER],
         danger: None,
@@ -38,7 +38,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "aclList",
-        about: "Accounts of brokers with their permissions, without secrets",
+        about: "List the accounts of brokers with their permissions, without secrets",
         example: "aclList -b broker-a",
         options: &[BROKER, CLUSTER],
         danger: None,

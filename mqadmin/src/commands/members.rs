@@ -19,7 +19,7 @@ use crate::text;
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "consumerConnection",
-        about: "Query consumer's socket connection, client version and subscription",
+        about: "List the connected members of a consumer group and its subscriptions",
         example: "consumerConnection -g billing",
         options: &[
             required('g', "consumerGroup", "The consumer group"),
@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "producerConnection",
-        about: "Query producer's socket connection and client version",
+        about: "List the connected members of a producer group",
         example: "producerConnection -g shop -t Orders",
         options: &[
             required('g', "producerGroup", "The producer group"),
@@ -41,7 +41,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "producer",
-        about: "Query producer's instances, connection, status, etc.",
+        about: "List all producers that are connected to a broker",
         example: "producer -b 127.0.0.1:10911",
         options: &[required('b', "broker", "The broker, host:port")],
         danger: None,
@@ -49,7 +49,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "consumerStatus",
-        about: "Query consumer's internal data structure",
+        about: "Ask a group's consumers for their state, and report inconsistencies",
         example: "consumerStatus -g billing -i 127.0.0.1@4711",
         options: &[
             required('g', "consumerGroup", "The consumer group"),

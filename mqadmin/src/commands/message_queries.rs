@@ -20,7 +20,7 @@ const MAX_BY_KEY: &str = "64";
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "queryMsgById",
-        about: "Query Message by Id",
+        about: "Find a message by the id that the broker gave it",
         example: "queryMsgById -i 7F00000100002A9F0000000000000000",
         options: &[
             required('i', "msgId", "The broker's id, several with ,"),
@@ -43,7 +43,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "queryMsgByKey",
-        about: "Query Message by Key",
+        about: "Find the messages of a topic that have a given key",
         example: "queryMsgByKey -t Orders -k order-17",
         options: &[
             required('t', "topic", "The topic"),
@@ -65,7 +65,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "queryMsgByUniqueKey",
-        about: "Query Message by Unique key",
+        about: "Find a message by the id that its producer gave it",
         example: "queryMsgByUniqueKey -t Orders -i 0A0000090DEF18B4AAC27E0F3A5C0001",
         options: &[
             required('i', "msgId", "The client's id"),
@@ -83,7 +83,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "queryMsgByOffset",
-        about: "Query Message by offset",
+        about: "Show the message at a given offset of a queue",
         example: "queryMsgByOffset -t Orders -b broker-a -i 0 -o 17",
         options: &[
             required('t', "topic", "The topic"),

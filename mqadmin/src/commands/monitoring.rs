@@ -18,7 +18,7 @@ const MAX_INTERVAL_S: u64 = 86_400;
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "startMonitoring",
-    about: "Start Monitoring",
+    about: "Watch all consumer groups, and report those that lag or stall",
     example: "startMonitoring --interval 60 --behind 10000",
     options: &[
         long("interval", Kind::Default("60"), "Seconds between rounds"),

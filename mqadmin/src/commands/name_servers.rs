@@ -14,7 +14,7 @@ use super::pairs;
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "updateKvConfig",
-        about: "Create or update KV config.",
+        about: "Set a key in a namespace on the name servers",
         example: "updateKvConfig -s ORDER_TOPIC_CONFIG -k Orders -v broker-a:4",
         options: &[
             required('s', "namespace", "The namespace"),
@@ -26,7 +26,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "deleteKvConfig",
-        about: "Delete KV config.",
+        about: "Remove a key from a namespace on the name servers",
         example: "deleteKvConfig -s ORDER_TOPIC_CONFIG -k Orders",
         options: &[
             required('s', "namespace", "The namespace"),
@@ -37,7 +37,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "getNamesrvConfig",
-        about: "Get configs of name server.",
+        about: "Show the settings of each name server",
         example: "getNamesrvConfig -n 127.0.0.1:9876",
         options: &[],
         danger: None,
@@ -45,7 +45,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "updateNamesrvConfig",
-        about: "Update configs of name server.",
+        about: "Change a setting of the running name servers",
         example: "updateNamesrvConfig -k orderMessageEnable -v true",
         options: &[
             required('k', "key", "The key"),

@@ -33,7 +33,7 @@ const RUNNING: Opt = long(
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "storeVerify",
-        about: "Check every record, queue and index of a store on disk; nothing is changed",
+        about: "Check every record, queue and index of a store without changing it",
         example: "storeVerify /var/lib/minimq/store",
         options: &[DIR, LOG, RUNNING],
         danger: None,

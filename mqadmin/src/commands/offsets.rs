@@ -13,7 +13,7 @@ use crate::report::Report;
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "resetOffsetByTime",
-        about: "Reset consumer offset by timestamp(without client restart).",
+        about: "Move a group's offsets to a point in time, to replay or skip messages",
         example: "resetOffsetByTime -g billing -t Orders -s 2026-01-05#09:30:00:000",
         options: &[
             required('g', "group", "The consumer group"),
@@ -31,7 +31,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "skipAccumulatedMessage",
-        about: "Skip all messages that are accumulated (not consumed) currently",
+        about: "Move a group's offsets to the end of a topic, past its backlog",
         example: "skipAccumulatedMessage -g billing -t Orders",
         options: &[
             required('g', "group", "The consumer group"),
@@ -43,7 +43,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "cloneGroupOffset",
-        about: "clone offset from other group.",
+        about: "Copy a group's offsets for one topic to another group",
         example: "cloneGroupOffset -s billing -d billing-new -t Orders",
         options: &[
             required('s', "srcGroup", "The group to copy from"),

@@ -23,7 +23,7 @@ const DISK_FULL: f64 = 0.88;
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "status",
-        about: "The cluster on one screen: roles, versions, health, throughput, lag, disk, filter servers",
+        about: "Show the roles, health, throughput, lag and disks on one screen",
         example: "status",
         options: &[default(
             'c',

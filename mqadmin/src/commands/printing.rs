@@ -32,7 +32,7 @@ const MAX: Opt = long("max", Kind::Optional, "Maximum number of messages");
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "printMsg",
-        about: "Print Message Detail",
+        about: "Print the messages of a topic, selected by tag and time",
         example: "printMsg -t Orders -s TagA",
         options: &[
             TOPIC,
@@ -48,7 +48,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "printMsgByQueue",
-        about: "Print Message Detail",
+        about: "Print the messages of one queue (-p true), or count them by tag (-f true)",
         example: "printMsgByQueue -t Orders -a broker-a -i 0 -p true -d true",
         options: &[
             TOPIC,
@@ -68,7 +68,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "consumeMessage",
-        about: "Consume message",
+        about: "Print messages from a topic, queue or offset without committing offsets",
         example: "consumeMessage -t Orders -b broker-a -i 0 -c 10",
         options: &[
             TOPIC,

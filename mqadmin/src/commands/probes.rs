@@ -20,7 +20,7 @@ const MAX_COUNT: usize = 1_000_000;
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "sendMsgStatus",
-        about: "send msg to broker.",
+        about: "Send test messages to one broker, and show the latency of each",
         example: "sendMsgStatus -b broker-a -c 10",
         options: &[
             required(
@@ -36,7 +36,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "checkMsgSendRT",
-        about: "check message send response time",
+        about: "Send test messages to a topic's queues, and show their latency",
         example: "checkMsgSendRT -t Orders -a 10",
         options: &[
             required('t', "topic", "The topic; the messages stay in it"),
@@ -48,7 +48,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "clusterRT",
-        about: "List All clusters Message Send RT",
+        about: "Measure the average send latency of each master, round after round",
         example: "clusterRT -c DefaultCluster -a 10 --times 1",
         options: &[
             default('a', "amount", "100", "Messages to each broker in a round"),

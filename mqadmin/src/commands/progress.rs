@@ -19,7 +19,7 @@ use crate::text;
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "consumerProgress",
-    about: "Query consumers's progress, speed",
+    about: "Show the lag of all consumer groups, or of one group queue by queue",
     example: "consumerProgress -g billing",
     options: &[
         optional(

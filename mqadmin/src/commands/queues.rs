@@ -10,7 +10,7 @@ use crate::report::Report;
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "queryCq",
-    about: "Query cq command.",
+    about: "Show a consume queue's entries, which point into the commit log",
     example: "queryCq -t Orders -q 0 -i 0 -b broker-a",
     options: &[
         required('t', "topic", "The topic"),

@@ -36,7 +36,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "getSyncStateSet",
-        about: "Masters and in-sync sets of brokers, as the name servers agree on them",
+        about: "Show the masters and in-sync sets that the name servers have agreed on",
         example: "getSyncStateSet -b broker-a",
         options: &[
             optional(

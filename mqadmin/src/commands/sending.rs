@@ -21,7 +21,7 @@ const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "sendMessage",
-    about: "Send a message",
+    about: "Send one message to a topic, and show where it was stored",
     example: "sendMessage -t Orders -p hello -c TagA -k order-17",
     options: &[
         required('t', "topic", "The topic"),

@@ -16,7 +16,7 @@ use crate::text;
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "brokerConsumeStats",
-        about: "Fetch broker consume stats data",
+        about: "Show the lag of every group on one broker, queue by queue",
         example: "brokerConsumeStats -b 127.0.0.1:10911 -l 100",
         options: &[
             required('b', "brokerAddr", "The broker, name or host:port"),
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "statsAll",
-        about: "Topic and Consumer tps stats",
+        about: "Show how fast each topic is written, and how fast each group reads it",
         example: "statsAll -t Orders",
         options: &[
             flag(

@@ -24,7 +24,7 @@ const MAX_QUEUES: usize = 4096;
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "tail",
-    about: "Show a topic's messages as they come; nothing is consumed",
+    about: "Print a topic's messages as they arrive, without committing offsets",
     example: "tail Orders --sql \"price > 10\"",
     options: &[
         word("TOPIC", "The topic"),

@@ -16,7 +16,7 @@ use crate::text;
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "updateTopic",
-        about: "Update or create topic",
+        about: "Create a topic, or change its queue counts and other settings",
         example: "updateTopic -c DefaultCluster -t Orders -r 8 -w 8",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),
@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "deleteTopic",
-        about: "Delete topic from broker and NameServer.",
+        about: "Remove a topic from a cluster's masters and from the name servers",
         example: "deleteTopic -c DefaultCluster -t Orders",
         options: &[
             required('c', "clusterName", "The cluster"),
@@ -55,7 +55,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "updateTopicPerm",
-        about: "Update topic perm",
+        about: "Make a topic read-only, write-only, or readable and writable",
         example: "updateTopicPerm -c DefaultCluster -t Orders -p 4",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),
@@ -68,7 +68,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "topicRoute",
-        about: "Examine topic route info",
+        about: "Show which brokers serve a topic, and with how many queues",
         example: "topicRoute -t Orders -l",
         options: &[
             required('t', "topic", "The topic"),
@@ -79,7 +79,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "topicStatus",
-        about: "Examine topic Status info",
+        about: "Show the minimum and maximum offset of each queue of a topic",
         example: "topicStatus -t Orders",
         options: &[required('t', "topic", "The topic")],
         danger: None,
@@ -87,7 +87,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "topicClusterList",
-        about: "get cluster info for topic",
+        about: "List the clusters that have a topic",
         example: "topicClusterList -t Orders",
         options: &[required('t', "topic", "The topic")],
         danger: None,
@@ -95,7 +95,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "topicList",
-        about: "Fetch all topic list from name server",
+        about: "List the topics that the name servers know",
         example: "topicList -c",
         options: &[
             flag('c', "clusterModel", "With clusters and consumer groups"),
@@ -110,7 +110,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "updateOrderConf",
-        about: "Create or update or delete order conf",
+        about: "Set, show or delete the fixed list of queues of an ordered topic",
         example: "updateOrderConf -t Orders -m put -v broker-a:4",
         options: &[
             required('t', "topic", "The topic"),

@@ -11,7 +11,7 @@ use crate::text;
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "queryMsgTraceById",
-    about: "query a message trace",
+    about: "Show who sent and who consumed a traced message, and when",
     example: "queryMsgTraceById -i 0A0000090DEF18B4AAC27E0F3A5C0001",
     options: &[
         required('i', "msgId", "The client's id"),
