@@ -109,7 +109,7 @@ minimq_common::config! {
         /// Factor of messages in statistics for billing.
         commercial_base_count: i64 = 1, "commercialBaseCount", ignored("without effect in RocketMQ 4.9.8 too");
         /// Copies pulled messages through the heap instead of sending them from files.
-        transfer_msg_by_heap: bool = true, "transferMsgByHeap", ignored("pulled messages always leave without a copy");
+        transfer_msg_by_heap: bool = true, "transferMsgByHeap", ignored("pulled messages are always sent from memory, never with sendfile");
         /// Longest delay of a message.
         max_delay_time: i64 = 40, "maxDelayTime", ignored("without effect in RocketMQ 4.9.8 too");
         /// Name of the region that clients write into message traces.

@@ -203,10 +203,10 @@ minimq_common::config! {
         /// Most light queues.
         max_lmq_consume_queue_num: i64 = 20_000, "maxLmqConsumeQueueNum", ignored("there are no light queues");
         /// Delivers delayed messages without waiting for each.
-        enable_schedule_async_deliver: bool = false, "enableScheduleAsyncDeliver", ignored("delayed messages are delivered in batches");
+        enable_schedule_async_deliver: bool = false, "enableScheduleAsyncDeliver", ignored("one thread delivers delayed messages one by one, and retries after a failure");
         /// Delayed messages under way.
-        schedule_async_deliver_max_pending_limit: i64 = 2000, "scheduleAsyncDeliverMaxPendingLimit", ignored("delayed messages are delivered in batches");
+        schedule_async_deliver_max_pending_limit: i64 = 2000, "scheduleAsyncDeliverMaxPendingLimit", ignored("one thread delivers delayed messages one by one, and retries after a failure");
         /// Failures before the delivery of delayed messages waits.
-        schedule_async_deliver_max_resend_num2_blocked: i64 = 3, "scheduleAsyncDeliverMaxResendNum2Blocked", ignored("delayed messages are delivered in batches");
+        schedule_async_deliver_max_resend_num2_blocked: i64 = 3, "scheduleAsyncDeliverMaxResendNum2Blocked", ignored("one thread delivers delayed messages one by one, and retries after a failure");
     }
 }
