@@ -79,6 +79,7 @@ fn start(arguments: &Arguments) -> Result<(), String> {
         Some(logging::init(&keys.logging, "mqbroker").map_err(|error| error.to_string())?)
     };
     program::warn_and_raise_limits(&config);
+    // All connections share one runtime: a runtime for each core is no faster, with one connection or with many.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("broker")

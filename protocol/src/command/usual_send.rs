@@ -1,7 +1,8 @@
 //! [`UsualSend`]: a send request that is read straight from its frame, without a [`Command`](super::Command).
 //!
 //! This is a fast path for the form that the Java client and the client crate write. Every other frame, valid or not,
-//! is left to [`crate::frame::parse`], which gives the same result for the frames that both accept.
+//! is left to [`crate::frame::parse`], which gives the same result for the frames that both accept. A JSON send
+//! that takes the general parser costs the broker about a quarter more processor time.
 
 use std::ops::Range;
 

@@ -426,6 +426,9 @@ impl CommitLog {
     }
 
     /// Moves the border between file and memory access forward, and releases the pages before it.
+    ///
+    /// Keeping the whole log mapped would make pulls of old messages about a quarter cheaper. But a disk error would
+    /// then end the process, and a page that has left memory would stall the connections of the thread that reads it.
     pub(crate) fn cool(&self) {
         let old = self.hot_from.load(Ordering::Acquire);
         let new = self

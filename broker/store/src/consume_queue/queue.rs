@@ -5,7 +5,8 @@
 //! entry would take more time than everything else. Entries that are lost in a crash are built again from the log.
 //!
 //! Only the owner of the lock `writer` writes, and it keeps the lock while it writes files. `tail` is only locked to
-//! copy memory. Lock `writer` before `tail`.
+//! copy memory, because a file write can wait 10 to 80 ms for the file system while the log is flushed. Lock `writer`
+//! before `tail`.
 //!
 //! `trim` has recovery, truncation and cleaning, `by_time` the search by time, and `table` the list of all queues.
 

@@ -20,7 +20,9 @@ pub use simulated::{Operation, SimulatedDisk};
 
 use crate::region::Region;
 
-/// Zeros are written in pieces of this size, which fits into the processor's caches.
+/// Zeros are written in pieces of this size, which fits into the processor's caches. Larger pieces are flushed
+/// faster, but the kernel takes fresh memory for each of them. On a virtual machine a fresh page costs about 12 µs,
+/// and a recently used one 1 µs.
 pub(crate) const ZEROS_LEN: usize = 64 * 1024;
 
 /// Writes zeros to a range, [`ZEROS_LEN`] bytes at a time.
