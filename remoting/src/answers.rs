@@ -250,7 +250,7 @@ impl DeferredAnswers {
     }
 
     fn begin(&mut self, to: RequestId, code: i32) {
-        // Only the total matters, so any answer may use up a promise.
+        // Only the total matters, so any answer may stand for a request that `promise` has counted.
         match self.promised {
             0 => self.connection.begin_in_flight(1),
             _ => self.promised -= 1,

@@ -302,7 +302,7 @@ impl<'b> LogCopy<'b> {
 
     async fn acknowledge(&mut self, stream: &mut TcpStream, end: i64) -> Result<(), CopyError> {
         if let Some(elections) = &self.broker.elections {
-            elections.promise();
+            elections.grant_lease();
         }
         self.protocol.acknowledge(stream, end).await?;
         self.last_ack = (end, Instant::now());

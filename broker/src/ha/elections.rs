@@ -3,11 +3,11 @@
 //! The broker reports to all name servers, and their answers tell who is master in which epoch. It starts as a slave, and
 //! becomes master when it is elected. A master that hears of a newer epoch starts again, as a slave.
 //!
-//! Two rules keep an old master from acknowledging messages beside a new one, without any lease of the name servers:
+//! Two rules keep an old master from acknowledging messages beside a new one. Neither involves the name servers:
 //!
 //! * The old one needs the acknowledgements of all brokers in sync, and the new one was among these.
-//! * An acknowledgement is a promise of the slave not to become master within [`PROMISE`]. A master refuses messages when such
-//!   a promise is about to end.
+//! * Each acknowledgement grants the master a lease: the slave does not become master within [`LEASE`]. A master refuses
+//!   messages when one of its leases is about to expire.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,8 +33,8 @@ use super::blocking;
 use super::master::Places;
 
 /// A slave does not become master within this time after an acknowledgement.
-pub(super) const PROMISE: Duration = Duration::from_secs(6);
-/// A master relies on a promise for nine tenths of that, since clocks differ in speed.
+pub(super) const LEASE: Duration = Duration::from_secs(6);
+/// A master relies on a lease for nine tenths of that, since clocks differ in speed.
 pub(super) const RELIED_ON: Duration = Duration::from_millis(5_400);
 /// How long a name server may take for an answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -102,7 +102,7 @@ pub(crate) struct Elections {
     /// Another report is due at once.
     hurry: Notify,
     /// When the last acknowledgement was sent, as [`boot_time`].
-    promised: Mutex<Option<Duration>>,
+    lease_granted: Mutex<Option<Duration>>,
     /// The last logged reason why name servers refuse the reports.
     trouble: Mutex<Option<String>>,
     /// The name servers whose clock skew has been logged.
@@ -118,7 +118,7 @@ impl Elections {
             has_role: CancellationToken::new(),
             hurry: Notify::new(),
             // An acknowledgement may have been sent right before the last stop.
-            promised: Mutex::new(Some(boot_time())),
+            lease_granted: Mutex::new(Some(boot_time())),
             trouble: Mutex::default(),
             clocks_apart: Mutex::default(),
         }
@@ -129,23 +129,23 @@ impl Elections {
         self.epoch.load(Ordering::Relaxed)
     }
 
-    /// Called before an acknowledgement is sent.
-    pub(super) fn promise(&self) {
-        *self.promised.lock() = Some(boot_time());
+    /// Grants the master a new lease. Called before an acknowledgement is sent.
+    pub(super) fn grant_lease(&self) {
+        *self.lease_granted.lock() = Some(boot_time());
     }
 
-    /// Ends the promise early, because the master has stopped accepting messages. Earlier masters stopped before it
+    /// Ends the lease early, because the master has stopped accepting messages. Earlier masters stopped before it
     /// began.
     pub(super) fn release(&self) {
-        *self.promised.lock() = None;
+        *self.lease_granted.lock() = None;
         self.hurry.notify_one();
     }
 
-    /// Waits until the last promise has expired.
-    async fn wait_out_promise(&self) {
+    /// Waits until the last lease has expired.
+    async fn wait_out_lease(&self) {
         loop {
-            let last = *self.promised.lock();
-            let left = last.and_then(|then| (then + PROMISE).checked_sub(boot_time()));
+            let last = *self.lease_granted.lock();
+            let left = last.and_then(|then| (then + LEASE).checked_sub(boot_time()));
             match left.filter(|left| !left.is_zero()) {
                 Some(left) => tokio::time::sleep(left).await,
                 None => return,
@@ -478,7 +478,7 @@ impl Broker {
         if self.replaces_master(agreed.epoch).await {
             elections.release();
         }
-        elections.wait_out_promise().await;
+        elections.wait_out_lease().await;
         if elections.epoch() != agreed.epoch {
             return true;
         }

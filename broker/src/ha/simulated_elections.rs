@@ -19,7 +19,7 @@ use minimq_namesrv::consensus::state::{BrokerSet, Command, Sets};
 use minimq_protocol::header::ReportMemberRequest;
 use minimq_store::Member;
 
-use super::elections::{Agreed, PROMISE, RELIED_ON};
+use super::elections::{Agreed, LEASE, RELIED_ON};
 use super::in_sync::{InSync, Now};
 use super::master::Places;
 
@@ -46,9 +46,9 @@ struct Broker {
     known: Agreed,
     in_sync: InSync,
     /// Of a slave: when it acknowledged something last.
-    promised: Option<Duration>,
-    /// Of a master: until when slaves have promised not to become master.
-    promises: BTreeMap<i64, Duration>,
+    lease_granted: Option<Duration>,
+    /// Of a master: when the lease from each slave expires.
+    leases: BTreeMap<i64, Duration>,
     /// Ends of sends without an answer yet.
     waiting: Vec<usize>,
     /// Acknowledgements that are on their way to it: from whom, which end, and when the master sent what they answer.
@@ -133,7 +133,7 @@ impl World {
             self.become_master(id);
             self.answer(id);
         }
-        let takes = |broker: &&Broker| broker.is_master && self.relies_on_promises(broker);
+        let takes = |broker: &&Broker| broker.is_master && self.relies_on_leases(broker);
         let masters = self.brokers.iter().filter(takes).count();
         assert!(
             masters <= 1,
@@ -175,10 +175,10 @@ impl World {
     }
 
     /// Whether no slave can have been elected in the place of this master, as `slaves::set` decides it.
-    fn relies_on_promises(&self, master: &Broker) -> bool {
+    fn relies_on_leases(&self, master: &Broker) -> bool {
         let holds = |id| {
             master
-                .promises
+                .leases
                 .get(&id)
                 .is_some_and(|until| *until >= self.time)
         };
@@ -188,7 +188,7 @@ impl World {
     fn send(&mut self, id: usize) {
         let master = &self.brokers[id];
         let takes = master.is_master
-            && self.relies_on_promises(master)
+            && self.relies_on_leases(master)
             && master.in_sync.brokers() >= self.least;
         if takes {
             self.numbers += 1;
@@ -248,7 +248,7 @@ impl World {
         slave.flushed = slave.flushed.min(equal);
         slave.log.extend(part);
         slave.lost &= !has_all;
-        slave.promised = Some(time);
+        slave.lease_granted = Some(time);
         let ack = (id, epoch, slave.log.len(), time);
         self.brokers[master_id].acks.push(ack);
     }
@@ -266,7 +266,7 @@ impl World {
                 broker_id: slave as i64,
                 store_id: slave as u128,
             };
-            master.promises.insert(member.broker_id, sent + RELIED_ON);
+            master.leases.insert(member.broker_id, sent + RELIED_ON);
             master.in_sync.hears(member, end as i64, &now);
         }
     }
@@ -347,7 +347,7 @@ impl World {
         }
     }
 
-    /// An elected broker begins as soon as its promise is over.
+    /// An elected broker begins as soon as the lease that it granted has expired.
     fn become_master(&mut self, id: usize) {
         let now = self.now(id);
         let broker = &mut self.brokers[id];
@@ -357,8 +357,8 @@ impl World {
             .as_ref()
             .is_some_and(|(master, _)| *master == id as i64);
         let is_bound = broker
-            .promised
-            .is_some_and(|then| then + PROMISE > self.time);
+            .lease_granted
+            .is_some_and(|then| then + LEASE > self.time);
         if !broker.is_up || broker.is_master || !is_elected || is_bound {
             return;
         }
@@ -431,7 +431,7 @@ impl World {
         let broker = &mut self.brokers[id];
         if !broker.is_up {
             broker.is_up = true;
-            broker.promised = Some(self.time);
+            broker.lease_granted = Some(self.time);
         }
     }
 }

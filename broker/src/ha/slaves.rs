@@ -251,7 +251,7 @@ impl Slaves {
         slave.acknowledged = end;
         match slave.member {
             Some(member) => {
-                state.set.promised(member, time);
+                state.set.renew_lease(member, time);
                 state.set.update(Some((member, end)));
             }
             None => state.acknowledged = state.acknowledged.max(end),

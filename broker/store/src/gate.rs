@@ -1,4 +1,5 @@
-//! Says whether the store accepts messages, and why not (`RunningFlags` of RocketMQ 4.9.8).
+//! Admission control for appends: says whether the store accepts messages, and why not (`RunningFlags` of RocketMQ
+//! 4.9.8). The *gate* is open while the store accepts messages, and shut while it refuses them.
 
 use std::path::Path;
 use std::sync::Arc;

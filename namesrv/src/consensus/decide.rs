@@ -11,7 +11,7 @@ pub(super) const SILENCE_MS: i64 = 5_000;
 
 /// A broker's last heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Heard {
+pub(super) struct Heartbeat {
     /// Time of arrival, on this name server's clock.
     pub(super) at_ms: i64,
     /// The id of its store.
@@ -84,16 +84,16 @@ pub(super) enum Why {
 /// become master if nobody else can (`enableElectUncleanMaster`).
 pub(super) fn decide(
     set: &BrokerSet,
-    heard: &BTreeMap<i64, &Heard>,
+    heard: &BTreeMap<i64, &Heartbeat>,
     times: Times,
     (wanted, unclean): (Option<i64>, bool),
 ) -> Decision {
-    let is_member = |id: &i64, heard: &Heard| {
+    let is_member = |id: &i64, heard: &Heartbeat| {
         let member = set.members.get(id);
         member.is_some_and(|member| member.store == heard.store)
     };
     let known = heard.iter().filter(|(id, heard)| is_member(id, heard));
-    let known: BTreeMap<i64, &Heard> = known.map(|(id, heard)| (*id, *heard)).collect();
+    let known: BTreeMap<i64, &Heartbeat> = known.map(|(id, heard)| (*id, *heard)).collect();
     let mut there = known.clone();
     there.retain(|_, heard| times.now - heard.at_ms <= SILENCE_MS && !heard.leaving);
     let others_had_time = times.now - times.listening > SILENCE_MS;
@@ -147,7 +147,7 @@ pub(super) fn decide(
 }
 
 /// Elects the first master of a set.
-fn first(there: &BTreeMap<i64, &Heard>) -> Decision {
+fn first(there: &BTreeMap<i64, &Heartbeat>) -> Decision {
     let Some(zero) = there.get(&0).filter(|zero| zero.electable) else {
         return Decision::Nobody(Why::NoFirst);
     };
@@ -162,8 +162,8 @@ fn first(there: &BTreeMap<i64, &Heard>) -> Decision {
 }
 
 /// Elects the successor of a master.
-fn next(set: &BrokerSet, there: &BTreeMap<i64, &Heard>, failed: Option<i64>) -> Decision {
-    let in_sync: Vec<(i64, &Heard)> = set
+fn next(set: &BrokerSet, there: &BTreeMap<i64, &Heartbeat>, failed: Option<i64>) -> Decision {
+    let in_sync: Vec<(i64, &Heartbeat)> = set
         .in_sync
         .iter()
         .filter_map(|id| Some((*id, *there.get(id)?)))
@@ -193,9 +193,9 @@ fn at_a_loss(master: i64) -> Decision {
 }
 
 /// The electable broker with the most complete log; `failed` only if there is no other.
-fn best(set: &BrokerSet, candidates: &[(i64, &Heard)], failed: Option<i64>) -> Option<i64> {
+fn best(set: &BrokerSet, candidates: &[(i64, &Heartbeat)], failed: Option<i64>) -> Option<i64> {
     // On a tie, avoid the old master: it may be about to stop.
-    let key = |(id, heard): &&(i64, &Heard)| {
+    let key = |(id, heard): &&(i64, &Heartbeat)| {
         let is_other = set.master != Some(*id);
         (failed != Some(*id), log(heard), is_other, -id)
     };
@@ -203,7 +203,7 @@ fn best(set: &BrokerSet, candidates: &[(i64, &Heard)], failed: Option<i64>) -> O
     electable.max_by_key(key).map(|(id, _)| *id)
 }
 
-fn log(heard: &Heard) -> (i64, i64) {
+fn log(heard: &Heartbeat) -> (i64, i64) {
     (heard.log_epoch, heard.log_end)
 }
 
@@ -221,8 +221,8 @@ mod tests {
         elected: 1_000,
     };
 
-    fn heard(log_end: i64) -> Heard {
-        Heard {
+    fn heard(log_end: i64) -> Heartbeat {
+        Heartbeat {
             at_ms: LATER.now - 900,
             store: "s".into(),
             epoch: 7,
@@ -250,7 +250,7 @@ mod tests {
         }
     }
 
-    fn ask(set: &BrokerSet, all: &BTreeMap<i64, Heard>, times: Times) -> Decision {
+    fn ask(set: &BrokerSet, all: &BTreeMap<i64, Heartbeat>, times: Times) -> Decision {
         let all = all.iter().map(|(id, heard)| (*id, heard)).collect();
         decide(set, &all, times, (None, false))
     }
@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn a_master_that_does_not_take_its_place_is_passed_over_if_another_can() {
-        let stuck = Heard {
+        let stuck = Heartbeat {
             epoch: 6,
             newest_epoch: 6,
             ..heard(99)
@@ -319,7 +319,7 @@ mod tests {
 
     #[test]
     fn brokers_that_lost_their_page_cache_are_elected_only_if_all_are_there() {
-        let lost = |log_end| Heard {
+        let lost = |log_end| Heartbeat {
             intact: false,
             ..heard(log_end)
         };
@@ -338,7 +338,7 @@ mod tests {
 
     #[test]
     fn an_unelectable_broker_never_becomes_master_but_stays_in_sync() {
-        let slave = Heard {
+        let slave = Heartbeat {
             electable: false,
             ..heard(12)
         };
@@ -360,11 +360,11 @@ mod tests {
         assert_eq!(decide(&set, &all, LATER, (None, true)), at_a_loss(1));
     }
 
-    fn any_heard() -> impl Strategy<Value = Heard> {
+    fn any_heard() -> impl Strategy<Value = Heartbeat> {
         let numbers = (0..12_000_i64, 5..9_i64, 5..9_i64, 0..4_i64);
         (numbers, any::<[bool; 2]>(), 0..8_u8).prop_map(|(numbers, [again, intact], rare)| {
             let (ago, epoch, log_epoch, log_end) = numbers;
-            Heard {
+            Heartbeat {
                 at_ms: LATER.now - ago,
                 store: if ago % 7 == 0 { "other" } else { "s" }.into(),
                 epoch: if again { 0 } else { epoch },

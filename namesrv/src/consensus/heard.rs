@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::header::ReportMemberRequest;
 
-use super::decide::{Heard, SILENCE_MS, Why};
+use super::decide::{Heartbeat, SILENCE_MS, Why};
 use super::state::{MAX_MEMBERS, Member, is_fine};
 
 /// Brokers by set and `brokerId`.
@@ -15,14 +15,14 @@ pub struct Brokers {
     /// The epoch of each set, and when this name server learned of it.
     pub(super) epochs: BTreeMap<String, (i64, i64)>,
     /// The brokers that administrators want as masters.
-    pub(super) wanted: BTreeMap<String, Wanted>,
+    pub(super) wanted: BTreeMap<String, RequestedMaster>,
     /// The last logged reason why each set has no master.
     pub(super) troubles: BTreeMap<String, Why>,
 }
 
 /// A broker that is to become master as soon as the present one has handed over.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wanted {
+pub(super) struct RequestedMaster {
     /// Its `brokerId`; `None`: the broker with the most complete log.
     pub(super) id: Option<i64>,
     /// The `brokerId` of the present master, and its epoch.
@@ -34,7 +34,7 @@ pub(super) struct Wanted {
 /// What a broker reported last.
 #[derive(Debug)]
 pub(super) struct Broker {
-    pub(super) heard: Heard,
+    pub(super) heard: Heartbeat,
     pub(super) member: Member,
     /// The in-sync set that a master wants, and the version of the one that it is to replace.
     pub(super) proposal: Option<(i64, BTreeSet<i64>)>,
@@ -123,7 +123,7 @@ impl Brokers {
             }
         }
         let broker = Broker {
-            heard: Heard {
+            heard: Heartbeat {
                 at_ms: now,
                 store: report.store_id.to_owned(),
                 epoch: report.epoch,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use minimq_protocol::header::ElectMemberRequest;
 
-use super::decide::{Decision, Heard, SILENCE_MS, Times, decide};
-use super::heard::{Broker, Brokers, Wanted};
+use super::decide::{Decision, Heartbeat, SILENCE_MS, Times, decide};
+use super::heard::{Broker, Brokers, RequestedMaster};
 use super::state::{BrokerSet, Change, Command, Sets};
 
 /// A master that does not hand over in this time keeps its place.
@@ -166,7 +166,7 @@ impl Brokers {
                 },
             }));
         }
-        let wanted = Wanted {
+        let wanted = RequestedMaster {
             id: request.broker_id,
             instead: (set.master.unwrap_or(-1), set.epoch),
             until_ms: now + HAND_OVER_MS,
@@ -190,7 +190,7 @@ impl Brokers {
 }
 
 /// The number of the next epoch: greater than any that a broker of the set has heard of.
-fn next_epoch(set: &BrokerSet, heard: &BTreeMap<i64, &Heard>) -> i64 {
+fn next_epoch(set: &BrokerSet, heard: &BTreeMap<i64, &Heartbeat>) -> i64 {
     let newest = heard.values().map(|heard| heard.newest_epoch);
     newest.fold(set.epoch, i64::max).saturating_add(1)
 }

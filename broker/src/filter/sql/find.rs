@@ -12,7 +12,7 @@ const KEPT: usize = 8;
 
 /// One property, ready to be searched for.
 #[derive(Debug, Clone)]
-struct Wanted {
+struct PropertyFinder {
     name: Box<str>,
     /// Of the name between its separators.
     finder: Finder<'static>,
@@ -20,7 +20,7 @@ struct Wanted {
 
 /// The properties a selector names, each once.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Names(Vec<Wanted>);
+pub(super) struct Names(Vec<PropertyFinder>);
 
 impl Names {
     pub(super) fn new(names: Vec<Box<str>>) -> Self {
@@ -29,7 +29,7 @@ impl Names {
             needle.extend_from_slice(name.as_bytes());
             needle.push(NAME_SEPARATOR);
             let finder = Finder::new(&needle).into_owned();
-            Wanted { name, finder }
+            PropertyFinder { name, finder }
         });
         Self(wanted.collect())
     }
@@ -46,7 +46,7 @@ impl Names {
 
 /// Values in one properties text.
 pub(super) struct Found<'n, 't> {
-    names: &'n [Wanted],
+    names: &'n [PropertyFinder],
     text: &'t [u8],
     kept: [OnceCell<Option<&'t str>>; KEPT],
 }
@@ -66,7 +66,7 @@ impl<'t> Found<'_, 't> {
     }
 }
 
-impl Wanted {
+impl PropertyFinder {
     /// The value of the last pair with this name; a pair without a value is none.
     fn last_value<'t>(&self, text: &'t [u8]) -> Option<&'t [u8]> {
         let first = text

@@ -27,7 +27,7 @@ pub(super) struct Set {
     patience: Duration,
     least: usize,
     /// Until when slaves that may be elected do not become master, as [`boot_time`], by `brokerId`.
-    promises: HashMap<i64, Duration>,
+    leases: HashMap<i64, Duration>,
     /// What consumers see is limited to this.
     limit: Option<i64>,
     /// Producers are refused.
@@ -134,7 +134,7 @@ impl Set {
     /// Why no messages are accepted.
     fn why_shut(&self) -> Option<String> {
         let now = boot_time();
-        let is_silent = |id: &i64| self.promises.get(id).is_none_or(|until| *until < now);
+        let is_silent = |id: &i64| self.leases.get(id).is_none_or(|until| *until < now);
         if self.role.is_some_and(|role| role != BrokerRole::Slave)
             && let Some(id) = self.in_sync.may_take_over().find(is_silent)
         {
@@ -152,9 +152,9 @@ impl Set {
     }
 
     /// A slave answers what was sent at `time`, ms since the start of this machine. So it does not become master for a while.
-    pub(super) fn promised(&mut self, member: Member, time: i64) {
+    pub(super) fn renew_lease(&mut self, member: Member, time: i64) {
         let sent = Duration::from_millis(u64::try_from(time).unwrap_or(0));
-        self.promises.insert(member.broker_id, sent + RELIED_ON);
+        self.leases.insert(member.broker_id, sent + RELIED_ON);
     }
 
     pub(super) fn in_sync(&mut self) -> &mut InSync {

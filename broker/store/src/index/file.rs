@@ -44,7 +44,7 @@ struct State {
 
 /// Time range and maximum number of results of a query.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wanted {
+pub(super) struct QueryLimits {
     pub(super) begin: i64,
     pub(super) end: i64,
     pub(super) max: usize,
@@ -247,7 +247,7 @@ impl IndexFile {
     pub(super) fn select(
         &self,
         key_hash: i32,
-        wanted: &Wanted,
+        wanted: &QueryLimits,
         found: &mut Vec<i64>,
     ) -> Result<(), StoreError> {
         let state = self.state.lock();

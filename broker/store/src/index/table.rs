@@ -13,7 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use minimq_protocol::hash::index_key_hash;
 use minimq_protocol::time_zone;
 
-use super::file::{IndexFile, Wanted};
+use super::file::{IndexFile, QueryLimits};
 use super::key::{Key, Place};
 use super::layout::{Geometry, Header};
 use crate::config::StoreConfig;
@@ -256,7 +256,7 @@ impl Index {
     ) -> Result<Found, StoreError> {
         let files = self.files.read().clone();
         let key_hash = index_key_hash(topic, key);
-        let wanted = Wanted { begin, end, max };
+        let wanted = QueryLimits { begin, end, max };
         let mut found = Found::default();
         if let Some(newest) = files.last().map(|f| f.header()) {
             found.last_update_timestamp = newest.end_timestamp;
