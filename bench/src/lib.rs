@@ -1,31 +1,44 @@
 //! Load for brokers, and a reference server to compare them with.
 //!
-//! To read the code, begin with [`options`]. Continue with [`echo`] (the reference server, which appends its input to a
-//! file), the loads [`send`], [`pull`], [`e2e`] and [`cold`], [`suite`] (runs all of them and prints a table),
-//! [`filter`] (filter server and broker together), [`replication`] (master and slave) and [`measure`] (the results of a
-//! run). [`frames`] creates requests once and only changes their opaques, and [`peer`] is a socket of the single thread.
+//! To read the code, begin with `options`. Continue with `echo` (the reference server, which appends its input to a
+//! file), the loads `send`, `pull`, `e2e` and `cold`, `suite` (runs all of them and prints a table),
+//! `filter` (filter server and broker together), `replication` (master and slave) and `measure` (the results of a
+//! run). `frames` creates requests once and only changes their opaques, and `peer` is a socket of the single thread.
 //!
 //! The generator shares the machine with the server that it measures, so it must use little processor time: it has one
 //! thread, allocates nothing for a message, and parses answers only as far as necessary.
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
 pub mod cold;
+#[doc(hidden)]
 pub mod e2e;
+#[doc(hidden)]
 pub mod echo;
+#[doc(hidden)]
 pub mod filter;
+#[doc(hidden)]
 pub mod frames;
+#[doc(hidden)]
 pub mod measure;
+#[doc(hidden)]
 pub mod options;
+#[doc(hidden)]
 pub mod peer;
+#[doc(hidden)]
 pub mod pull;
+#[doc(hidden)]
 pub mod replication;
+#[doc(hidden)]
 pub mod send;
+#[doc(hidden)]
 pub mod suite;
 
 use std::io::{self, Write};
 
 /// The output was closed by its reader.
 #[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
 pub struct ReaderGone;
 
 impl std::fmt::Display for ReaderGone {
@@ -40,6 +53,7 @@ impl std::error::Error for ReaderGone {}
 ///
 /// # Errors
 /// [`ReaderGone`], or what else is wrong with the output.
+#[doc(hidden)]
 pub fn tell(line: std::fmt::Arguments<'_>) -> anyhow::Result<()> {
     match writeln!(io::stdout().lock(), "{line}") {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(ReaderGone.into()),

@@ -62,72 +62,103 @@ pub struct Identity {
 /// A running broker's state.
 pub struct Broker {
     /// All keys, readable without a lock.
+    #[doc(hidden)]
     pub config: Config<BrokerConfig>,
     /// Names and addresses of this broker.
+    #[doc(hidden)]
     pub identity: Identity,
     /// Wall clock.
+    #[doc(hidden)]
     pub clock: Clock,
     /// When it started, ms since 1970.
+    #[doc(hidden)]
     pub started_ms: i64,
     /// Messages.
+    #[doc(hidden)]
     pub store: Arc<Store>,
     /// Topics.
+    #[doc(hidden)]
     pub topics: TopicTable,
     /// Consumer groups.
+    #[doc(hidden)]
     pub groups: GroupTable,
     /// How far groups have consumed.
+    #[doc(hidden)]
     pub offsets: OffsetTable,
     /// The connected clients.
+    #[doc(hidden)]
     pub clients: ClientRegistry,
     /// Groups whose members must be notified of changes.
+    #[doc(hidden)]
     pub notices: Notices,
     /// Pulls that wait.
+    #[doc(hidden)]
     pub held: HeldPulls,
     /// Locks on queues.
+    #[doc(hidden)]
     pub locks: QueueLocks,
     /// Positions of delayed messages.
+    #[doc(hidden)]
     pub delay: DelayQueue,
     /// Delay levels.
+    #[doc(hidden)]
     pub delay_levels: DelayLevels,
     /// SQL filters registered by heartbeats.
+    #[doc(hidden)]
     pub registered_filters: Arc<RegisteredFilters>,
     /// Chooses the producer that is asked about a transaction.
+    #[doc(hidden)]
     pub asker: Asker,
     /// Half messages of which a copy waits.
+    #[doc(hidden)]
     pub copies_waiting: CopiesWaiting,
     /// Statistics of messages.
+    #[doc(hidden)]
     pub stats: Stats,
     /// Access control; `None` when it is off.
+    #[doc(hidden)]
     pub access: Option<Arc<AccessControl>>,
     /// The filter servers of this broker.
+    #[doc(hidden)]
     pub filter_servers: FilterServerRegistry,
     /// The slaves that copy this broker.
+    #[doc(hidden)]
     pub slaves: Slaves,
     /// Whom this broker copies, if it is a slave.
+    #[doc(hidden)]
     pub master: Master,
     /// Whether it is a master or a slave, if a command has changed that.
     pub(crate) role: Role,
     /// Its part in a set that elects its master (`enableControllerMode`).
     pub(crate) elections: Option<Elections>,
     /// Registration with the name servers.
+    #[doc(hidden)]
     pub registration: Registration,
     /// Its account at others.
+    #[doc(hidden)]
     pub account: Option<Credentials>,
     /// Calls to name servers and to a slave's master.
+    #[doc(hidden)]
     pub client: Client,
     /// Limits the number of administration requests that run at the same time.
+    #[doc(hidden)]
     pub admin_permits: Arc<Semaphore>,
     /// Notified when settings have changed, so that intervals start again.
+    #[doc(hidden)]
     pub settings_changed: Notify,
     /// Cancelled when the broker starts to stop.
+    #[doc(hidden)]
     pub stopping: CancellationToken,
     /// Cancelled when the broker must be restarted: because the log of a slave has to be cut, or because a master
     /// becomes a slave.
+    #[doc(hidden)]
     pub start_again: CancellationToken,
     /// Background tasks.
+    #[doc(hidden)]
     pub tasks: TaskTracker,
 }
 
+#[doc(hidden)]
 impl Broker {
     /// A number from 0 to `limit` − 1, for spreading load; 0 when `limit` is not positive.
     pub fn random_below(&self, limit: i32) -> i32 {

@@ -1,12 +1,12 @@
 //! What all roles of mini-MQ share.
 //!
 //! * [`mod@config`]: configuration from files, environment and command line, with changes at run time
-//! * [`user_text`]: text files in the encodings that people use
-//! * [`properties_file`]: Java's `.properties` format; keeps comments and order
-//! * [`atomic_file`]: state files that survive a power cut, each with a `.bak` of its old content
-//! * [`acl`]: access control by `plain_acl.yml`
-//! * [`program`]: options, start and end of a server program
-//! * [`clock`], [`shutdown`], [`logging`], [`limits`], [`memory`], [`names`], [`ready`], [`temporary`]
+//! * `user_text`: text files in the encodings that people use
+//! * `properties_file`: Java's `.properties` format; keeps comments and order
+//! * `atomic_file`: state files that survive a power cut, each with a `.bak` of its old content
+//! * `acl`: access control by `plain_acl.yml`
+//! * `program`: options, start and end of a server program
+//! * `clock`, `shutdown`, `logging`, `limits`, `memory`, `names`, `ready`, `temporary`
 //! * `http` (a feature): a small HTTP server
 //! * `monitoring` (a feature): metrics and health over HTTP
 //!
@@ -14,22 +14,42 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
 pub mod acl;
+#[doc(hidden)]
 pub mod atomic_file;
+#[doc(hidden)]
 pub mod clock;
 pub mod config;
 #[cfg(feature = "http")]
+#[doc(hidden)]
 pub mod http;
+#[doc(hidden)]
 pub mod limits;
+#[doc(hidden)]
 pub mod logging;
+#[doc(hidden)]
 pub mod memory;
 #[cfg(feature = "monitoring")]
+#[doc(hidden)]
 pub mod monitoring;
+#[doc(hidden)]
 pub mod names;
+#[doc(hidden)]
 pub mod program;
+#[doc(hidden)]
 pub mod properties_file;
+#[doc(hidden)]
 pub mod ready;
+#[doc(hidden)]
 pub mod shutdown;
+#[doc(hidden)]
 pub mod similar;
+#[doc(hidden)]
 pub mod temporary;
+#[doc(hidden)]
 pub mod user_text;
+
+pub use acl::AclFileError;
+pub use atomic_file::AtomicFileError;
+pub use properties_file::PropertiesError;

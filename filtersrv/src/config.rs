@@ -150,6 +150,7 @@ pub enum ErrorPolicy {
     Drop,
 }
 
+#[doc(hidden)]
 impl FiltersrvConfig {
     /// Checks that involve several keys, for [`Config::load_with`](minimq_common::config::Config::load_with).
     ///

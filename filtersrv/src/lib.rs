@@ -2,10 +2,10 @@
 //! the broker for them, and returns those that their filter keeps, byte for byte. It stores nothing on disk: after a
 //! restart, consumers upload their filters again.
 //!
-//! To read the code, begin with [`server`], which starts and stops everything, and `handler`, which receives
+//! To read the code, begin with `server`, which starts and stops everything, and `handler`, which receives
 //! requests. Uploads (302) continue in `upload` and `compiler`, pulls (11) in `pull`, `filter_registry` (chooses the
 //! filter) and `batch` (passes messages through it). `registration` registers this server with the broker, and
-//! `repository` fetches modules over HTTP. [`config`] has the keys; [`run`] is the program `mqfiltersrv`.
+//! `repository` fetches modules over HTTP. `config` has the keys; `run` is the program `mqfiltersrv`.
 //! `minimq_filter_engine` decides what a module may do.
 #![forbid(unsafe_code)]
 #![recursion_limit = "256"]
@@ -14,6 +14,7 @@ mod active_filter;
 mod batch;
 mod command_line;
 mod compiler;
+#[doc(hidden)]
 pub mod config;
 mod filter_registry;
 mod flow;
@@ -22,10 +23,12 @@ mod metrics;
 mod pull;
 mod registration;
 mod repository;
+#[doc(hidden)]
 pub mod server;
 mod statistics;
 mod upload;
 
+#[doc(hidden)]
 pub use command_line::run;
 pub use config::FiltersrvConfig;
 pub use server::{FilterServer, Running, StartError};

@@ -19,5 +19,7 @@ mod screen;
 mod text;
 mod when;
 
+#[doc(hidden)]
 pub use commands::Console;
+#[doc(hidden)]
 pub use run::run;

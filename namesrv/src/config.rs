@@ -171,6 +171,7 @@ fn home() -> PathBuf {
     std::env::home_dir().unwrap_or_else(|| PathBuf::from("."))
 }
 
+#[doc(hidden)]
 impl NamesrvConfig {
     /// Checks that involve several keys, for [`Config::load_with`](minimq_common::config::Config::load_with).
     ///

@@ -2,22 +2,30 @@
 //! memory, and brokers register them again after a restart; the KV configuration and changed settings are on disk.
 //! Name servers exchange no routes. With `enableControllerInNamesrv` they agree on the masters of broker sets.
 //!
-//! To read the code, begin with [`registry`], the state without sockets and clocks. Continue with `handler`, which
-//! answers requests, and [`server`], which starts and stops everything. [`kv_config`], [`config`] and [`consensus`] are
-//! independent of these. [`run`] is the program `mqnamesrv`.
+//! To read the code, begin with `registry`, the state without sockets and clocks. Continue with `handler`, which
+//! answers requests, and `server`, which starts and stops everything. `kv_config`, `config` and `consensus` are
+//! independent of these. `run` is the program `mqnamesrv`.
 #![forbid(unsafe_code)]
 #![recursion_limit = "256"]
 
 mod command_line;
+#[doc(hidden)]
 pub mod config;
+#[doc(hidden)]
 pub mod consensus;
 mod handler;
+#[doc(hidden)]
 pub mod kv_config;
 mod metrics;
+#[doc(hidden)]
 pub mod registry;
+#[doc(hidden)]
 pub mod server;
 
+#[doc(hidden)]
 pub use command_line::run;
 pub use config::NamesrvConfig;
+pub use consensus::LogError;
+#[doc(hidden)]
 pub use handler::OnUpdate;
 pub use server::{NameServer, Running, StartError};

@@ -76,6 +76,7 @@ impl NameServer {
     ///
     /// # Errors
     /// [`StartError`].
+    #[doc(hidden)]
     pub fn start_with(
         config: Arc<Config<NamesrvConfig>>,
         on_update: OnUpdate,
@@ -157,6 +158,7 @@ impl Running {
     }
 
     /// The registered brokers and topics.
+    #[doc(hidden)]
     pub fn view(&self) -> &Arc<View> {
         &self.state.view
     }

@@ -24,11 +24,13 @@ mod running_info;
 mod subscription_group;
 mod topic;
 
+#[doc(hidden)]
 pub use crate::json::{BodyError, Flavour};
 pub use acl::*;
 pub use connection::*;
 pub use consume_queue::*;
 pub use consumption::*;
+#[doc(hidden)]
 pub use filter_data::*;
 pub use filter_stats::*;
 pub use heartbeat::*;
@@ -36,8 +38,10 @@ pub use lists::*;
 pub use offsets::*;
 pub use own::*;
 pub use queue::*;
+#[doc(hidden)]
 pub use registration::*;
 pub use replication::*;
+#[doc(hidden)]
 pub use reset_offset::*;
 pub use route::*;
 pub use running_info::*;
@@ -102,27 +106,33 @@ macro_rules! body_methods {
     ($name:ident, $flavour:ident $(, $size:ident)?) => {
         impl $name {
             /// The flavour that every official client reads.
+            #[doc(hidden)]
             pub const WIRE: $crate::json::Flavour = $crate::json::Flavour::$flavour;
 
             /// How large the body may be.
+            #[doc(hidden)]
             pub const LIMITS: $crate::json::Limits = $crate::body::limits!($($size)?);
 
             /// Reads the body within [`Self::LIMITS`]. Accepts what the Java library accepts.
+            #[doc(hidden)]
             pub fn from_json(bytes: &[u8]) -> Result<Self, $crate::json::BodyError> {
                 $crate::json::decode_with(bytes, Self::LIMITS)
             }
 
             /// Writes the body compactly.
+            #[doc(hidden)]
             pub fn to_json(&self, flavour: $crate::json::Flavour) -> Vec<u8> {
                 $crate::json::encode(self, flavour)
             }
 
             /// Writes the body compactly in the flavour [`Self::WIRE`].
+            #[doc(hidden)]
             pub fn to_wire(&self) -> Vec<u8> {
                 self.to_json(Self::WIRE)
             }
 
             /// Writes the body indented, like Java's configuration files.
+            #[doc(hidden)]
             pub fn to_json_pretty(&self, flavour: $crate::json::Flavour) -> Vec<u8> {
                 $crate::json::encode_pretty(self, flavour)
             }

@@ -77,6 +77,7 @@ pub enum CompressionError {
 
 impl CompressionType {
     /// The type stated in a message's flag word. 0 means zlib, because the first versions had no other type.
+    #[doc(hidden)]
     pub fn of_sys_flag(flag: i32) -> Result<Self, CompressionError> {
         match (flag & sys_flag::message::COMPRESSION_MASK) >> 8 {
             0 | 3 => Ok(Self::Zlib),
@@ -88,6 +89,7 @@ impl CompressionType {
 
     /// Number of the kind.
     #[must_use]
+    #[doc(hidden)]
     pub fn value(self) -> i32 {
         match self {
             Self::Lz4 => 1,
@@ -98,6 +100,7 @@ impl CompressionType {
 
     /// The bits of the flag word for this type, without the bit that means "compressed".
     #[must_use]
+    #[doc(hidden)]
     pub fn sys_flag(self) -> i32 {
         self.value() << 8
     }
@@ -113,6 +116,7 @@ impl CompressionType {
     }
 
     /// Compresses a body. Level 1 (fast) to 9 (small); LZ4 has no levels here.
+    #[doc(hidden)]
     pub fn compress(self, body: &[u8], level: i32) -> Result<Vec<u8>, CompressionError> {
         let failed = |reason: String| CompressionError::Compress {
             kind: self,
@@ -135,6 +139,7 @@ impl CompressionType {
     }
 
     /// Decompresses a body that may grow to at most `limit` bytes.
+    #[doc(hidden)]
     pub fn decompress(self, body: &[u8], limit: usize) -> Result<Vec<u8>, CompressionError> {
         let broken = |reason: String| CompressionError::Broken {
             kind: self,
@@ -191,6 +196,7 @@ impl FromStr for CompressionType {
 impl<B: AsRef<[u8]>> MessageView<B> {
     /// The body as the producer sent it. Decompresses it, up to `limit` bytes, if the flag word says that it is
     /// compressed.
+    #[doc(hidden)]
     pub fn plain_body(&self, limit: usize) -> Result<Cow<'_, [u8]>, CompressionError> {
         let flag = self.sys_flag();
         if !sys_flag::message::is_compressed(flag) {

@@ -61,7 +61,7 @@ pub enum FrameError {
     /// The encoding, in the highest byte of the header word, is unknown.
     #[error("serialize type {0} is neither 0 (JSON) nor 1 (ROCKETMQ)")]
     SerializeType(u8),
-    /// [`parse`] was given more or less than one frame.
+    /// `parse` was given more or less than one frame.
     #[error("{len} bytes are not one whole frame")]
     NotOneFrame {
         /// Bytes given.

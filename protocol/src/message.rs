@@ -23,7 +23,7 @@ pub use layout::*;
 /// A record that was checked once, so that reading its fields cannot fail.
 ///
 /// The topic is valid UTF-8, and the ports are valid. The body's checksum and the properties are not checked: see
-/// [`check`] and [`Properties`].
+/// `check` and [`Properties`].
 #[derive(Clone)]
 pub struct MessageView<B = Bytes> {
     raw: B,
@@ -35,6 +35,7 @@ pub type RecordRef<'a> = MessageView<&'a [u8]>;
 
 impl MessageView<Bytes> {
     /// Reads the record at the start of `raw`. Ignores what follows.
+    #[doc(hidden)]
     pub fn parse(mut raw: Bytes) -> Result<Self, MessageError> {
         let layout = Layout::of_message(&raw)?;
         raw.truncate(layout.size());
@@ -62,6 +63,7 @@ impl MessageView<Bytes> {
 
 impl<'a> RecordRef<'a> {
     /// Reads the record at the start of `raw`. Ignores what follows.
+    #[doc(hidden)]
     pub fn parse_slice(raw: &'a [u8]) -> Result<Self, MessageError> {
         let layout = Layout::of_message(raw)?;
         Ok(Self {
@@ -88,13 +90,13 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         self.layout.size()
     }
 
-    /// [`MAGIC_V1`] or [`MAGIC_V2`].
+    /// `MAGIC_V1` or `MAGIC_V2`.
     #[must_use]
     pub fn magic(&self) -> i32 {
         read_i32(self.bytes(), MAGIC_AT)
     }
 
-    /// The checksum of the stored body, as written in the record. See [`crate::crc`].
+    /// The checksum of the stored body, as written in the record. See `crc`.
     #[must_use]
     pub fn body_crc(&self) -> i32 {
         read_i32(self.bytes(), BODY_CRC_AT)
@@ -124,7 +126,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         read_i64(self.bytes(), PHYSICAL_OFFSET_AT)
     }
 
-    /// Flag word, see [`crate::sys_flag::message`].
+    /// Flag word, see `sys_flag::message`.
     #[must_use]
     pub fn sys_flag(&self) -> i32 {
         read_i32(self.bytes(), SYS_FLAG_AT)
@@ -232,6 +234,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
 
     /// All fields, for writing the record again or with changes.
     #[must_use]
+    #[doc(hidden)]
     pub fn fields(&self) -> RecordFields<'_> {
         RecordFields {
             topic: self.topic(),

@@ -46,6 +46,7 @@ pub enum MessageIdError {
 
 impl OffsetId {
     /// Writes the id into `buffer` and returns it, without allocating.
+    #[doc(hidden)]
     pub fn write<'a>(&self, buffer: &'a mut [u8; MAX_ID_LEN]) -> &'a str {
         let (bytes, len) = self.bytes();
         hex::write(bytes.get(..len).unwrap_or_default(), buffer).unwrap_or_default()

@@ -198,12 +198,14 @@ impl<'a> Properties<'a> {
 
     /// All pairs in order as they are in the record, including repeated names.
     #[must_use]
+    #[doc(hidden)]
     pub fn iter_bytes(&self) -> Pairs<'a> {
         Pairs { rest: self.0 }
     }
 
     /// Looks for signs that the text was overwritten or not completely written.
     #[must_use]
+    #[doc(hidden)]
     pub fn soundness(&self) -> Soundness {
         if let Some(at) = memchr(0, self.0) {
             let to_the_end = self

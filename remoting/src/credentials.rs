@@ -37,11 +37,13 @@ impl Credentials {
     }
 
     /// Shows a server that this client knows the secret. See [`SigningKey::prove`].
+    #[doc(hidden)]
     pub fn prove(&self, content: &[u8]) -> Proof {
         self.key.prove(content)
     }
 
     /// Whether these are its access key and secret key. Takes equally long for a wrong and a right secret.
+    #[doc(hidden)]
     pub fn are(&self, access_key: &str, secret_key: &str) -> bool {
         let signature = SigningKey::new(secret_key).sign([], access_key.as_bytes());
         let same = self.key.verify([], access_key.as_bytes(), &signature);

@@ -1,8 +1,8 @@
 //! Transport of mini-MQ: remoting servers and clients on tokio. Speaks the protocol of `RemotingCommand` in RocketMQ
 //! 4.9.8.
 //!
-//! To read the code, begin with [`service`], the interface of a role. Continue with `task`, which runs one connection
-//! between `reader` and [`FrameBuffer`], then [`server`] and [`client`]. `minimq_protocol` defines what frames
+//! To read the code, begin with `service`, the interface of a role. Continue with `task`, which runs one connection
+//! between `reader` and `FrameBuffer`, then `server` and `client`. `minimq_protocol` defines what frames
 //! contain.
 //!
 //! ```
@@ -36,34 +36,53 @@
 //! ```
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
 pub mod address;
 mod answers;
 mod budget;
 mod buffer_pool;
 mod calls;
+#[doc(hidden)]
 pub mod client;
+#[doc(hidden)]
 pub mod connection;
 mod credentials;
+#[doc(hidden)]
 pub mod error;
 mod frame_buffer;
 mod latencies;
+#[doc(hidden)]
 pub mod limits;
 mod reader;
 mod registry;
+#[doc(hidden)]
 pub mod server;
+#[doc(hidden)]
 pub mod service;
 mod stream;
 mod task;
+#[doc(hidden)]
 pub mod tls;
 
+#[doc(hidden)]
 pub use answers::{Answers, DeferredAnswers, Responder};
+#[doc(hidden)]
 pub use client::{Client, ClientConfig};
+#[doc(hidden)]
 pub use connection::{Connection, PendingCall, RequestSigner};
 pub use credentials::Credentials;
 pub use error::{CallError, CloseReason, SendError};
+#[doc(hidden)]
 pub use frame_buffer::FrameBuffer;
+#[doc(hidden)]
 pub use latencies::{CLASS_ENDS_MS, Latencies, Latency, LatencyRow};
+#[doc(hidden)]
 pub use limits::Limits;
-pub use server::{Server, ServerConfig, ServerHandle, cannot_listen};
+pub use server::ServerHandle;
+#[doc(hidden)]
+pub use server::{Server, ServerConfig, cannot_listen};
+#[doc(hidden)]
 pub use service::{NoServerRequests, ServerRequests, Service};
-pub use tls::{ClientAuth, ClientTls, ServerTls, TlsError, TlsMode};
+#[doc(hidden)]
+pub use tls::{ClientAuth, ServerTls, TlsMode};
+pub use tls::{ClientTls, TlsError};

@@ -169,6 +169,7 @@ impl ServerHandle {
     }
 
     /// All open connections.
+    #[doc(hidden)]
     pub fn connections(&self) -> Vec<Connection> {
         self.registry.connections()
     }

@@ -91,6 +91,7 @@ fn number(value: i64) -> u64 {
     value.max(0) as u64
 }
 
+#[doc(hidden)]
 impl BrokerConfig {
     /// The store's settings.
     pub fn store_config(&self) -> store::StoreConfig {

@@ -10,6 +10,7 @@ use crate::broker::Broker;
 /// 4.9.8's `consumeTimestamp`.
 const LOOK_BACK_MS: i64 = 30 * 60 * 1000;
 
+#[doc(hidden)]
 impl Broker {
     /// A group's offset in a queue. If none is stored, this is where the queue's consumer has started, or where a new
     /// consumer would start.

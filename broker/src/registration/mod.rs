@@ -32,6 +32,7 @@ pub use changes::Registration;
 /// How long the unregistration of a name server may take.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 
+#[doc(hidden)]
 impl Broker {
     /// Waits a short time until the reachable name servers know all changes so far. So a client that has created a
     /// topic finds it in the next route, as with 4.9.8, which registers before it answers.

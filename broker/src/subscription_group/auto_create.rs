@@ -9,6 +9,7 @@ use minimq_protocol::name;
 use crate::broker::Broker;
 use crate::request::Refusal;
 
+#[doc(hidden)]
 impl Broker {
     /// The group. Created with default settings if it does not exist and may be created. `None`: see `Broker::no_group`.
     pub fn group_or_create(self: &Arc<Self>, group: &str) -> Option<Arc<SubscriptionGroupConfig>> {

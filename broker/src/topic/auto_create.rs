@@ -29,6 +29,7 @@ pub struct Wanted<'a> {
     pub unit_mode: bool,
 }
 
+#[doc(hidden)]
 impl Broker {
     /// The topic of a send. Created if it does not exist and may be created.
     ///

@@ -8,6 +8,7 @@ use super::MAX_QUEUES;
 use crate::broker::Broker;
 use crate::request::Refusal;
 
+#[doc(hidden)]
 impl Broker {
     /// Chooses a queue for a message without a queue id.
     pub fn any_queue(&self, topic: &TopicConfig) -> i32 {

@@ -94,6 +94,7 @@ impl<T: Section> Config<T> {
     ///
     /// # Errors
     /// As [`Config::load`]. If the rules refuse a value, the error names the place where it was set.
+    #[doc(hidden)]
     pub fn load_with(
         sources: &Sources,
         finish: Finish<T>,
@@ -186,6 +187,7 @@ impl<T: Section> Config<T> {
 
     /// A configuration with these values, unchecked and not stored. For tests and embedded roles.
     #[must_use]
+    #[doc(hidden)]
     pub fn from_values(values: T) -> Self {
         let clock = Clock::system();
         let version = Version {
@@ -214,12 +216,14 @@ impl<T: Section> Config<T> {
 
     /// The values now. Takes no lock and changes no shared counter, so it is fast on every thread.
     #[must_use]
+    #[doc(hidden)]
     pub fn get(&self) -> Snapshot<T> {
         self.values.load()
     }
 
     /// The values now, for keeping.
     #[must_use]
+    #[doc(hidden)]
     pub fn to_arc(&self) -> Arc<T> {
         self.values.load_full()
     }
@@ -232,6 +236,7 @@ impl<T: Section> Config<T> {
 
     /// Time and number of changes.
     #[must_use]
+    #[doc(hidden)]
     pub fn version(&self) -> Version {
         self.state.lock().version
     }
@@ -248,6 +253,7 @@ impl<T: Section> Config<T> {
     }
 
     /// Stores later changes in this file. By default they go to the file of `-c`, or are not stored if there is none.
+    #[doc(hidden)]
     pub fn store_in(&self, path: PathBuf) {
         self.state.lock().store = Some(path);
     }
@@ -256,6 +262,7 @@ impl<T: Section> Config<T> {
     ///
     /// # Errors
     /// As [`Config::update`], or the text is not in properties format.
+    #[doc(hidden)]
     pub fn update_text(&self, text: &[u8]) -> Result<Update, UpdateError> {
         self.update(&PropertiesFile::parse(text)?)
     }
@@ -266,6 +273,7 @@ impl<T: Section> Config<T> {
     /// # Errors
     /// [`UpdateError`]: a key is unknown or cannot be changed, a value is wrong, values contradict each other, or the
     /// file could not be written.
+    #[doc(hidden)]
     pub fn update(&self, wanted: &PropertiesFile) -> Result<Update, UpdateError> {
         let mut state = self.state.lock();
         let old = self.values.load_full();
@@ -327,6 +335,7 @@ impl<T: Section> Config<T> {
 
     /// Changes values for as long as the role runs, mutable or not, and stores them nowhere: for what the role itself
     /// decides otherwise.
+    #[doc(hidden)]
     pub fn override_with(&self, change: impl FnOnce(&mut T)) {
         let _one_at_a_time = self.state.lock();
         let mut values = T::clone(&self.values.load_full());

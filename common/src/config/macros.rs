@@ -6,6 +6,7 @@
 /// Flags: `mutable`, `important`, `secret`, `ignored("reason")`, `alias("oldSpelling", …)`,
 /// `range(low..=high)`, `derived(|c| expression)` (the default follows from other keys of `c`, a
 /// `&Self`; it is computed again after each change until the key is set itself).
+#[doc(hidden)]
 #[macro_export]
 macro_rules! config {
     (
@@ -28,10 +29,12 @@ macro_rules! config {
                 $(#[doc = $doc])*
                 #[doc = ""]
                 #[doc = concat!("Key `", $key, "`.")]
+                #[doc(hidden)]
                 pub $field: $type,
             )*
             $($(
                 $(#[doc = $section_doc])*
+                #[doc(hidden)]
                 pub $section: $section_type,
             )*)?
         }
@@ -48,6 +51,7 @@ macro_rules! config {
         #[allow(unreachable_pub, dead_code)]
         impl $name {
             /// The keys declared here, without those of nested sections.
+            #[doc(hidden)]
             pub const KEYS: &'static [$crate::config::Key] = &[$({
                 let key = $crate::config::Key::declare(
                     $key,
@@ -162,6 +166,7 @@ macro_rules! __config_derive {
 
 /// Declares an enum whose variants are the values of a key, each with its text:
 /// `pub enum BrokerRole { AsyncMaster = "ASYNC_MASTER", … }`. Reading ignores case.
+#[doc(hidden)]
 #[macro_export]
 macro_rules! config_enum {
     (

@@ -1,4 +1,4 @@
-//! Configuration. Each key is declared once with [`config!`](crate::config!): its name, type, default, description
+//! Configuration. Each key is declared once with `config!`: its name, type, default, description
 //! and flags. The declaration makes the struct, the parser, the listing and the rules for changes at run time.
 //!
 //! Values come from these sources, later ones override earlier ones: the declared default, the properties file of
@@ -7,7 +7,7 @@
 //! command line cause a warning, are kept and listed. Unknown variables do not, because all roles on a machine share
 //! the environment.
 //!
-//! * [`Value`]: the types a key may have · [`Key`]: a declaration as data
+//! * `Value`: the types a key may have · `Key`: a declaration as data
 //! * [`Sources`]: where values come from · [`Config`]: the values, readable without a lock
 //!
 //! ```
@@ -56,9 +56,16 @@ mod value;
 #[cfg(test)]
 mod tests;
 
-pub use error::{ConfigError, Invalid, Origin, Problem, UpdateError, Warning};
-pub use live::{Change, Config, Finish, Snapshot, Update, Version};
-pub use sources::{Sources, environment_name};
+#[doc(hidden)]
+pub use error::UpdateError;
+pub use error::{ConfigError, Invalid, Origin, Problem, Warning};
+pub use live::Config;
+#[doc(hidden)]
+pub use live::{Change, Finish, Snapshot, Update, Version};
+pub use sources::Sources;
+#[doc(hidden)]
+pub use sources::environment_name;
+#[doc(hidden)]
 pub use value::{ByteSize, Reading, Value};
 
 #[doc(hidden)]
@@ -66,6 +73,7 @@ pub use value::check_range;
 
 /// The declaration of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct Key {
     /// The key as RocketMQ spells it.
     pub name: &'static str,
@@ -108,26 +116,31 @@ impl Key {
     }
 }
 
-/// A configuration struct. Made by [`config!`](crate::config!), not by hand.
+/// A configuration struct. Made by `config!`, not by hand.
 pub trait Section: Default + Clone + Send + Sync + 'static {
     /// Visits every key in the order of declaration, including those of nested sections.
+    #[doc(hidden)]
     fn keys(visit: &mut dyn FnMut(&'static Key));
 
     /// Sets the key `name` (not one of its other names) in every section that has it. Returns false if none has.
     ///
     /// # Errors
     /// What would be right, as in "a number from 1 to 65535".
+    #[doc(hidden)]
     fn set(&mut self, name: &str, text: &str, reading: Reading) -> Result<bool, String>;
 
     /// Visits every key with its value, `None` if it is not set.
+    #[doc(hidden)]
     fn show(&self, visit: &mut dyn FnMut(&'static Key, Option<String>));
 
     /// Computes defaults that depend on other keys, for keys where `given` returns false.
+    #[doc(hidden)]
     fn derive(&mut self, given: &dyn Fn(&str) -> bool);
 }
 
 /// The declaration of a key, by its name or one of its other names.
 #[must_use]
+#[doc(hidden)]
 pub fn find_key<T: Section>(name: &str) -> Option<&'static Key> {
     let mut found = None;
     T::keys(&mut |key| {
@@ -141,6 +154,7 @@ pub fn find_key<T: Section>(name: &str) -> Option<&'static Key> {
 /// Errors in a declaration that the compiler does not find: a name for two keys, two keys with the same environment
 /// variable, a key without description. Every role calls it in a unit test.
 #[must_use]
+#[doc(hidden)]
 pub fn faults<T: Section>() -> Vec<String> {
     let mut faults = Vec::new();
     let mut names = std::collections::HashMap::new();

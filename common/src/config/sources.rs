@@ -62,6 +62,7 @@ impl Sources {
 
     /// Adds words that belong to no option. They only cause a warning.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_surplus_words(mut self, words: &[String]) -> Self {
         self.words = words.to_vec();
         self

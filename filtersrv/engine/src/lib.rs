@@ -1,11 +1,12 @@
 //! Message filters as WebAssembly modules: which modules are accepted, how they are compiled, and how they process
 //! messages within limits of time and memory. Uses neither network nor files.
 //!
-//! To read the code, begin with [`module`](crate::Engine::compile), which accepts or refuses a module. Continue with
-//! [`abi`], the functions between host and filter, [`Instance`], a filter in its sandbox, and [`Batch`], which
+//! To read the code, begin with `module`, which accepts or refuses a module. Continue with
+//! `abi`, the functions between host and filter, `Instance`, a filter in its sandbox, and `Batch`, which
 //! processes messages.
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
 pub mod abi;
 mod budget;
 mod effort;
@@ -17,6 +18,8 @@ mod property_index;
 mod ticker;
 mod time_limit;
 
+#[doc(hidden)]
 pub use engine::{Engine, EngineConfig, Filter, FilterHash};
+#[doc(hidden)]
 pub use instance::{Batch, Failure, FilterContext, Instance, InstanceError};
 pub use module::CompileError;

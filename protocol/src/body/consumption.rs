@@ -29,6 +29,7 @@ body! {
 body! {
     /// The end of a queue and a group's offset in it, with the additional fields that tools of RocketMQ 5.x read.
     #[derive(Copy, Eq)]
+    #[doc(hidden)]
     pub struct QueueProgress: Fastjson {
         /// End of the queue at the broker.
         broker_offset: i64 = "brokerOffset";
@@ -43,6 +44,7 @@ body! {
 
 body! {
     /// [`ConsumeStats`] as brokers of RocketMQ 5.x send it. Tools of 4.x ignore the additional fields.
+    #[doc(hidden)]
     pub struct ConsumeProgress: Fastjson, large {
         /// Messages a second.
         consume_tps: f64 = "consumeTps";
@@ -112,6 +114,7 @@ body! {
 body! {
     /// Answer to QUERY_CONSUME_TIME_SPAN (303).
     #[derive(Eq)]
+    #[doc(hidden)]
     pub struct QueryConsumeTimeSpanBody: Fastjson, large {
         /// One entry a queue.
         consume_time_span_set: Vec<QueueTimeSpan> = "consumeTimeSpanSet";
@@ -121,6 +124,7 @@ body! {
 body! {
     /// Answer to QUERY_CORRECTION_OFFSET (308).
     #[derive(Eq)]
+    #[doc(hidden)]
     pub struct QueryCorrectionOffsetBody: Standard {
         /// Queue id → offset.
         correction_offsets: BTreeMap<i32, i64> = "correctionOffsets";
@@ -156,6 +160,7 @@ body! {
 body! {
     /// Which groups have consumed a message. Declared in Java, unused on the wire.
     #[derive(Eq)]
+    #[doc(hidden)]
     pub struct ConsumeByWho: Fastjson {
         /// Groups that have consumed it.
         consumed_group: Vec<String> = "consumedGroup";

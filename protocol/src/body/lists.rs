@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 body! {
     /// A table of strings: answers 28 (runtime information), 103 (order topics) and 219 (a KV namespace).
     #[derive(Eq)]
+    #[doc(hidden)]
     pub struct KvTable: Fastjson, large {
         /// Key → value.
         table: BTreeMap<String, String> = "table";
@@ -15,6 +16,7 @@ body! {
 body! {
     /// The name server's file `kvConfig.json`.
     #[derive(Eq)]
+    #[doc(hidden)]
     pub struct KvConfigTable: Fastjson, large {
         /// Namespace → key → value. Required: a file without it is refused.
         config_table: Option<BTreeMap<String, BTreeMap<String, String>>> = "configTable";
@@ -35,6 +37,7 @@ body! {
 body! {
     /// A list of consumer groups: answer 300.
     #[derive(Eq)]
+    #[doc(hidden)]
     pub struct GroupList: Fastjson, large {
         /// The groups.
         group_list: Vec<String> = "groupList";
@@ -44,6 +47,7 @@ body! {
 body! {
     /// The members of a consumer group: answer 38.
     #[derive(Eq)]
+    #[doc(hidden)]
     pub struct ConsumerIdList: Fastjson {
         /// Client ids, one a connection.
         consumer_id_list: Vec<String> = "consumerIdList";

@@ -69,6 +69,7 @@ impl MapKey for MessageQueue {
 body! {
     /// LOCK_BATCH_MQ (41): the queues that a consumer wants to lock.
     #[derive(Eq)]
+    #[doc(hidden)]
     pub struct LockBatchBody: Fastjson {
         /// Client id of the consumer.
         client_id: String = "clientId";
@@ -80,11 +81,13 @@ body! {
 }
 
 /// UNLOCK_BATCH_MQ (42): the queues that a consumer unlocks. Has the same form as the lock request.
+#[doc(hidden)]
 pub type UnlockBatchBody = LockBatchBody;
 
 body! {
     /// Answer to LOCK_BATCH_MQ: the locked queues. Always written, `[]` if there are none.
     #[derive(Eq)]
+    #[doc(hidden)]
     pub struct LockBatchResponseBody: Fastjson {
         /// The queues now locked by the asker.
         lock_ok_mq_set: Vec<MessageQueue> = "lockOKMQSet";

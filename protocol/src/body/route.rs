@@ -36,7 +36,7 @@ body! {
 body! {
     /// Answer to GET_ROUTEINFO_BY_TOPIC (105).
     ///
-    /// Java sends [`Flavour::Fastjson`](super::Flavour::Fastjson) to old clients without `acceptStandardJsonOnly`,
+    /// Java sends `Flavour::Fastjson` to old clients without `acceptStandardJsonOnly`,
     /// but all clients can read the standard form.
     #[derive(Eq)]
     pub struct TopicRouteData: Standard {

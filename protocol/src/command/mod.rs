@@ -38,6 +38,7 @@ pub enum SerializeType {
 
 impl SerializeType {
     /// From the top byte of the header word.
+    #[doc(hidden)]
     pub fn from_byte(byte: u8) -> Option<Self> {
         match byte {
             0 => Some(Self::Json),
@@ -47,6 +48,7 @@ impl SerializeType {
     }
 
     /// The top byte of the header word.
+    #[doc(hidden)]
     pub fn byte(self) -> u8 {
         match self {
             Self::Json => 0,
@@ -63,6 +65,7 @@ impl SerializeType {
     }
 
     /// The header word: this type and a header length below 2²⁴.
+    #[doc(hidden)]
     pub fn header_word(self, header_len: u32) -> u32 {
         u32::from(self.byte()) << 24 | header_len & 0xFF_FFFF
     }
@@ -75,11 +78,11 @@ pub struct Command {
     pub code: i32,
     /// Language of the sender.
     pub language: Language,
-    /// Version of the sender ([`crate::version`]).
+    /// Version of the sender, a number of the module `version`.
     pub version: i32,
     /// Correlation id. The client chooses it, and the answer repeats it. 0 until the transport sets it.
     pub opaque: i32,
-    /// [`FLAG_RESPONSE`], [`FLAG_ONEWAY`].
+    /// `FLAG_RESPONSE`, `FLAG_ONEWAY`.
     pub flag: i32,
     /// A reason in plain text. In a binary header, `None` and an empty text are the same.
     pub remark: Option<ByteStr>,
@@ -114,16 +117,19 @@ impl Command {
     }
 
     /// A request with the fields of `header`.
+    #[doc(hidden)]
     pub fn request_with<'h>(code: i32, header: &impl Header<'h>) -> Self {
         Self::request(code).with_header(header)
     }
 
     /// An answer: opaque and encoding of the request, flag rebuilt.
+    #[doc(hidden)]
     pub fn response_to(request: &Command, code: i32) -> Self {
         Self::response(request.id(), code)
     }
 
     /// An answer to the request of that id.
+    #[doc(hidden)]
     pub fn response(id: RequestId, code: i32) -> Self {
         let mut response = Self::request(code);
         response.flag = FLAG_RESPONSE;
@@ -133,6 +139,7 @@ impl Command {
     }
 
     /// Adds the fields of `header`.
+    #[doc(hidden)]
     pub fn with_header<'h>(mut self, header: &impl Header<'h>) -> Self {
         header.write(&mut self.ext);
         self
@@ -163,6 +170,7 @@ impl Command {
     }
 
     /// The parts of this request that its answer needs.
+    #[doc(hidden)]
     pub fn id(&self) -> RequestId {
         RequestId {
             opaque: self.opaque,
@@ -192,11 +200,13 @@ impl Command {
     }
 
     /// Reads the ext fields as a typed header. The text of the error is the remark for the answer.
+    #[doc(hidden)]
     pub fn header<'a, H: Header<'a>>(&'a self) -> Result<H, HeaderError> {
         H::decode(&self.ext)
     }
 
     /// Appends the whole frame.
+    #[doc(hidden)]
     pub fn encode(&self, out: &mut BytesMut) {
         self.encode_head(out);
         out.extend_from_slice(&self.body);
@@ -207,11 +217,13 @@ impl Command {
     /// A header over 16 MiB, or a key over 32,767 bytes in a binary header, cannot be sent. In this case the fields
     /// are left out and the remark says so; the code of an answer becomes 1. The sender must check the length of the
     /// whole frame.
+    #[doc(hidden)]
     pub fn encode_head(&self, out: &mut BytesMut) {
         self.encode_head_for(out, self.body.len());
     }
 
     /// As [`encode_head`](Self::encode_head), for a body of `body_len` bytes that is stored elsewhere.
+    #[doc(hidden)]
     pub fn encode_head_for(&self, out: &mut BytesMut, body_len: usize) {
         let head = write::Head {
             serialize: self.serialize,
@@ -227,6 +239,7 @@ impl Command {
     }
 
     /// The whole frame in a new buffer.
+    #[doc(hidden)]
     pub fn to_frame(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(256 + self.body.len());
         self.encode(&mut out);
