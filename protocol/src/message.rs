@@ -1,6 +1,6 @@
 //! The record of a stored message, which is the same on the wire and on disk (`MessageDecoder` of RocketMQ 4.9.8).
 //!
-//! [`MessageView`] reads a record in place, in [`Bytes`] or in a slice ([`RecordRef`]). [`check`] distinguishes valid
+//! [`MessageView`] reads a record in place, in [`Bytes`] or in a slice ([`RecordRef`]). `check` distinguishes valid
 //! records, damaged records and other bytes. [`RecordFields`] writes a record. The messages of a batch have another
 //! form: [`crate::batch`].
 

@@ -98,7 +98,7 @@ pub enum ClientNameError {
         /// The name.
         topic: String,
     },
-    /// The topic has more than [`MAX_TOPIC_LEN`] characters.
+    /// The topic has more than `MAX_TOPIC_LEN` characters.
     #[error("The specified topic is longer than topic max length {MAX_TOPIC_LEN}.")]
     TopicTooLong,
     /// Clients may not send to this topic.
@@ -118,7 +118,7 @@ pub enum ClientNameError {
         /// The name.
         group: String,
     },
-    /// The group has more than [`MAX_GROUP_LEN`] characters.
+    /// The group has more than `MAX_GROUP_LEN` characters.
     #[error("the specified group is longer than group max length {MAX_GROUP_LEN}.")]
     GroupTooLong,
 }
