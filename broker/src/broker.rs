@@ -27,6 +27,7 @@ use tokio_util::task::TaskTracker;
 use crate::client_registry::{ClientRegistry, Notices};
 use crate::config::BrokerConfig;
 use crate::delay::DelayQueue;
+use crate::environment::Timings;
 use crate::filter::registered::RegisteredFilters;
 use crate::filter_server_registry::FilterServerRegistry;
 use crate::ha::{Elections, Master, Role, Slaves};
@@ -70,6 +71,8 @@ pub struct Broker {
     /// Wall clock.
     #[doc(hidden)]
     pub clock: Clock,
+    /// Waits that no key sets.
+    pub(crate) timings: Timings,
     /// When it started, ms since 1970.
     #[doc(hidden)]
     pub started_ms: i64,

@@ -18,6 +18,7 @@ mod command_line;
 pub mod config;
 #[doc(hidden)]
 pub mod delay;
+mod environment;
 #[doc(hidden)]
 pub mod filter;
 #[doc(hidden)]
@@ -45,6 +46,7 @@ pub mod send;
 #[doc(hidden)]
 pub mod server;
 mod session;
+mod settle;
 mod start;
 mod start_check;
 #[doc(hidden)]
@@ -60,3 +62,5 @@ pub use broker::{Broker, Running, StartError};
 #[doc(hidden)]
 pub use command_line::{run, run_with};
 pub use config::BrokerConfig;
+#[doc(hidden)]
+pub use environment::{Environment, Timings};

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use minimq_common::acl::AclFileError;
 use minimq_common::atomic_file::AtomicFileError;
-use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_common::monitoring::{Monitoring, Served};
 use minimq_protocol::delay_level::DelayLevels;
@@ -26,6 +25,7 @@ use crate::broker::{Broker, Identity};
 use crate::client_registry::{ClientRegistry, Notices};
 use crate::config::BrokerConfig;
 use crate::delay::DelayQueue;
+use crate::environment::Environment;
 use crate::filter::registered::{RegisteredFilters, StoredBefore};
 use crate::filter_server_registry::FilterServerRegistry;
 use crate::ha::{self, Role, Slaves};
@@ -105,7 +105,16 @@ impl Broker {
         port: u16,
         progress: impl FnMut(RecoveryProgress) + Send + 'static,
     ) -> Result<Running, StartError> {
-        Self::open_boxed(config, port, Box::new(progress)).await
+        Self::open_boxed(config, port, Environment::default(), Box::new(progress)).await
+    }
+
+    /// As [`start`](Self::start), with this clock and disk and these timings.
+    #[doc(hidden)]
+    pub async fn start_in(
+        config: Config<BrokerConfig>,
+        environment: Environment,
+    ) -> Result<Running, StartError> {
+        Self::open_boxed(config, 0, environment, Box::new(|_| ())).await
     }
 
     /// A future is compiled in the crate that polls it, with all tasks that it spawns. Without the box, each crate that starts a
@@ -114,14 +123,16 @@ impl Broker {
     fn open_boxed(
         config: Config<BrokerConfig>,
         port: u16,
+        environment: Environment,
         progress: Box<dyn FnMut(RecoveryProgress) + Send>,
     ) -> Pin<Box<dyn Future<Output = Result<Running, StartError>> + Send>> {
-        Box::pin(Self::open(config, port, progress))
+        Box::pin(Self::open(config, port, environment, progress))
     }
 
     async fn open(
         config: Config<BrokerConfig>,
         port: u16,
+        environment: Environment,
         mut progress: Box<dyn FnMut(RecoveryProgress) + Send>,
     ) -> Result<Running, StartError> {
         config.get().check().map_err(StartError::Setting)?;
@@ -131,7 +142,12 @@ impl Broker {
         };
         let (role, elections) = taken_up.map_err(|error| StartError::Setting(error.to_string()))?;
         let keys = config.to_arc();
-        let clock = Clock::system();
+        let store_clock = environment.store_clock();
+        let Environment {
+            clock,
+            disk,
+            timings,
+        } = environment;
         let delay_levels = DelayLevels::parse(&keys.store.message_delay_level)
             .map_err(|error| StartError::Setting(format!("messageDelayLevel: {error}")))?;
         let starting = Arc::new(Starting::default());
@@ -143,8 +159,8 @@ impl Broker {
             starting.recovers(now);
             progress(now);
         };
-        let opened =
-            tokio::task::spawn_blocking(move || Store::open(&store_config, progress)).await;
+        let open = move || Store::open_on(&store_config, disk, store_clock, progress);
+        let opened = tokio::task::spawn_blocking(open).await;
         let store =
             opened.map_err(|e| StartError::Setting(format!("opening the store failed: {e}")))??;
         let store = Arc::new(store);
@@ -168,6 +184,7 @@ impl Broker {
         let broker = Arc::new(Self {
             identity,
             clock,
+            timings,
             started_ms: now_ms,
             slaves: Slaves::new(&store, &keys),
             master: role.master(keys.store.ha_master_address.clone()),

@@ -33,6 +33,16 @@ impl Clock {
         (Self(Source::Manual(Arc::clone(&time))), ManualTime(time))
     }
 
+    /// The number that a manual clock reads, so that another kind of clock can follow it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn manual_ms(&self) -> Option<Arc<AtomicI64>> {
+        match &self.0 {
+            Source::System => None,
+            Source::Manual(time) => Some(Arc::clone(time)),
+        }
+    }
+
     /// Milliseconds since 1970 UTC. Negative if the machine's clock is set earlier.
     #[must_use]
     pub fn now_ms(&self) -> i64 {

@@ -1,8 +1,6 @@
 //! Requests that are passed on to a consumer: codes 307 and 309 (`AdminBrokerProcessor` of RocketMQ 4.9.8). Its answer
 //! is returned unchanged.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{ConsumeMessageDirectlyResultRequest, GetConsumerRunningInfoRequest};
@@ -14,9 +12,6 @@ use minimq_store::{Blocking, PhysicalOffset};
 use crate::broker::Broker;
 use crate::client_registry::Member;
 use crate::request::{Refusal, RequestContext};
-
-/// How long the client may take.
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Code 307.
 pub fn running_info(cx: &mut RequestContext<'_, '_>, command: Command) {
@@ -106,7 +101,11 @@ fn relay(
             }
         }
         let client = &member.client_id;
-        match member.connection.call(forwarded, TIMEOUT).await {
+        match member
+            .connection
+            .call(forwarded, broker.timings.client_answer)
+            .await
+        {
             Ok(answer) => responder.respond(answer),
             Err(error @ CallError::Timeout { .. }) => {
                 let remark = format!("consumer <{group}> <{client}> Timeout: {error}");

@@ -77,6 +77,7 @@ impl Broker {
                     break;
                 }
             }
+            self.delay.round_finished(seen);
             let period = self.config.get().store.flush_delay_offset_interval.max(1) as u64;
             if saved.elapsed() >= Duration::from_millis(period) {
                 saved = Instant::now();

@@ -10,6 +10,7 @@ use minimq_protocol::body::DelayOffsetWrapper;
 use minimq_protocol::json::Flavour;
 use minimq_store::signal::Signal;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::saved::SavedFile;
 
@@ -20,6 +21,8 @@ pub struct DelayQueue {
     file: SavedFile,
     arrival: Signal,
     arrivals: AtomicU64,
+    /// The value of `arrivals` at the start of the last finished round of delivery.
+    finished: watch::Sender<u64>,
 }
 
 impl DelayQueue {
@@ -34,6 +37,7 @@ impl DelayQueue {
             file,
             arrival: Signal::default(),
             arrivals: AtomicU64::new(0),
+            finished: watch::Sender::new(0),
         })
     }
 
@@ -41,6 +45,20 @@ impl DelayQueue {
     pub fn arrived(&self) {
         self.arrivals.fetch_add(1, Ordering::Release);
         self.arrival.notify();
+    }
+
+    /// Wakes the delivery thread, and returns when it has gone through all levels.
+    pub(crate) async fn next_round(&self) {
+        self.arrived();
+        let wanted = self.arrivals();
+        let mut finished = self.finished.subscribe();
+        // `self` owns the sender, so this cannot fail.
+        let _ = finished.wait_for(|seen| *seen >= wanted).await;
+    }
+
+    /// The round that began after `seen` arrivals has gone through all levels.
+    pub(super) fn round_finished(&self, seen: u64) {
+        self.finished.send_replace(seen);
     }
 
     /// The table as body of 45 and of the file.

@@ -19,8 +19,6 @@ use super::frame::{Challenge, Frame, Greeting, Join, MasterLog};
 
 /// A mini-MQ master answers the offset −1 at once, a RocketMQ 4.9.8 master never. After this time the slave assumes the latter.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the other side may take for each step of the handshake.
-const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the handshake failed.
 #[derive(Debug, thiserror::Error)]
@@ -66,10 +64,13 @@ impl Broker {
             Ok(peeked) => _ = peeked?,
         }
         let mut greeting = [0; Greeting::LEN];
-        let reading = tokio::time::timeout(TIMEOUT, stream.read_exact(&mut greeting));
+        let reading = tokio::time::timeout(
+            self.timings.handshake_step,
+            stream.read_exact(&mut greeting),
+        );
         reading
             .await
-            .map_err(|_| ConnectionError::Silent(TIMEOUT))??;
+            .map_err(|_| ConnectionError::Silent(self.timings.handshake_step))??;
         let greeting =
             Greeting::decode(&greeting).ok_or(ConnectionError::Unexpected("a greeting"))?;
         let store = self.store.clone();
@@ -88,7 +89,10 @@ impl Broker {
             account.prove(&join.signed(&greeting.challenge))
         });
         send(stream, &Frame::Join(join, proof)).await?;
-        match FrameReader::default().next(stream, TIMEOUT).await? {
+        match FrameReader::default()
+            .next(stream, self.timings.handshake_step)
+            .await?
+        {
             Frame::MasterLog(log) => Ok(Some(log)),
             Frame::Refuse(why) => Err(JoinError::Refused(why)),
             Frame::Restore => Err(JoinError::MasterRestores),
@@ -119,7 +123,8 @@ impl Broker {
     ) -> Result<i64, JoinError> {
         let challenge = challenge();
         writing.write_all(&Greeting { challenge }.encode()).await?;
-        let Frame::Join(join, proof) = received.next(reading, TIMEOUT).await? else {
+        let Frame::Join(join, proof) = received.next(reading, self.timings.handshake_step).await?
+        else {
             return Err(ConnectionError::Unexpected("its name and account").into());
         };
         self.check(peer, &join, &challenge, &proof)
@@ -158,7 +163,7 @@ impl Broker {
         let log = self.store.log();
         let master_log = self.describe_log(StoreRole::Master).await?;
         send(writing, &Frame::MasterLog(master_log)).await?;
-        let Frame::StartAt(at) = received.next(reading, TIMEOUT).await? else {
+        let Frame::StartAt(at) = received.next(reading, self.timings.handshake_step).await? else {
             return Err(ConnectionError::Unexpected("the offset to begin with").into());
         };
         let (first, end) = (log.min_offset().get().max(0), log.max_offset().get());

@@ -20,8 +20,6 @@ use crate::saved::Item;
 
 /// Pause after a failure, and interval at which the slave looks for messages of new topics.
 const RETRY: Duration = Duration::from_secs(1);
-/// Pause between two copies of the tables.
-const COPY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the master may take for a table.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the offsets of delayed messages and transactions wait for the part of the log that they cover.
@@ -78,7 +76,8 @@ impl Broker {
                 tokio::time::sleep(RETRY).await;
                 let has_new = self.store.queues().topic_count() > topics;
                 let has_caught_up = lacked.is_some_and(|end| self.log_end() >= end);
-                if failed || has_new || has_caught_up || begun.elapsed() >= COPY_INTERVAL {
+                if failed || has_new || has_caught_up || begun.elapsed() >= self.timings.table_copy
+                {
                     break;
                 }
             }

@@ -42,6 +42,13 @@ impl Registration {
         self.changed.notify_one();
     }
 
+    /// Returns when the name servers that answer know all changes so far.
+    pub(crate) async fn all_told(&self) {
+        let wanted = self.changes();
+        // `self` owns the sender, so this cannot fail.
+        let _ = self.told.subscribe().wait_for(|told| *told >= wanted).await;
+    }
+
     /// How many changes there were so far.
     pub fn changes(&self) -> u64 {
         self.news.lock().changes

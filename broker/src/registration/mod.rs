@@ -41,11 +41,9 @@ impl Broker {
     }
 
     async fn told_within(&self, patience: Duration) {
-        let wanted = self.registration.changes();
-        let mut told = self.registration.told.subscribe();
         tokio::select! {
             () = self.stopping.cancelled() => {}
-            _ = tokio::time::timeout(patience, told.wait_for(|told| *told >= wanted)) => {}
+            _ = tokio::time::timeout(patience, self.registration.all_told()) => {}
         }
     }
 
@@ -142,7 +140,8 @@ impl Broker {
 
     fn registration_period(&self) -> Duration {
         let period = self.config.get().broker.register_name_server_period;
-        Duration::from_millis(period.clamp(10_000, 60_000) as u64)
+        Duration::from_millis(period.clamp(0, 60_000) as u64)
+            .max(self.timings.shortest_registration)
     }
 
     async fn tell_if_versions_differ(self: Arc<Self>) {

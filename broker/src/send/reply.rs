@@ -2,7 +2,6 @@
 //! requesting client (code 326) and, with `storeReplyMessageEnable`, stored in the reply topic.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_protocol::Command;
@@ -21,8 +20,6 @@ use super::plan::Planner;
 use super::properties::rewrite;
 use super::store::store_one;
 
-/// Time limit for the requesting client.
-const PUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Message id of a reply that was pushed and not stored.
 const NOT_STORED: &str = "0";
 
@@ -162,7 +159,10 @@ impl Reply<'_> {
             tracing::warn!(client, why, "a reply did not reach the client that asked");
             format!("push reply message to {client}fail.")
         };
-        match connection.call(push, PUSH_TIMEOUT).await {
+        match connection
+            .call(push, self.broker.timings.client_answer)
+            .await
+        {
             Ok(answer) if answer.code == response::SUCCESS => Ok(()),
             Ok(answer) => Err(failed(format!("code {}: {}", answer.code, answer.remark()))),
             Err(error) => Err(failed(error.to_string())),
