@@ -1,17 +1,22 @@
 //! A cluster that runs in this process, on its own threads.
 
+mod control;
 pub(crate) mod name_servers;
 mod roles;
+mod slot;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
 use minimq_common::config::{Config, ConfigError, Section, Sources};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::data::{Data, DataError, DataFolder};
 use crate::filter_servers;
+use control::Order;
+
+pub use control::{Role, RoleError};
 
 /// The address by which roles on this machine reach each other.
 fn inside(host: IpAddr) -> IpAddr {
@@ -194,17 +199,17 @@ impl ClusterBuilder {
     pub async fn start(self) -> Result<Cluster, ClusterError> {
         let folder = DataFolder::open(&self.data)?;
         let (told, tells) = oneshot::channel();
-        let (stop, stopped) = oneshot::channel::<()>();
+        let (orders, ordered) = mpsc::unbounded_channel();
         let path = folder.path().to_owned();
         let thread = std::thread::Builder::new()
             .name("minimq".to_owned())
-            .spawn(move || run(&self, &path, told, stopped))
+            .spawn(move || run(&self, &path, told, ordered))
             .map_err(ClusterError::Threads)?;
         let addresses = tells.await.unwrap_or(Err(ClusterError::Ended));
         let mut cluster = Cluster {
             addresses: Addresses::default(),
             folder,
-            stop: Some(stop),
+            orders: Some(orders),
             thread: Some(thread),
         };
         cluster.addresses = addresses?;
@@ -253,12 +258,12 @@ struct Addresses {
     metrics: Vec<String>,
 }
 
-/// The cluster's thread: starts the roles, waits for the stop signal, and stops them.
+/// The cluster's thread: starts the roles, carries out orders until their channel is closed, and stops the roles.
 fn run(
     builder: &ClusterBuilder,
     folder: &Path,
     told: oneshot::Sender<Result<Addresses, ClusterError>>,
-    stopped: oneshot::Receiver<()>,
+    orders: mpsc::UnboundedReceiver<Order>,
 ) {
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -276,7 +281,7 @@ fn run(
             Err(error) => _ = told.send(Err(error)),
             Ok(mut roles) => {
                 if told.send(Ok(roles.addresses())).is_ok() {
-                    builder.keep(folder, &mut roles, stopped).await;
+                    builder.keep(folder, &mut roles, orders).await;
                 }
                 roles.stop().await;
             }
@@ -289,7 +294,8 @@ fn run(
 pub struct Cluster {
     addresses: Addresses,
     folder: DataFolder,
-    stop: Option<oneshot::Sender<()>>,
+    /// The cluster stops when this is dropped.
+    orders: Option<mpsc::UnboundedSender<Order>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -349,7 +355,7 @@ impl Cluster {
 
     /// Stops the cluster cleanly: finishes the requests in flight and flushes everything to disk.
     pub async fn stop(mut self) {
-        self.stop = None;
+        self.orders = None;
         if let Some(thread) = self.thread.take() {
             // The thread ends by itself now; waiting for it must not block this runtime.
             let _ = tokio::task::spawn_blocking(move || thread.join()).await;
@@ -359,7 +365,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.stop = None;
+        self.orders = None;
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }

@@ -1,6 +1,6 @@
 //! The filter servers of a cluster. They need the feature `filters`. Without it, starting one is an error.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use crate::ClusterError;
 
@@ -15,23 +15,24 @@ mod role {
     use minimq_common::config::{Config, Sources};
     use minimq_filtersrv::FilterServer;
 
-    use super::{ClusterError, IpAddr, SocketAddr};
+    use super::{ClusterError, SocketAddr};
 
     pub(crate) use minimq_filtersrv::Running;
     pub use minimq_filtersrv::StartError;
 
-    /// Starts a filter server for this broker on a free port of `host`. `client_address` is the address for clients.
+    /// Starts a filter server for this broker on these ports; 0 is a free one. `client_address` is the address for clients.
     pub(crate) fn start<'s>(
-        host: IpAddr,
+        (listen, metrics_port): (SocketAddr, u16),
         broker: SocketAddr,
         client_address: &str,
         settings: impl Iterator<Item = (&'s str, &'s str)>,
     ) -> Result<Running, ClusterError> {
         let mut sources = Sources::default();
         sources.set_key("connectWhichBroker", &broker.to_string());
-        sources.set_key("bindAddress", &host.to_string());
+        sources.set_key("bindAddress", &listen.ip().to_string());
+        sources.set_key("listenPort", &listen.port().to_string());
         sources.set_key("filterServerIP", client_address);
-        sources.set_key("metricsPromExporterPort", "0");
+        sources.set_key("metricsPromExporterPort", &metrics_port.to_string());
         for (key, value) in settings {
             sources.set_key(key, value);
         }
@@ -43,7 +44,7 @@ mod role {
 mod role {
     use std::time::Duration;
 
-    use super::{ClusterError, IpAddr, SocketAddr};
+    use super::{ClusterError, SocketAddr};
 
     /// The feature `filters` is missing.
     #[derive(Debug, thiserror::Error)]
@@ -60,6 +61,12 @@ mod role {
             match *self {}
         }
 
+        pub(crate) fn local_addr(&self) -> SocketAddr {
+            match *self {}
+        }
+
+        pub(crate) async fn registered(&self) {}
+
         pub(crate) fn metrics_addr(&self) -> Option<SocketAddr> {
             match *self {}
         }
@@ -68,7 +75,7 @@ mod role {
     }
 
     pub(crate) fn start<'s>(
-        _: IpAddr,
+        _: (SocketAddr, u16),
         _: SocketAddr,
         _: &str,
         _: impl Iterator<Item = (&'s str, &'s str)>,

@@ -13,11 +13,12 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
+#[doc(hidden)]
 pub mod command_line;
 mod data;
 mod demo;
 mod filter_servers;
 
-pub use cluster::{Cluster, ClusterBuilder, ClusterError, Ports};
+pub use cluster::{Cluster, ClusterBuilder, ClusterError, Ports, Role, RoleError};
 pub use data::{Data, DataError};
 pub use filter_servers::StartError as FilterServerError;

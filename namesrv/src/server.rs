@@ -163,6 +163,12 @@ impl Running {
         &self.state.view
     }
 
+    /// Whether the broker at this address is registered, with its topics.
+    #[doc(hidden)]
+    pub fn knows(&self, broker: &str) -> bool {
+        self.state.registry.lock().is_live(broker)
+    }
+
     /// The number of open connections.
     pub fn connection_count(&self) -> usize {
         self.server.connection_count()

@@ -29,46 +29,53 @@ pub(crate) fn start(
             reserved.push(socket);
         }
     }
-    let peers = addresses.iter().enumerate();
-    let peers = peers.map(|(index, address)| {
-        let inside = super::inside(address.ip());
-        format!("n{index}-{}", SocketAddr::new(inside, address.port()))
-    });
-    let peers = peers.collect::<Vec<_>>().join(";");
-    let start = |(index, address): (usize, &SocketAddr)| {
-        let own = match index {
-            0 => folder.join("namesrv"),
-            index => folder.join(format!("namesrv-{index}")),
-        };
-        let path = |name: &str| own.join(name).display().to_string();
-        let metrics = match index {
-            0 => ports.metrics(None),
-            _ => 0,
-        };
-        let mut sources = Sources::default();
+    let start = |index| {
+        let metrics = if index == 0 { ports.metrics(None) } else { 0 };
+        start_one(index, &addresses, metrics, folder, settings)
+    };
+    (0..count).map(start).collect()
+}
+
+/// Starts the name server that listens on `addresses[index]`, with this port for metrics.
+pub(super) fn start_one(
+    index: usize,
+    addresses: &[SocketAddr],
+    metrics: u16,
+    folder: &Path,
+    settings: &[(&str, &str)],
+) -> Result<Running, ClusterError> {
+    let own = match index {
+        0 => folder.join("namesrv"),
+        index => folder.join(format!("namesrv-{index}")),
+    };
+    let path = |name: &str| own.join(name).display().to_string();
+    let mut sources = Sources::default();
+    for (key, value) in [
+        ("listenPort", addresses[index].port().to_string()),
+        ("bindAddress", addresses[index].ip().to_string()),
+        ("kvConfigPath", path("kvConfig.json")),
+        ("configStorePath", path("namesrv.properties")),
+        ("metricsPromExporterPort", metrics.to_string()),
+    ] {
+        sources.set_key(key, &value);
+    }
+    if addresses.len() > 1 {
+        let peers = addresses.iter().enumerate().map(|(index, address)| {
+            let inside = super::inside(address.ip());
+            format!("n{index}-{}", SocketAddr::new(inside, address.port()))
+        });
+        let peers = peers.collect::<Vec<_>>().join(";");
         for (key, value) in [
-            ("listenPort", address.port().to_string()),
-            ("bindAddress", host.to_string()),
-            ("kvConfigPath", path("kvConfig.json")),
-            ("configStorePath", path("namesrv.properties")),
-            ("metricsPromExporterPort", metrics.to_string()),
+            ("enableControllerInNamesrv", "true"),
+            ("controllerDLegerPeers", &*peers),
+            ("controllerDLegerSelfId", &format!("n{index}")),
+            ("controllerStorePath", &path("controller")),
         ] {
-            sources.set_key(key, &value);
-        }
-        if count > 1 {
-            for (key, value) in [
-                ("enableControllerInNamesrv", "true"),
-                ("controllerDLegerPeers", &*peers),
-                ("controllerDLegerSelfId", &format!("n{index}")),
-                ("controllerStorePath", &path("controller")),
-            ] {
-                sources.set_key(key, value);
-            }
-        }
-        for (key, value) in settings {
             sources.set_key(key, value);
         }
-        Ok(NameServer::start(Arc::new(Config::load(&sources)?))?)
-    };
-    addresses.iter().enumerate().map(start).collect()
+    }
+    for (key, value) in settings {
+        sources.set_key(key, value);
+    }
+    Ok(NameServer::start(Arc::new(Config::load(&sources)?))?)
 }

@@ -1,4 +1,4 @@
-//! Starts, restarts and stops the roles of a cluster.
+//! Starts and stops the roles of a cluster.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -8,14 +8,13 @@ use minimq_broker::broker::Running;
 use minimq_broker::{Broker, BrokerConfig};
 use minimq_common::config::Config;
 use minimq_remoting::address::own_ip;
-use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 
+use super::slot::Slot;
 use super::{Addresses, ClusterBuilder, ClusterError, name_servers};
 use crate::filter_servers;
 
 /// How long a stopping cluster waits for requests in flight.
-const DRAIN: Duration = Duration::from_secs(2);
+pub(super) const DRAIN: Duration = Duration::from_secs(2);
 /// How long a starting cluster waits for slaves to connect to their masters.
 const SLAVES_CONNECT: Duration = Duration::from_secs(10);
 /// The same if the masters have to be elected first.
@@ -27,38 +26,50 @@ pub(super) struct Roles {
     host: IpAddr,
     /// The address by which the roles reach each other.
     inside: IpAddr,
-    name_servers: Vec<minimq_namesrv::Running>,
+    pub(super) name_servers: Vec<Slot<minimq_namesrv::Running>>,
     /// Whether the name servers elect the masters.
     elects: bool,
-    /// Masters and slaves; `None` for a broker whose restart failed.
-    brokers: Vec<Option<Running>>,
-    filter_servers: Vec<filter_servers::Running>,
+    /// Masters and slaves.
+    pub(super) brokers: Vec<Slot<Running>>,
+    /// The host by which clients reach each of them.
+    broker_hosts: Vec<String>,
+    /// The indexes in `brokers` of the masters when the cluster had started, in the order of their names.
+    pub(super) masters: Vec<usize>,
+    /// The same for the slaves: the first of every broker, then the second ones.
+    pub(super) slaves: Vec<usize>,
+    /// Those of the first broker, then those of the second one, ….
+    pub(super) filter_servers: Vec<Slot<filter_servers::Running>>,
 }
 
 impl Roles {
+    pub(super) fn running_brokers(&self) -> impl Iterator<Item = &Running> {
+        self.brokers.iter().filter_map(Slot::running)
+    }
+
     /// The list of name servers for clients, with this host address.
     fn name_servers_at(&self, host: IpAddr) -> String {
-        let ports = self
-            .name_servers
-            .iter()
-            .map(|server| server.local_addr().port());
+        let ports = self.name_servers.iter().map(|slot| slot.address().port());
         let all: Vec<_> = ports
             .map(|port| SocketAddr::new(host, port).to_string())
             .collect();
         all.join(";")
     }
 
-    /// Masters in the order of their names, then their slaves. `mqadmin electMaster` changes the roles permanently.
-    fn in_order(&self) -> Vec<&Running> {
-        let mut all: Vec<_> = self.brokers.iter().flatten().collect();
-        all.sort_by_cached_key(|one| {
+    /// Records which brokers are masters now. `mqadmin electMaster` changes the roles permanently.
+    fn note_masters(&mut self) {
+        let mut all: Vec<_> = self.running_brokers().enumerate().collect();
+        all.sort_by_cached_key(|(_, one)| {
             let broker = &one.broker;
             (
                 broker.config.get().broker.broker_id,
                 broker.identity.name.clone(),
             )
         });
-        all
+        let indexes = |wanted: bool| {
+            let found = all.iter().filter(|(_, one)| is_master(one) == wanted);
+            found.map(|(index, _)| *index).collect()
+        };
+        (self.masters, self.slaves) = (indexes(true), indexes(false));
     }
 
     /// Waits until this many masters have this many slaves in sync, so that the first sends are replicated.
@@ -72,15 +83,14 @@ impl Roles {
             connected.filter(|(_, slave)| slave.in_sync).count()
         };
         let are_ready = || {
-            let found = self.brokers.iter().flatten().filter(|one| is_master(one));
+            let found = self.running_brokers().filter(|one| is_master(one));
             found.filter(|one| in_sync(one) >= slaves).count() == masters
         };
         while !are_ready() && begun.elapsed() < limit {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         let found: Vec<_> = self
-            .in_order()
-            .into_iter()
+            .running_brokers()
             .filter(|one| is_master(one))
             .collect();
         if found.len() < masters {
@@ -99,18 +109,19 @@ impl Roles {
     }
 
     pub(super) fn addresses(&self) -> Addresses {
-        let brokers = self.in_order();
-        let masters = brokers.iter().filter(|one| is_master(one)).count();
-        let mut told = brokers.iter().map(|one| one.advertised().to_owned());
-        let filter_servers = self.filter_servers.iter();
-        let name_servers = self.name_servers.iter().map(|server| server.metrics_addr());
-        let metrics = name_servers
-            .chain(brokers.iter().map(|one| one.metrics_addr()))
-            .chain(filter_servers.clone().map(|server| server.metrics_addr()));
+        let advertised = |indexes: &[usize]| {
+            let found = indexes.iter().filter_map(|at| self.brokers[*at].running());
+            found.map(|one| one.advertised().to_owned()).collect()
+        };
+        let brokers = self.masters.iter().chain(&self.slaves);
+        let metrics = (self.name_servers.iter().map(Slot::metrics))
+            .chain(brokers.map(|at| self.brokers[*at].metrics()))
+            .chain(self.filter_servers.iter().map(Slot::metrics));
+        let filter_servers = self.filter_servers.iter().filter_map(Slot::running);
         Addresses {
             name_server: self.name_servers_at(self.host),
-            brokers: told.by_ref().take(masters).collect(),
-            slaves: told.collect(),
+            brokers: advertised(&self.masters),
+            slaves: advertised(&self.slaves),
             metrics: metrics
                 .flatten()
                 .map(|address| address.to_string())
@@ -122,11 +133,12 @@ impl Roles {
     }
 
     pub(super) async fn stop(self) {
-        for filter_server in self.filter_servers {
+        let filter_servers = self.filter_servers.into_iter();
+        for filter_server in filter_servers.filter_map(Slot::into_running) {
             filter_server.stop(DRAIN).await;
         }
         // Slaves stop last, so that they copy everything that the masters store.
-        let brokers = self.brokers.into_iter().flatten();
+        let brokers = self.brokers.into_iter().filter_map(Slot::into_running);
         let (mut first, mut last): (Vec<_>, Vec<_>) = brokers.partition(is_master);
         if self.elects {
             // Slaves stop first, because a remaining slave would be elected master.
@@ -137,7 +149,7 @@ impl Roles {
                 tracing::error!(%error, "a broker did not close cleanly");
             }
         }
-        for name_server in self.name_servers {
+        for name_server in self.name_servers.into_iter().filter_map(Slot::into_running) {
             name_server.stop(DRAIN).await;
         }
     }
@@ -156,48 +168,85 @@ impl ClusterBuilder {
             true => own_ip(),
             false => self.host,
         };
+        let slot = |running: minimq_namesrv::Running| {
+            let addresses = (running.local_addr(), running.metrics_addr());
+            Slot::new(running, addresses)
+        };
         let mut roles = Roles {
             host: told,
             inside: super::inside(self.host),
-            name_servers,
+            name_servers: name_servers.into_iter().map(slot).collect(),
             elects: self.elects_masters(),
             brokers: Vec::new(),
+            broker_hosts: Vec::new(),
+            masters: Vec::new(),
+            slaves: Vec::new(),
             filter_servers: Vec::new(),
         };
         // All masters first: they have the same ports as without slaves.
         for index in 0..self.brokers * self.replicas {
-            if let Err(error) = self.start_broker(folder, index, &mut roles).await {
+            if let Err(error) = self.add_broker(folder, index, &mut roles).await {
                 roles.stop().await;
                 return Err(error);
             }
         }
         roles.wait_for_slaves(self.brokers, self.replicas - 1).await;
+        roles.note_masters();
         Ok(roles)
     }
 
     /// Starts a broker and the filter servers beside it.
-    async fn start_broker(
+    async fn add_broker(
         &self,
         folder: &Path,
         index: usize,
         roles: &mut Roles,
     ) -> Result<(), ClusterError> {
-        let metrics = self.ports.metrics(Some(index));
-        let config = self.broker_config(folder, index, roles, metrics)?;
-        let started = Broker::start(config, |_| {}).await;
-        let running = started.map_err(|source| self.does_not_start(index, source))?;
-        let broker = SocketAddr::new(roles.inside, running.local_addr().port());
+        let ports = (0, self.ports.metrics(Some(index)));
+        let running = self.start_broker(folder, index, roles, ports).await?;
+        let addresses = (running.local_addr(), running.metrics_addr());
         let host = running.advertised().rsplit_once(':');
         let host = host.map_or("", |(host, _)| host).to_owned();
-        roles.brokers.push(Some(running));
+        roles.brokers.push(Slot::new(running, addresses));
+        roles.broker_hosts.push(host);
         for _ in 0..self.filter_servers {
-            let started = filter_servers::start(self.host, broker, &host, self.for_all());
-            roles.filter_servers.push(started?);
+            let running = self.start_filter_server(index, roles, (0, 0))?;
+            let addresses = (running.local_addr(), running.metrics_addr());
+            roles.filter_servers.push(Slot::new(running, addresses));
         }
         Ok(())
     }
 
-    fn does_not_start(&self, index: usize, source: minimq_broker::StartError) -> ClusterError {
+    /// `port` applies only if the settings ask for a free one.
+    pub(super) async fn start_broker(
+        &self,
+        folder: &Path,
+        index: usize,
+        roles: &Roles,
+        (port, metrics): (u16, u16),
+    ) -> Result<Running, ClusterError> {
+        let config = self.broker_config(folder, index, roles, metrics)?;
+        let started = Broker::start_at(config, port, |_| {}).await;
+        started.map_err(|source| self.does_not_start(index, source))
+    }
+
+    /// Starts a filter server beside the broker with this index.
+    pub(super) fn start_filter_server(
+        &self,
+        broker: usize,
+        roles: &Roles,
+        (port, metrics): (u16, u16),
+    ) -> Result<filter_servers::Running, ClusterError> {
+        let ports = (SocketAddr::new(self.host, port), metrics);
+        let address = SocketAddr::new(roles.inside, roles.brokers[broker].address().port());
+        filter_servers::start(ports, address, &roles.broker_hosts[broker], self.for_all())
+    }
+
+    pub(super) fn does_not_start(
+        &self,
+        index: usize,
+        source: minimq_broker::StartError,
+    ) -> ClusterError {
         let name = broker_name(index % self.brokers);
         ClusterError::Broker { name, source }
     }
@@ -248,66 +297,6 @@ impl ClusterBuilder {
         let config = self.load(&given, &fixed)?;
         config.store_in(root.join("config").join("broker.properties"));
         Ok(config)
-    }
-
-    /// Runs until the cluster is stopped or dropped. Restarts the brokers that need it: a master that hands over, or a
-    /// slave whose log differs from its master's.
-    pub(super) async fn keep(
-        &self,
-        folder: &Path,
-        roles: &mut Roles,
-        mut stopped: oneshot::Receiver<()>,
-    ) {
-        let mut wishes = JoinSet::new();
-        let wish = |index: usize, running: &Running| {
-            let wish = running.broker.start_again.clone();
-            async move {
-                wish.cancelled().await;
-                index
-            }
-        };
-        for (index, running) in roles.brokers.iter().flatten().enumerate() {
-            wishes.spawn(wish(index, running));
-        }
-        loop {
-            let index = tokio::select! {
-                _ = &mut stopped => return,
-                Some(Ok(index)) = wishes.join_next() => index,
-            };
-            match self.start_again(folder, index, roles).await {
-                Ok(running) => {
-                    wishes.spawn(wish(index, &running));
-                    if let Some(place) = roles.brokers.get_mut(index) {
-                        *place = Some(running);
-                    }
-                }
-                Err(error) => {
-                    tracing::error!("{error}. The cluster goes on without it; start it again")
-                }
-            }
-        }
-    }
-
-    async fn start_again(
-        &self,
-        folder: &Path,
-        index: usize,
-        roles: &mut Roles,
-    ) -> Result<Running, ClusterError> {
-        let before = roles.brokers.get_mut(index).and_then(Option::take);
-        let before = before.ok_or(ClusterError::Ended)?;
-        // Clients and filter servers know its ports.
-        let port = before.local_addr().port();
-        let metrics = before.metrics_addr().map(|address| address.port());
-        let metrics = metrics.unwrap_or(self.ports.metrics(Some(index)));
-        let started = match before.stop().await {
-            Ok(()) => {
-                let config = self.broker_config(folder, index, roles, metrics)?;
-                Broker::start_at(config, port, |_| {}).await
-            }
-            Err(error) => Err(error.into()),
-        };
-        started.map_err(|source| self.does_not_start(index, source))
     }
 }
 

@@ -117,6 +117,10 @@ pub enum Refused {
 }
 
 impl Registry {
+    pub(crate) fn is_live(&self, addr: &str) -> bool {
+        self.live.contains_key(addr)
+    }
+
     /// Registers a broker.
     ///
     /// # Errors
