@@ -257,7 +257,11 @@ impl Window {
             WindowBytes::Read(buffer) => buffer,
             WindowBytes::Hot(_) => Vec::new(),
         };
-        buffer.resize(len, 0);
+        if len > buffer.len() {
+            // Without optimisation, `resize` would write each byte in a loop, which takes longer than the read.
+            return vec![0; len];
+        }
+        buffer.truncate(len);
         buffer
     }
 }

@@ -87,7 +87,9 @@ impl IndexEntries {
         };
         let (entry, number) = (Entry::decode(bytes), self.next);
         self.next += 1;
-        self.heads.resize(self.geometry.slots as usize, 0);
+        if self.heads.is_empty() {
+            self.heads = vec![0; self.geometry.slots as usize];
+        }
         let head = self
             .heads
             .get_mut(self.geometry.slot_of(entry.key_hash) as usize);
