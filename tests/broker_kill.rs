@@ -1,13 +1,10 @@
 //! Kills the broker process at random moments. After the restart, every message that it acknowledged with SYNC_FLUSH has its old offset,
 //! and none is stored twice.
 
-#[path = "support/broker_process.rs"]
-mod broker_process;
-
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use broker_process::{Broker, Messages, produce, pull_all};
+use crate::broker_process::{Messages, produce, pull_all, start_broker};
 
 const KILLS: usize = 8;
 const SYNC_FLUSH: [&str; 1] = ["flushDiskType=SYNC_FLUSH"];
@@ -19,7 +16,7 @@ fn a_killed_broker_keeps_what_it_acknowledged_under_synchronous_flush() {
     let mut downtime = Vec::new();
     for round in 0..KILLS {
         let begin = Instant::now();
-        let broker = Broker::start(store.path(), &SYNC_FLUSH);
+        let mut broker = start_broker(store.path(), &SYNC_FLUSH);
         downtime.push(begin.elapsed());
         let (begun, first) = mpsc::channel();
         let producers: Vec<_> = (0..2)
@@ -41,7 +38,7 @@ fn a_killed_broker_keeps_what_it_acknowledged_under_synchronous_flush() {
                 assert_eq!(known, None, "acknowledged twice: {place:?}");
             }
         }
-        let broker = Broker::start(store.path(), &SYNC_FLUSH);
+        let mut broker = start_broker(store.path(), &SYNC_FLUSH);
         let found = pull_all(&broker);
         for (place, body) in &acknowledged {
             assert_eq!(found.get(place), Some(body), "round {round}, {place:?}");

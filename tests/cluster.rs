@@ -1,8 +1,8 @@
 //! The cluster in one process, as a library and as the program `minimq`, and its error messages.
 
-use std::io::{BufRead, BufReader, Read};
-use std::process::{Child, Command as Process, Stdio};
-use std::time::{Duration, Instant};
+use std::io::Read;
+use std::process::{Command as Process, Stdio};
+use std::time::Duration;
 
 use minimq::{Cluster, Data};
 use minimq_protocol::body::TopicRouteData;
@@ -14,11 +14,12 @@ use minimq_protocol::header::{
 use minimq_protocol::message::split_records;
 use minimq_protocol::{Command, sys_flag};
 use minimq_remoting::{Client, ClientConfig};
-
-#[path = "support/ports.rs"]
-mod ports;
+use minimq_testkit::ports;
+use minimq_testkit::wait::Within;
+use minimq_testkit::{Program, Signal};
 
 const SECOND: Duration = Duration::from_secs(1);
+const WAIT: Within = Within::seconds(30);
 
 async fn call(client: &Client, address: &str, command: Command) -> Command {
     client.call(address, command, 5 * SECOND).await.unwrap()
@@ -79,17 +80,14 @@ async fn a_cluster_works_and_stops_when_dropped() {
         topic: "TopicOne",
         accept_standard_json_only: None,
     };
-    let route = loop {
+    let route = WAIT.until_async("a route with both brokers", async || {
         let command = Command::request_with(request::GET_ROUTEINFO_BY_TOPIC, &header);
         let answer = call(&client, cluster.name_server(), command).await;
-        if answer.code == response::SUCCESS {
-            let route = TopicRouteData::from_json(&answer.body).unwrap();
-            if route.broker_datas.len() == 2 {
-                break route;
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+        let route = (answer.code == response::SUCCESS)
+            .then(|| TopicRouteData::from_json(&answer.body).unwrap());
+        route.filter(|route| route.broker_datas.len() == 2)
+    });
+    let route = route.await;
     assert_eq!(route.queue_datas.len(), 2);
     assert_eq!(cluster.filter_servers().len(), 2);
     let (folder, name_server) = (cluster.data().to_owned(), cluster.name_server().to_owned());
@@ -128,41 +126,14 @@ async fn messages_survive_a_restart_on_the_same_folder() {
     assert_eq!(pulled.code, response::SUCCESS, "{}", pulled.remark());
 }
 
-struct Program(Child);
-
-impl Program {
-    fn start(arguments: &[&str]) -> (Self, String) {
-        let mut child = Process::new(env!("CARGO_BIN_EXE_minimq"))
-            .args(arguments)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut lines = BufReader::new(child.stdout.as_mut().unwrap()).lines();
-        let mut text = String::new();
-        for line in lines.by_ref() {
-            let line = line.unwrap();
-            text.push_str(&line);
-            text.push('\n');
-            if line.starts_with("Stop it") {
-                break;
-            }
-        }
-        (Self(child), text)
-    }
-
-    fn end(mut self, signal: rustix::process::Signal) -> std::process::ExitStatus {
-        let pid = rustix::process::Pid::from_child(&self.0);
-        rustix::process::kill_process(pid, signal).unwrap();
-        self.0.wait().unwrap()
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts `minimq`. Returns it with its start message.
+fn minimq(arguments: &[&str]) -> (Program, String) {
+    let mut command = Process::new(env!("CARGO_BIN_EXE_minimq"));
+    command.args(arguments);
+    let mut program = Program::spawn(command);
+    program.line("Stop it");
+    let said = program.output();
+    (program, said)
 }
 
 /// Runs the program to its end. Returns its error output.
@@ -186,18 +157,17 @@ fn fails(arguments: &[&str]) -> String {
 
 #[test]
 fn the_program_prints_its_addresses_and_stops_on_ctrl_c() {
-    let (mut program, text) = Program::start(&["--memory", "--port", "0"]);
+    let (mut program, text) = minimq(&["--memory", "--port", "0"]);
     assert!(text.contains("name server  127.0.0.1:"), "{text}");
-    let log = program.0.stderr.take().unwrap();
-    assert!(program.end(rustix::process::Signal::INT).success());
-    let log = std::io::read_to_string(log).unwrap();
+    assert!(program.end(Signal::INT).success());
+    let log = program.log();
     assert!(!log.contains("has no address left"), "{log}");
 }
 
 #[test]
 fn the_program_starts_slaves_and_prints_their_addresses() {
     let start = ["--memory", "--port", "0", "--filter-servers", "0"];
-    let (_program, text) = Program::start(&[&start[..], &["--replicas", "3"]].concat());
+    let (_program, text) = minimq(&[&start[..], &["--replicas", "3"]].concat());
     let slaves = text
         .lines()
         .find_map(|line| line.strip_prefix("  slaves       "));
@@ -228,29 +198,24 @@ async fn three_name_servers_elect_the_masters_and_change_them_on_request() {
             .master_address
     };
     let is_master = async |address: &str| {
-        let begun = Instant::now();
-        while master().await.as_deref() != Some(address) {
-            assert!(begun.elapsed() < 30 * SECOND, "{address} is not master");
-            tokio::time::sleep(SECOND / 50).await;
-        }
+        let is_it = async || master().await.as_deref() == Some(address);
+        WAIT.until_async(&format!("{address} is master"), is_it)
+            .await;
     };
     is_master(&cluster.brokers()[0]).await;
     // A leader refuses if the others do not confirm it in time.
     let elect = async |id: i64| {
-        let begun = Instant::now();
-        loop {
-            if let Ok(Some(leader)) = admin.leading_name_server(any).await {
-                match admin
-                    .elect_member(&leader, "broker-a", Some(id), false)
-                    .await
-                {
-                    Err(error) if error.code() == Some(response::CONTROLLER_NOT_LEADER) => {}
-                    answer => return answer,
-                }
+        let answer = async || {
+            let leader = admin.leading_name_server(any).await.ok()??;
+            match admin
+                .elect_member(&leader, "broker-a", Some(id), false)
+                .await
+            {
+                Err(error) if error.code() == Some(response::CONTROLLER_NOT_LEADER) => None,
+                answer => Some(answer),
             }
-            assert!(begun.elapsed() < 30 * SECOND, "no name server leads");
-            tokio::time::sleep(SECOND / 50).await;
-        }
+        };
+        WAIT.until_async("a name server leads", answer).await
     };
     let refused = elect(7).await.unwrap_err().to_string();
     assert!(refused.contains("does not report"), "{refused}");
@@ -264,14 +229,11 @@ async fn three_name_servers_elect_the_masters_and_change_them_on_request() {
 }
 
 async fn is_master_with_a_slave(admin: &minimq_client::admin::Admin, broker: &str) {
-    let begun = Instant::now();
-    loop {
-        match admin.replication(broker).await {
-            Ok(state) if state.master && state.in_sync_slave_nums == 1 => return,
-            state => assert!(begun.elapsed() < 30 * SECOND, "{broker}: {state:?}"),
-        }
-        tokio::time::sleep(SECOND / 50).await;
-    }
+    WAIT.until_async(&format!("{broker} is master, with a slave"), async || {
+        let state = admin.replication(broker).await;
+        state.is_ok_and(|state| state.master && state.in_sync_slave_nums == 1)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -318,13 +280,11 @@ fn the_program_warns_of_slaves_that_do_not_connect() {
     let elsewhere = format!("haMasterAddress={}", silent.local_addr().unwrap());
     let start = ["--memory", "--port", "0", "--filter-servers", "0"];
     let slaves = ["--replicas", "2", "--set", &elsewhere];
-    let (mut program, text) = Program::start(&[&start[..], &slaves].concat());
+    let (mut program, text) = minimq(&[&start[..], &slaves].concat());
     let master = text.split("  brokers      ").nth(1).unwrap();
     let master = master.lines().next().unwrap();
-    let mut errors = program.0.stderr.take().unwrap();
-    assert!(program.end(rustix::process::Signal::TERM).success());
-    let mut said = String::new();
-    errors.read_to_string(&mut said).unwrap();
+    assert!(program.end(Signal::TERM).success());
+    let said = program.log();
     let warning = format!("the broker at {master} has 0 of 1 slaves after 10s");
     assert!(
         said.contains(&warning) && said.contains("haStatus"),
@@ -335,7 +295,7 @@ fn the_program_warns_of_slaves_that_do_not_connect() {
 /// The commands in the start message work from any folder, even if only `minimq` was built.
 #[test]
 fn the_commands_in_the_start_message_work_unchanged() {
-    let (program, text) = Program::start(&["--memory", "--port", "0"]);
+    let (program, text) = minimq(&["--memory", "--port", "0"]);
     let folder = tempfile::tempdir().unwrap();
     let commands: Vec<&str> = text
         .lines()
@@ -366,10 +326,10 @@ fn the_commands_in_the_start_message_work_unchanged() {
 fn any_port_is_taken_and_the_others_follow() {
     let base = ports::free(12);
     for option in ["--port", "--port-base"] {
-        let (program, text) = Program::start(&["--memory", option, &base.to_string()]);
+        let (mut program, text) = minimq(&["--memory", option, &base.to_string()]);
         let told = format!("127.0.0.1:{base}\n  brokers      127.0.0.1:{}", base + 10);
         assert!(text.contains(&told), "{text}");
-        assert!(program.end(rustix::process::Signal::INT).success());
+        assert!(program.end(Signal::INT).success());
     }
     let high = fails(&["--memory", "--port", "65530"]);
     assert!(high.contains("65530") && high.contains("65335"), "{high}");
@@ -409,7 +369,7 @@ async fn a_cluster_on_all_addresses_advertises_a_reachable_one() {
 fn each_mistake_causes_one_sentence_and_status_1() {
     let outer = tempfile::tempdir().unwrap();
     let data = outer.path().join("data").display().to_string();
-    let (program, text) = Program::start(&["--data", &data, "--port", "0"]);
+    let (mut program, text) = minimq(&["--data", &data, "--port", "0"]);
     let locked = fails(&["--data", &data, "--port", "0"]);
     assert!(
         locked.contains("another broker has this store open"),
@@ -427,7 +387,7 @@ fn each_mistake_causes_one_sentence_and_status_1() {
         in_use.contains(&format!("127.0.0.1:{port}")) && in_use.contains("in use"),
         "{in_use}"
     );
-    assert!(program.end(rustix::process::Signal::TERM).success());
+    assert!(program.end(Signal::TERM).success());
 
     std::fs::write(outer.path().join("something"), "x").unwrap();
     let foreign = fails(&["--data", &outer.path().display().to_string(), "--port", "0"]);

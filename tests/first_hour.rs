@@ -6,10 +6,12 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command as Process, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq::Cluster;
 use minimq_client::{Client, Filter, Message, PushConsumer, StartFrom};
+use minimq_testkit::alone;
+use minimq_testkit::wait::Within;
 use parking_lot::Mutex;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -42,14 +44,10 @@ impl Log {
 
     /// Waits until the log has the message from the page.
     async fn until(&self, promise: &Promise) -> String {
-        let begin = Instant::now();
-        loop {
-            let text = String::from_utf8_lossy(&self.0.lock()).into_owned();
-            if promise.is_kept_by(&text) || begin.elapsed() > PATIENCE {
-                return text;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let text = || String::from_utf8_lossy(&self.0.lock()).into_owned();
+        let is_there = async || promise.is_kept_by(&text());
+        Within(PATIENCE).attempt_async(is_there).await;
+        text()
     }
 }
 
@@ -128,9 +126,8 @@ async fn with_a_client(id: &str, promise: &Promise, log: &Log) -> Option<String>
         let config = minimq_protocol::body::TopicConfig::new(topic);
         let broker = &cluster.brokers()[0];
         admin.create_topic(broker, &config).await.unwrap();
-        while client.route(topic).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let has_route = async || client.route(topic).await.is_ok();
+        Within(PATIENCE).until_async("a route", has_route).await;
     };
     let producer = client.producer("producers").build().await.unwrap();
     let text = match id {
@@ -271,6 +268,10 @@ async fn subscribe_with_nonsense() -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_mistake_causes_the_documented_sentence() {
+    // It reads the log of the whole process.
+    if alone::has_passed() {
+        return;
+    }
     let log = Log::capture();
     let folder = tempfile::tempdir().unwrap();
     for (id, promise) in page() {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use minimq::{Cluster, ClusterBuilder};
 use minimq_client::{Client, Filter, Message, Outcome, StartFrom, TransactionState};
+use minimq_testkit::wait::Within;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -92,16 +93,13 @@ fn values(text: &str, name: &str, labels: &[(&str, &str)]) -> Vec<f64> {
 }
 
 /// Waits until the figures meet a condition.
-async fn until(address: &str, so: impl Fn(&str) -> bool) {
-    let begun = Instant::now();
-    loop {
-        let text = metrics(address).await;
-        if so(&text) {
-            return;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{text}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+async fn figures_show(address: &str, so: impl Fn(&str) -> bool) {
+    let mut text = String::new();
+    let found = Within(PATIENCE).attempt_async(async || {
+        text = metrics(address).await;
+        so(&text)
+    });
+    assert!(found.await.is_some(), "{text}");
 }
 
 /// Type and labels of all series with one name.
@@ -285,10 +283,10 @@ async fn masters_and_slaves_report_what_is_not_copied() {
     };
     let missing = "minimq_replication_missing_bytes";
     let slave_here = [("slave", "127.0.0.1")];
-    until(master, |text| values(text, missing, &slave_here) == [0.0]).await;
+    figures_show(master, |text| values(text, missing, &slave_here) == [0.0]).await;
     let text = metrics(master).await;
     assert_eq!(values(&text, "minimq_replication_slaves", &[]), [1.0]);
-    until(slave, |text| {
+    figures_show(slave, |text| {
         values(text, missing, &[]) == [0.0]
             && values(text, "minimq_replication_running", &[]) == [1.0]
     })
@@ -329,7 +327,7 @@ async fn stuck_queues_dead_letters_and_the_stages_of_sends_are_reported() {
     let broker = &cluster.metrics()[1];
     let of = |group| [("topic", "Orders"), ("consumer_group", group)];
     let dead = "rocketmq_send_to_dlq_messages_total";
-    until(broker, |text| {
+    figures_show(broker, |text| {
         let behind = |group| -> f64 {
             let queues = values(text, "minimq_consumer_queue_lag_messages", &of(group));
             queues.iter().sum()
@@ -353,7 +351,7 @@ async fn stuck_queues_dead_letters_and_the_stages_of_sends_are_reported() {
     for _ in 0..100 {
         producer.send(Message::new("Orders", "x")).await.unwrap();
     }
-    until(broker, |text| {
+    figures_show(broker, |text| {
         let stages = [
             "timed_messages",
             "parse_nanos",
@@ -396,7 +394,7 @@ async fn a_filter_server_reports_the_results_of_each_filter() {
     ] {
         let message = Message::new("Orders", "x").property("SequenceId", sequence_id);
         producer.send(message).await.unwrap();
-        until(&cluster.metrics()[2], |text| {
+        figures_show(&cluster.metrics()[2], |text| {
             let names = ["kept_messages", "dropped_messages", "failures"].into_iter();
             let one = |name| values(text, &format!("minimq_filter_{name}_total"), &labels);
             // A message for which the filter fails is filtered again.

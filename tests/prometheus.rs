@@ -3,15 +3,14 @@
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use minimq::Cluster;
 use minimq_client::{Client, Filter, Message, Outcome, Producer, StartFrom};
+use minimq_testkit::Program;
+use minimq_testkit::ports;
 use serde_json::Value;
-
-#[path = "support/ports.rs"]
-mod ports;
 
 const PATIENCE: Duration = Duration::from_secs(90);
 /// The broker refuses larger messages.
@@ -37,15 +36,8 @@ fn is_installed() -> bool {
 
 /// A Prometheus server that ends with the test.
 struct Prometheus {
-    process: Child,
+    _process: Program,
     address: String,
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
 }
 
 impl Prometheus {
@@ -69,14 +61,13 @@ impl Prometheus {
         let alerts = at_root("conf/prometheus/alerts.yml");
         std::fs::copy(alerts, folder.join("alerts.yml")).unwrap();
         let address = format!("127.0.0.1:{}", ports::free(1));
-        let process = Command::new("prometheus")
+        let mut command = Command::new("prometheus");
+        command
             .current_dir(folder)
             .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"])
-            .arg(format!("--web.listen-address={address}"))
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        Self { process, address }
+            .arg(format!("--web.listen-address={address}"));
+        let _process = Program::spawn(command);
+        Self { _process, address }
     }
 
     /// The result of an expression. Empty while Prometheus is starting.

@@ -5,9 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 
 use minimq_client::{Client, Filter, Message, StartFrom};
-
-#[path = "support/ports.rs"]
-mod ports;
+use minimq_testkit::ports;
 
 /// The code blocks of a page in one language.
 fn blocks(page: &str, language: &str) -> Vec<String> {

@@ -33,6 +33,8 @@ pub mod replication;
 pub mod send;
 #[doc(hidden)]
 pub mod suite;
+#[cfg(test)]
+mod tests;
 
 use std::io::{self, Write};
 

@@ -5,29 +5,13 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use minimq_broker::{Broker, BrokerConfig};
-use minimq_common::config::{Config, Sources};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
 use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
 use minimq_protocol::{Command, SerializeType};
+use minimq_testkit::{Keys, LocalBroker};
 use tokio::sync::oneshot;
-
-fn config(folder: &TemporaryFolder) -> Config<BrokerConfig> {
-    let mut sources = Sources::default();
-    for (key, value) in [
-        ("bindAddress", "127.0.0.1"),
-        ("listenPort", "0"),
-        ("mappedFileSizeCommitLog", "33554432"),
-        ("diskSpaceWarningLevelRatio", "100"),
-        ("diskSpaceCleanForciblyRatio", "100"),
-    ] {
-        sources.set_key(key, value);
-    }
-    sources.set_key("storePathRootDir", folder.path().to_str().unwrap());
-    Config::load(&sources).unwrap()
-}
 
 /// Sends as a Java producer makes them: with properties, whose separators JSON escapes.
 fn sends(serialize: SerializeType, count: usize) -> Vec<u8> {
@@ -113,12 +97,11 @@ fn a_send_allocates_nothing() {
         .enable_all()
         .build()
         .unwrap();
-    let running = runtime
-        .block_on(Broker::start(config(&folder), |_| {}))
-        .unwrap();
+    let keys = Keys::broker(folder.path()).set("mappedFileSizeCommitLog", 32 << 20);
+    let mut broker = runtime.block_on(LocalBroker::start(keys));
     for serialize in [SerializeType::Json, SerializeType::Rocketmq] {
         for (at_once, rounds) in [(1, 1000), (64, 50)] {
-            let count = allocations(&runtime, running.local_addr(), (serialize, at_once, rounds));
+            let count = allocations(&runtime, broker.addr(), (serialize, at_once, rounds));
             let sends = (at_once * rounds) as u64;
             eprintln!(
                 "{}, {at_once} at once: {count} for {sends}",
@@ -131,5 +114,5 @@ fn a_send_allocates_nothing() {
             );
         }
     }
-    runtime.block_on(running.stop()).unwrap();
+    runtime.block_on(broker.stop());
 }

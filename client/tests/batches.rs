@@ -1,7 +1,5 @@
 //! Automatic batches: when they are sent, which messages they contain, and what their senders get.
 
-mod support;
-
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -13,8 +11,9 @@ use minimq_protocol::batch::records;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::SendMessageResponse;
 use minimq_protocol::properties::Properties;
-use support::eventually;
-use support::fake::{Fake, Reply};
+
+use crate::support::WAIT;
+use crate::support::fake::{Fake, Reply};
 
 /// Far longer than any of these tests takes.
 const LONG: Duration = Duration::from_secs(60);
@@ -90,7 +89,8 @@ async fn a_batch_is_full_with_exactly_its_bytes() {
         let producer = producer(&client, &format!("more-{more}"), batching).await;
         let sending = send(&producer, (0..4).map(body).collect());
         let ending = async {
-            eventually("what is full goes", async || sizes(&fake).len() > before).await;
+            WAIT.until_async("what is full goes", async || sizes(&fake).len() > before)
+                .await;
             assert_eq!(sizes(&fake)[before..], [at_once], "{more} bytes more");
             producer.shutdown().await;
         };
@@ -135,7 +135,8 @@ async fn a_message_is_sent_even_if_its_sender_stops_waiting() {
     given_up(&second, "three");
     given_up(&second, "four");
     drop(second);
-    eventually("they go", async || sizes(&fake) == [2, 2]).await;
+    WAIT.until_async("they go", async || sizes(&fake) == [2, 2])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

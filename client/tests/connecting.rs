@@ -1,7 +1,5 @@
 //! Connecting to a cluster: accounts, TLS, header encodings, namespaces, name server addresses from an HTTP endpoint.
 
-mod support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,9 +7,10 @@ use futures_util::future::join_all;
 use minimq_client::{Client, ClientTls, Credentials, Delivery, Message, SerializeType};
 use minimq_protocol::code::request;
 use parking_lot::Mutex;
-use support::applications::{reading, writing};
-use support::fake::{Fake, Reply};
-use support::{Cluster, Seen, eventually};
+
+use crate::support::applications::{reading, writing};
+use crate::support::fake::{Fake, Reply};
+use crate::support::{Cluster, Seen, WAIT};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn signed_requests_are_served_and_others_are_not() {
@@ -40,7 +39,8 @@ async fn signed_requests_are_served_and_others_are_not() {
         .run(writing(&seen))
         .await
         .unwrap();
-    eventually("it comes", async || seen.count("hello") == 1).await;
+    WAIT.until_async("it comes", async || seen.count("hello") == 1)
+        .await;
     consumer.shutdown().await;
     for wrong in [
         as_user("reader-account", "anothersecret").await,
@@ -80,7 +80,8 @@ async fn all_requests_work_over_tls_and_with_both_header_encodings() {
             .run(writing(&seen))
             .await
             .unwrap();
-        eventually("it comes", async || seen.count("hidden") == 1).await;
+        WAIT.until_async("it comes", async || seen.count("hidden") == 1)
+            .await;
         consumer.shutdown().await;
         client.shutdown().await;
     }
@@ -155,7 +156,8 @@ async fn namespaces_keep_applications_apart() {
         ends.push((name, seen, topics, consumer, client));
     }
     for (name, seen, topics, consumer, _) in ends {
-        eventually("each gets its own", async || seen.len() == 1).await;
+        WAIT.until_async("each gets its own", async || seen.len() == 1)
+            .await;
         assert_eq!(seen.bodies(), [format!("for {name}")]);
         assert_eq!(*topics.lock(), ["spaces"]);
         consumer.shutdown().await;

@@ -1,7 +1,5 @@
 //! The effect of each consumer setting, as a server sees it.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,10 +13,11 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::{Command, Header};
 use parking_lot::Mutex;
-use support::applications::{reading, writing};
-use support::fake::{Fake, Reply};
-use support::{Seen, eventually};
 use tokio::sync::Semaphore;
+
+use crate::support::applications::{reading, writing};
+use crate::support::fake::{Fake, Reply};
+use crate::support::{Seen, WAIT};
 
 /// Far longer than any of these tests takes.
 const LONG: Duration = Duration::from_secs(60);
@@ -81,7 +80,8 @@ async fn a_new_group_starts_at_the_end_at_the_first_message_or_at_a_time() {
         }
         let consumer = builder.run(|_| async {}).await.unwrap();
         let new = || fake.requests(request::PULL_MESSAGE).split_off(before);
-        eventually("all queues are pulled", async || new().len() == 5).await;
+        WAIT.until_async("all queues are pulled", async || new().len() == 5)
+            .await;
         for pull in new() {
             let retries = pull.ext.get("topic") == Some("%RETRY%begins");
             let expected = if retries { "0" } else { expected };
@@ -104,7 +104,7 @@ async fn a_group_does_not_start_while_its_offset_is_unknown() {
     });
     let builder = client.push_consumer("unsure").subscribe(TOPIC, "*");
     let consumer = builder.run(|_| async {}).await.unwrap();
-    eventually("it is pulled once that is known", async || {
+    WAIT.until_async("it is pulled once that is known", async || {
         !pulls(&fake).is_empty()
     })
     .await;
@@ -158,7 +158,8 @@ async fn held(limits: impl FnOnce(Limited) -> Limited) -> (usize, usize) {
     fake.first("a pull", request::PULL_MESSAGE, |_| true).await;
     // Each pull gets four more messages.
     loop {
-        eventually("all are held", async || consumer.unfinished() == delivered).await;
+        WAIT.until_async("all are held", async || consumer.unfinished() == delivered)
+            .await;
         a_while(&client).await;
         if pulls(&fake).len() * 4 == delivered {
             break;
@@ -170,13 +171,14 @@ async fn held(limits: impl FnOnce(Limited) -> Limited) -> (usize, usize) {
     let seen = (consumer.unfinished(), running.load(Ordering::SeqCst));
     // It continues when there is room again.
     gate.add_permits(1000);
-    eventually("it pulls on", async || {
+    WAIT.until_async("it pulls on", async || {
         pulls(&fake).len() * 4 == delivered + 4
     })
     .await;
     let next = pulls(&fake).pop().unwrap();
     assert_eq!(next.ext.get("queueOffset"), Some(&*delivered.to_string()));
-    eventually("all are done", async || consumer.unfinished() == 0).await;
+    WAIT.until_async("all are done", async || consumer.unfinished() == 0)
+        .await;
     consumer.shutdown().await;
     seen
 }
@@ -216,7 +218,8 @@ async fn a_paused_queue_is_not_pulled_and_nothing_is_lost() {
             .collect::<Vec<_>>()
     };
     assert_eq!(poll().await, [0, 1]);
-    eventually("a pull waits", async || pulls(&fake).len() == 2).await;
+    WAIT.until_async("a pull waits", async || pulls(&fake).len() == 2)
+        .await;
     consumer.pause(&own).unwrap();
     // The messages of the running pull are still returned. There is no further pull.
     fake.deliver(TOPIC, &["2", "3"]).await;
@@ -241,16 +244,19 @@ async fn a_suspended_consumer_pulls_nothing_until_it_is_resumed() {
         reading(&client, "suspended", TOPIC).allocation(Allocation::Fixed(vec![queue(0)]));
     let consumer = consumer.run(writing(&seen)).await.unwrap();
     fake.deliver(TOPIC, &["0"]).await;
-    eventually("a pull waits", async || pulls(&fake).len() == 2).await;
+    WAIT.until_async("a pull waits", async || pulls(&fake).len() == 2)
+        .await;
     consumer.suspend();
     fake.deliver(TOPIC, &["1"]).await;
-    eventually("what is here is handled", async || seen.count("1") == 1).await;
+    WAIT.until_async("what is here is handled", async || seen.count("1") == 1)
+        .await;
     a_while(&client).await;
     assert_eq!(pulls(&fake).len(), 2);
     assert_eq!(consumer.assignment(), [queue(0)], "it stays a member");
     consumer.resume();
     fake.deliver(TOPIC, &["2"]).await;
-    eventually("it goes on", async || seen.count("2") == 1).await;
+    WAIT.until_async("it goes on", async || seen.count("2") == 1)
+        .await;
     assert_eq!(seen.len(), 3);
     consumer.shutdown().await;
 }
@@ -272,7 +278,7 @@ async fn offsets_are_committed_regularly_on_demand_and_at_shutdown() {
         let builder = reading(&client, "committing", TOPIC).commit_every(every);
         let consumer = builder.run(writing(&seen)).await.unwrap();
         fake.deliver(TOPIC, &["0"]).await;
-        eventually("it is done", async || {
+        WAIT.until_async("it is done", async || {
             seen.count("0") == 1 && consumer.unfinished() == 0
         })
         .await;
@@ -284,7 +290,7 @@ async fn offsets_are_committed_regularly_on_demand_and_at_shutdown() {
     consumer.commit().await;
     assert_eq!(commits(&fake), ["1"]);
     fake.deliver(TOPIC, &["1", "2"]).await;
-    eventually("they are done", async || {
+    WAIT.until_async("they are done", async || {
         pulls(&fake).len() == 3 && consumer.unfinished() == 0
     })
     .await;
@@ -292,7 +298,8 @@ async fn offsets_are_committed_regularly_on_demand_and_at_shutdown() {
     consumer.shutdown().await;
     assert_eq!(commits(&fake), ["1", "3"]);
     let consumer = run(Duration::from_millis(20)).await;
-    eventually("it is committed", async || commits(&fake).len() == 3).await;
+    WAIT.until_async("it is committed", async || commits(&fake).len() == 3)
+        .await;
     consumer.shutdown().await;
 }
 
@@ -346,14 +353,17 @@ async fn the_application_is_notified_of_its_queues() {
         let own = heard.iter().rev().find(|(topic, _)| topic == TOPIC);
         own.map(|(_, ids)| ids.clone()).unwrap_or_default()
     };
-    eventually("it has all", async || last() == [0, 1, 2, 3]).await;
+    WAIT.until_async("it has all", async || last() == [0, 1, 2, 3])
+        .await;
     // This client id sorts after any address, so the other member gets the second half.
     fake.members(&[client.client_id(), "~"]);
-    eventually("it has half of them", async || last() == [0, 1]).await;
+    WAIT.until_async("it has half of them", async || last() == [0, 1])
+        .await;
     fake.member(client.client_id());
-    eventually("it has all again", async || last() == [0, 1, 2, 3]).await;
+    WAIT.until_async("it has all again", async || last() == [0, 1, 2, 3])
+        .await;
     consumer.unsubscribe(TOPIC).await;
-    eventually("it has none", async || {
+    WAIT.until_async("it has none", async || {
         consumer
             .assignment()
             .iter()
@@ -361,7 +371,8 @@ async fn the_application_is_notified_of_its_queues() {
     })
     .await;
     consumer.subscribe(TOPIC, "*").await.unwrap();
-    eventually("and all again", async || consumer.assignment().len() == 5).await;
+    WAIT.until_async("and all again", async || consumer.assignment().len() == 5)
+        .await;
     consumer.shutdown().await;
 }
 
@@ -439,7 +450,7 @@ async fn two_members_share_the_queues_by_each_strategy() {
         for (consumer, part) in consumers.iter().zip(parts) {
             let mut part = part;
             part.sort();
-            eventually(&format!("{name}: {part:?}"), async || {
+            WAIT.until_async(&format!("{name}: {part:?}"), async || {
                 let mut own = consumer.assignment();
                 own.retain(|queue| queue.topic == TOPIC);
                 own == part

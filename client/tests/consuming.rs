@@ -1,7 +1,5 @@
 //! Consumers with a real broker: order, retries, rebalancing, restarts, filters, polling.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -9,8 +7,9 @@ use std::time::Duration;
 
 use minimq_client::{Client, Delivery, Filter, Message, Outcome, PushConsumer};
 use parking_lot::Mutex;
-use support::applications::{counting, producer, reading, writing};
-use support::{Cluster, Seen, eventually};
+
+use crate::support::applications::{counting, producer, reading, writing};
+use crate::support::{Cluster, Seen, WAIT};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ordered_consumption_keeps_the_order_after_failures() {
@@ -57,7 +56,7 @@ async fn ordered_consumption_keeps_the_order_after_failures() {
             .await
             .unwrap();
     }
-    eventually("all are consumed", async || {
+    WAIT.until_async("all are consumed", async || {
         order.lock().values().map(Vec::len).sum::<usize>() == 80
     })
     .await;
@@ -95,14 +94,14 @@ async fn failed_messages_are_delivered_again_and_rejected_ones_are_not() {
     for body in ["again", "reject", "fine"] {
         producer.send(Message::new("retries", body)).await.unwrap();
     }
-    eventually("the message comes again", async || {
+    WAIT.until_async("the message comes again", async || {
         attempts
             .lock()
             .contains(&("again".into(), 1, "retries".into()))
     })
     .await;
     let admin = client.admin();
-    eventually("the rejected one is a dead letter", async || {
+    WAIT.until_async("the rejected one is a dead letter", async || {
         let stats = admin.topic_stats("%DLQ%retries-consumer").await;
         stats.is_ok_and(|stats| {
             stats
@@ -147,7 +146,7 @@ async fn three_consumers_share_all_queues_and_take_over() {
         };
         consumers.iter().map(own).collect()
     };
-    eventually("each has its part", async || {
+    WAIT.until_async("each has its part", async || {
         let mut counts = counts(&consumers);
         counts.sort_unstable();
         counts == [2, 3, 3]
@@ -160,9 +159,10 @@ async fn three_consumers_share_all_queues_and_take_over() {
             .await
             .unwrap();
     }
-    eventually("all are consumed", async || seen.len() == 40).await;
+    WAIT.until_async("all are consumed", async || seen.len() == 40)
+        .await;
     consumers.remove(1).shutdown().await;
-    eventually("the others take over", async || {
+    WAIT.until_async("the others take over", async || {
         counts(&consumers) == [4, 4]
     })
     .await;
@@ -172,7 +172,8 @@ async fn three_consumers_share_all_queues_and_take_over() {
             .await
             .unwrap();
     }
-    eventually("all are consumed", async || seen.len() == 80).await;
+    WAIT.until_async("all are consumed", async || seen.len() == 80)
+        .await;
     assert!(
         seen.bodies().iter().all(|body| seen.count(body) == 1),
         "nothing twice: offsets were handed over"
@@ -208,14 +209,16 @@ async fn a_broker_that_restarts_under_traffic_loses_nothing() {
         }
         stored
     });
-    eventually("traffic flows", async || seen.len() > 50).await;
+    WAIT.until_async("traffic flows", async || seen.len() > 50)
+        .await;
     cluster.stop_broker().await;
     cluster.start_broker().await;
     let before = seen.len();
-    eventually("traffic flows again", async || seen.len() > before + 50).await;
+    WAIT.until_async("traffic flows again", async || seen.len() > before + 50)
+        .await;
     stop.store(true, Ordering::Relaxed);
     let stored = sending.await.unwrap();
-    eventually("every stored message is consumed", async || {
+    WAIT.until_async("every stored message is consumed", async || {
         stored.iter().all(|body| seen.count(body) > 0)
     })
     .await;
@@ -254,7 +257,7 @@ async fn filters_pass_the_matching_messages() {
             .property("price", price.to_string());
         producer.send(message).await.unwrap();
     }
-    eventually("both get theirs", async || {
+    WAIT.until_async("both get theirs", async || {
         tags.len() == 2 && sql.len() == 2
     })
     .await;
@@ -277,7 +280,8 @@ async fn a_changed_filter_also_applies_to_messages_of_the_running_pull() {
     let seen = Seen::default();
     let consumer = counting(&client, "changes", "changing", Filter::tags("a"), &seen).await;
     send("a", "first").await;
-    eventually("the first comes", async || seen.len() == 1).await;
+    WAIT.until_async("the first comes", async || seen.len() == 1)
+        .await;
     consumer
         .subscribe("changing", Filter::tags("b"))
         .await
@@ -285,7 +289,8 @@ async fn a_changed_filter_also_applies_to_messages_of_the_running_pull() {
     // The broker holds a pull with the first filter. This message ends it.
     send("b", "second").await;
     send("a", "third").await;
-    eventually("the second comes", async || seen.len() == 2).await;
+    WAIT.until_async("the second comes", async || seen.len() == 2)
+        .await;
     assert_eq!(seen.bodies(), ["first", "second"]);
     consumer.shutdown().await;
 }
@@ -310,12 +315,14 @@ async fn broadcast_reaches_all_members_and_continues_at_the_stored_offset() {
             .await
             .unwrap();
     }
-    eventually("both get all", async || one.len() == 6 && two.len() == 6).await;
+    WAIT.until_async("both get all", async || one.len() == 6 && two.len() == 6)
+        .await;
     first.shutdown().await;
     producer.send(Message::new("news", "new")).await.unwrap();
     let again = Seen::default();
     let first = consume(&client, "news-1", &again).await;
-    eventually("the new one comes", async || again.len() == 1).await;
+    WAIT.until_async("the new one comes", async || again.len() == 1)
+        .await;
     assert_eq!(again.bodies(), ["new"]);
     first.shutdown().await;
     second.shutdown().await;
@@ -335,7 +342,7 @@ async fn tools_see_and_move_a_running_consumer() {
             .await
             .unwrap();
     }
-    eventually("all are consumed", async || {
+    WAIT.until_async("all are consumed", async || {
         seen.len() == 6 && consumer.unfinished() == 0
     })
     .await;
@@ -362,7 +369,7 @@ async fn tools_see_and_move_a_running_consumer() {
         .await
         .unwrap();
     assert_eq!(moved.values().sum::<i64>(), 0);
-    eventually("all are consumed again", async || {
+    WAIT.until_async("all are consumed again", async || {
         (0..6).all(|n| seen.count(&n.to_string()) == 2)
     })
     .await;
@@ -392,7 +399,7 @@ async fn dropped_handles_leave_their_groups() {
         let polled = polled.start().await.unwrap();
         let sending = client.producer("send").build().await.unwrap();
         sending.send(Message::new("dropped", "x")).await.unwrap();
-        eventually("all are known", async || {
+        WAIT.until_async("all are known", async || {
             members("push").await == 1 && members("pull").await == 1 && producers("send").await == 1
         })
         .await;
@@ -402,7 +409,7 @@ async fn dropped_handles_leave_their_groups() {
             let elsewhere = std::thread::spawn(move || drop((pushed, polled, sending)));
             elsewhere.join().unwrap();
         }
-        eventually("all have left", async || {
+        WAIT.until_async("all have left", async || {
             members("push").await == 0 && members("pull").await == 0 && producers("send").await == 0
         })
         .await;
@@ -416,12 +423,14 @@ async fn dropped_handles_leave_their_groups() {
     drop(second);
     let seen = Seen::default();
     let third = counting(&client, "push", "dropped", Filter::all(), &seen).await;
-    eventually("it consumes", async || third.assignment().len() == 3).await;
+    WAIT.until_async("it consumes", async || third.assignment().len() == 3)
+        .await;
     let sending = client.producer("send").build().await.unwrap();
     sending
         .send(Message::new("dropped", "again"))
         .await
         .unwrap();
-    eventually("the new message comes", async || seen.count("again") == 1).await;
+    WAIT.until_async("the new message comes", async || seen.count("again") == 1)
+        .await;
     assert_eq!(members("push").await, 1);
 }

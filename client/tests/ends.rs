@@ -1,8 +1,6 @@
 //! Clients, producers and consumers end by a shutdown, by being dropped, or with their runtime. In each case no task remains, nothing
 //! panics, and no message is lost for other members.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -11,10 +9,12 @@ use futures_util::FutureExt;
 use minimq_client::rebalance::Allocation;
 use minimq_client::{Batching, Client, Delivery, Filter, Message, MessageQueue, TransactionState};
 use minimq_protocol::code::request;
-use support::applications::reading;
-use support::eventually;
-use support::fake::{Fake, Reply};
+use minimq_testkit::alone;
 use tokio::sync::Semaphore;
+
+use crate::support::WAIT;
+use crate::support::applications::reading;
+use crate::support::fake::{Fake, Reply};
 
 const LONG: Duration = Duration::from_secs(60);
 const TOPIC: &str = "topic";
@@ -109,6 +109,10 @@ impl Everything {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dropped_handles_leave_no_task_running() {
+    // The panics of the whole process are counted.
+    if alone::has_passed() {
+        return;
+    }
     assert_eq!(panics(), 0);
     let fake = Fake::start("broker-a").await;
     let before = tasks();
@@ -133,7 +137,8 @@ async fn dropped_handles_leave_no_task_running() {
             _ => std::thread::spawn(move || drop(all)).join().unwrap(),
         }
         gate.add_permits(1000);
-        eventually("all tasks have ended", async || tasks() == before).await;
+        WAIT.until_async("all tasks have ended", async || tasks() == before)
+            .await;
     }
     assert_eq!(panics(), 0);
 }
@@ -166,11 +171,16 @@ async fn a_consumer_that_stops_during_its_first_assignment_keeps_no_queue() {
         drop(polled);
     }
     drop(client);
-    eventually("all tasks have ended", async || tasks() == before).await;
+    WAIT.until_async("all tasks have ended", async || tasks() == before)
+        .await;
 }
 
 #[test]
 fn handles_may_outlive_their_runtime() {
+    // The panics of the whole process are counted.
+    if alone::has_passed() {
+        return;
+    }
     assert_eq!(panics(), 0);
     let runtime = || tokio::runtime::Runtime::new().unwrap();
     let first = runtime();
@@ -250,7 +260,8 @@ async fn a_cancelled_send_releases_its_permit() {
     for n in 1..=5 {
         let sending = producer.send(Message::new(TOPIC, "x"));
         let given_up = async {
-            eventually("it is under way", async || fake.waiting() == n).await;
+            WAIT.until_async("it is under way", async || fake.waiting() == n)
+                .await;
         };
         tokio::select! {
             sent = sending => panic!("{sent:?}"),
@@ -304,7 +315,8 @@ async fn a_group_that_is_joined_again_while_leaving_is_known_to_the_brokers() {
     let consumer = join().await.unwrap();
     fake.script(request::UNREGISTER_CLIENT, |_| Reply::Wait);
     let leaving = tokio::spawn(async move { consumer.shutdown().await });
-    eventually("it says that it leaves", async || fake.waiting() == 1).await;
+    WAIT.until_async("it says that it leaves", async || fake.waiting() == 1)
+        .await;
     let again = join().await.unwrap();
     let beats = || fake.requests(request::HEART_BEAT).len();
     // The new member causes several heartbeats, less than 200 ms apart.
@@ -315,7 +327,8 @@ async fn a_group_that_is_joined_again_while_leaving_is_known_to_the_brokers() {
     }
     // Only now the broker removes the group.
     fake.answer_one();
-    eventually("it is told of the group again", async || beats() > before).await;
+    WAIT.until_async("it is told of the group again", async || beats() > before)
+        .await;
     leaving.await.unwrap();
     fake.script(request::UNREGISTER_CLIENT, |_| Reply::Usual);
     again.shutdown().await;

@@ -1,13 +1,12 @@
 //! Runs every example with a cluster. Each must print something and end by itself.
 
-mod support;
-
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use support::{Cluster, eventually};
+
+use crate::support::{Cluster, WAIT};
 
 const NAMES: [&str; 12] = [
     "batch",
@@ -42,7 +41,7 @@ async fn run(name: &str, cluster: &Cluster) {
     let started = command.spawn();
     let process = started.unwrap_or_else(|error| panic!("example {name}: {error}"));
     let process = Mutex::new(Some(process));
-    eventually(&format!("example {name} ends"), async || {
+    WAIT.until_async(&format!("example {name} ends"), async || {
         let mut process = process.lock();
         process.as_mut().unwrap().try_wait().unwrap().is_some()
     })

@@ -1,17 +1,16 @@
 //! Faults under traffic: connections that are cut, silent or slow; brokers and name servers that restart; consumers that join and
 //! leave. Every acknowledged message is delivered in the end.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minimq_client::{Client, Delivery, Message, Producer, PushConsumer};
-use support::applications::reading;
-use support::invariants::{Invariants, one_owner_each};
-use support::proxy::{Fault, Proxy};
-use support::{Cluster, eventually};
+
+use crate::support::applications::reading;
+use crate::support::invariants::{Invariants, one_owner_each};
+use crate::support::proxy::{Fault, Proxy};
+use crate::support::{Cluster, WAIT};
 
 /// Sends messages until it is stopped.
 struct Traffic {
@@ -61,7 +60,7 @@ async fn consumer(client: &Client, topic: &str, invariants: &Invariants) -> Push
 /// Waits until new messages are sent and delivered.
 async fn flows(invariants: &Invariants) {
     let (acknowledged, delivered) = (invariants.acknowledged(), invariants.delivered());
-    eventually("messages flow", async || {
+    WAIT.until_async("messages flow", async || {
         invariants.acknowledged() >= acknowledged + 20 && invariants.delivered() >= delivered + 20
     })
     .await;
@@ -145,7 +144,7 @@ async fn a_broker_that_is_busy_for_longer_than_the_request_timeout_keeps_its_cli
             .collect::<Vec<_>>()
     };
     // The first heartbeat may time out before the broker has registered the group's topic.
-    eventually("the group is known", async || {
+    WAIT.until_async("the group is known", async || {
         admin
             .consumer_connections("faults-consumer", None)
             .await
@@ -162,7 +161,7 @@ async fn a_broker_that_is_busy_for_longer_than_the_request_timeout_keeps_its_cli
         assert!(sent.is_err(), "{sent:?}");
     }
     proxy.set(Fault::None);
-    eventually("the client is served again", async || {
+    WAIT.until_async("the client is served again", async || {
         producer.send(Message::new("busy", "now")).await.is_ok()
     })
     .await;
@@ -234,7 +233,7 @@ async fn without_name_servers_known_topics_can_be_used() {
     let waiting = cluster.client().await;
     assert!(waiting.route("names").await.is_err());
     cluster.start_name_server().await;
-    eventually("the broker is there again", async || {
+    WAIT.until_async("the broker is there again", async || {
         waiting.route("names").await.is_ok()
     })
     .await;
@@ -263,7 +262,7 @@ async fn a_silent_name_server_is_replaced_by_the_next() {
     for (hole, open) in [(&first, &second), (&second, &first), (&first, &second)] {
         hole.set(Fault::BlackHole);
         open.set(Fault::None);
-        eventually("the other one is asked", async || {
+        WAIT.until_async("the other one is asked", async || {
             client.route("hole").await.is_ok()
         })
         .await;
@@ -276,9 +275,10 @@ async fn a_silent_name_server_is_replaced_by_the_next() {
         .build()
         .await
         .unwrap();
-    eventually("it answers", async || alone.route("hole").await.is_ok()).await;
+    WAIT.until_async("it answers", async || alone.route("hole").await.is_ok())
+        .await;
     second.set(Fault::Stale);
-    eventually("it is asked on a new connection", async || {
+    WAIT.until_async("it is asked on a new connection", async || {
         alone.route("hole").await.is_ok()
     })
     .await;

@@ -1,7 +1,5 @@
 //! One test for each feature, with a real broker.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,8 +12,9 @@ use minimq_client::{
 };
 use minimq_remoting::CallError;
 use parking_lot::Mutex;
-use support::applications::{reading, writing};
-use support::{Cluster, Seen, eventually};
+
+use crate::support::applications::{reading, writing};
+use crate::support::{Cluster, Seen, WAIT};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_checker_decides_about_open_transactions() {
@@ -59,7 +58,7 @@ async fn the_checker_decides_about_open_transactions() {
             .unwrap();
         assert_eq!(open.1, TransactionState::Unknown);
     }
-    eventually("both committed ones come", async || {
+    WAIT.until_async("both committed ones come", async || {
         seen.bodies() == ["panic", "yes"]
     })
     .await;
@@ -154,7 +153,8 @@ async fn hooks_can_refuse_messages_and_traces_contain_all_messages() {
         matches!(&refused, Err(Error::Forbidden { reason, .. }) if reason == "it has a secret"),
         "{refused:?}"
     );
-    eventually("it is consumed", async || log.0.lock().len() == 2).await;
+    WAIT.until_async("it is consumed", async || log.0.lock().len() == 2)
+        .await;
     // The consumer may get the message before the producer gets its answer.
     log.0.lock().sort();
     assert_eq!(*log.0.lock(), ["consumed 1 Done", "sent hooked true"]);
@@ -175,7 +175,8 @@ async fn hooks_can_refuse_messages_and_traces_contain_all_messages() {
         })
         .await
         .unwrap();
-    eventually("three records", async || found.lock().len() == 3).await;
+    WAIT.until_async("three records", async || found.lock().len() == 3)
+        .await;
     let find = |kind: &str| {
         let all = found.lock();
         all.iter().find(|record| record[0] == kind).unwrap().clone()
@@ -224,7 +225,7 @@ async fn every_compression_is_read_by_every_consumer() {
         let body = letter.repeat(10_000);
         producer.send(Message::new("small", body)).await.unwrap();
     }
-    eventually("all come whole", async || {
+    WAIT.until_async("all come whole", async || {
         kinds
             .iter()
             .all(|(_, letter)| seen.count(&letter.repeat(10_000)) == 1)
@@ -254,7 +255,8 @@ async fn a_handler_is_stopped_at_its_time_limit_and_its_message_is_delivered_aga
         .unwrap();
     let producer = client.producer("slow-producer").build().await.unwrap();
     producer.send(Message::new("slow", "x")).await.unwrap();
-    eventually("it comes again", async || *attempts.lock() == [0, 1]).await;
+    WAIT.until_async("it comes again", async || *attempts.lock() == [0, 1])
+        .await;
     consumer.shutdown().await;
 }
 
@@ -288,7 +290,7 @@ async fn batches_of_a_handler_end_one_by_one() {
         })
         .await
         .unwrap();
-    eventually("one comes twice", async || {
+    WAIT.until_async("one comes twice", async || {
         seen.len() == 6 && seen.count("3") == 2
     })
     .await;
@@ -322,7 +324,8 @@ async fn a_group_begins_at_the_configured_position() {
         .run(writing(&seen))
         .await
         .unwrap();
-    eventually("the new one comes", async || seen.count("new") == 1).await;
+    WAIT.until_async("the new one comes", async || seen.count("new") == 1)
+        .await;
     consumer.shutdown().await;
     // Brokers make every new group read a young queue from its first message on. This group has an offset, so it continues there.
     let again = Seen::default();
@@ -331,7 +334,8 @@ async fn a_group_begins_at_the_configured_position() {
         .await
         .unwrap();
     producer.send(Message::new("begin", "newer")).await.unwrap();
-    eventually("the newer one comes", async || again.count("newer") == 1).await;
+    WAIT.until_async("the newer one comes", async || again.count("newer") == 1)
+        .await;
     assert_eq!(again.len(), 1, "nothing else");
     consumer.shutdown().await;
 }
@@ -349,8 +353,9 @@ async fn a_suspended_consumer_pauses_and_continues() {
         .unwrap();
     let producer = client.producer("rest-producer").build().await.unwrap();
     producer.send(Message::new("rest", "first")).await.unwrap();
-    eventually("it consumes", async || seen.count("first") == 1).await;
-    eventually("it has all queues", async || {
+    WAIT.until_async("it consumes", async || seen.count("first") == 1)
+        .await;
+    WAIT.until_async("it has all queues", async || {
         consumer.assignment().len() == 2
     })
     .await;
@@ -370,7 +375,7 @@ async fn a_suspended_consumer_pauses_and_continues() {
     };
     // The running pull ends within 200 ms. After that, the time of the last pull does not change.
     let last = Mutex::new((None, 0));
-    eventually("no more pulls", async || {
+    WAIT.until_async("no more pulls", async || {
         tokio::time::sleep(Duration::from_millis(100)).await;
         let now = pulled().await;
         let mut last = last.lock();
@@ -385,7 +390,8 @@ async fn a_suspended_consumer_pauses_and_continues() {
     producer.send(Message::new("rest", "second")).await.unwrap();
     assert_eq!(seen.count("second"), 0);
     consumer.resume();
-    eventually("it goes on", async || seen.count("second") == 1).await;
+    WAIT.until_async("it goes on", async || seen.count("second") == 1)
+        .await;
     consumer.shutdown().await;
 }
 
@@ -402,8 +408,9 @@ async fn tools_see_the_state_and_run_the_handler() {
         .unwrap();
     let producer = client.producer("seen-producer").build().await.unwrap();
     let receipt = producer.send(Message::new("seen", "x")).await.unwrap();
-    eventually("it is consumed", async || seen.count("x") == 1).await;
-    eventually("it has all queues", async || {
+    WAIT.until_async("it is consumed", async || seen.count("x") == 1)
+        .await;
+    WAIT.until_async("it has all queues", async || {
         consumer.assignment().len() == 3
     })
     .await;
@@ -502,10 +509,12 @@ async fn pulls_pause_for_full_queues_and_continue_afterwards() {
         .await
         .unwrap();
     // A pull may add four messages to a queue that already has four, so there are at most eight per queue.
-    eventually("queues are full", async || consumer.unfinished() >= 10).await;
+    WAIT.until_async("queues are full", async || consumer.unfinished() >= 10)
+        .await;
     assert!(consumer.unfinished() <= 16, "{}", consumer.unfinished());
     gate.add_permits(60);
-    eventually("all come", async || seen.len() == 60).await;
+    WAIT.until_async("all come", async || seen.len() == 60)
+        .await;
     consumer.shutdown().await;
 }
 
@@ -521,7 +530,7 @@ async fn a_failing_broker_is_avoided() {
             .avoid_slow_brokers(by_latency);
         let producer = producer.build().await.unwrap();
         let used = Mutex::new(std::collections::BTreeSet::new());
-        eventually("both brokers are used", async || {
+        WAIT.until_async("both brokers are used", async || {
             let receipt = producer.send(Message::new(topic, "x")).await.unwrap();
             let mut used = used.lock();
             used.insert(receipt.queue.broker_name);
@@ -549,7 +558,7 @@ async fn a_broker_that_is_back_is_not_avoided_for_a_failure_of_another_caller() 
     let first = cluster.broker_addr();
     let second = addresses.iter().find(|addr| **addr != first).unwrap();
     cluster.stop_second_broker().await;
-    eventually("the client pauses for long", async || {
+    WAIT.until_async("the client pauses for long", async || {
         matches!(
             admin.broker_runtime(second).await,
             Err(Error::Call(CallError::BackingOff { wait, .. })) if wait.as_millis() > 700
@@ -561,7 +570,7 @@ async fn a_broker_that_is_back_is_not_avoided_for_a_failure_of_another_caller() 
 
     let producer = client.producer("back-producer").avoid_slow_brokers(true);
     let producer = producer.build().await.unwrap();
-    eventually("the second broker is used", async || {
+    WAIT.until_async("the second broker is used", async || {
         let receipt = producer.send(Message::new("back", "x")).await.unwrap();
         receipt.queue.broker_name == "broker-b"
     })

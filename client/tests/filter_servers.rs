@@ -1,13 +1,12 @@
 //! WebAssembly filters with real filter servers: uploads, failover, and consumers without a filter server.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use minimq_client::{Client, Filter, Message, PushConsumer};
-use support::applications::{reading, writing};
-use support::{Cluster, Seen, eventually};
+
+use crate::support::applications::{reading, writing};
+use crate::support::{Cluster, Seen, WAIT};
 
 /// Keeps messages whose body has an even length.
 const EVEN: &str = r#"(module
@@ -53,21 +52,23 @@ async fn a_filter_is_uploaded_before_the_first_pull_and_to_new_servers() {
     send(&client, "even", 1..11).await;
     let seen = Seen::default();
     let consumer = consume(&client, "even", Filter::wasm(EVEN), &seen).await;
-    eventually("five pass", async || lengths(&seen) == even(11)).await;
+    WAIT.until_async("five pass", async || lengths(&seen) == even(11))
+        .await;
     let figures = first.figures();
     let own = figures.filters.iter().find(|one| one.topic == "even");
     let own = own.expect("it was uploaded");
     assert_eq!(own.consumer_group, "filter-consumer");
     // A second filter server starts and the first one stops. No message is lost, and only matching messages pass.
     let second = cluster.filter_server().await;
-    eventually("both are in the route", async || {
+    WAIT.until_async("both are in the route", async || {
         let route = client.route("even").await.unwrap();
         route.filter_servers(&cluster.broker_addr()).len() == 2
     })
     .await;
     first.stop(Duration::ZERO).await;
     send(&client, "even", 11..31).await;
-    eventually("the other one filters", async || lengths(&seen) == even(31)).await;
+    WAIT.until_async("the other one filters", async || lengths(&seen) == even(31))
+        .await;
     assert!(
         second
             .figures()
@@ -88,7 +89,7 @@ async fn without_a_filter_server_messages_remain_in_the_queue() {
     send(&client, "none", 1..7).await;
     let seen = Seen::default();
     let consumer = consume(&client, "none", Filter::wasm(EVEN), &seen).await;
-    eventually("it has the queue", async || {
+    WAIT.until_async("it has the queue", async || {
         consumer.assignment().contains(&queue)
     })
     .await;
@@ -101,7 +102,8 @@ async fn without_a_filter_server_messages_remain_in_the_queue() {
         .unwrap();
     assert!(stored.unwrap_or(0) <= 0, "the offset moved to {stored:?}");
     let server = cluster.filter_server().await;
-    eventually("all that match come", async || lengths(&seen) == even(7)).await;
+    WAIT.until_async("all that match come", async || lengths(&seen) == even(7))
+        .await;
     consumer.shutdown().await;
     server.stop(Duration::ZERO).await;
 }
@@ -123,7 +125,8 @@ async fn a_filter_can_be_a_file_and_a_missing_file_is_named() {
         let own = path.extension().unwrap().to_str().unwrap();
         let consumer = reading(&client, own, "file").subscribe("file", filter);
         let consumer = consumer.run(writing(&seen)).await.unwrap();
-        eventually("three pass", async || lengths(&seen) == even(7)).await;
+        WAIT.until_async("three pass", async || lengths(&seen) == even(7))
+            .await;
         consumer.shutdown().await;
     }
     let missing = cluster.folder().join("none.wasm");
@@ -146,12 +149,14 @@ async fn a_restarted_filter_server_gets_the_filter_again_at_once() {
     let seen = Seen::default();
     let consumer = consume(&client, "again", Filter::wasm(EVEN), &seen).await;
     send(&client, "again", 1..5).await;
-    eventually("it filters", async || lengths(&seen) == even(5)).await;
+    WAIT.until_async("it filters", async || lengths(&seen) == even(5))
+        .await;
     // It has the same address, but no filter, so it answers pulls with `upload first`.
     server.stop(Duration::ZERO).await;
     let server = cluster.filter_server_at(port).await;
     send(&client, "again", 5..9).await;
-    eventually("it filters again", async || lengths(&seen) == even(9)).await;
+    WAIT.until_async("it filters again", async || lengths(&seen) == even(9))
+        .await;
     consumer.shutdown().await;
     server.stop(Duration::ZERO).await;
 }
@@ -179,7 +184,8 @@ async fn subscribing_with_an_invalid_module_returns_the_reason() {
     let changed = consumer.subscribe("broken", broken()).await;
     is_refusal(changed.unwrap_err());
     send(&client, "broken", 5..9).await;
-    eventually("it filters", async || lengths(&seen) == even(9)).await;
+    WAIT.until_async("it filters", async || lengths(&seen) == even(9))
+        .await;
     consumer.shutdown().await;
     server.stop(Duration::ZERO).await;
 }

@@ -1,8 +1,6 @@
 //! Compares each request byte by byte with that of the stock Java client for the same call. The order of header fields, ids and times
 //! may differ, as they do between runs of the Java client.
 
-mod support;
-
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,9 +10,10 @@ use minimq_client::{Client, Filter, Message, MessageQueue, PushConsumer, Seriali
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::properties::Properties;
-use support::applications::reading;
-use support::eventually;
-use support::fake::Fake;
+
+use crate::support::WAIT;
+use crate::support::applications::reading;
+use crate::support::fake::Fake;
 
 /// A frame of the stock client: its bytes, and the decoded request.
 fn golden(name: &str) -> (Bytes, Command) {
@@ -381,13 +380,13 @@ async fn queues_are_locked_and_unlocked() {
     let lock = fake.first("a lock", request::LOCK_BATCH_MQ, |_| true).await;
     let frame = "041-lock-batch-mq.rocketmq.request.java";
     assert_same_body(&lock, &id, frame, "127.0.0.1@ord");
-    eventually("it has the queue", async || {
+    WAIT.until_async("it has the queue", async || {
         consumer.assignment() == [queue(3)]
     })
     .await;
     consumer.shutdown().await;
     let consumer = run(vec![queue(0), queue(1)]).await;
-    eventually("it has the queues", async || {
+    WAIT.until_async("it has the queues", async || {
         consumer.assignment() == [queue(0), queue(1)]
     })
     .await;
@@ -408,7 +407,7 @@ async fn filters_are_uploaded_with_every_heartbeat() {
     let client = fake.client_of(builder).await;
     let consumer = filtered(&client, Filter::wasm("(module)")).await;
     let count = |code| fake.requests(code).len();
-    eventually("uploads go on", async || {
+    WAIT.until_async("uploads go on", async || {
         let (beats, uploads) = (
             count(request::HEART_BEAT),
             count(request::REGISTER_MESSAGE_FILTER_CLASS),
@@ -425,7 +424,8 @@ async fn a_filter_is_uploaded_again_until_the_server_has_compiled_it() {
     fake.refuse_uploads(6);
     let client = fake.client().await;
     let consumer = filtered(&client, Filter::wasm("(module)")).await;
-    eventually("all five queues are pulled", async || fake.held() == 5).await;
+    WAIT.until_async("all five queues are pulled", async || fake.held() == 5)
+        .await;
     assert!(fake.requests(request::REGISTER_MESSAGE_FILTER_CLASS).len() >= 7);
     consumer.shutdown().await;
 }
@@ -442,9 +442,11 @@ async fn without_a_filter_server_the_consumer_waits_between_attempts() {
             .filter(|one| one.ext.get("topic") == Some("FilterF"))
             .count()
     };
-    eventually("four queues", async || consumer.assignment().len() == 5).await;
+    WAIT.until_async("four queues", async || consumer.assignment().len() == 5)
+        .await;
     let (begun, before) = (std::time::Instant::now(), routes());
-    eventually("it looks for one again", async || routes() >= before + 2).await;
+    WAIT.until_async("it looks for one again", async || routes() >= before + 2)
+        .await;
     assert!(begun.elapsed() >= Duration::from_secs(2), "it spins");
     let pulls = fake.requests(request::PULL_MESSAGE);
     assert!(
@@ -454,7 +456,7 @@ async fn without_a_filter_server_the_consumer_waits_between_attempts() {
         "nothing is pulled unfiltered"
     );
     fake.filters(true);
-    eventually("it pulls from the new one", async || {
+    WAIT.until_async("it pulls from the new one", async || {
         let pulls = fake.requests(request::PULL_MESSAGE);
         pulls
             .iter()

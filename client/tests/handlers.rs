@@ -1,7 +1,5 @@
 //! The results of handlers and their consequences: hooks, redeliveries, dead letters.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,9 +9,10 @@ use minimq_client::hooks::{ConsumeHook, Consuming, HandlerEnd, SendHook, Transac
 use minimq_client::{Client, Delivery, Message, OrderedOutcome, Outcome, TransactionState};
 use minimq_protocol::code::request;
 use parking_lot::Mutex;
-use support::applications::{producer, reading, writing};
-use support::fake::Fake;
-use support::{Cluster, Seen, eventually};
+
+use crate::support::applications::{producer, reading, writing};
+use crate::support::fake::Fake;
+use crate::support::{Cluster, Seen, WAIT};
 
 fn text(message: &Delivery) -> String {
     String::from_utf8(message.body().to_vec()).unwrap()
@@ -55,7 +54,7 @@ async fn an_ordered_message_becomes_a_dead_letter_after_too_many_failures() {
             }
         });
     let consumer = consumer.await.unwrap();
-    eventually("the next one is consumed", async || {
+    WAIT.until_async("the next one is consumed", async || {
         attempts.lock().contains(&("after".to_owned(), 0))
     })
     .await;
@@ -69,7 +68,7 @@ async fn an_ordered_message_becomes_a_dead_letter_after_too_many_failures() {
     ];
     let expected = expected.map(|(body, attempt)| (body.to_owned(), attempt));
     assert_eq!(*attempts.lock(), expected);
-    eventually("it is a dead letter", async || {
+    WAIT.until_async("it is a dead letter", async || {
         dead_letters(&client, "stuck-consumer").await == 1
     })
     .await;
@@ -98,7 +97,7 @@ async fn a_message_becomes_a_dead_letter_after_too_many_failures() {
         })
         .await
         .unwrap();
-    eventually("it is a dead letter", async || {
+    WAIT.until_async("it is a dead letter", async || {
         dead_letters(&client, "fails-consumer").await == 1
     })
     .await;
@@ -130,7 +129,8 @@ async fn a_queue_pauses_for_the_time_that_its_handler_returns() {
         })
         .await
         .unwrap();
-    eventually("it comes again", async || times.lock().len() == 2).await;
+    WAIT.until_async("it comes again", async || times.lock().len() == 2)
+        .await;
     let times = times.lock().clone();
     assert!(times[1] - times[0] >= Duration::from_millis(300));
     consumer.shutdown().await;
@@ -172,7 +172,8 @@ async fn hooks_get_the_results_of_handlers_in_the_order_of_their_registration() 
     let consumer = consumer.await.unwrap();
     let bodies = ["works", "fails", "panics", "hangs"];
     fake.deliver("ends", &bodies).await;
-    eventually("all ended", async || log.0.lock().len() == 16).await;
+    WAIT.until_async("all ended", async || log.0.lock().len() == 16)
+        .await;
     let ends = ["Done", "Failed", "Panicked", "TimedOut"];
     let expected: Vec<String> = bodies
         .iter()
@@ -188,7 +189,7 @@ async fn hooks_get_the_results_of_handlers_in_the_order_of_their_registration() 
         .collect();
     assert_eq!(*log.0.lock(), expected);
     // Failed messages were sent back to the broker.
-    eventually("three came back", async || {
+    WAIT.until_async("three came back", async || {
         fake.requests(request::CONSUMER_SEND_MSG_BACK).len() == 3
     })
     .await;
@@ -229,7 +230,8 @@ async fn hooks_get_the_results_of_transactions() {
     });
     assert_eq!(sent.await.unwrap().1, TransactionState::Unknown);
     let ends = || fake.requests(request::END_TRANSACTION);
-    eventually("the broker is told of three", async || ends().len() == 3).await;
+    WAIT.until_async("the broker is told of three", async || ends().len() == 3)
+        .await;
     let told: Vec<String> = ends()
         .iter()
         .map(|end| end.ext.get("commitOrRollback").unwrap().to_owned())
@@ -270,7 +272,8 @@ async fn the_number_of_concurrent_handlers_is_limited() {
         })
         .await
         .unwrap();
-    eventually("all come", async || seen.len() == 40).await;
+    WAIT.until_async("all come", async || seen.len() == 40)
+        .await;
     assert_eq!(most.load(Ordering::SeqCst), 3);
     consumer.shutdown().await;
 }
@@ -296,7 +299,8 @@ async fn a_delivery_has_all_data_of_its_message() {
         })
         .await
         .unwrap();
-    eventually("it comes", async || got.lock().is_some()).await;
+    WAIT.until_async("it comes", async || got.lock().is_some())
+        .await;
     let message = got.lock().take().unwrap();
     assert_eq!(
         (message.topic(), &message.body()[..]),
@@ -337,7 +341,8 @@ async fn a_message_whose_body_would_become_too_large_is_skipped() {
     let seen = Seen::default();
     let consumer = reading(&client, "bombs-consumer", "bombs");
     let consumer = consumer.run(writing(&seen)).await.unwrap();
-    eventually("the other one comes", async || seen.len() == 1).await;
+    WAIT.until_async("the other one comes", async || seen.len() == 1)
+        .await;
     assert!(seen.bodies()[0].starts_with('y'));
     consumer.shutdown().await;
 }
@@ -354,10 +359,11 @@ async fn handlers_that_never_wait_share_a_task() {
     });
     let consumer = consumer.await.unwrap();
     // Not all of them do: a handler that the system has interrupted seems slow, and gets its own task.
-    eventually("some share one", async || {
+    WAIT.until_async("some share one", async || {
         tasks.lock().clear();
         fake.deliver("topic", &["x"; 10]).await;
-        eventually("all are handled", async || tasks.lock().len() == 10).await;
+        WAIT.until_async("all are handled", async || tasks.lock().len() == 10)
+            .await;
         tokio::time::sleep(Duration::from_millis(150)).await;
         let tasks = tasks.lock();
         tasks.windows(2).any(|two| two[0] == two[1])
@@ -386,7 +392,7 @@ async fn blocking_handlers_run_on_several_threads() {
     });
     let consumer = consumer.await.unwrap();
     fake.deliver("topic", &["x"; 12]).await;
-    eventually("all are handled", async || {
+    WAIT.until_async("all are handled", async || {
         ended.load(Ordering::SeqCst) == 12
     })
     .await;

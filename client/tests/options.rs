@@ -1,7 +1,5 @@
 //! Options whose effect only a server sees: intervals, time limits of requests, and certificates.
 
-mod support;
-
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,9 +7,10 @@ use minimq_client::{Client, ClientTls, Error, Message};
 use minimq_protocol::code::request;
 use minimq_remoting::{CallError, ClientAuth, ServerTls, TlsMode};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use support::applications::{reading, writing};
-use support::fake::{Fake, Reply};
-use support::{Seen, eventually};
+
+use crate::support::applications::{reading, writing};
+use crate::support::fake::{Fake, Reply};
+use crate::support::{Seen, WAIT};
 
 /// Far longer than any of these tests takes.
 const LONG: Duration = Duration::from_secs(3600);
@@ -27,7 +26,7 @@ fn pulls(fake: &Fake) -> usize {
 
 /// Waits for ten requests with this code. With the default interval this would take minutes.
 async fn ten(fake: &Fake, code: i32) {
-    eventually("it is done again and again", async || {
+    WAIT.until_async("it is done again and again", async || {
         fake.requests(code).len() >= 10
     })
     .await;
@@ -46,9 +45,11 @@ async fn after_messages_the_next_pull_waits_for_the_pause() {
             .await
             .unwrap();
         fake.deliver(TOPIC, &["first"]).await;
-        eventually("it is handled", async || seen.len() == 1).await;
+        WAIT.until_async("it is handled", async || seen.len() == 1)
+            .await;
         if pause == SHORT {
-            eventually("it is pulled again", async || pulls(&fake) == 2).await;
+            WAIT.until_async("it is pulled again", async || pulls(&fake) == 2)
+                .await;
         } else {
             // Without the pause, the next pull would arrive during these requests.
             for _ in 0..30 {
@@ -73,9 +74,10 @@ async fn queues_are_assigned_again_at_the_configured_interval() {
     // Another member joins. The next assignment leaves half of the queues to it.
     let own = client.client_id().to_owned();
     let most = || consumer.assignment().len();
-    eventually("all are here", async || most() == 5).await;
+    WAIT.until_async("all are here", async || most() == 5).await;
     fake.members(&[&own, "z"]);
-    eventually("half is given away", async || most() < 5).await;
+    WAIT.until_async("half is given away", async || most() < 5)
+        .await;
     consumer.shutdown().await;
 }
 

@@ -1,16 +1,15 @@
 //! Consumers that the application polls or reads as a stream.
 
-mod support;
-
 use std::time::Duration;
 
 use minimq_client::{Client, Delivery, Message, MessageQueue, StartFrom};
 use minimq_protocol::code::request;
-use support::applications::producer;
-use support::fake::{Fake, Reply};
-use support::{Cluster, eventually};
 
-const WAIT: Duration = Duration::from_secs(20);
+use crate::support::applications::producer;
+use crate::support::fake::{Fake, Reply};
+use crate::support::{Cluster, WAIT};
+
+const POLL: Duration = Duration::from_secs(20);
 
 /// Creates a topic with this many queues, and this many messages in each.
 async fn filled(cluster: &Cluster, client: &Client, topic: &str, queues: i32, messages: i64) {
@@ -25,7 +24,7 @@ async fn filled(cluster: &Cluster, client: &Client, topic: &str, queues: i32, me
     }
     let admin = client.admin();
     for queue in &queues {
-        eventually("all are in the queue", async || {
+        WAIT.until_async("all are in the queue", async || {
             admin.max_offset(queue).await.unwrap() == messages
         })
         .await;
@@ -53,7 +52,7 @@ async fn a_polled_consumer_commits_and_seeks() {
         .start()
         .await
         .unwrap();
-    assert_eq!(consumer.poll(WAIT).await.unwrap().len(), 4);
+    assert_eq!(consumer.poll(POLL).await.unwrap().len(), 4);
     assert_eq!(
         consumer.positions()[&queue],
         0,
@@ -62,13 +61,13 @@ async fn a_polled_consumer_commits_and_seeks() {
     consumer.commit().await.unwrap();
     assert_eq!(consumer.committed(&queue).await.unwrap(), Some(4));
     consumer.seek(&queue, 8).await.unwrap();
-    let next = consumer.poll(WAIT).await.unwrap();
+    let next = consumer.poll(POLL).await.unwrap();
     assert_eq!((next[0].queue_offset(), next.len()), (8, 2));
     assert!(consumer.seek(&queue, 11).await.is_err());
     consumer.seek_to_begin(&queue).await.unwrap();
-    assert_eq!(consumer.poll(WAIT).await.unwrap()[0].queue_offset(), 0);
+    assert_eq!(consumer.poll(POLL).await.unwrap()[0].queue_offset(), 0);
     consumer.shutdown().await;
-    assert!(consumer.poll(WAIT).await.is_err());
+    assert!(consumer.poll(POLL).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,27 +113,27 @@ async fn each_poll_finishes_the_previous_messages_and_a_shutdown_the_last_ones()
             .unwrap()
     };
     let consumer = start().await;
-    assert_eq!(offsets(&consumer.poll(WAIT).await.unwrap()), [0, 1, 2]);
+    assert_eq!(offsets(&consumer.poll(POLL).await.unwrap()), [0, 1, 2]);
     let queue = consumer.assignment().remove(0);
     assert_eq!(consumer.positions()[&queue], 0);
-    assert_eq!(offsets(&consumer.poll(WAIT).await.unwrap()), [3, 4, 5]);
+    assert_eq!(offsets(&consumer.poll(POLL).await.unwrap()), [3, 4, 5]);
     assert_eq!(consumer.positions()[&queue], 3);
     consumer.shutdown().await;
     let admin = client.admin();
     let stored = admin.consumer_offset("auto-consumer", &queue).await;
     assert_eq!(stored.unwrap(), Some(6));
     let consumer = start().await;
-    assert_eq!(offsets(&consumer.poll(WAIT).await.unwrap()), [6, 7, 8]);
+    assert_eq!(offsets(&consumer.poll(POLL).await.unwrap()), [6, 7, 8]);
     // Dropping a consumer does not commit the messages of the last poll, so they are delivered again.
     drop(consumer);
-    eventually("it has left", async || {
+    WAIT.until_async("it has left", async || {
         let broker = cluster.broker_addr();
         let members = admin.consumer_ids("auto-consumer", Some(&broker)).await;
         members.map_or(true, |ids| ids.is_empty())
     })
     .await;
     let consumer = start().await;
-    assert_eq!(offsets(&consumer.poll(WAIT).await.unwrap()), [6, 7, 8]);
+    assert_eq!(offsets(&consumer.poll(POLL).await.unwrap()), [6, 7, 8]);
     consumer.shutdown().await;
 }
 
@@ -153,10 +152,10 @@ async fn queues_can_be_assigned_again_and_listed() {
         consumer.queues("given").await.unwrap(),
         [queue(0), queue(1), queue(2)]
     );
-    let polled = consumer.poll(WAIT).await.unwrap();
+    let polled = consumer.poll(POLL).await.unwrap();
     assert!(polled.iter().all(|message| *message.queue() == queue(0)));
     consumer.assign([queue(1), queue(2)]).unwrap();
-    eventually("it has the others", async || {
+    WAIT.until_async("it has the others", async || {
         consumer.assignment() == [queue(1), queue(2)]
     })
     .await;
@@ -171,7 +170,7 @@ async fn queues_can_be_assigned_again_and_listed() {
     consumer.seek_to_begin(&queue(1)).await.unwrap();
     let mut got = Vec::new();
     while got.len() < 8 {
-        got.extend(consumer.poll(WAIT).await.unwrap());
+        got.extend(consumer.poll(POLL).await.unwrap());
     }
     assert_eq!(
         got.iter().filter(|one| *one.queue() == queue(1)).count(),
@@ -194,9 +193,9 @@ async fn topics_can_be_subscribed_to_while_running() {
         .subscribe("early", "*")
         .start_from(StartFrom::Beginning);
     let consumer = consumer.start().await.unwrap();
-    assert_eq!(consumer.poll(WAIT).await.unwrap()[0].topic(), "early");
+    assert_eq!(consumer.poll(POLL).await.unwrap()[0].topic(), "early");
     consumer.subscribe("late", "*").await.unwrap();
-    assert_eq!(consumer.poll(WAIT).await.unwrap()[0].topic(), "late");
+    assert_eq!(consumer.poll(POLL).await.unwrap()[0].topic(), "late");
     assert!(consumer.assign([]).is_err(), "it shares queues");
     consumer.shutdown().await;
 }
@@ -210,7 +209,7 @@ async fn a_seek_ends_even_if_its_queue_is_released_meanwhile() {
     let consumer = client.pull_consumer("seeker").assign([queue.clone()]);
     let consumer = consumer.start().await.unwrap();
     let has = async || consumer.assignment() == [queue.clone()];
-    eventually("it has the queue", has).await;
+    WAIT.until_async("it has the queue", has).await;
     let mut first = true;
     fake.script(
         request::UPDATE_CONSUMER_OFFSET,
@@ -223,12 +222,14 @@ async fn a_seek_ends_even_if_its_queue_is_released_meanwhile() {
         let (consumer, queue) = (consumer.clone(), queue.clone());
         tokio::spawn(async move { consumer.seek(&queue, 0).await })
     };
-    eventually("the new offset is on its way", async || fake.waiting() == 1).await;
+    WAIT.until_async("the new offset is on its way", async || fake.waiting() == 1)
+        .await;
     consumer.assign([]).unwrap();
     fake.answer_one();
-    let ended = tokio::time::timeout(WAIT, seeking).await;
+    let ended = tokio::time::timeout(POLL, seeking).await;
     ended.expect("the seek ends").unwrap().unwrap();
-    eventually("it has no queue", async || consumer.assignment().is_empty()).await;
+    WAIT.until_async("it has no queue", async || consumer.assignment().is_empty())
+        .await;
     consumer.shutdown().await;
 }
 
@@ -240,15 +241,17 @@ async fn a_seek_returns_an_error_if_its_queue_was_released() {
     let consumer = client.pull_consumer("seeker").assign([queue.clone()]);
     let consumer = consumer.start().await.unwrap();
     let has = async || consumer.assignment() == [queue.clone()];
-    eventually("it has the queue", has).await;
+    WAIT.until_async("it has the queue", has).await;
     fake.script(request::GET_MAX_OFFSET, |_| Reply::Wait);
     let seeking = {
         let (consumer, queue) = (consumer.clone(), queue.clone());
         tokio::spawn(async move { consumer.seek(&queue, 0).await })
     };
-    eventually("the seek looks at the queue", async || fake.waiting() == 1).await;
+    WAIT.until_async("the seek looks at the queue", async || fake.waiting() == 1)
+        .await;
     consumer.assign([]).unwrap();
-    eventually("it has no queue", async || consumer.assignment().is_empty()).await;
+    WAIT.until_async("it has no queue", async || consumer.assignment().is_empty())
+        .await;
     fake.answer_one();
     let error = seeking.await.unwrap().unwrap_err().to_string();
     assert!(error.contains("not assigned"), "{error}");
@@ -263,7 +266,7 @@ async fn seeks_end_during_continuous_rebalancing() {
     let consumer = client.pull_consumer("seeker").assign([queue.clone()]);
     let consumer = consumer.start().await.unwrap();
     let has = async || consumer.assignment() == [queue.clone()];
-    eventually("it has the queue", has).await;
+    WAIT.until_async("it has the queue", has).await;
     let sharing = {
         let (consumer, queue) = (consumer.clone(), queue.clone());
         tokio::spawn(async move {
@@ -274,7 +277,7 @@ async fn seeks_end_during_continuous_rebalancing() {
         })
     };
     for _ in 0..1000 {
-        let sought = tokio::time::timeout(WAIT, consumer.seek(&queue, 0)).await;
+        let sought = tokio::time::timeout(POLL, consumer.seek(&queue, 0)).await;
         sought.expect("the seek ends").unwrap();
     }
     sharing.abort();
@@ -289,13 +292,13 @@ async fn a_new_group_begins_at_the_end() {
     filled(&cluster, &client, "end", 1, 3).await;
     let consumer = client.pull_consumer("end-consumer").subscribe("end", "*");
     let consumer = consumer.start().await.unwrap();
-    eventually("it has the queue", async || {
+    WAIT.until_async("it has the queue", async || {
         consumer.assignment().len() == 1
     })
     .await;
     let producer = producer(&client, "end-producer").await;
     producer.send(Message::new("end", "new")).await.unwrap();
-    let polled = consumer.poll(WAIT).await.unwrap();
+    let polled = consumer.poll(POLL).await.unwrap();
     assert_eq!(
         (offsets(&polled), &polled[0].body()[..]),
         (vec![3], &b"new"[..])

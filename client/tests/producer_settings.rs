@@ -1,7 +1,5 @@
 //! The effect of each producer setting, as a server sees it.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -10,8 +8,9 @@ use minimq_client::{Batching, Client, Error, Message, ProducerBuilder, SendStatu
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::properties::Properties;
-use support::eventually;
-use support::fake::{Fake, Reply};
+
+use crate::support::WAIT;
+use crate::support::fake::{Fake, Reply};
 
 /// Far longer than any of these tests takes.
 const LONG: Duration = Duration::from_secs(60);
@@ -200,7 +199,7 @@ async fn the_number_of_concurrent_sends_is_limited() {
         })
         .collect();
     for answered in 0..10 {
-        eventually("the next ones are sent", async || {
+        WAIT.until_async("the next ones are sent", async || {
             sends(&fake).len() == (answered + 3).min(10)
         })
         .await;
@@ -267,7 +266,8 @@ async fn a_batch_is_sent_at_its_maximum_size_number_or_time() {
     let producer = with("size", by_size).await;
     // In one task, so that all messages are in batches before the shutdown begins.
     let ending = async {
-        eventually("full ones go", async || batches() >= 3 + 3).await;
+        WAIT.until_async("full ones go", async || batches() >= 3 + 3)
+            .await;
         // The remaining messages are sent when they are due, or by the shutdown.
         producer.shutdown().await;
     };
@@ -323,7 +323,8 @@ async fn a_shutdown_waits_for_running_sends() {
         let producer = producer.clone();
         tokio::spawn(async move { producer.send(message("x")).await })
     };
-    eventually("it is under way", async || fake.waiting() == 1).await;
+    WAIT.until_async("it is under way", async || fake.waiting() == 1)
+        .await;
     let ending = {
         let producer = producer.clone();
         tokio::spawn(async move { producer.shutdown().await })

@@ -1,12 +1,11 @@
 //! Every way of sending, and the messages that consumers get.
 
-mod support;
-
 use std::time::Duration;
 
 use minimq_client::{Batching, CompressionType, Error, Filter, Message, StartFrom};
-use support::applications::{reading, writing};
-use support::{Cluster, Seen, eventually};
+
+use crate::support::applications::{reading, writing};
+use crate::support::{Cluster, Seen, WAIT};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_kind_of_send_arrives_once() {
@@ -94,7 +93,8 @@ async fn every_kind_of_send_arrives_once() {
     }
     assert_eq!(ids.len(), 20, "each message has its own place");
 
-    eventually("all messages arrive", async || seen.len() == 29).await;
+    WAIT.until_async("all messages arrive", async || seen.len() == 29)
+        .await;
     assert_eq!(seen.count(&long), 1);
     assert!(seen.bodies().iter().all(|body| seen.count(body) == 1));
     consumer.shutdown().await;
@@ -151,7 +151,7 @@ async fn a_topic_is_created_by_sending_to_it() {
     let producer = client.producer("creator").build().await.unwrap();
     let receipt = producer.send(Message::new("new-topic", "x")).await.unwrap();
     assert_eq!(receipt.queue_offset, 0);
-    eventually("the name server knows it", async || {
+    WAIT.until_async("the name server knows it", async || {
         client
             .route("new-topic")
             .await
@@ -187,7 +187,7 @@ async fn delayed_messages_come_later() {
 /// Callers poll a send by reference, as in `tokio::select!`, without pinning it: its type must stay `Unpin`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_send_can_be_polled_by_reference() {
-    let fake = support::fake::Fake::start("broker-a").await;
+    let fake = crate::support::fake::Fake::start("broker-a").await;
     let client = fake.client().await;
     let producer = client.producer("by-reference").build().await.unwrap();
     let message = || Message::new("topic", "x");

@@ -1,11 +1,10 @@
 //! Consumers that read from slaves.
 
-mod support;
-
-use minimq_broker::broker::Running;
 use minimq_client::{Client, Filter, Message};
-use support::applications::{counting, producer};
-use support::{Cluster, Seen, eventually};
+use minimq_testkit::LocalBroker;
+
+use crate::support::applications::{counting, producer};
+use crate::support::{Cluster, Seen, WAIT};
 
 async fn send(client: &Client, count: usize) {
     let producer = producer(client, "sellers").await;
@@ -16,18 +15,21 @@ async fn send(client: &Client, count: usize) {
 }
 
 /// Waits until the slave has this many messages and their topic.
-async fn has_copied(slave: &Running, count: i64) {
-    eventually("the slave has all", async || {
-        let queues = slave.broker.store.queues().of_topic("orders");
+async fn has_copied(slave: &LocalBroker, count: i64) {
+    WAIT.until_async("the slave has all", async || {
+        let queues = slave.state().store.queues().of_topic("orders");
         let ends = queues.iter().map(|queue| queue.max_offset());
-        ends.sum::<i64>() == count && slave.broker.topics.contains("orders")
+        ends.sum::<i64>() == count && slave.state().topics.contains("orders")
     })
     .await;
 }
 
 /// Number of messages that consumers got from a broker.
-async fn given(client: &Client, broker: &Running) -> i64 {
-    let figures = client.admin().broker_runtime(broker.advertised()).await;
+async fn given(client: &Client, broker: &LocalBroker) -> i64 {
+    let figures = client
+        .admin()
+        .broker_runtime(broker.running().advertised())
+        .await;
     figures.unwrap()["msgGetTotalTodayNow"].parse().unwrap()
 }
 
@@ -35,16 +37,17 @@ async fn given(client: &Client, broker: &Running) -> i64 {
 async fn consumers_read_from_a_slave_while_its_master_is_away() {
     let mut cluster = Cluster::start().await;
     cluster.topic("orders", 2).await;
-    let slave = cluster.start_slave().await;
+    let mut slave = cluster.start_slave().await;
     let client = cluster.client().await;
     send(&client, 10).await;
     has_copied(&slave, 10).await;
     cluster.stop_broker().await;
     let seen = Seen::default();
     let consumer = counting(&client, "billing", "orders", Filter::all(), &seen).await;
-    eventually("all are consumed", async || seen.len() == 10).await;
+    WAIT.until_async("all are consumed", async || seen.len() == 10)
+        .await;
     consumer.shutdown().await;
-    slave.stop().await.unwrap();
+    slave.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,14 +59,15 @@ async fn a_master_sends_consumers_that_are_far_behind_to_its_slave() {
     ];
     let cluster = Cluster::start_with(&settings).await;
     cluster.topic("orders", 1).await;
-    let slave = cluster.start_slave().await;
+    let mut slave = cluster.start_slave().await;
     let client = cluster.client().await;
     send(&client, 100).await;
     has_copied(&slave, 100).await;
     let seen = Seen::default();
     let consumer = counting(&client, "billing", "orders", Filter::all(), &seen).await;
-    eventually("all are consumed", async || seen.len() == 100).await;
+    WAIT.until_async("all are consumed", async || seen.len() == 100)
+        .await;
     assert!(given(&client, &slave).await > 0);
     consumer.shutdown().await;
-    slave.stop().await.unwrap();
+    slave.stop().await;
 }

@@ -1,14 +1,13 @@
 //! After restarts and outages no queue stays unpulled for more than 35 seconds, with the settings a client has by default:
 //! counted from the moment when everything is there again, for each queue by a message of its own.
 
-mod support;
-
 use std::time::{Duration, Instant};
 
 use minimq_client::{Client, Message, MessageQueue, Producer, PushConsumer};
-use support::applications::{reading, writing};
-use support::proxy::{Fault, Proxy};
-use support::{Cluster, Seen, eventually};
+
+use crate::support::applications::{reading, writing};
+use crate::support::proxy::{Fault, Proxy};
+use crate::support::{Cluster, Seen, WAIT};
 
 const MOST: Duration = Duration::from_secs(35);
 const QUEUES: i32 = 4;
@@ -53,7 +52,7 @@ impl Ends {
         for id in 0..QUEUES {
             let queue = MessageQueue::new(self.topic, "broker-a", id);
             let body = format!("{}-{id}", self.rounds);
-            eventually("a message is stored in each queue", async || {
+            WAIT.until_async("a message is stored in each queue", async || {
                 let message = Message::new(self.topic, body.clone());
                 self.producer.send_to(&queue, message).await.is_ok()
             })

@@ -11,7 +11,7 @@ mod json;
 #[path = "../../fuzz/entry/json_header.rs"]
 mod json_header;
 #[path = "../../fuzz/entry/message.rs"]
-mod message;
+pub(crate) mod message;
 
 fn replay(target: &str, run: fn(&[u8])) {
     let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz/corpus")).join(target);

@@ -1,13 +1,12 @@
 //! Every frame recorded from RocketMQ 4.9.8, 4.2.0 and the Go client reads as its index says, and is written again as
 //! the same bytes (binary header) or the same JSON value (JSON header).
 
-mod support;
-
 use bytes::BytesMut;
 use minimq_protocol::SerializeType;
 use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
 use serde_json::{Map, Value};
-use support::frames::{Golden, ext_map, golden_frames};
+
+use crate::support::frames::{Golden, ext_map, golden_frames};
 
 #[test]
 fn every_frame_reads_as_its_index_says() {

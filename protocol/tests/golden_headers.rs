@@ -1,14 +1,13 @@
 //! Typed headers read and write all fields of the recorded frames. Every request code has a typed header, unless it has
 //! no fields or is not served.
 
-mod support;
-
 use std::collections::BTreeSet;
 
 use minimq_protocol::code::request;
 use minimq_protocol::header::*;
 use minimq_protocol::{Command, ExtFields, Header, HeaderError};
-use support::frames::golden_frames;
+
+use crate::support::frames::golden_frames;
 
 macro_rules! typed {
     (

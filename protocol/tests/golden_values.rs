@@ -1,11 +1,10 @@
 //! Codes, versions, flags and header words hold against the tables recorded from the 4.9.8 classes.
 
-mod support;
-
 use minimq_protocol::code::{request, response};
 use minimq_protocol::command::{FLAG_ONEWAY, FLAG_RESPONSE};
 use minimq_protocol::{Command, SerializeType, version};
-use support::{number, rows, string};
+
+use crate::support::{number, rows, string};
 
 #[test]
 fn request_and_result_codes_have_their_names() {

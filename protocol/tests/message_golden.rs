@@ -1,7 +1,5 @@
 //! Records, batches, properties and ids against values computed and frames sent by RocketMQ 4.9.8.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -15,7 +13,8 @@ use minimq_protocol::message::{
 use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
 use minimq_protocol::properties::{Properties, PropertiesBuf, Soundness};
 use minimq_protocol::{crc, hex, sys_flag};
-use support::{bytes, frame_body, frame_index, json, number, optional, rows, string};
+
+use crate::support::{bytes, frame_body, frame_index, json, number, optional, rows, string};
 
 /// `1.2.3.4 5` or an IPv6 address in Java's long form and a port.
 fn address(text: &str) -> SocketAddr {

@@ -1,8 +1,5 @@
 //! What must hold for any message, over generated ones. The corpora of the fuzz targets are run by `fuzz_corpus`.
 
-#[path = "../../fuzz/entry/message.rs"]
-mod property;
-
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
@@ -22,6 +19,8 @@ use minimq_protocol::properties::{
 use minimq_protocol::unique_key::{UniqueKey, UniqueKeyGenerator};
 use proptest::collection::vec;
 use proptest::prelude::*;
+
+use crate::fuzz_corpus::message as property;
 
 fn host() -> impl Strategy<Value = SocketAddr> {
     (any::<IpAddr>(), any::<u16>()).prop_map(|(ip, port)| SocketAddr::new(ip, port))

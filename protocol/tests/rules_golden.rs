@@ -1,8 +1,6 @@
 //! Names, subscriptions, unique keys, delay levels, compression and signatures against values computed and requests signed
 //! by RocketMQ 4.9.8 and its clients.
 
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -14,7 +12,8 @@ use minimq_protocol::message::split_records;
 use minimq_protocol::subscription::TagExpression;
 use minimq_protocol::unique_key::{UniqueKey, UniqueKeyGenerator};
 use minimq_protocol::{hex, name, perm, sys_flag};
-use support::{bytes, frame_body, frame_index, json, number, optional, rows, string};
+
+use crate::support::{bytes, frame_body, frame_index, json, number, optional, rows, string};
 
 /// The longest body these tests inflate to.
 const LIMIT: usize = 4 * 1024 * 1024;

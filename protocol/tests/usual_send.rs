@@ -1,7 +1,5 @@
 //! The fast path for sends accepts what the usual clients write, and always agrees with the general parser.
 
-mod support;
-
 use std::sync::LazyLock;
 
 use bytes::Bytes;
@@ -11,7 +9,8 @@ use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
 use minimq_protocol::{Command, Language, SerializeType, frame};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
-use support::frames::golden_frames;
+
+use crate::support::frames::golden_frames;
 
 const JAVA: &str = concat!(
     r#"{"code":310,"extFields":{"a":"group","b":"Orders","c":"TBW102","d":"4","e":"3","f":"0","g":"1700000000000","#,

@@ -1,5 +1,5 @@
 //! Nothing is allocated for each message: requests are slices of the read buffer, answers are written into a pooled
-//! one. One test, so that the allocations counted are its own.
+//! one.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::io::{Read, Write};
@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use minimq_protocol::{Command, NoHeader, RequestId, SerializeType};
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
+use minimq_testkit::alone;
 
 struct Counting;
 
@@ -64,6 +65,10 @@ impl Service for Half {
 
 #[test]
 fn a_request_and_its_answer_allocate_nothing() {
+    // The allocations of all threads are counted.
+    if alone::has_passed() {
+        return;
+    }
     const AT_ONCE: usize = 500;
     const ROUNDS: usize = 100;
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -1,17 +1,17 @@
 //! What a client does: sharing, matching, time-outs, reconnecting, the server's requests.
 
-mod common;
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::*;
 use minimq_protocol::{Command, SerializeType, code::response};
 use minimq_remoting::{
     Answers, CallError, Client, ClientConfig, CloseReason, Connection, Limits, RequestSigner,
     SendError, ServerRequests,
 };
+use minimq_testkit::wait::until_async;
 use parking_lot::Mutex;
+
+use crate::common::*;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -65,7 +65,7 @@ async fn the_configured_encoding_is_used_for_every_request() {
             serialize,
         );
         client.oneway(&addr, echo("y")).await.unwrap();
-        until("the one-way request came", || {
+        until_async("the one-way request came", async || {
             probe.requests.lock().last().is_some_and(|r| r.body == "y")
         })
         .await;
@@ -111,7 +111,7 @@ async fn answers_out_of_order_find_their_callers() {
                 .unwrap(),
         );
     }
-    until("all are held", || probe.held.lock().len() == 20).await;
+    until_async("all are held", async || probe.held.lock().len() == 20).await;
     for (index, held) in probe
         .held
         .lock()
@@ -187,7 +187,7 @@ async fn a_call_that_times_out_costs_the_others_nothing() {
         matches!(outcome, Err(CallError::Timeout { .. })),
         "{outcome:?}"
     );
-    until("both are held", || probe.held.lock().len() == 2).await;
+    until_async("both are held", async || probe.held.lock().len() == 2).await;
     probe.held.lock().remove(0).refuse(42, "late");
     assert_eq!(long.await.unwrap().code, 42);
     assert!(!connection.is_closed());
@@ -260,7 +260,7 @@ async fn closing_fails_all_waiting_calls_at_once() {
                     .unwrap()
             })
             .collect();
-        until("all are held", || probe.held.lock().len() == 5).await;
+        until_async("all are held", async || probe.held.lock().len() == 5).await;
         probe.held.lock().clear_without_answer();
         if close {
             client.close(&addr);
@@ -332,7 +332,10 @@ async fn a_restarted_server_is_connected_to_again() {
         .await
         .unwrap();
     server.shutdown(Duration::from_secs(1)).await;
-    until("the client has noticed", || client.connections().is_empty()).await;
+    until_async("the client has noticed", async || {
+        client.connections().is_empty()
+    })
+    .await;
     let down = client
         .call(&addr.to_string(), echo("2"), TIMEOUT)
         .await
@@ -480,12 +483,12 @@ async fn requests_of_the_server_are_handed_to_the_client() {
         .unwrap();
     assert_eq!(answer.body, "state?");
     connection.oneway(Command::request(40)).unwrap();
-    until("the notice came", || {
+    until_async("the notice came", async || {
         *listening.requests.lock() == [221, 40]
     })
     .await;
     drop(client);
-    until("the connection ended", || {
+    until_async("the connection ended", async || {
         listening.events.lock().len() == 2
     })
     .await;

@@ -1,15 +1,19 @@
-//! A server that has run out of file descriptors. One test, because the limit is the whole process's.
-
-mod common;
+//! A server that has run out of file descriptors.
 
 use std::time::Duration;
 
-use common::*;
 use minimq_remoting::Limits;
+use minimq_testkit::alone;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::common::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn accepting_continues_when_descriptors_are_available_again() {
+    // The limit is the whole process's.
+    if alone::has_passed() {
+        return;
+    }
     let (_, server) = serve(Limits::default());
     let mut open = Raw::connect(server.local_addr()).await;
     open.call(&request(ECHO, 1, b"")).await;

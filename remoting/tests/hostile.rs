@@ -1,18 +1,17 @@
 //! Malicious or broken peers lose only their own connection, and use almost no memory.
-//!
-//! This file has a single test, so that no other test affects the measured memory.
-
-mod common;
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::*;
 use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::Limits;
+use minimq_testkit::alone;
+use minimq_testkit::wait::until_async;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
+
+use crate::common::*;
 
 /// Anonymous memory of this process in KiB.
 fn rss_anon() -> usize {
@@ -64,13 +63,7 @@ impl Honest {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hostile_peers_use_few_resources_and_others_are_served() {
     // With a heap for each thread, memory that one has freed counts beside what another takes.
-    if std::env::var_os("MALLOC_ARENA_MAX").is_none() {
-        let test = "hostile_peers_use_few_resources_and_others_are_served";
-        let with_one_heap = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", test, "--nocapture"])
-            .env("MALLOC_ARENA_MAX", "1")
-            .status();
-        assert!(with_one_heap.unwrap().success());
+    if alone::has_passed_with(&[("MALLOC_ARENA_MAX", "1")]) {
         return;
     }
     let limits = Limits {
@@ -89,10 +82,13 @@ async fn hostile_peers_use_few_resources_and_others_are_served() {
 
     garbage(addr, &mut honest).await;
     damaged(addr, &mut honest).await;
-    until("all garbage is gone", || server.connection_count() == 1).await;
+    until_async("all garbage is gone", async || {
+        server.connection_count() == 1
+    })
+    .await;
     oversize(addr, &mut honest).await;
     never_reading(addr, &mut honest, &probe).await;
-    until("the one that never reads is gone", || {
+    until_async("the one that never reads is gone", async || {
         server.connection_count() == 1
     })
     .await;
@@ -102,10 +98,13 @@ async fn hostile_peers_use_few_resources_and_others_are_served() {
     let before = rss_anon();
     idle(addr, &mut honest, count, before).await;
     // Otherwise their memory would be counted for the partly received frames.
-    until("the idle ones are gone", || server.connection_count() == 1).await;
+    until_async("the idle ones are gone", async || {
+        server.connection_count() == 1
+    })
+    .await;
     begun(addr, &mut honest, count, &server, before).await;
-    until("all are gone", || server.connection_count() == 1).await;
-    until("no socket is left over", || open_files() <= files).await;
+    until_async("all are gone", async || server.connection_count() == 1).await;
+    until_async("no socket is left over", async || open_files() <= files).await;
     honest.is_served().await;
 }
 
@@ -220,14 +219,14 @@ async fn never_reading(addr: SocketAddr, honest: &mut Honest, probe: &Probe) {
         after < before + (16 << 10),
         "a reader that never reads: {before} KiB before, {after} KiB after"
     );
-    let closed = || {
+    let closed = async || {
         probe
             .closed
             .lock()
             .iter()
             .any(|(_, reason)| reason.to_string().contains("took none of"))
     };
-    until("it is closed", closed).await;
+    until_async("it is closed", closed).await;
 }
 
 /// Connections that send one request and then stay idle.
@@ -268,8 +267,8 @@ async fn begun(
         raw.write(&frame[..1 + index % (frame.len() - 1)]).await;
         begun.push(raw.stream);
     }
-    until("all have come", || server.connection_count() > count).await;
-    let came = || {
+    until_async("all have come", async || server.connection_count() > count).await;
+    let came = async || {
         server
             .connections()
             .iter()
@@ -277,7 +276,7 @@ async fn begun(
             .count()
             > count
     };
-    until("all have begun", came).await;
+    until_async("all have begun", came).await;
     honest.is_served().await;
     let used = rss_anon().saturating_sub(before);
     eprintln!("{count} begun frames: {used} KiB RssAnon");

@@ -1,15 +1,15 @@
 //! What a server does at its limits: a named error or a closed connection, and the others never notice.
 
-mod common;
-
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::*;
 use minimq_protocol::{Command, SerializeType, code::response};
 use minimq_remoting::{Client, ClientConfig, CloseReason, FrameBuffer, Limits, SendError};
+use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::common::*;
 
 const SHORT: Duration = Duration::from_millis(150);
 
@@ -79,7 +79,10 @@ async fn answers_that_exceed_the_outbox_are_replaced_by_busy() {
     for opaque in 0..40 {
         raw.send(&request(HOLD, opaque, b"")).await;
     }
-    until("forty requests are held", || probe.held.lock().len() == 40).await;
+    until_async("forty requests are held", async || {
+        probe.held.lock().len() == 40
+    })
+    .await;
     // The peer reads nothing: the kernel takes some, the outbox 4 MiB, the rest is refused.
     let body = Bytes::from(vec![1; 1 << 20]);
     for held in probe.held.lock().drain(..) {
@@ -131,7 +134,7 @@ async fn requests_of_a_peer_that_does_not_read_answers_are_not_read() {
         request(LARGE, opaque, b"").encode(&mut asks);
     }
     raw.write(&asks).await;
-    until("the server has begun", || {
+    until_async("the server has begun", async || {
         probe
             .opened
             .lock()
@@ -183,7 +186,7 @@ async fn the_connection_of_a_peer_that_reads_nothing_is_closed_and_its_memory_fr
         request(LARGE, opaque, b"").encode(&mut asks);
     }
     raw.write(&asks).await;
-    until("it is closed", || probe.closed.lock().len() == 1).await;
+    until_async("it is closed", async || probe.closed.lock().len() == 1).await;
     let (_, reason) = probe.closed.lock()[0].clone();
     assert!(
         matches!(reason, CloseReason::WriteStall { waiting: 1.., .. }),
@@ -272,8 +275,14 @@ async fn a_client_closes_its_own_idle_connections() {
         .call(&addr, Command::request(ECHO), Duration::from_secs(5))
         .await
         .unwrap();
-    until("the server sees it go", || probe.closed.lock().len() == 1).await;
-    until("the client knows", || client.connection(&addr).is_none()).await;
+    until_async("the server sees it go", async || {
+        probe.closed.lock().len() == 1
+    })
+    .await;
+    until_async("the client knows", async || {
+        client.connection(&addr).is_none()
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -295,7 +304,7 @@ async fn a_frame_that_is_never_finished_ends_its_connection() {
     {
         tokio::time::sleep(SHORT / 30).await;
     }
-    until("it is closed", || probe.closed.lock().len() == 1).await;
+    until_async("it is closed", async || probe.closed.lock().len() == 1).await;
     assert!(matches!(
         probe.closed.lock()[0].1,
         CloseReason::SlowFrame { .. }
@@ -318,7 +327,7 @@ async fn begun_large_frames_share_a_budget() {
     let mut first = Raw::connect(server.local_addr()).await;
     let mut second = Raw::connect(server.local_addr()).await;
     first.write(&frame).await;
-    until("the first is nearly whole", || {
+    until_async("the first is nearly whole", async || {
         server
             .connections()
             .iter()
@@ -398,7 +407,7 @@ async fn the_total_size_of_waiting_answers_is_limited() {
     }
     // The room is there again when the peers have gone.
     lazy.clear();
-    until("they are gone", || server.connection_count() == 1).await;
+    until_async("they are gone", async || server.connection_count() == 1).await;
     let connection = probe.opened.lock()[10].clone();
     for _ in 0..15 {
         connection
@@ -429,7 +438,7 @@ async fn connections_above_the_limit_are_closed_at_once() {
     );
     first.call(&request(ECHO, 2, b"")).await;
     drop(first);
-    until("one has gone", || server.connection_count() == 1).await;
+    until_async("one has gone", async || server.connection_count() == 1).await;
     let mut fourth = Raw::connect(server.local_addr()).await;
     fourth.call(&request(ECHO, 1, b"")).await;
 }
@@ -440,7 +449,7 @@ async fn a_blocking_service_delays_only_its_own_connection() {
     let mut waiting = Raw::connect(server.local_addr()).await;
     let mut other = Raw::connect(server.local_addr()).await;
     waiting.send(&request(BLOCK, 1, b"")).await;
-    until("it waits", || !probe.requests.lock().is_empty()).await;
+    until_async("it waits", async || !probe.requests.lock().is_empty()).await;
     for opaque in 0..100 {
         other.call(&request(ECHO, opaque, b"")).await;
     }

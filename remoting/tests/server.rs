@@ -1,16 +1,16 @@
 //! What a server does with the bytes of ordinary clients.
 
-mod common;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::*;
 use minimq_protocol::SerializeType::{Json, Rocketmq};
 use minimq_protocol::{Command, code::response};
 use minimq_remoting::{Answers, CloseReason, Connection, Limits, Server, ServerConfig, Service};
+use minimq_testkit::wait::until_async;
+
+use crate::common::*;
 
 #[tokio::test]
 async fn each_answer_has_the_encoding_and_opaque_of_its_request() {
@@ -138,11 +138,14 @@ async fn an_unknown_code_is_answered_with_3_and_a_one_way_request_gets_no_answer
         oneway.mark_oneway();
         raw.send(&oneway).await;
     }
-    until("the held request arrived", || !probe.held.lock().is_empty()).await;
+    until_async("the held request arrived", async || {
+        !probe.held.lock().is_empty()
+    })
+    .await;
     let held = probe.held.lock().pop().unwrap();
     held.refuse(1, "nobody hears this");
     // Whatever the one-way requests had caused would be here before this answer.
-    until("nothing is in flight", || {
+    until_async("nothing is in flight", async || {
         server.connections()[0].in_flight() == 0
     })
     .await;
@@ -162,7 +165,10 @@ async fn the_last_requests_of_a_peer_are_handled_though_it_takes_no_more_answers
             request(*code, 1, b"").encode(&mut first);
         }
         raw.write(&first).await;
-        until("the server waits", || !probe.requests.lock().is_empty()).await;
+        until_async("the server waits", async || {
+            !probe.requests.lock().is_empty()
+        })
+        .await;
 
         let mut last = request(ECHO, 2, b"last words");
         last.mark_oneway();
@@ -171,7 +177,10 @@ async fn the_last_requests_of_a_peer_are_handled_though_it_takes_no_more_answers
         drop(raw);
         probe.unblock.notify_one();
 
-        until("the connection ended", || !probe.closed.lock().is_empty()).await;
+        until_async("the connection ended", async || {
+            !probe.closed.lock().is_empty()
+        })
+        .await;
         assert_eq!(probe.requests.lock().len(), 1 + unwanted.len() + 100);
         assert!(matches!(probe.closed.lock()[0].1, CloseReason::Peer));
     }
@@ -188,7 +197,10 @@ async fn answers_may_come_in_any_order_and_from_any_thread() {
         raw.call(&request(ECHO, 10, b"not held up")).await.body,
         "not held up"
     );
-    until("ten requests are held", || probe.held.lock().len() == 10).await;
+    until_async("ten requests are held", async || {
+        probe.held.lock().len() == 10
+    })
+    .await;
     let held: Vec<_> = probe.held.lock().drain(..).rev().collect();
     let answering = std::thread::spawn(move || {
         for responder in held {
@@ -217,7 +229,7 @@ async fn deferred_answers_of_a_read_come_together_later() {
         let answer = raw.next().await.unwrap();
         assert_eq!((answer.opaque, &answer.body[..]), (opaque, &b"later"[..]));
     }
-    until("nothing is in flight", || {
+    until_async("nothing is in flight", async || {
         probe.opened.lock()[0].in_flight() == 0
     })
     .await;
@@ -345,7 +357,10 @@ async fn shutting_down_waits_for_open_requests() {
     let mut idle = Raw::connect(server.local_addr()).await;
     idle.call(&request(ECHO, 1, b"")).await;
     busy.send(&request(HOLD, 2, b"")).await;
-    until("the request is held", || !probe.held.lock().is_empty()).await;
+    until_async("the request is held", async || {
+        !probe.held.lock().is_empty()
+    })
+    .await;
     let server = std::sync::Arc::new(server);
     let shutdown = tokio::spawn({
         let server = server.clone();
@@ -381,7 +396,7 @@ async fn shutting_down_ends_a_connection_as_soon_as_its_read_is_answered() {
         request(BLOCK, 2, b"").to_frame(),
     ];
     raw.write(&frames.concat()).await;
-    until("both have come", || probe.requests.lock().len() == 2).await;
+    until_async("both have come", async || probe.requests.lock().len() == 2).await;
     let shutdown = tokio::spawn(async move { server.shutdown(Duration::from_secs(20)).await });
     while tokio::net::TcpStream::connect(addr).await.is_ok() {
         tokio::task::yield_now().await;
@@ -413,7 +428,10 @@ async fn late_requests_do_not_prevent_earlier_answers() {
     let (probe, server) = serve(Limits::default());
     let mut raw = Raw::connect(server.local_addr()).await;
     raw.send(&request(HOLD, 1, b"")).await;
-    until("the request is held", || !probe.held.lock().is_empty()).await;
+    until_async("the request is held", async || {
+        !probe.held.lock().is_empty()
+    })
+    .await;
     let shutdown = tokio::spawn(async move { server.shutdown(Duration::from_secs(20)).await });
     let connection = probe.opened.lock()[0].clone();
     tokio::task::yield_now().await;
@@ -463,7 +481,7 @@ async fn a_panic_of_the_service_closes_only_its_connection() {
     assert!(raw.next().await.is_none());
     let (_, reason) = probe.closed.lock()[0].clone();
     assert_eq!(reason.to_string(), "the service panicked: asked to");
-    until("it is forgotten", || server.connection_count() == 1).await;
+    until_async("it is forgotten", async || server.connection_count() == 1).await;
     other.call(&request(ECHO, 2, b"")).await;
 }
 
@@ -472,7 +490,10 @@ async fn shutting_down_closes_connections_that_exceed_the_time_limit() {
     let (probe, server) = serve(Limits::default());
     let mut raw = Raw::connect(server.local_addr()).await;
     raw.send(&request(HOLD, 2, b"")).await;
-    until("the request is held", || !probe.held.lock().is_empty()).await;
+    until_async("the request is held", async || {
+        !probe.held.lock().is_empty()
+    })
+    .await;
     assert_eq!(server.shutdown(Duration::from_millis(50)).await, 1);
     assert!(raw.next().await.is_none());
     // Answering afterwards does no harm.

@@ -1,17 +1,17 @@
 //! TLS on the same ports and with the same frames: modes, certificates of both sides, files that change.
 
-mod common;
-
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use common::*;
 use minimq_protocol::Command;
 use minimq_remoting::{
     CallError, Client, ClientAuth, ClientConfig, ClientTls, CloseReason, Limits, ServerConfig,
     ServerHandle, ServerTls, TlsMode,
 };
+use minimq_testkit::wait::until_async;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+
+use crate::common::*;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -427,7 +427,7 @@ async fn an_incomplete_handshake_times_out() {
     let mut raw = Raw::connect(server.local_addr()).await;
     raw.write(&[0x16, 3, 1]).await;
     assert_eq!(raw.rest().await, 0);
-    until("it is forgotten", || server.connection_count() == 0).await;
+    until_async("it is forgotten", async || server.connection_count() == 0).await;
     assert!(probe.opened.lock().is_empty());
 }
 
@@ -437,7 +437,10 @@ async fn the_end_of_a_tls_connection_is_seen_as_an_ordinary_one() {
     let client = client(trusting_anybody());
     echoes(&client, &server).await.unwrap();
     client.close_all();
-    until("the server has noticed", || probe.closed.lock().len() == 1).await;
+    until_async("the server has noticed", async || {
+        probe.closed.lock().len() == 1
+    })
+    .await;
     assert!(
         matches!(probe.closed.lock()[0].1, CloseReason::Peer),
         "{:?}",

@@ -1,6 +1,6 @@
 //! The actions, and the pages that announce what they will do.
 
-use crate::scene::{HOSTILE, Scene};
+use super::scene::{HOSTILE, Scene};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_is_created_once_and_gets_a_message() {

@@ -1,16 +1,17 @@
-//! The pages in Chromium, driven by ChromeDriver: `cargo test --workspace --test console -- --ignored`. Debian has both in
+//! The pages in Chromium, driven by ChromeDriver: `cargo test --workspace --test programs console:: -- --ignored`. Debian has both in
 //! `chromium` and `chromium-driver`. With `MINIMQ_SCREENSHOTS=DIR` a screenshot of every page is saved there.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::pages::{away, link};
-use crate::scene::{Console, HOSTILE, Running, Scene, ask, crowd, form};
+use minimq_testkit::Program;
+
+use super::pages::{away, link};
+use super::scene::{Console, HOSTILE, Scene, ask, crowd, form};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Keys in the notation of the WebDriver protocol.
@@ -40,7 +41,7 @@ const MOST_ROWS: u64 = 50;
 
 /// A browser with one window.
 struct Browser {
-    _driver: Running,
+    _driver: Program,
     /// Address of the driver.
     address: String,
     session: String,
@@ -51,19 +52,12 @@ struct Browser {
 
 impl Browser {
     async fn open(console: &str) -> Self {
-        let mut driver = Command::new("chromedriver")
-            .arg("--port=0")
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("chromedriver starts (Debian: chromium-driver)");
-        let mut lines = BufReader::new(driver.stdout.take().unwrap()).lines();
-        let port: String = loop {
-            let line = lines.next().expect("the driver names its port").unwrap();
-            if let Some((_, port)) = line.split_once("successfully on port ") {
-                break port.trim_end_matches('.').to_owned();
-            }
-        };
-        std::thread::spawn(move || lines.for_each(drop));
+        // Debian has it in the package chromium-driver.
+        let mut command = Command::new("chromedriver");
+        command.arg("--port=0");
+        let mut driver = Program::spawn(command);
+        let line = driver.line("successfully on port ");
+        let port = line.rsplit(' ').next().unwrap().trim_end_matches('.');
         let profile = tempfile::tempdir().unwrap();
         let mut arguments = vec![
             "--headless=new".to_owned(),
@@ -80,7 +74,7 @@ impl Browser {
             arguments.push("--no-sandbox".to_owned());
         }
         let mut browser = Self {
-            _driver: Running(driver),
+            _driver: driver,
             address: format!("127.0.0.1:{port}"),
             session: String::new(),
             console: console.to_owned(),

@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use minimq::Cluster;
 
-use crate::scene::{Console, form, token, tool};
+use super::scene::{Console, form, token, tool};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn other_sites_and_foreign_host_names_change_nothing() {

@@ -1,8 +1,7 @@
 //! The content of the pages.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use minimq::Cluster;
@@ -10,9 +9,10 @@ use minimq_client::{Client, Message};
 use minimq_protocol::body::{RegisterBrokerBody, TopicConfig};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::RegisterBrokerRequest;
+use minimq_testkit::ports;
+use minimq_testkit::{Keys, Program};
 
-use crate::ports;
-use crate::scene::{Console, HOSTILE, PATIENCE, Running, Scene, ask, crowd, form};
+use super::scene::{Console, HOSTILE, PATIENCE, Scene, ask, crowd, form};
 
 /// The address of the first link that begins like this.
 pub(crate) fn link(page: &str, beginning: &str) -> String {
@@ -241,21 +241,17 @@ async fn a_filter_is_shown_with_what_it_keeps_and_drops() {
 }
 
 /// Starts `minimq`, and returns its start message. Its files are in `folder`, since they remain when it is killed.
-fn minimq(folder: &Path, options: &[&str]) -> (Running, String) {
-    let mut process = Command::new(env!("CARGO_BIN_EXE_minimq"))
+fn minimq(folder: &Path, options: &[&str]) -> (Program, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_minimq"));
+    command
         .env_clear()
         .env("TMPDIR", folder)
         .args(["--memory", "--port", "0"])
-        .args(options)
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let lines = BufReader::new(process.stdout.take().unwrap()).lines();
-    let lines = lines
-        .map(Result::unwrap)
-        .take_while(|line| !line.contains("Stop it with"));
-    let lines: Vec<String> = lines.collect();
-    (Running(process), lines.join("\n"))
+        .args(options);
+    let mut program = Program::spawn(command);
+    program.line("Stop it with");
+    let said = program.output();
+    (program, said)
 }
 
 #[tokio::test]
@@ -277,26 +273,11 @@ async fn minimq_serves_the_console_unless_disabled() {
 async fn a_slave_is_shown_with_its_lag() {
     let cluster = Cluster::builder().start().await.unwrap();
     let store = tempfile::tempdir().unwrap();
-    let settings = [
-        format!("namesrvAddr={}", cluster.name_server()),
-        format!("storePathRootDir={}", store.path().display()),
-        "mappedFileSizeCommitLog=16777216".to_owned(),
-    ];
-    let always = [
-        "brokerRole=SLAVE",
-        "brokerId=1",
-        "brokerName=broker-a",
-        "bindAddress=127.0.0.1",
-        "brokerIP1=127.0.0.1",
-        "listenPort=0",
-    ];
-    let settings = settings.iter().map(String::as_str).chain(always);
-    let slave = Command::new(env!("CARGO_BIN_EXE_mqbroker"))
-        .env_clear()
-        .args(settings.flat_map(|setting| ["--set", setting]))
-        .stdout(Stdio::null())
-        .spawn();
-    let slave = Running(slave.unwrap());
+    let keys = Keys::broker(store.path())
+        .with(["brokerRole=SLAVE", "brokerId=1", "brokerName=broker-a"])
+        .set("namesrvAddr", cluster.name_server())
+        .set("mappedFileSizeCommitLog", 16 << 20);
+    let slave = Program::spawn(keys.command(env!("CARGO_BIN_EXE_mqbroker")));
     let client = Client::connect(cluster.name_server()).await.unwrap();
     let producer = client.producer("sellers").build().await.unwrap();
     producer.send(Message::new("Orders", "one")).await.unwrap();

@@ -1,12 +1,13 @@
 //! A cluster with messages and groups, a console for it, and HTTP requests.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use minimq::Cluster;
 use minimq_client::{Client, Filter, Message, MessageQueue, Outcome, StartFrom};
 use minimq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
+use minimq_testkit::Program;
+use minimq_testkit::wait::Within;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -15,19 +16,9 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Text that would run a script if a page did not escape it.
 pub(crate) const HOSTILE: &str = "\"'></title></textarea><script>document.title='taken'</script><img src=x onerror=\"document.title='taken'\">";
 
-/// A program; killed when dropped.
-pub(crate) struct Running(pub(crate) Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// The program `mqadmin console`.
 pub(crate) struct Console {
-    _process: Running,
+    _process: Program,
     /// `127.0.0.1:port`.
     pub(crate) address: String,
 }
@@ -54,19 +45,14 @@ impl Console {
     pub(crate) fn start(name_server: &str, options: &[&str]) -> Self {
         let mut command = tool(name_server);
         command.args(["console", "--port", "0", "--interval", "1", "-o", "json"]);
-        let mut process = command
-            .args(options)
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        let mut lines = BufReader::new(process.stdout.take().unwrap());
-        lines.read_line(&mut line).unwrap();
+        command.args(options);
+        let mut process = Program::spawn(command);
+        let line = process.line("address");
         let told: serde_json::Value = serde_json::from_str(&line).unwrap();
         let address = told["address"].as_str().unwrap();
         let address = address.strip_prefix("http://").unwrap();
         let address = address.strip_suffix('/').unwrap().to_owned();
-        let _process = Running(process);
+        let _process = process;
         Self { _process, address }
     }
 
@@ -101,15 +87,13 @@ impl Console {
 
     /// Waits until a page has this text.
     pub(crate) async fn until(&self, target: &str, text: &str) -> String {
-        let begin = Instant::now();
-        loop {
-            let page = self.page(target).await;
-            if page.contains(text) {
-                return page;
-            }
-            assert!(begin.elapsed() < PATIENCE, "{target} lacks {text}: {page}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let mut page = String::new();
+        let found = Within(PATIENCE).attempt_async(async || {
+            page = self.page(target).await;
+            page.contains(text)
+        });
+        assert!(found.await.is_some(), "{target} lacks {text}: {page}");
+        page
     }
 }
 

@@ -3,15 +3,15 @@
 use minimq::Cluster;
 use rustix::process::Signal;
 
-use crate::harness::*;
+use super::harness::*;
 
 /// One of two is killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_filter_server_killed_while_pulled_from_loses_nothing_and_is_forgotten() {
     let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
     let broker = &cluster.brokers()[0];
-    let staying = FilterServer::start(broker, &[]).await;
-    let killed = FilterServer::start(broker, &[]).await;
+    let staying = filter_server(broker, &[]);
+    let mut killed = filter_server(broker, &[]);
     let client = client(&cluster).await;
     topic(&client, &cluster, "TopicA", 2).await;
     send(&client, "TopicA", 0..1000).await;
@@ -21,12 +21,13 @@ async fn a_filter_server_killed_while_pulled_from_loses_nothing_and_is_forgotten
         batch: 1,
     };
     let (consumer, got) = consumer(&client, "CG", "TopicA", &modulo(2, 0), how).await;
-    until("it is pulled from", async || got.len() > 20).await;
+    WAIT.until_async("it is pulled from", async || got.len() > 20)
+        .await;
     killed.signal(Signal::KILL);
     got.exactly((0..1000).step_by(2)).await;
     wait_for_route(&client, "TopicA", &[&staying.address]).await;
     consumer.shutdown().await;
-    assert!(!killed.ended().await.success());
+    assert!(!killed.wait().success());
 }
 
 /// A filter server that hangs: its connection is open, but it says nothing.
@@ -39,7 +40,7 @@ async fn a_silent_filter_server_is_forgotten_and_comes_back_when_it_speaks_again
         .await
         .unwrap();
     let broker = &cluster.brokers()[0];
-    let server = FilterServer::start(broker, &["registerInterval=200"]).await;
+    let mut server = filter_server(broker, &["registerInterval=200"]);
     let client = client(&cluster).await;
     topic(&client, &cluster, "TopicA", 1).await;
     wait_for_route(&client, "TopicA", &[&server.address]).await;
@@ -53,8 +54,7 @@ async fn a_silent_filter_server_is_forgotten_and_comes_back_when_it_speaks_again
 async fn connections_cut_between_members_with_different_filters_lose_no_message_of_either() {
     let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
     // Consumers are told another address of this machine, where the relay is.
-    let mut server =
-        FilterServer::start(&cluster.brokers()[0], &["filterServerIP=127.0.0.2"]).await;
+    let mut server = filter_server(&cluster.brokers()[0], &["filterServerIP=127.0.0.2"]);
     let port = server.address.rsplit(':').next().unwrap();
     let (relay, _) = Relay::start(
         server.address.parse().unwrap(),
@@ -82,7 +82,7 @@ async fn connections_cut_between_members_with_different_filters_lose_no_message_
     }
     let mut cut = 0;
     for round in 1..=3 {
-        until("both go on", async || {
+        WAIT.until_async("both go on", async || {
             members.iter().all(|(_, _, got)| got.len() >= 20 * round)
         })
         .await;

@@ -1,7 +1,6 @@
 //! The filter server program with its log, routes, and consumers that record their messages.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command as Process, ExitStatus, Stdio};
+use std::process::Command as Process;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -10,98 +9,23 @@ use minimq_client::{Client, Filter, Message, PushConsumer, StartFrom};
 use minimq_protocol::Command;
 use minimq_protocol::body::{FilterServerStats, TopicConfig, TopicRouteData};
 use minimq_protocol::code::request;
-use rustix::process::{Pid, Signal, kill_process};
+use minimq_testkit::Program;
+use minimq_testkit::wait::Within;
 
-pub(crate) use crate::shared::*;
+pub(crate) use super::shared::*;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The filter server program. It ends with the test.
-pub(crate) struct FilterServer {
-    process: Child,
-    pub(crate) address: String,
-    log: Arc<Mutex<String>>,
-}
+pub(crate) const WAIT: Within = Within(TIMEOUT);
 
-impl FilterServer {
-    /// Starts the program, and returns when it has registered at the broker.
-    pub(crate) async fn start(broker: &str, settings: &[&str]) -> Self {
-        let broker = broker.to_owned();
-        let settings: Vec<String> = settings.iter().map(|set| format!("--set={set}")).collect();
-        tokio::task::spawn_blocking(move || Self::start_now(&broker, &settings))
-            .await
-            .unwrap()
-    }
-
-    fn start_now(broker: &str, settings: &[String]) -> Self {
-        let conf = concat!(env!("CARGO_MANIFEST_DIR"), "/conf/filtersrv.conf");
-        let mut process = Process::new(env!("CARGO_BIN_EXE_mqfiltersrv"))
-            .args(["-c", conf, "--broker", broker, "--listen", "127.0.0.1:0"])
-            .args(settings)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let log = Arc::new(Mutex::new(String::new()));
-        let (lines, written) = (
-            BufReader::new(process.stderr.take().unwrap()).lines(),
-            log.clone(),
-        );
-        std::thread::spawn(move || {
-            for line in lines.map_while(Result::ok) {
-                let mut log = written.lock().unwrap();
-                log.push_str(&line);
-                log.push('\n');
-            }
-        });
-        let lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        let ready = lines
-            .map(Result::unwrap)
-            .find(|line| line.starts_with("The Filter Server boot success, "))
-            .expect("it ended before it was ready");
-        let address = ready.split([',', '(']).nth(1).unwrap().trim().to_owned();
-        Self {
-            process,
-            address,
-            log,
-        }
-    }
-
-    /// Its log output so far.
-    pub(crate) fn log(&self) -> String {
-        self.log.lock().unwrap().clone()
-    }
-
-    pub(crate) fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.process), signal).unwrap();
-    }
-
-    pub(crate) fn is_running(&mut self) -> bool {
-        self.process.try_wait().unwrap().is_none()
-    }
-
-    /// Waits until the process has ended.
-    pub(crate) async fn ended(mut self) -> ExitStatus {
-        tokio::task::spawn_blocking(move || self.process.wait().unwrap())
-            .await
-            .unwrap()
-    }
-}
-
-impl Drop for FilterServer {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-/// Waits for a condition. Panics with its description after the time limit.
-pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let begin = Instant::now();
-    while !holds().await {
-        assert!(begin.elapsed() < TIMEOUT, "{what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+/// Starts the filter server program, and returns when it has registered at the broker.
+pub(crate) fn filter_server(broker: &str, settings: &[&str]) -> Program {
+    let conf = concat!(env!("CARGO_MANIFEST_DIR"), "/conf/filtersrv.conf");
+    let mut command = Process::new(env!("CARGO_BIN_EXE_mqfiltersrv"));
+    command
+        .args(["-c", conf, "--broker", broker, "--listen", "127.0.0.1:0"])
+        .args(settings.iter().map(|set| format!("--set={set}")));
+    tokio::task::block_in_place(|| Program::start(command))
 }
 
 /// A client that refreshes its routes often.
@@ -122,7 +46,7 @@ pub(crate) async fn topic(client: &Client, cluster: &Cluster, name: &str, queues
     };
     let broker = &cluster.brokers()[0];
     client.admin().create_topic(broker, &config).await.unwrap();
-    until("the topic has a route", async || {
+    WAIT.until_async("the topic has a route", async || {
         client.route(name).await.is_ok()
     })
     .await;

@@ -14,7 +14,7 @@ use minimq_protocol::message::split_records;
 use minimq_remoting::ClientConfig;
 use rustix::process::Signal;
 
-use crate::harness::*;
+use super::harness::*;
 
 async fn call(client: &minimq_remoting::Client, address: &str, command: Command) -> Command {
     client.call(address, command, TIMEOUT).await.unwrap()
@@ -37,7 +37,7 @@ async fn the_program_filters_a_hundred_messages_and_leaves_in_order() {
     let client = client(&cluster).await;
     topic(&client, &cluster, "TopicA", 1).await;
     send(&client, "TopicA", 0..100).await;
-    let server = FilterServer::start(&cluster.brokers()[0], &[]).await;
+    let mut server = filter_server(&cluster.brokers()[0], &[]);
     wait_for_route(&client, "TopicA", &[&server.address]).await;
 
     let raw = minimq_remoting::Client::new(ClientConfig::default()).unwrap();
@@ -85,7 +85,7 @@ async fn the_program_filters_a_hundred_messages_and_leaves_in_order() {
     let answer = call(&raw, &server.address, pull(90)).await;
     assert_eq!(answer.code, response::SUCCESS, "{}", answer.remark());
     raw.close(&server.address);
-    let status = server.ended().await;
+    let status = server.wait();
     assert!(status.success(), "{status}");
 }
 
@@ -113,10 +113,11 @@ async fn the_log_names_a_missing_permission_of_its_account() {
         .unwrap();
     let broker = &cluster.brokers()[0];
     let may_not = "may not subscribe at the broker: give it SUB";
-    let denied = FilterServer::start(broker, &["accessKey=filters", "secretKey=12345678"]).await;
-    until("the log says so", async || denied.log().contains(may_not)).await;
-    let allowed = FilterServer::start(broker, &["accessKey=server1", "secretKey=12345678"]).await;
-    until("it is registered", async || {
+    let denied = filter_server(broker, &["accessKey=filters", "secretKey=12345678"]);
+    WAIT.until_async("the log says so", async || denied.log().contains(may_not))
+        .await;
+    let allowed = filter_server(broker, &["accessKey=server1", "secretKey=12345678"]);
+    WAIT.until_async("it is registered", async || {
         allowed.log().contains("registered")
     })
     .await;

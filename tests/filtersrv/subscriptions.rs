@@ -5,7 +5,7 @@ use std::time::Duration;
 use minimq::Cluster;
 use minimq_client::{Filter, Message, StartFrom};
 
-use crate::harness::*;
+use super::harness::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_without_any_filter_server_waits_and_then_gets_all_from_the_old_offset() {
@@ -19,7 +19,8 @@ async fn a_consumer_without_any_filter_server_waits_and_then_gets_all_from_the_o
         queues.retain(|queue| queue.topic == "TopicA");
         queues
     };
-    until("it has its queues", async || queues().len() == 2).await;
+    WAIT.until_async("it has its queues", async || queues().len() == 2)
+        .await;
     send(&client, "TopicA", 60..100).await;
     tokio::time::sleep(Duration::from_millis(1500)).await;
     assert_eq!(got.len(), 0, "nothing passes by the filter");
@@ -27,7 +28,7 @@ async fn a_consumer_without_any_filter_server_waits_and_then_gets_all_from_the_o
         let offset = client.admin().consumer_offset("CG", &queue).await.unwrap();
         assert!(offset.unwrap_or(0) == 0, "{queue} moved to {offset:?}");
     }
-    let server = FilterServer::start(&cluster.brokers()[0], &[]).await;
+    let server = filter_server(&cluster.brokers()[0], &[]);
     wait_for_route(&client, "TopicA", &[&server.address]).await;
     got.exactly((12..100).step_by(3)).await;
     consumer.shutdown().await;
@@ -38,10 +39,7 @@ async fn a_consumer_without_any_filter_server_waits_and_then_gets_all_from_the_o
 async fn two_broadcasting_members_each_get_the_messages_of_their_own_filter() {
     let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
     let broker = &cluster.brokers()[0];
-    let servers = [
-        FilterServer::start(broker, &[]).await,
-        FilterServer::start(broker, &[]).await,
-    ];
+    let servers = [filter_server(broker, &[]), filter_server(broker, &[])];
     let sending = client(&cluster).await;
     topic(&sending, &cluster, "TopicA", 4).await;
     send(&sending, "TopicA", 0..100).await;
@@ -83,7 +81,7 @@ async fn a_group_whose_filter_matches_nothing_reaches_the_end_and_commits_it() {
     wait_for_route(&client, "TopicA", &[&cluster.filter_servers()[0]]).await;
     let (consumer, got) =
         consumer(&client, "CG", "TopicA", &modulo(1000, 999), How::default()).await;
-    until("the offsets are at the end", async || {
+    WAIT.until_async("the offsets are at the end", async || {
         lag(&client, "CG", "TopicA").await == Some(0)
     })
     .await;

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{Lab, finish, tool};
+use super::support::{Lab, finish, tool};
 
 const RULES: &str = "globalWhiteRemoteAddresses: []\naccounts:\n- accessKey: adminkey\n  secretKey: admin-secret-1\n  admin: true\n";
 

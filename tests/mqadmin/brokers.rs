@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use serde_json::json;
 
-use crate::support::{Lab, rows, until};
+use super::support::{Lab, WAIT, rows};
 
 #[test]
 fn the_cluster_is_listed_with_figures() {
@@ -174,8 +174,8 @@ fn a_failure_of_one_of_two_brokers_is_reported_with_status_4() {
         .unwrap()
         .local_addr()
         .unwrap();
-    crate::support::register_ghost(&lab, "broker-z", &free.to_string());
-    until("both listed", || {
+    super::support::register_ghost(&lab, "broker-z", &free.to_string());
+    WAIT.until("both listed", || {
         (rows(&lab.line("clusterList --timeout 2").out).len() == 2).then_some(())
     });
     for line in [

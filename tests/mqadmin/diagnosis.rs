@@ -3,7 +3,7 @@
 use minimq_client::{Client, Filter, StartFrom};
 use serde_json::Value;
 
-use crate::support::{Lab, finish, runtime, tool, until};
+use super::support::{Lab, WAIT, finish, runtime, tool};
 
 /// A module that runs forever.
 const ENDLESS: &str = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\")) (func (export \"filter\") (result i32) (loop $on (br $on)) (i32.const 1)))";
@@ -39,7 +39,7 @@ fn queues_that_no_member_consumes_are_reported() {
         }
         members
     });
-    let found = until("queues without owner", || {
+    let found = WAIT.until("queues without owner", || {
         let found = finding(&lab, "queues without owner")?;
         let what = found["what"].as_str()?.to_owned();
         (what.contains("HalfOne-broker-a-") && what.contains("HalfTwo-broker-a-")).then_some(what)
@@ -69,7 +69,7 @@ fn a_new_member_without_progress_is_reported_and_its_group_has_a_lag() {
         let id = client.client_id().to_owned();
         ((client.clone(), stuck.unwrap(), busy.unwrap()), id)
     });
-    let told = until("the stuck member", || {
+    let told = WAIT.until("the stuck member", || {
         let run = lab.line("clusterDiagnose --stuck 1");
         run.out
             .contains("member without progress")
@@ -85,7 +85,7 @@ fn a_new_member_without_progress_is_reported_and_its_group_has_a_lag() {
     assert_eq!(progress["diffTotal"], 3, "{progress}");
     let skipped = lab.json("skipAccumulatedMessage -g StuckCG -t Stuck");
     assert_eq!(skipped["online"], true, "{skipped}");
-    until("the lag to go", || {
+    WAIT.until("the lag to go", || {
         let progress = lab.json("consumerProgress -g StuckCG");
         (progress["diffTotal"] == 0).then_some(())
     });
@@ -95,7 +95,7 @@ fn a_new_member_without_progress_is_reported_and_its_group_has_a_lag() {
 fn a_failing_filter_is_reported_with_its_last_error() {
     let lab = Lab::start(&[], 1);
     lab.topic("Endless", 1);
-    until("the filter server in the route", || {
+    WAIT.until("the filter server in the route", || {
         let route = lab.json("topicRoute -t Endless");
         (!route["filterServerTable"].as_object()?.is_empty()).then_some(())
     });
@@ -112,7 +112,7 @@ fn a_failing_filter_is_reported_with_its_last_error() {
             .unwrap();
         (client, consumer)
     });
-    let found = until("the filter", || finding(&lab, "filter failing"));
+    let found = WAIT.until("the filter", || finding(&lab, "filter failing"));
     let what = found["what"].as_str().unwrap();
     assert!(what.starts_with("Endless@EndlessCG at "), "{found}");
     assert!(!found["reason"].as_str().unwrap().is_empty(), "{found}");

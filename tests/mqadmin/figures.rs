@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Lab, rows, until};
+use super::support::{Lab, WAIT, rows};
 
 #[test]
 fn rates_of_topics_and_groups_are_shown() {
@@ -192,8 +192,8 @@ fn monitoring_reports_a_group_that_falls_behind() {
     lab.send("Watched", "hello", "-b broker-a -i 0");
     lab.ok("updateSubGroup -c DefaultCluster -g WatchedCG");
     // The group has an offset and no member.
-    crate::support::commit(&lab, "WatchedCG", "Watched", 0);
-    let found = until("the group's lag", || {
+    super::support::commit(&lab, "WatchedCG", "Watched", 0);
+    let found = WAIT.until("the group's lag", || {
         let run = lab.line("startMonitoring --times 1 --behind 1 --output json");
         let lines: Vec<Value> = run
             .out

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::support::{Lab, bare, finish, rows, until};
+use super::support::{Lab, WAIT, bare, finish, rows};
 
 /// A filter that keeps messages whose `SequenceId` has the remainder `rest` when divided by `by`.
 pub(crate) fn modulo(by: u32, rest: u32) -> String {
@@ -91,7 +91,7 @@ fn a_module_is_tried_on_a_file_and_on_a_topic() {
 fn a_module_is_uploaded_to_the_filter_servers_and_listed() {
     let lab = Lab::shared();
     lab.topic("Pushed", 1);
-    until("the filter servers in the route", || {
+    WAIT.until("the filter servers in the route", || {
         let route = lab.json("topicRoute -t Pushed");
         (route["filterServerTable"].as_object()?.len() == 2).then_some(())
     });

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Lab, commit, rows, until};
+use super::support::{Lab, WAIT, commit, rows};
 
 /// The recorded calls of a command: (its arguments, standard output).
 fn recorded(command: &str) -> Vec<(String, String)> {
@@ -49,7 +49,7 @@ fn tables_have_the_stock_headings_in_the_stock_order() {
         "queryMsgByKey -t GoldenT -k golden-key".to_owned(),
         "consumerProgress -g GoldenCG".to_owned(),
     ] {
-        until("what is looked at", || {
+        WAIT.until("what is looked at", || {
             (lab.line(&line).status == 0).then_some(())
         });
     }
@@ -214,7 +214,7 @@ fn help_has_the_usage_and_the_long_options_of_the_stock_tool() {
         let (command, long) = (fields[0], fields[3]);
         let text = help
             .entry(command)
-            .or_insert_with(|| crate::support::bare(&format!("help {command}")).out);
+            .or_insert_with(|| super::support::bare(&format!("help {command}")).out);
         assert!(
             text.contains(&format!("usage: mqadmin {command}")),
             "{text}"

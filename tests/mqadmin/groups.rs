@@ -3,7 +3,7 @@
 use minimq_client::{Client, Filter, Message, StartFrom};
 use serde_json::{Value, json};
 
-use crate::support::{Lab, rows, runtime, until};
+use super::support::{Lab, WAIT, rows, runtime};
 
 #[test]
 fn a_group_is_made_changed_shown_and_deleted() {
@@ -90,7 +90,7 @@ fn members_and_progress_are_shown() {
     });
     let id = client.client_id().to_owned();
 
-    let progress = until("everything consumed", || {
+    let progress = WAIT.until("everything consumed", || {
         let run = lab.line("consumerProgress -g ProgressCG --output json");
         let json: Value = serde_json::from_str(&run.out).ok()?;
         let done = json["queues"]

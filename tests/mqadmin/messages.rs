@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Lab, finish, rows, tool, until};
+use super::support::{Lab, WAIT, finish, rows, tool};
 
 #[test]
 fn a_message_is_sent_and_found_by_each_of_its_names() {
@@ -31,7 +31,7 @@ fn a_message_is_sent_and_found_by_each_of_its_names() {
     assert_eq!(row[..3], ["broker-a", "1", "SEND_OK"]);
     let id = row[3].to_owned();
 
-    let by_key = until("the index", || {
+    let by_key = WAIT.until("the index", || {
         let run = lab.line("queryMsgByKey -t Found -k key-1");
         (run.status == 0).then_some(run.out)
     });
@@ -93,7 +93,7 @@ fn a_message_is_sent_and_found_by_each_of_its_names() {
         (&again["original"], &again["sent"]["status"]),
         (&json!(id), &json!("SEND_OK"))
     );
-    until("both indexed", || {
+    WAIT.until("both indexed", || {
         let run = lab.line("queryMsgByKey -t Found -k key-1 --output json");
         let found: Value = serde_json::from_str(&run.out).ok()?;
         (found.as_array()?.len() == 2).then_some(())
@@ -114,7 +114,7 @@ fn keys_of_one_hash_are_told_apart() {
     for topic in ["AaAaT", "BBBBT"] {
         for key in ["AaAa", "BBBB"] {
             let line = format!("queryMsgByKey -t {topic} -k {key} --output json");
-            let found: Value = until("the message in the index", || {
+            let found: Value = WAIT.until("the message in the index", || {
                 let found: Value = serde_json::from_str(&lab.line(&line).out).ok()?;
                 Some(found)
             });
@@ -222,7 +222,7 @@ fn the_trace_of_a_message_is_shown() {
     let lab = Lab::shared();
     lab.topic("Traced", 1);
     let id = lab.send("Traced", "hello", "-k traced-key -c TagT -m true");
-    let text = until("the trace", || {
+    let text = WAIT.until("the trace", || {
         let run = lab.line(&format!("queryMsgTraceById -i {id}"));
         (run.status == 0).then_some(run.out)
     });
@@ -258,10 +258,10 @@ fn a_message_is_found_by_its_id_from_another_time_zone() {
     let sent = finish(east.env("TZ", "EAST-0:00:02"));
     let id = rows(&sent.out)[0][3].to_owned();
     // By the tool's clock the id is two seconds younger than the message.
-    until("the time that the id names", || {
+    WAIT.until("the time that the id names", || {
         (begin.elapsed() > Duration::from_secs(3)).then_some(())
     });
-    until("the index", || {
+    WAIT.until("the index", || {
         let all = lab.line(&format!("queryMsgByUniqueKey -t Eastern -i {id} -a"));
         (all.status == 0).then_some(())
     });

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::Lab;
+use super::support::Lab;
 
 #[test]
 fn keys_are_set_and_deleted() {

@@ -6,7 +6,7 @@ use std::path::Path;
 use minimq::{Cluster, Data};
 use serde_json::{Value, json};
 
-use crate::support::{Lab, bare, runtime};
+use super::support::{Lab, bare, runtime};
 
 /// Turns the first byte of a body that is stored in the first file of a log.
 pub(crate) fn turn_byte(store: &Path, body: &[u8]) {

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{Lab, commit, rows, until};
+use super::support::{Lab, WAIT, commit, rows};
 
 #[test]
 fn offsets_of_a_group_without_members_are_moved() {
@@ -67,7 +67,7 @@ fn offsets_are_copied_to_another_group() {
             "updateTopic -c DefaultCluster -t %RETRY%{group} -r 1 -w 1"
         ));
     }
-    until("the routes", || {
+    WAIT.until("the routes", || {
         let routes = ["CopiedFrom", "CopiedTo"]
             .map(|group| lab.line(&format!("topicRoute -t %RETRY%{group}")).status);
         (routes == [0, 0]).then_some(())

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Lab, attempt, bare, commit, finish, rows, runtime, tool, until};
+use super::support::{Lab, WAIT, bare, commit, finish, rows, runtime, tool};
 
 #[test]
 fn status_shows_name_servers_brokers_filter_servers_and_groups_on_one_screen() {
@@ -12,7 +12,7 @@ fn status_shows_name_servers_brokers_filter_servers_and_groups_on_one_screen() {
     lab.stored("Screen", 1);
     lab.ok("updateSubGroup -c DefaultCluster -g ScreenCG");
     commit(&lab, "ScreenCG", "Screen", 0);
-    let text = until("the filter servers in the routes", || {
+    let text = WAIT.until("the filter servers in the routes", || {
         let run = lab.line("status");
         let all = lab
             .cluster
@@ -138,7 +138,7 @@ fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
     let lab = Lab::start(&[], 1);
     lab.topic("Sick", 2);
     let mut found = Vec::new();
-    let sound = attempt(|| {
+    let sound = WAIT.attempt(|| {
         found = kinds(&lab);
         found.is_empty().then_some(())
     });
@@ -170,8 +170,8 @@ fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
         .unwrap()
         .local_addr()
         .unwrap();
-    crate::support::register_ghost(&lab, "broker-z", &free.to_string());
-    let found = until("all findings", || {
+    super::support::register_ghost(&lab, "broker-z", &free.to_string());
+    let found = WAIT.until("all findings", || {
         let found = kinds(&lab);
         let has = |kind: &str, part: &str| {
             found
@@ -187,12 +187,12 @@ fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
         !found.iter().any(|(kind, _)| kind == "clocks apart"),
         "{found:?}"
     );
-    until("the same as text", || {
+    WAIT.until("the same as text", || {
         let text = lab.line("clusterDiagnose --timeout 2").out;
         let told = text.contains("ERROR mixed subscriptions: group SplitCG");
         (told && text.contains("\n  remedy: ")).then_some(())
     });
-    until("the members", || {
+    WAIT.until("the members", || {
         let mixed = lab.line("mixedSubscriptions -b broker-a --output json");
         mixed.out.contains("SplitCG").then_some(())
     });
@@ -309,7 +309,7 @@ fn locks_and_held_pulls_of_an_ordered_consumer_are_shown() {
             .unwrap();
         (client, consumer)
     });
-    let lock = until("the lock", || {
+    let lock = WAIT.until("the lock", || {
         let locks = lab.json("queueLocks -b broker-a");
         locks
             .as_array()?
@@ -318,7 +318,7 @@ fn locks_and_held_pulls_of_an_ordered_consumer_are_shown() {
             .cloned()
     });
     assert_eq!(lock["clientId"], client.client_id());
-    until("the held pull", || {
+    WAIT.until("the held pull", || {
         let pulls = lab.json("heldPulls -b broker-a");
         pulls
             .as_array()?

@@ -2,23 +2,19 @@
 
 use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
 use std::time::Duration;
 
 use minimq::{Cluster, ClusterBuilder};
-use minimq_broker::broker::Running;
-use minimq_broker::{Broker, BrokerConfig};
-use minimq_common::config::{Config, Sources};
-use minimq_namesrv::{NameServer, NamesrvConfig};
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{ReportMemberRequest, ReportMemberResponse};
 use minimq_remoting::{Client, ClientConfig};
+use minimq_testkit::ports;
+use minimq_testkit::{Keys, LocalBroker, name_server};
 use serde_json::Value;
 
-use crate::ports;
-use crate::shapes::{Seen, Shapes};
-use crate::support::{Lab, bare, runtime, until};
+use super::shapes::{Seen, Shapes};
+use super::support::{Lab, WAIT, bare, runtime};
 
 fn lab(builder: ClusterBuilder) -> Lab {
     let cluster = runtime().block_on(builder.start()).unwrap();
@@ -47,7 +43,7 @@ fn every_command_shows_a_slave_that_keeps_up() {
     let slave = lab.cluster.slaves()[0].clone();
     lab.topic("Copied", 1);
     lab.send("Copied", "hello", "-b broker-a -i 0");
-    let told = until("the slave has all", || {
+    let told = WAIT.until("the slave has all", || {
         let told = lab.json("haStatus");
         let copy = &told[&slave]["haClientRuntimeInfo"];
         let end = &told[lab.broker(0)]["masterCommitLogMaxOffset"];
@@ -77,23 +73,13 @@ fn every_command_shows_a_slave_that_keeps_up() {
 }
 
 /// Starts a slave of this broker that copies the log from this address.
-async fn slave(lab: &Lab, folder: &std::path::Path, broker: &str, log: &str) -> Running {
-    let mut sources = Sources::default();
-    for (key, value) in [
-        ("bindAddress", "127.0.0.1"),
-        ("listenPort", "0"),
-        ("brokerName", broker),
-        ("brokerRole", "SLAVE"),
-        ("brokerId", "1"),
-        ("namesrvAddr", lab.name_server()),
-        ("haMasterAddress", log),
-        ("storePathRootDir", folder.to_str().unwrap()),
-        ("mappedFileSizeCommitLog", "1048576"),
-    ] {
-        sources.set_key(key, value);
-    }
-    let config: Config<BrokerConfig> = Config::load(&sources).unwrap();
-    Broker::start(config, |_| ()).await.unwrap()
+async fn slave(lab: &Lab, folder: &std::path::Path, broker: &str, log: &str) -> LocalBroker {
+    let keys = Keys::broker(folder)
+        .with(["brokerRole=SLAVE", "brokerId=1"])
+        .set("brokerName", broker)
+        .set("namesrvAddr", lab.name_server())
+        .set("haMasterAddress", log);
+    LocalBroker::start(keys).await
 }
 
 #[test]
@@ -104,8 +90,8 @@ fn replication_problems_are_reported() {
     let folder = tempfile::tempdir().unwrap();
     let runtime = runtime();
     // Nothing listens at this address.
-    let slave = runtime.block_on(slave(&lab, folder.path(), "broker-x", "127.0.0.1:1"));
-    let found = until("the findings", || {
+    let mut slave = runtime.block_on(slave(&lab, folder.path(), "broker-x", "127.0.0.1:1"));
+    let found = WAIT.until("the findings", || {
         let found = findings(&lab, &ALL_KINDS);
         (found.len() == 3).then_some(found)
     });
@@ -117,13 +103,13 @@ fn replication_problems_are_reported() {
     }
     let text = lab.ok("haStatus -b broker-x");
     assert!(text.contains("#Trouble"), "{text}");
-    runtime.block_on(slave.stop()).unwrap();
+    runtime.block_on(slave.stop());
 }
 
 #[test]
 fn a_slave_that_lacks_more_than_sends_wait_for_is_pointed_out() {
     // This port accepts connections but sends nothing, like a very slow master.
-    let (lab, slow) = until("a free port above the broker's", || {
+    let (lab, slow) = WAIT.until("a free port above the broker's", || {
         let builder = Cluster::builder().filter_servers(0);
         let lab = lab(builder.set("haSlaveFallbehindMax", "5000"));
         let mut port = lab.broker(0).parse::<SocketAddr>().unwrap();
@@ -133,7 +119,7 @@ fn a_slave_that_lacks_more_than_sends_wait_for_is_pointed_out() {
     let folder = tempfile::tempdir().unwrap();
     let runtime = runtime();
     let log = slow.local_addr().unwrap().to_string();
-    let slave = runtime.block_on(slave(&lab, folder.path(), "broker-a", &log));
+    let mut slave = runtime.block_on(slave(&lab, folder.path(), "broker-a", &log));
     lab.send("Copied", "hello", "-b broker-a -i 0");
     assert_eq!(findings(&lab, &ALL_KINDS), Vec::<Value>::new());
     for _ in 0..2 {
@@ -144,30 +130,12 @@ fn a_slave_that_lacks_more_than_sends_wait_for_is_pointed_out() {
     assert_eq!(found[0]["kind"], "copy far behind");
     let what = found[0]["what"].as_str().unwrap();
     for part in [
-        &format!("broker-a (1) at {}", slave.advertised()),
+        &format!("broker-a (1) at {}", slave.addr()),
         "KiB are missing",
     ] {
         assert!(what.contains(part), "{what}");
     }
-    runtime.block_on(slave.stop()).unwrap();
-}
-
-/// A single name server with `enableControllerInNamesrv`.
-fn agreeing(addr: &str, folder: &std::path::Path) -> minimq_namesrv::Running {
-    let mut sources = Sources::default();
-    let (_, port) = addr.rsplit_once(':').unwrap();
-    for (key, value) in [
-        ("bindAddress", "127.0.0.1"),
-        ("listenPort", port),
-        ("enableControllerInNamesrv", "true"),
-        ("controllerDLegerPeers", &format!("n0-{addr}")),
-        ("controllerDLegerSelfId", "n0"),
-        ("controllerStorePath", folder.to_str().unwrap()),
-    ] {
-        sources.set_key(key, value);
-    }
-    let config: Config<NamesrvConfig> = Config::load(&sources).unwrap();
-    NameServer::start(Arc::new(config)).unwrap()
+    runtime.block_on(slave.stop());
 }
 
 #[test]
@@ -175,7 +143,8 @@ fn masters_and_in_sync_sets_are_shown_as_the_name_servers_agree_on_them() {
     let folder = tempfile::tempdir().unwrap();
     let addr = format!("127.0.0.1:{}", ports::free(1));
     let runtime = runtime();
-    let server = runtime.block_on(async { agreeing(&addr, folder.path()) });
+    let keys = Keys::electing_name_server(folder.path(), 0, std::slice::from_ref(&addr));
+    let server = runtime.block_on(async { name_server(&keys) });
     let client = runtime.block_on(async { Client::new(ClientConfig::default()).unwrap() });
     let epoch = Cell::new(0);
     let report = |id: i64| {
@@ -197,7 +166,7 @@ fn masters_and_in_sync_sets_are_shown_as_the_name_servers_agree_on_them() {
         epoch.set(answer.header::<ReportMemberResponse<'_>>().unwrap().epoch);
     };
     let command = format!("getSyncStateSet -n {addr} -b broker-a");
-    let text = until("both brokers", || {
+    let text = WAIT.until("both brokers", || {
         report(0);
         report(1);
         let run = bare(&command);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
 
-use crate::support::{Lab, finish, register_ghost, tool};
+use super::support::{Lab, finish, register_ghost, tool};
 
 /// The connections and requests that a test server has counted.
 #[derive(Debug, Default, Clone, Copy)]

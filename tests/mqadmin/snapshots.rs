@@ -1,6 +1,6 @@
 //! Runs every command with one cluster. Its text output must match `snapshots/COMMAND.txt`, and the fields of its JSON must match
-//! `mqadmin/JSON.md`. Parts that differ between runs are masked. To update the files: `MQADMIN_SNAPSHOTS=write cargo test -p minimq --test
-//! mqadmin snapshots`.
+//! `mqadmin/JSON.md`. Parts that differ between runs are masked. To update the files: `MQADMIN_SNAPSHOTS=write cargo test --workspace --test
+//! programs snapshots`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use minimq::{Cluster, Data};
 use minimq_client::{Client, Filter, Message, OrderedOutcome, StartFrom};
 
-use crate::masks::Masks;
-use crate::offline::turn_byte;
-use crate::shapes::{Seen, Shapes};
-use crate::support::{Lab, Run, bare, commit, finish, runtime, tool, until};
+use super::masks::Masks;
+use super::offline::turn_byte;
+use super::shapes::{Seen, Shapes};
+use super::support::{Lab, Run, WAIT, bare, commit, finish, runtime, tool};
 
 /// The collected output, by command.
 #[derive(Default)]
@@ -239,7 +239,7 @@ fn topics(lab: &Lab, book: &mut Book) {
     );
     // Both brokers have the topic.
     lab.topic("Snap", 2);
-    until("the filter servers in the route", || {
+    WAIT.until("the filter servers in the route", || {
         let route = lab.json("topicRoute -t Snap");
         (route["filterServerTable"].as_object()?.len() == 2).then_some(())
     });
@@ -320,7 +320,7 @@ fn messages(lab: &Lab, book: &mut Book) -> String {
     // The traces appear in the index a moment later.
     let sent = lab.json("sendMessage -t Snap -p traced -m true -b broker-b -i 0");
     let traced = sent["id"].as_str().unwrap().to_owned();
-    until("the trace", || {
+    WAIT.until("the trace", || {
         (lab.line(&format!("queryMsgTraceById -i {traced}")).status == 0).then_some(())
     });
     book.take(Kept::Loose, &[&format!("queryMsgTraceById -i {traced}")]);
@@ -339,7 +339,7 @@ fn messages(lab: &Lab, book: &mut Book) -> String {
 }
 
 fn brokers(lab: &Lab, book: &mut Book) {
-    until("the messages in the figures", || {
+    WAIT.until("the messages in the figures", || {
         let text = lab.ok("statsAll -t Snap");
         text.lines()
             .any(|line| line.starts_with("Snap "))
@@ -434,7 +434,7 @@ fn groups(lab: &Lab, book: &mut Book, first: &str) {
     }
     // Commands about the offsets of a group without members.
     lab.ok("updateTopic -c DefaultCluster -t %RETRY%SnapCG -r 1 -w 1");
-    until("the route of the retry topic", || {
+    WAIT.until("the route of the retry topic", || {
         (lab.line("topicRoute -t %RETRY%SnapCG").status == 0).then_some(())
     });
     lab.topic("SnapR", 1);
@@ -496,14 +496,14 @@ fn members(lab: &Lab, book: &mut Book, first: &str) {
     for client in &clients[1..] {
         book.masks.hide(client.client_id(), "mixed");
     }
-    until("everything consumed", || {
+    WAIT.until("everything consumed", || {
         let run = lab.line("consumerProgress -g SnapCG -o json");
         let progress: serde_json::Value = serde_json::from_str(&run.out).ok()?;
         let queues = progress["queues"].as_array()?.iter();
         let own = queues.filter(|queue| queue["topic"] == "Snap").count();
         (own == 4 && progress["diffTotal"] == 0).then_some(())
     });
-    until(
+    WAIT.until(
         "the locks, the held pulls and the mixed subscriptions",
         || {
             let locks = lab.json("queueLocks");
@@ -537,7 +537,7 @@ fn members(lab: &Lab, book: &mut Book, first: &str) {
         &["queueLocks"],
     );
     let trace = format!("queryMsgTraceById -i {first}");
-    until("the trace of its consumption", || {
+    WAIT.until("the trace of its consumption", || {
         let run = lab.line(&format!("{trace} -o json"));
         let told: serde_json::Value = serde_json::from_str(&run.out).ok()?;
         (told["consumptions"][0]["success"] == true).then_some(())
@@ -583,7 +583,7 @@ fn members(lab: &Lab, book: &mut Book, first: &str) {
     ];
     book.take(Kept::Only(&mixed), &["clusterDiagnose"]);
     let line = "resetOffsetByTime -g SnapCG -t Snap -s now";
-    until("an offset in every queue", || {
+    WAIT.until("an offset in every queue", || {
         (lab.line(line).status == 0).then_some(())
     });
     let skip = "skipAccumulatedMessage -g SnapCG -t Snap";
@@ -599,9 +599,9 @@ fn members(lab: &Lab, book: &mut Book, first: &str) {
 
 fn filters(lab: &Lab, book: &mut Book, folder: &Path) {
     let module = folder.join("odd.wat");
-    std::fs::write(&module, crate::filters::modulo(2, 1)).unwrap();
+    std::fs::write(&module, super::filters::modulo(2, 1)).unwrap();
     let failing = folder.join("failing.wat");
-    std::fs::write(&failing, crate::filters::FAILING).unwrap();
+    std::fs::write(&failing, super::filters::FAILING).unwrap();
     let messages = folder.join("messages.jsonl");
     let lines =
         (0..4).map(|id| format!("{{\"body\":\"m{id}\",\"properties\":{{\"SequenceId\":{id}}}}}\n"));
@@ -621,7 +621,7 @@ fn filters(lab: &Lab, book: &mut Book, folder: &Path) {
         "-f",
         &messages.to_string(),
     ]);
-    until("the filter in the list", || {
+    WAIT.until("the filter in the list", || {
         let text = lab.ok("filterList");
         (text.matches("Snap@SnapFilterCG").count() == 2).then_some(())
     });
@@ -726,7 +726,7 @@ fn damage(book: &mut Book, data: &Path) {
 }
 
 fn accounts(book: &mut Book) {
-    let (lab, folder) = crate::access::guarded();
+    let (lab, folder) = super::access::guarded();
     book.know(&lab);
     book.account = Some(("adminkey", "admin-secret-1"));
     book.masks

@@ -2,15 +2,16 @@
 
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq::Cluster;
+use minimq_testkit::wait::Within;
 use serde_json::Value;
 
-use crate::shapes::{Seen, Shapes};
+use super::shapes::{Seen, Shapes};
 
 /// How long a condition may take to come true.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const WAIT: Within = Within::seconds(60);
 
 /// The result of a run of the tool.
 #[derive(Debug)]
@@ -56,23 +57,6 @@ pub(crate) fn finish(command: &mut Command) -> Run {
 /// Runs the tool with only these arguments.
 pub(crate) fn bare(line: &str) -> Run {
     finish(tool().args(line.split_whitespace()))
-}
-
-/// Waits until the function returns a value.
-pub(crate) fn until<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
-    attempt(look).unwrap_or_else(|| panic!("not in time: {what}"))
-}
-
-/// The same. `None` after the time limit.
-pub(crate) fn attempt<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
-    let begin = Instant::now();
-    loop {
-        let found = look();
-        if found.is_some() || begin.elapsed() > PATIENCE {
-            return found;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// A runtime for the clients of a test.
@@ -165,7 +149,7 @@ impl Lab {
         self.ok(&format!(
             "updateTopic -c DefaultCluster -t {name} -r {queues} -w {queues}"
         ));
-        until("the route of a new topic", || {
+        WAIT.until("the route of a new topic", || {
             let run = self.line(&format!("topicRoute -t {name} --output json"));
             let route: Value = serde_json::from_str(&run.out).ok()?;
             (route["queueDatas"].as_array()?.len() == self.cluster.brokers().len()).then_some(())
@@ -183,7 +167,7 @@ impl Lab {
 impl Lab {
     /// Waits until the topic has this many messages.
     pub(crate) fn stored(&self, topic: &str, count: i64) {
-        until("the messages in their queues", || {
+        WAIT.until("the messages in their queues", || {
             let run = self.line(&format!("topicStatus -t {topic} --output json"));
             let queues: Value = serde_json::from_str(&run.out).ok()?;
             let ends = queues

@@ -10,7 +10,7 @@ use rustix::termios::tcgetattr;
 
 use minimq::{Cluster, Data};
 
-use crate::support::{Lab, bare, runtime, tool, until};
+use super::support::{Lab, WAIT, bare, runtime, tool};
 
 /// Runs the tool on a terminal and types an answer. Returns its status and the whole output.
 fn on_terminal(name_server: &str, line: &str, answer: &str, no_colour: bool) -> (i32, String) {
@@ -96,7 +96,7 @@ fn a_dangerous_command_describes_its_effect_and_asks() {
     );
     let (status, shown) = on_terminal(lab.name_server(), line, "y\n", false);
     assert_eq!(status, 0, "{shown}");
-    until("the topic gone", || (!exists()).then_some(()));
+    WAIT.until("the topic gone", || (!exists()).then_some(()));
     let (status, shown) = on_terminal(lab.name_server(), &format!("{line} --yes"), "", false);
     assert!(status == 0 && !shown.contains("Go on?"), "{shown}");
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{Lab, rows, until};
+use super::support::{Lab, WAIT, rows};
 
 #[test]
 fn a_topic_can_be_created_changed_shown_and_deleted() {
@@ -21,7 +21,7 @@ fn a_topic_can_be_created_changed_shown_and_deleted() {
         made.ends_with("TopicConfig [topicName=Shown, readQueueNums=3, writeQueueNums=2, perm=RW-, topicFilterType=SINGLE_TAG, topicSysFlag=0, order=false]\n"),
         "{made}"
     );
-    let route = until("the route", || {
+    let route = WAIT.until("the route", || {
         let run = lab.line("topicRoute -t Shown");
         let json: serde_json::Value = serde_json::from_str(&run.out).ok()?;
         (json["queueDatas"].as_array()?.len() == 2).then_some(json)
@@ -129,7 +129,7 @@ fn a_topic_can_be_created_changed_shown_and_deleted() {
         lab.ok("deleteTopic -c DefaultCluster -t Shown"),
         "delete topic [Shown] from cluster [DefaultCluster] success.\ndelete topic [Shown] from NameServer success.\n"
     );
-    until("the route gone", || {
+    WAIT.until("the route gone", || {
         (lab.line("topicRoute -t Shown").status == 5).then_some(())
     });
     // Deleting a missing topic succeeds.

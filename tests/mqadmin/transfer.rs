@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use crate::support::{Lab, Run, finish, rows, tool, until};
+use super::support::{Lab, Run, WAIT, finish, rows, tool};
 
 /// Runs the tool with this text on standard input.
 fn with_input(lab: &Lab, line: &str, input: &str) -> Run {
@@ -216,7 +216,7 @@ fn tail_shows_new_messages_that_match() {
     );
     let mut lines = BufReader::new(child.0.stdout.take().unwrap()).lines();
     // Waits until the broker holds its pulls.
-    until("the held pulls", || {
+    WAIT.until("the held pulls", || {
         let pulls = lab.json("heldPulls");
         let own = pulls
             .as_array()?
@@ -286,7 +286,7 @@ fn tail_filters_by_an_expression_or_a_module() {
     assert_ne!(run.status, 0, "{run:?}");
     let folder = tempfile::tempdir().unwrap();
     let module = folder.path().join("odd.wat");
-    std::fs::write(&module, crate::filters::modulo(2, 1)).unwrap();
+    std::fs::write(&module, super::filters::modulo(2, 1)).unwrap();
     let out = lab.ok(&format!(
         "tail Priced --wasm {} --last 9 --max 1 -o json",
         module.display()

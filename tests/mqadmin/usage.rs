@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Lab, bare, finish, tool};
+use super::support::{Lab, bare, finish, tool};
 
 #[test]
 fn the_list_and_the_help_name_every_command_with_an_example() {

@@ -6,7 +6,7 @@ use minimq_protocol::body::{DataVersion, Flavour, TopicList};
 use minimq_protocol::code::request;
 use minimq_protocol::{Command, SerializeType};
 
-use crate::harness::{Broker, NameServer, Peer, wait_for, with_fields};
+use super::harness::{Broker, NameServer, Peer, WAIT, with_fields};
 
 const BOTH: [SerializeType; 2] = [SerializeType::Json, SerializeType::Rocketmq];
 
@@ -176,7 +176,7 @@ fn requests_with_missing_or_wrong_fields_are_answered() {
     assert_eq!(answer.remark(), "namespace or key is null");
     peer.register(&Broker::new("bx", "127.0.0.1:1001", 0).topic("TX", 4, 4));
     assert!(peer.route("TX").is_some());
-    assert!(server.is_alive());
+    assert!(server.program.is_running());
 }
 
 #[test]
@@ -349,7 +349,7 @@ fn a_broker_is_removed_when_its_connection_ends() {
     peer.register(&Broker::new("bx", "127.0.0.1:1001", 0).topic("TX", 4, 4));
     assert!(reader.route("TX").is_some());
     drop(peer);
-    wait_for("the broker of a closed connection to go", || {
+    WAIT.until("the broker of a closed connection to go", || {
         reader.route("TX").is_none().then_some(())
     });
 }
@@ -361,8 +361,12 @@ fn a_silent_broker_is_removed_and_its_connection_is_closed() {
     silent.register(&Broker::new("by", "127.0.0.1:1002", 0).topic("TY", 4, 4));
     assert!(silent.try_answer().is_none());
     assert!(server.peer().route("TY").is_none());
-    wait_for("a line in the log", || {
-        server.log().contains("was silent for").then_some(())
+    WAIT.until("a line in the log", || {
+        server
+            .program
+            .log()
+            .contains("was silent for")
+            .then_some(())
     });
 }
 
@@ -448,7 +452,7 @@ fn invalid_frames_end_only_their_own_connection() {
         assert!(bad.try_answer().is_none(), "{bytes:?}");
         assert_eq!(good.call(Command::request(106)).code, 0);
     }
-    assert!(server.is_alive());
+    assert!(server.program.is_running());
 }
 
 /// Other clients read routes while fifty thousand topics are registered. The longest wait is only printed, since other tests run at the
@@ -497,7 +501,7 @@ fn too_many_large_requests_are_answered_busy() {
         large.send(&broker.request().to_frame());
         // When its first topic is visible, the registration is running. It may be finished before the next request arrives.
         let first = format!("Topic{attempt}of0");
-        wait_for("the registration to begin", || {
+        WAIT.until("the registration to begin", || {
             other.route(&first).map(|_| ())
         });
         let put = [("namespace", "N"), ("key", "k"), ("value", "v")];

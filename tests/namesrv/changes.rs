@@ -4,7 +4,7 @@ use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SIGNATURE, SigningKey};
 use minimq_protocol::body::KvTable;
 
-use crate::harness::{Broker, NameServer, Peer, wait_for, with_fields};
+use super::harness::{Broker, NameServer, Peer, WAIT, with_fields};
 
 fn text(body: &[u8]) -> String {
     String::from_utf8(body.to_vec()).unwrap()
@@ -80,7 +80,7 @@ fn settings_are_changed_by_request_and_invalid_requests_change_nothing() {
     let (code, remark, _) = update(b"logLevel=loud");
     assert!(code == 1 && remark.contains("logLevel"), "{remark}");
     assert_eq!(update(b"logLevel=debug").0, 0);
-    assert!(server.is_alive());
+    assert!(server.program.is_running());
 }
 
 #[test]
@@ -287,12 +287,12 @@ fn with_access_control_only_signed_requests_change_anything() {
 fn an_open_server_warns_once() {
     let server = NameServer::start(&["bindAddress=0.0.0.0"]);
     assert!(
-        !server.log().contains("aclEnable=false"),
+        !server.program.log().contains("aclEnable=false"),
         "--listen 127.0.0.1 counts"
     );
     let folder = tempfile::tempdir().unwrap();
     let server = NameServer::start_in(folder, &[], &["--listen", "0.0.0.0:0"]);
-    wait_for("the warning", || {
-        (server.log().matches("aclEnable=false").count() == 1).then_some(())
+    WAIT.until("the warning", || {
+        (server.program.log().matches("aclEnable=false").count() == 1).then_some(())
     });
 }

@@ -9,10 +9,10 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     AgreeRequest, GetMetaDataResponse, ReportMemberRequest, ReportMemberResponse,
 };
+use minimq_testkit::ports;
 use tempfile::TempDir;
 
-use crate::harness::{NameServer, wait_for};
-use crate::ports;
+use super::harness::{NameServer, WAIT};
 
 /// `controllerDLegerPeers` for free ports.
 fn peers(ids: &[u64]) -> (String, Vec<String>) {
@@ -42,7 +42,7 @@ fn start_all(list: &str, addrs: &[String]) -> Vec<NameServer> {
 
 /// The address of the leader, once all of these know the same one.
 fn leader(servers: &[NameServer]) -> String {
-    wait_for("a leader", || {
+    WAIT.until("a leader", || {
         let told = servers.iter().map(|server| {
             let answer = server
                 .peer()
@@ -137,7 +137,7 @@ fn three_agree_though_one_is_killed_and_all_start_again() {
     let (list, addrs) = peers(&[0, 1, 2]);
     let mut servers = start_all(&list, &addrs);
     let mut known = (0, 0);
-    let first = wait_for("a master", || {
+    let first = WAIT.until("a master", || {
         // A master that does not report its epoch in time is elected anew.
         let reports_epoch = known.0 > 0;
         known = report(&servers, 0, known, None);
@@ -152,10 +152,10 @@ fn three_agree_though_one_is_killed_and_all_start_again() {
     let dead = leader(&servers);
     let place = addrs.iter().position(|addr| *addr == dead).unwrap();
     let mut killed = servers.remove(place);
-    let folder = std::mem::replace(&mut killed.folder, tempfile::tempdir().unwrap());
-    drop(killed);
+    killed.program.kill();
+    let folder = killed.folder;
     let begin = Instant::now();
-    wait_for("the in-sync set without the killed one", || {
+    WAIT.until("the in-sync set without the killed one", || {
         // The master reports last. If it fell silent before its slave, that one could be elected.
         report(&servers, 1, known, None);
         known = report(&servers, 0, known, Some("0,1"));
@@ -169,8 +169,8 @@ fn three_agree_though_one_is_killed_and_all_start_again() {
     // It comes back, and all start again, on what they have.
     let id = u64::try_from(place).unwrap();
     servers.insert(place, start(folder, &list, id, &dead));
-    wait_for("the killed one to follow", || {
-        let log = servers[place].log();
+    WAIT.until("the killed one to follow", || {
+        let log = servers[place].program.log();
         log.contains("leads the name servers").then_some(())
     });
     let folders: Vec<TempDir> = servers.into_iter().map(NameServer::stop).collect();
@@ -178,7 +178,7 @@ fn three_agree_though_one_is_killed_and_all_start_again() {
     let servers: Vec<_> = again
         .map(|((id, addr), folder)| start(folder, &list, id, addr))
         .collect();
-    let info = wait_for("the state of before", || told(&servers));
+    let info = WAIT.until("the state of before", || told(&servers));
     assert_eq!(ids(&info), (vec![0, 1], vec![]));
     assert_eq!((info.master_broker_id, info.master_epoch), (Some(0), 1));
     assert!(
@@ -211,7 +211,7 @@ fn three_agree_though_one_is_killed_and_all_start_again() {
     assert_eq!(answer.code, response::CONTROLLER_NOT_LEADER);
     let remark = answer.remark();
     assert!(remark.contains("more than half"), "{remark}");
-    wait_for("the diagnosis", || is_diagnosed(&servers[0]).then_some(()));
+    WAIT.until("the diagnosis", || is_diagnosed(&servers[0]).then_some(()));
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn metrics_say_whether_a_name_server_knows_a_leader() {
     let folder = || tempfile::tempdir().unwrap();
     let _first = NameServer::start_in(folder(), &sets, &["--listen", &addrs[0]]);
     let leaderless_becomes = |value: &str| {
-        wait_for(&format!("the value {value}"), || {
+        WAIT.until(&format!("the value {value}"), || {
             let answer = ureq::get(format!("http://127.0.0.1:{port}/metrics")).call();
             let text = answer.ok()?.body_mut().read_to_string().ok()?;
             let mut lines = text.lines();
@@ -251,7 +251,7 @@ fn a_name_server_that_lost_its_store_is_named_and_replaced_by_one_with_a_new_id(
     leader(&servers);
     // A name server may know the leader before it has the entry that names the members.
     for (server, to) in servers.iter().zip(["n0", "n1", "n2"]) {
-        wait_for("the members", || {
+        WAIT.until("the members", || {
             let header = AgreeRequest {
                 step: "hello",
                 to,
@@ -266,14 +266,15 @@ fn a_name_server_that_lost_its_store_is_named_and_replaced_by_one_with_a_new_id(
     // The first one would begin a new group, if it did not ask the others.
     drop(servers.remove(0));
     let empty = start(tempfile::tempdir().unwrap(), &list, 0, &addrs[0]);
-    wait_for("the advice", || {
+    WAIT.until("the advice", || {
         empty
+            .program
             .log()
             .contains("Start this name server with an id that none had, as n3")
             .then_some(())
     });
     assert!(is_diagnosed(&empty));
-    wait_for("the others to have a leader", || {
+    WAIT.until("the others to have a leader", || {
         (!servers.iter().any(is_diagnosed)).then_some(())
     });
     drop(empty);
@@ -284,8 +285,8 @@ fn a_name_server_that_lost_its_store_is_named_and_replaced_by_one_with_a_new_id(
     let again = again.map(|((id, addr), folder)| start(folder, &list, id, addr));
     let mut servers: Vec<_> = again.collect();
     servers.push(start(tempfile::tempdir().unwrap(), &list, 3, &addrs[0]));
-    wait_for("the new one to take part", || {
-        let logs: String = servers.iter().map(NameServer::log).collect();
+    WAIT.until("the new one to take part", || {
+        let logs: String = servers.iter().map(|server| server.program.log()).collect();
         logs.contains("agree from now on").then_some(())
     });
     leader(&servers);
@@ -307,7 +308,7 @@ fn different_lists_and_two_with_one_id_are_named_and_agree_on_nothing() {
         ),
         (&twin, "another name server answers at"),
     ] {
-        wait_for(cause, || server.log().contains(cause).then_some(()));
+        WAIT.until(cause, || server.program.log().contains(cause).then_some(()));
     }
     let answer = one
         .peer()
@@ -358,7 +359,7 @@ fn requests_of_strangers_and_large_ones_change_nothing() {
     }
     // It leads on.
     report(&servers, 0, (0, 0), None);
-    wait_for("the broker", || told(&servers));
+    WAIT.until("the broker", || told(&servers));
 }
 
 #[test]
@@ -373,6 +374,7 @@ fn a_name_server_alone_has_no_new_file_and_does_not_know_the_requests() {
         assert_eq!(server.peer().call(Command::request(code)).code, 3);
     }
     let files = std::fs::read_dir(server.folder.path()).unwrap();
-    let names: Vec<_> = files.map(|file| file.unwrap().file_name()).collect();
-    assert_eq!(names, ["stderr.log"]);
+    let mut names: Vec<_> = files.map(|file| file.unwrap().file_name()).collect();
+    names.sort();
+    assert_eq!(names, ["stderr.log", "stdout.log"]);
 }

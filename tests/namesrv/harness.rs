@@ -1,12 +1,11 @@
 //! A name server process, and plain connections to it.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command as Process, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command as Process;
+use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_protocol::body::{
@@ -16,10 +15,13 @@ use minimq_protocol::code::request;
 use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{GetRouteInfoRequest, RegisterBrokerRequest};
 use minimq_protocol::{Command, frame};
+use minimq_testkit::Program;
+use minimq_testkit::wait::Within;
 use tempfile::TempDir;
 
 /// Nothing in these tests should take longer.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const WAIT: Within = Within(PATIENCE);
 
 pub(crate) fn golden(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -36,7 +38,7 @@ pub(crate) fn program(folder: &Path, arguments: &[&str]) -> Process {
 
 /// A running `mqnamesrv`. It is killed when this is dropped.
 pub(crate) struct NameServer {
-    child: Child,
+    pub(crate) program: Program,
     pub(crate) addr: SocketAddr,
     pub(crate) folder: TempDir,
 }
@@ -54,82 +56,23 @@ impl NameServer {
         }
         sets.iter().for_each(|set| arguments.extend(["--set", set]));
         arguments.extend(more);
-        let log = File::create(folder.path().join("stderr.log")).unwrap();
-        let mut child = program(folder.path(), &arguments)
-            .stdout(Stdio::piped())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        let output = BufReader::new(child.stdout.take().unwrap());
-        let mut said = String::new();
-        for line in output.lines() {
-            let line = line.unwrap();
-            if line.starts_with("The Name Server boot success") {
-                let addr = line.rsplit(' ').next().unwrap().parse().unwrap();
-                return Self {
-                    child,
-                    addr,
-                    folder,
-                };
-            }
-            said += &line;
+        let mut program = Program::spawn_in(program(folder.path(), &arguments), folder.path());
+        let addr = program.ready().parse().unwrap();
+        Self {
+            program,
+            addr,
+            folder,
         }
-        let status = child.wait().unwrap();
-        let log = std::fs::read_to_string(folder.path().join("stderr.log")).unwrap();
-        panic!("the name server did not start ({status}): {said}{log}");
     }
 
     pub(crate) fn peer(&self) -> Peer {
         Peer::connect(self.addr)
     }
 
-    pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Its log so far.
-    pub(crate) fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("stderr.log")).unwrap()
-    }
-
-    pub(crate) fn is_alive(&mut self) -> bool {
-        self.child.try_wait().unwrap().is_none()
-    }
-
-    /// Sends SIGTERM.
-    pub(crate) fn terminate(&self) {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-    }
-
-    pub(crate) fn wait(&mut self) -> ExitStatus {
-        wait_for("the name server to end", || self.child.try_wait().unwrap())
-    }
-
     /// Stops it, and returns its folder for the next start.
     pub(crate) fn stop(mut self) -> TempDir {
-        self.terminate();
-        assert!(self.wait().success());
-        std::mem::replace(&mut self.folder, tempfile::tempdir().unwrap())
-    }
-}
-
-impl Drop for NameServer {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// Calls the function until it returns a value.
-pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < end, "waited {PATIENCE:?} for {what}");
-        std::thread::sleep(Duration::from_millis(5));
+        self.program.stop();
+        self.folder
     }
 }
 

@@ -4,8 +4,9 @@ use std::time::Instant;
 
 use minimq_common::memory::Memory;
 use minimq_protocol::Command;
+use minimq_testkit::Signal;
 
-use crate::harness::{Broker, NameServer, program, wait_for, with_fields};
+use super::harness::{Broker, NameServer, WAIT, program, with_fields};
 
 /// Exit status, standard output, standard error.
 fn run(arguments: &[&str]) -> (i32, String, String) {
@@ -36,7 +37,7 @@ fn the_program_starts_with_the_supplied_file_and_stores_changes_in_it() {
     assert_eq!(peer.call(update).code, 0);
     let changed = std::fs::read_to_string(&file).unwrap();
     assert_eq!(changed, conf() + "orderMessageEnable=true\n");
-    let log = server.log();
+    let log = server.program.log();
     assert!(
         !log.contains("there is no key") && !log.contains("no effect"),
         "{log}"
@@ -71,7 +72,7 @@ fn the_supplied_file_shows_keys_that_exist() {
         &["kvConfigPath=kv.json", "logDir="],
         &arguments[..2],
     );
-    let log = server.log();
+    let log = server.program.log();
     assert!(!log.contains("there is no key"), "{log}");
 }
 
@@ -171,13 +172,13 @@ fn after_a_signal_open_requests_are_answered_before_the_end() {
     assert_eq!(idle.call(Command::request(106)).code, 0);
     peer.send(&broker.request().to_frame());
     // It is at work on it once others see its first topic.
-    wait_for("the registration to begin", || {
+    WAIT.until("the registration to begin", || {
         idle.route("Topic0").map(|_| ())
     });
-    server.terminate();
+    server.program.signal(Signal::TERM);
     assert_eq!(peer.answer().code, 0);
     let start = Instant::now();
-    assert!(server.wait().success());
+    assert!(server.program.wait().success());
     assert!(idle.try_answer().is_none());
     println!("ended {:?} after the last answer", start.elapsed());
 }
@@ -187,7 +188,7 @@ fn idle_memory_is_small() {
     let server = NameServer::start(&[]);
     let mut peer = server.peer();
     peer.call(with_fields(105, &[("topic", "none")]));
-    let memory = Memory::of(server.pid()).unwrap();
+    let memory = Memory::of(server.program.pid()).unwrap();
     println!(
         "idle: RssAnon {} KiB, RssFile {} KiB, high water {} KiB",
         memory.rss_anon >> 10,

@@ -15,7 +15,7 @@ use minimq_protocol::json::{Value, read};
 use minimq_protocol::{Command, SerializeType, frame};
 use serde_json::Value as Index;
 
-use crate::harness::{Broker, NameServer, Peer, golden, with_fields};
+use super::harness::{Broker, NameServer, Peer, golden, with_fields};
 
 /// All request codes of the name server with recorded frames.
 const CODES: [i64; 20] = [

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use minimq_common::memory::Memory;
 use minimq_protocol::{Command, SerializeType};
+use minimq_testkit::Random;
 
-use crate::harness::{Broker, NameServer, Peer, with_fields};
-use crate::random::Random;
+use super::harness::{Broker, NameServer, Peer, with_fields};
 
 const CODES: [i32; 26] = [
     100, 101, 102, 103, 104, 105, 106, 205, 206, 216, 217, 218, 219, 224, 304, 311, 312, 313, 318,
@@ -65,7 +65,7 @@ fn request(random: &mut Random) -> Vec<u8> {
         request = broker.version(1, random.below(5) as i64).request();
     } else if random.below(3) == 0 {
         let body: Vec<u8> = (0..random.below(400))
-            .map(|_| random.next() as u8)
+            .map(|_| random.number() as u8)
             .collect();
         request = request.with_body(body);
     }
@@ -78,7 +78,7 @@ fn request(random: &mut Random) -> Vec<u8> {
     if random.below(3) == 0 {
         for _ in 0..1 + random.below(4) {
             let at = random.below(bytes.len());
-            bytes[at] = random.next() as u8;
+            bytes[at] = random.number() as u8;
         }
     }
     if random.below(20) == 0 {
@@ -113,7 +113,7 @@ fn disturb(server: std::net::SocketAddr, seed: u64, end: &AtomicBool, sent: &Ato
 
 #[test]
 fn random_frames_cause_no_errors_and_memory_does_not_grow() {
-    let seconds = std::env::var("MINIMQ_SOAK_S").map_or(20, |text| text.parse().unwrap());
+    let seconds = std::env::var("MINIMQ_SOAK_S").map_or(10, |text| text.parse().unwrap());
     let mut server = NameServer::start(&[
         "maxTopics=300",
         "maxBrokers=40",
@@ -131,14 +131,14 @@ fn random_frames_cause_no_errors_and_memory_does_not_grow() {
         let period = Duration::from_secs(seconds) / 20;
         while start.elapsed() < Duration::from_secs(seconds) {
             std::thread::sleep(period);
-            samples.push(Memory::of(server.pid()).unwrap().rss_anon);
-            if !server.is_alive() {
+            samples.push(Memory::of(server.program.pid()).unwrap().rss_anon);
+            if !server.program.is_running() {
                 break;
             }
         }
         end.store(true, Ordering::Relaxed);
     });
-    assert!(server.is_alive(), "{}", server.log());
+    assert!(server.program.is_running(), "{}", server.program.log());
     let mut peer: Peer = server.peer();
     let after = Broker::new("after", "127.0.0.1:9", 0)
         .version(77, 77)

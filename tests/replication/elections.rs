@@ -2,37 +2,25 @@
 //! at last no name server is left.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use minimq_client::{Client, Message, SendStatus};
-use minimq_common::config::{Config, Sources};
-use minimq_namesrv::{NameServer, Running};
+use minimq_namesrv::Running;
+use minimq_testkit::Program;
+use minimq_testkit::ports;
+use minimq_testkit::{Keys, name_server};
 
-use crate::broker_process::Broker;
-use crate::load::{Heard, Load, QUEUES, check};
-use crate::{LONG, log, ports, until};
+use super::load::{Heard, Load, QUEUES, check};
+use super::{WAIT, log};
+use crate::broker_process::start_broker;
 
 /// Name servers that agree, and their addresses.
 pub(crate) fn name_servers(folder: &Path) -> (Vec<Running>, String) {
     let first = ports::free(3);
     let addresses = [0, 1, 2].map(|id| format!("127.0.0.1:{}", first + id));
-    let peers = [0, 1, 2].map(|id| format!("n{id}-{}", addresses[id]));
     let start = |id: usize| {
-        let mut sources = Sources::default();
         let folder = folder.join(format!("n{id}"));
-        for (key, value) in [
-            ("listenPort", &*(usize::from(first) + id).to_string()),
-            ("bindAddress", "127.0.0.1"),
-            ("kvConfigPath", folder.join("kv.json").to_str().unwrap()),
-            ("enableControllerInNamesrv", "true"),
-            ("controllerDLegerPeers", &peers.join(";")),
-            ("controllerDLegerSelfId", &format!("n{id}")),
-            ("controllerStorePath", folder.to_str().unwrap()),
-        ] {
-            sources.set_key(key, value);
-        }
-        NameServer::start(Arc::new(Config::load(&sources).unwrap())).unwrap()
+        name_server(&Keys::electing_name_server(&folder, id, &addresses))
     };
     ([0, 1, 2].map(start).into(), addresses.join(";"))
 }
@@ -49,12 +37,12 @@ async fn a_lost_master_is_replaced_and_nothing_acknowledged_is_lost() {
             &format!("brokerId={id}"),
             &format!("namesrvAddr={addresses}"),
         ];
-        Broker::start(&store(id), &settings)
+        start_broker(&store(id), &settings)
     };
     let mut brokers = [0, 1, 2].map(|id| Some(start(id)));
     let client = Client::connect(&addresses).await.unwrap();
     let in_sync = async |wanted: usize| {
-        let (admin, begun) = (client.admin(), Instant::now());
+        let admin = client.admin();
         let any = addresses.split(';').next().unwrap();
         // The leader may change meanwhile.
         let count = async || {
@@ -62,10 +50,9 @@ async fn a_lost_master_is_replaced_and_nothing_acknowledged_is_lost() {
             let sets = admin.in_sync_sets(&leader, &["b0".to_owned()]).await.ok()?;
             Some(sets.replicas_info_table.get("b0")?.in_sync_replicas.len())
         };
-        while count().await != Some(wanted) {
-            assert!(begun.elapsed() < LONG, "{wanted} brokers are not in sync");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let what = format!("{wanted} brokers are in sync");
+        WAIT.until_async(&what, async || count().await == Some(wanted))
+            .await;
     };
     in_sync(3).await;
     let producer = client.producer("P").new_topic_queues(QUEUES);
@@ -75,11 +62,12 @@ async fn a_lost_master_is_replaced_and_nothing_acknowledged_is_lost() {
     let master = || {
         let copied = || load.sent.lock().copied.len();
         let before = copied();
-        until("new messages on slaves", || copied() > before + 300);
+        WAIT.until("new messages on slaves", || copied() > before + 300);
         load.sent.lock().copied.last().unwrap().id.host.to_string()
     };
-    let place = |brokers: &[Option<Broker>; 3], address: &str| {
-        let is_it = |broker: &Option<Broker>| broker.as_ref().is_some_and(|b| b.address == address);
+    let place = |brokers: &[Option<Program>; 3], address: &str| {
+        let is_it =
+            |broker: &Option<Program>| broker.as_ref().is_some_and(|b| b.address == address);
         brokers.iter().position(is_it).unwrap()
     };
 
@@ -118,7 +106,7 @@ async fn a_lost_master_is_replaced_and_nothing_acknowledged_is_lost() {
 
     let sent = load.end().await;
     let left: Vec<usize> = (0..3).filter(|id| brokers[*id].is_some()).collect();
-    until("the same log on both", || {
+    WAIT.until("the same log on both", || {
         log(&store(left[0])) == log(&store(left[1]))
     });
     let master = brokers[place(&brokers, &third)].as_ref().unwrap();

@@ -2,19 +2,18 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_client::{Client, Message, Producer, TransactionState};
-use minimq_common::config::{Config, Sources};
-use minimq_namesrv::NameServer;
 use minimq_protocol::code::request;
+use minimq_testkit::Program;
+use minimq_testkit::{Keys, name_server};
 
-use crate::broker_process::{Broker, Wire};
-use crate::load::{Heard, Load, QUEUES, check};
-use crate::{log, until};
+use super::load::{Heard, Load, QUEUES, check};
+use super::{WAIT, log};
+use crate::broker_process::{Wire, start_broker};
 
-fn start(store: &Path, name_server: &str, role: &str, id: &str) -> Broker {
+fn start(store: &Path, name_server: &str, role: &str, id: &str) -> Program {
     let role = format!("brokerRole={role}");
     let id = format!("brokerId={id}");
     let name_server = format!("namesrvAddr={name_server}");
@@ -25,7 +24,7 @@ fn start(store: &Path, name_server: &str, role: &str, id: &str) -> Broker {
         "transactionTimeOut=1000",
         "transactionCheckInterval=500",
     ];
-    Broker::start(store, &settings)
+    start_broker(store, &settings)
 }
 
 fn elect(name_server: &str) -> String {
@@ -56,20 +55,11 @@ async fn leave_open(producer: &Producer, name: &str) -> minimq_client::Transacti
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slaves_take_the_place_of_a_lost_master_and_of_one_that_hands_over() {
     let folder = tempfile::tempdir().unwrap();
-    let mut sources = Sources::default();
-    let path = folder.path().join("kv.json");
-    for (key, value) in [
-        ("listenPort", "0"),
-        ("bindAddress", "127.0.0.1"),
-        ("kvConfigPath", path.to_str().unwrap()),
-    ] {
-        sources.set_key(key, value);
-    }
-    let server = NameServer::start(Arc::new(Config::load(&sources).unwrap())).unwrap();
+    let server = name_server(&Keys::name_server(folder.path()));
     let name_server = server.local_addr().to_string();
 
     let [lost, second, third] = ["lost", "second", "third"].map(|name| folder.path().join(name));
-    let master = start(&lost, &name_server, "SYNC_MASTER", "0");
+    let mut master = start(&lost, &name_server, "SYNC_MASTER", "0");
     let client = Client::connect(&name_server).await.unwrap();
     let producer = client.producer("P").new_topic_queues(QUEUES);
     let producer = producer.transaction_checker(|_| async { TransactionState::Commit });
@@ -89,7 +79,7 @@ async fn slaves_take_the_place_of_a_lost_master_and_of_one_that_hands_over() {
     let slave = start(&second, &name_server, "SLAVE", "1");
     let load = Load::start(&producer);
     load.goes_on(&master);
-    until("the copy of the tables", || {
+    WAIT.until("the copy of the tables", || {
         let request = minimq_protocol::Command::request(request::GET_ALL_CONSUMER_OFFSET);
         let offsets = Wire::connect(&slave.address).unwrap().call(&request).body;
         String::from_utf8_lossy(&offsets).contains("Orders@billing")
@@ -99,10 +89,10 @@ async fn slaves_take_the_place_of_a_lost_master_and_of_one_that_hands_over() {
     let was_master = master.address.clone();
     master.kill();
     std::fs::remove_dir_all(&lost).unwrap();
-    until("a route without the master", || {
+    WAIT.until("a route without the master", || {
         !mqadmin(&["topicRoute", "-n", &name_server, "-t", "Orders"]).contains(&was_master)
     });
-    until("a message from the slave", || {
+    WAIT.until("a message from the slave", || {
         mqadmin(&["consumeMessage", "-n", &name_server, "-t", "Orders"]).contains("first")
     });
     let told = elect(&name_server);
@@ -136,7 +126,7 @@ async fn slaves_take_the_place_of_a_lost_master_and_of_one_that_hands_over() {
     let sent = load.end().await;
     let none: &[String] = &[];
     assert_eq!(&sent.failures[failures..], none, "a planned change");
-    until("the same log on both", || log(&second) == log(&third));
+    WAIT.until("the same log on both", || log(&second) == log(&third));
     later.end().await;
     let promised = sent.alone.iter().filter(|taken| !taken.by(&was_master));
     check(&master, sent.copied.iter().chain(promised));

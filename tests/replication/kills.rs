@@ -6,13 +6,15 @@ use std::sync::mpsc;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::ElectMasterRequest;
+use minimq_testkit::Program;
+use minimq_testkit::ports;
 
-use crate::broker_process::{Broker, Messages, Wire, produce};
-use crate::{LONG, log, ports, pull_when_shown, until};
+use super::{LONG, WAIT, log, pull_when_shown};
+use crate::broker_process::{Messages, Wire, produce, start_broker};
 
 const ROUNDS: usize = 3;
 
-fn promote(slave: &Broker) {
+fn promote(slave: &Program) {
     let mut wire = Wire::connect(&slave.address).unwrap();
     let header = ElectMasterRequest { force: false };
     let answer = wire.call(&Command::request_with(request::ELECT_MASTER, &header));
@@ -23,17 +25,17 @@ fn promote(slave: &Broker) {
 fn a_slave_has_what_was_acknowledged_as_copied_whoever_was_killed() {
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     // Two below is the port of VIP clients, one above that of slaves.
-    let port = ports::free(4) + 2;
+    let port = ports::for_broker();
     let listen = format!("listenPort={port}");
     let address = format!("haMasterAddress=127.0.0.1:{}", port + 1);
     let small = "mappedFileSizeCommitLog=131072";
     let start_master = || {
         let settings = [small, "brokerRole=SYNC_MASTER", "slaveTimeout=500", &listen];
-        Broker::start(here.path(), &settings)
+        start_broker(here.path(), &settings)
     };
     let start_slave = || {
         let settings = [small, "brokerRole=SLAVE", "brokerId=1", &address];
-        Broker::start(there.path(), &settings)
+        start_broker(there.path(), &settings)
     };
     let (mut slave, mut master) = (start_slave(), start_master());
     let mut acknowledged = Messages::new();
@@ -65,12 +67,12 @@ fn a_slave_has_what_was_acknowledged_as_copied_whoever_was_killed() {
         master = start_master();
     }
     assert!(!acknowledged.is_empty(), "nothing was copied in time");
-    until("the same log on both", || {
+    WAIT.until("the same log on both", || {
         let (original, copy) = (log(here.path()), log(there.path()));
         original == copy && original.len() > 3 * 131_072
     });
     // It copies the tables too, then the master is lost with its disk.
-    until("the topic on the slave", || {
+    WAIT.until("the topic on the slave", || {
         let mut wire = Wire::connect(&slave.address).unwrap();
         wire.pull(0, 0).code != response::TOPIC_NOT_EXIST
     });

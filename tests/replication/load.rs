@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use minimq_client::{Client, Message, Outcome, Producer, PushConsumer, SendStatus, StartFrom};
 use minimq_protocol::message_id::OffsetId;
+use minimq_testkit::Program;
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinHandle;
 
-use crate::broker_process::Broker;
-use crate::{pull_when_shown, until};
+use super::{WAIT, pull_when_shown};
 
 /// Of the topic T, which `pull_all` reads.
 pub(crate) const QUEUES: i32 = 3;
@@ -108,14 +108,14 @@ impl Load {
     }
 
     /// Waits until so many more messages are on this broker and a slave of it.
-    pub(crate) fn goes_on(&self, broker: &Broker) {
+    pub(crate) fn goes_on(&self, broker: &Program) {
         let copied = || {
             let sent = self.sent.lock();
             let here = sent.copied.iter();
             here.filter(|taken| taken.by(&broker.address)).count()
         };
         let before = copied();
-        until("new messages on a slave", || copied() > before + 300);
+        WAIT.until("new messages on a slave", || copied() > before + 300);
     }
 
     pub(crate) async fn end(self) -> Sent {
@@ -152,7 +152,7 @@ impl Heard {
 
     pub(crate) fn until(&self, wanted: &[&str]) {
         let wanted: BTreeSet<&str> = wanted.iter().copied().collect();
-        until(&format!("{wanted:?}"), || {
+        WAIT.until(&format!("{wanted:?}"), || {
             let bodies = self.bodies.lock();
             let heard: BTreeSet<&str> = bodies.iter().map(String::as_str).collect();
             wanted.is_subset(&heard)
@@ -167,7 +167,7 @@ impl Heard {
 }
 
 /// Checks that a broker has these messages at their places, and those of each queue in order.
-pub(crate) fn check<'s>(broker: &Broker, sent: impl Iterator<Item = &'s Taken>) {
+pub(crate) fn check<'s>(broker: &Program, sent: impl Iterator<Item = &'s Taken>) {
     let sent: Vec<_> = sent.collect();
     let found = pull_when_shown(broker, sent.iter().map(|taken| (taken.queue, taken.offset)));
     for taken in sent {

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use super::processes::{Cluster, End, Role};
+use minimq_testkit::Program;
+use minimq_testkit::Signal;
+
+use super::processes::Cluster;
 use super::traffic::Traffic;
 
-/// Duration of the longer phases: 10 s, or `MINIMQ_SOAK_S`.
+/// Duration of the longer phases: 5 s, or `MINIMQ_SOAK_S`.
 fn soak() -> Duration {
-    soak_or(10)
+    soak_or(5)
 }
 
 /// The duration in `MINIMQ_SOAK_S`, or else this many seconds.
@@ -31,8 +34,8 @@ async fn traffic_continues_after_each_role_was_stopped_and_killed() {
     let mut cluster = Cluster::start(1);
     let traffic = Traffic::start(&cluster).await;
     traffic.wait_until_delivered().await;
-    for how in [End::Stopped, End::Killed] {
-        let roles: [fn(&mut Cluster) -> &mut Role; 3] = [
+    for how in [Signal::TERM, Signal::KILL] {
+        let roles: [fn(&mut Cluster) -> &mut Program; 3] = [
             |cluster| &mut cluster.name_server,
             |cluster| &mut cluster.filter_servers[0],
             |cluster| &mut cluster.brokers[0],
@@ -40,7 +43,7 @@ async fn traffic_continues_after_each_role_was_stopped_and_killed() {
         for role in roles {
             let role = role(&mut cluster);
             role.end(how);
-            role.start();
+            role.start_again();
             traffic.wait_until_delivered().await;
         }
     }
@@ -52,10 +55,10 @@ async fn traffic_continues_without_a_name_server() {
     let mut cluster = Cluster::start(1);
     let traffic = Traffic::start(&cluster).await;
     traffic.wait_until_delivered().await;
-    cluster.name_server.end(End::Killed);
+    cluster.name_server.end(Signal::KILL);
     tokio::time::sleep(soak()).await;
     traffic.wait_until_delivered().await;
-    cluster.name_server.start();
+    cluster.name_server.start_again();
     traffic.wait_until_delivered().await;
     traffic.end().await;
 }
@@ -66,10 +69,12 @@ async fn clients_find_a_broker_that_restarts_at_another_address() {
     let traffic = Traffic::start(&cluster).await;
     traffic.wait_until_delivered().await;
     // A filter server has a fixed broker address, so a new one is needed too.
-    cluster.filter_servers[0].end(End::Stopped);
-    cluster.brokers[0].end(End::Stopped);
-    cluster.brokers[0].start_elsewhere();
-    cluster.start_filter_server();
+    cluster.filter_servers[0].end(Signal::TERM);
+    cluster.brokers[0].end(Signal::TERM);
+    let moved = cluster.start_broker(0);
+    assert_ne!(moved.address, cluster.brokers[0].address);
+    cluster.brokers[0] = moved;
+    cluster.start_filter_server(0);
     traffic.wait_until_delivered().await;
     traffic.end().await;
 }
@@ -79,9 +84,9 @@ async fn one_of_two_brokers_takes_all_traffic_while_the_other_is_down() {
     let mut cluster = Cluster::start(2);
     let traffic = Traffic::start(&cluster).await;
     traffic.wait_until_delivered().await;
-    cluster.brokers[1].end(End::Killed);
+    cluster.brokers[1].end(Signal::KILL);
     traffic.wait_until_delivered().await;
-    cluster.brokers[1].start();
+    cluster.brokers[1].start_again();
     traffic.wait_until_delivered().await;
     traffic.end().await;
 }

@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 
 use super::processes::Cluster;
 use super::roles::soak_or;
-use super::traffic::{connect, eventually, producer};
+use super::traffic::{WAIT, connect, producer};
 
 const TOPIC: &str = "soak";
 /// How much the broker's memory may grow from the first half of the test to the second.
@@ -138,7 +138,7 @@ fn rss_anon(pid: u32) -> u64 {
 async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_memory_stays_constant()
  {
     let cluster = Cluster::start(1);
-    let name_server = cluster.name_server.address();
+    let name_server = &cluster.name_server.address;
     let client = connect(name_server).await;
     let config = TopicConfig {
         read_queue_nums: 4,
@@ -147,7 +147,7 @@ async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_
     };
     let broker = &cluster.brokers[0];
     let admin = client.admin();
-    admin.create_topic(broker.address(), &config).await.unwrap();
+    admin.create_topic(&broker.address, &config).await.unwrap();
 
     let acknowledged = Numbers::default();
     let stop = Arc::new(AtomicBool::new(false));
@@ -172,7 +172,7 @@ async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_
         Group::start("crashing", Leaves::Crashing, name_server),
         Group::start("lagging", Leaves::Lagging, name_server),
     ];
-    eventually("every group gets messages", async || {
+    WAIT.until_async("every group gets messages", async || {
         groups.iter().all(|group| !group.got.lock().is_empty())
     })
     .await;
@@ -189,7 +189,7 @@ async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_
         sender.await.unwrap();
     }
     let acknowledged = acknowledged.lock().clone();
-    eventually("every group has every acknowledged message", async || {
+    WAIT.until_async("every group has every acknowledged message", async || {
         groups
             .iter()
             .all(|group| acknowledged.is_subset(&group.got.lock()))

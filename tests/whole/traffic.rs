@@ -14,6 +14,7 @@ use minimq_client::{
     Client, Delivery, Filter, Message, Producer, PushConsumer, StartFrom, TransactionState,
 };
 use minimq_protocol::body::TopicConfig;
+use minimq_testkit::wait::Within;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
@@ -22,17 +23,7 @@ use super::processes::Cluster;
 /// After an outage, all messages are delivered again within 35 s; a slow machine may need longer.
 const LONG: Duration = Duration::from_secs(120);
 
-/// Waits for a condition.
-pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let begin = Instant::now();
-    while !condition().await {
-        assert!(
-            begin.elapsed() < LONG,
-            "after {LONG:?} still waiting until {what}"
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
+pub(crate) const WAIT: Within = Within(LONG);
 
 fn now_ms() -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
@@ -224,7 +215,7 @@ async fn send(producer: &Producer, kind: Kind, number: u64) -> bool {
 impl Traffic {
     /// Creates the topics on every broker, and starts producers and consumers.
     pub(crate) async fn start(cluster: &Cluster) -> Self {
-        let name_server = cluster.name_server.address();
+        let name_server = &cluster.name_server.address;
         let (asking, answering) = (connect(name_server).await, connect(name_server).await);
         let admin = asking.admin();
         for kind in KINDS {
@@ -234,9 +225,9 @@ impl Traffic {
                     write_queue_nums: 4,
                     ..TopicConfig::new(kind.topic())
                 };
-                admin.create_topic(broker.address(), &config).await.unwrap();
+                admin.create_topic(&broker.address, &config).await.unwrap();
             }
-            eventually("every broker is in the route", async || {
+            WAIT.until_async("every broker is in the route", async || {
                 let route = admin.topic_route(kind.topic()).await;
                 route.is_ok_and(|route| route.data.broker_datas.len() == cluster.brokers.len())
             })

@@ -1,14 +1,14 @@
 //! Deleted topics stay deleted even if a start builds queues again, and new topics with their names start at offset 0.
 
-mod support;
-
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::{AppendResult, Appended, QueueOffset, Store, StoreConfig, StoreError};
-use support::store::{append, bodies, dispatched, open, simulated, until};
-use support::{message, small_config};
+
+use crate::support::store::{WAIT, append, bodies, dispatched, open, simulated};
+use crate::support::{message, small_config};
 
 /// Removes all files of a topic's queues, as a power cut can.
 fn remove_queues(disk: &SimulatedDisk, topic: &str) {
@@ -196,7 +196,9 @@ fn a_queue_that_cannot_be_deleted_blocks_neither_dispatch_nor_closing() {
     append(&store, message("u", 0, b"other", ""));
     dispatched(&store);
     append(&store, message("t", 0, b"new", ""));
-    until(|| store.dispatcher().trouble().is_some());
+    WAIT.until("the dispatcher fails", || {
+        store.dispatcher().trouble().is_some()
+    });
     simulated.heal();
     dispatched(&store);
     assert_eq!(bodies(&store, "t", 0), ["new"]);
@@ -425,6 +427,12 @@ fn cut_while(
     (sent, changes): (u64, u64),
     work: impl Fn(&Store) -> Result<(), StoreError>,
 ) -> Option<(SimulatedDisk, QueueOffset)> {
+    // The thread that makes the spare file would otherwise cause the send, at the same time as `work` meets the cut.
+    let files = store.log().max_offset().get() as u64 / 16_384 + 2;
+    let made = &store.log_store().counters().files_made;
+    WAIT.until("the spare file is ready", || {
+        made.load(Ordering::Relaxed) == files
+    });
     let store = Arc::new(store);
     let results = Arc::new(Mutex::new(Vec::<AppendResult>::new()));
     let (to, kept) = (Arc::downgrade(&store), Arc::clone(&results));
@@ -446,7 +454,7 @@ fn cut_while(
     let failed = simulated.has_power_failed();
     assert!(failed || result.is_ok(), "{result:?}");
     simulated.fail_power_before(0);
-    until(|| Arc::strong_count(&store) == 1);
+    WAIT.until("the store is released", || Arc::strong_count(&store) == 1);
     drop(store);
     if !failed {
         return None;

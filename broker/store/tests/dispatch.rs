@@ -1,7 +1,5 @@
 //! Dispatch from the log into queues and index: its limits, and how it continues after errors.
 
-mod support;
-
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,8 +13,11 @@ use minimq_store::{
     GetResult, GetStatus, MessageFilter, NoFilter, PhysicalOffset, QueueOffset, Store, StoreConfig,
 };
 use parking_lot::Mutex;
-use support::store::{LONG, append, dispatched, log_bytes, messages_of, open, simulated, until};
-use support::{message, small_config};
+
+use crate::support::store::{
+    LONG, WAIT, append, dispatched, log_bytes, messages_of, open, simulated,
+};
+use crate::support::{message, small_config};
 
 fn get_with(
     store: &Store,
@@ -220,14 +221,16 @@ fn the_listener_gets_each_message_when_it_is_readable() {
         received.iter().filter(apart).cloned().collect()
     };
     append(&store, message("t", 0, b"x", "TAGS\u{1}a"));
-    until(|| received().len() == 1);
+    WAIT.until("the listener is called", || received().len() == 1);
     let half = AppendMessage {
         sys_flag: 0x4,
         ..message("t", 0, b"half", "")
     };
     append(&store, half);
     append(&store, message("u", 7, b"y", ""));
-    until(|| received().len() >= 2 && listener.received.lock().last().is_some_and(|t| t == "end"));
+    WAIT.until("the last message arrives", || {
+        received().len() >= 2 && listener.received.lock().last().is_some_and(|t| t == "end")
+    });
     assert_eq!(received(), ["t/0 2 97 TAGS=a", "u/7 1 0 "]);
     assert_eq!(
         get(&store, 0).1,
@@ -243,7 +246,9 @@ fn the_listener_learns_of_delayed_messages_though_no_consumer_waits() {
     let listener = Arc::new(Listener::default());
     store.on_dispatch(Some(Arc::clone(&listener) as _));
     append(&store, message("SCHEDULE_TOPIC_XXXX", 0, b"later", ""));
-    until(|| !listener.received.lock().is_empty());
+    WAIT.until("the listener is called", || {
+        !listener.received.lock().is_empty()
+    });
     assert_eq!(*listener.received.lock(), ["delayed"]);
 }
 
@@ -276,7 +281,7 @@ fn a_thread_dispatches_the_few_messages_that_it_appends() {
     store.on_dispatch(Some(Arc::clone(&threads) as _));
     let own = std::thread::current().name().map(str::to_owned);
     // At first the dispatch thread may be awake and do it.
-    until(|| {
+    WAIT.until("the sender dispatches", || {
         append_here(&store, message("t", 0, b"m", ""));
         threads.0.lock().last() == Some(&own)
     });
@@ -314,7 +319,9 @@ fn with_many_dispatching_threads_the_listener_gets_each_message_once_and_in_orde
         let received = listener.received.lock();
         received.iter().filter(|t| *t != "end").cloned().collect()
     };
-    until(|| received().len() >= (senders * each) as usize);
+    WAIT.until("the listener has all messages", || {
+        received().len() >= (senders * each) as usize
+    });
     for queue in 0..2 {
         let prefix = format!("t/{queue} ");
         let of_queue = received().into_iter().filter(|t| t.starts_with(&prefix));
@@ -334,7 +341,7 @@ fn with_sync_flush_only_flushed_messages_can_be_read() {
     dispatched(&store);
     simulated.hold_syncs(true);
     let two = append(&store, message("t", 0, b"two", ""));
-    until(|| simulated.held_syncs() > 0);
+    WAIT.until("a sync hangs", || simulated.held_syncs() > 0);
     assert!(
         !store
             .dispatcher()
@@ -389,7 +396,9 @@ fn without_room_for_queues_messages_are_refused_with_the_path_until_there_is_roo
     assert!(!store.dispatcher().wait_for(end, Duration::from_millis(10)));
     simulated.heal();
     assert!(store.dispatcher().wait_for(end, LONG));
-    until(|| store.dispatcher().trouble().is_none());
+    WAIT.until("the dispatcher goes on", || {
+        store.dispatcher().trouble().is_none()
+    });
     append(&store, message("t", 0, b"last", ""));
     dispatched(&store);
     assert_eq!(store.reader().max_offset("t", 0), QueueOffset(taken + 1));
@@ -426,7 +435,7 @@ fn a_store_on_a_full_disk_uses_the_space_of_the_spare_file_to_close() {
     }
     dispatched(&store);
     // The spare file has its name before it has its size.
-    until(|| {
+    WAIT.until("the spare file is ready", || {
         store
             .log_store()
             .counters()
@@ -503,7 +512,9 @@ fn cold_messages_are_read_from_the_file_and_stay_valid_when_it_is_deleted() {
         append(&store, message("t", 0, format!("{n:01000}").as_bytes(), ""));
     }
     dispatched(&store);
-    until(|| !store.log().is_hot(PhysicalOffset(20_000)));
+    WAIT.until("the record leaves memory", || {
+        !store.log().is_hot(PhysicalOffset(20_000))
+    });
     let request = GetRequest {
         topic: "t",
         queue_id: 0,

@@ -4,17 +4,17 @@
 //! As root, this uses real file systems: tmpfs, and ext4 and btrfs in a file if their tools are installed. Otherwise it
 //! uses the simulated disk.
 
-mod support;
-
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_protocol::message::MessageView;
 use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
 use minimq_store::{AppendError, AppendResult, LogRead, Refusal, Store, StoreClock, StoreConfig};
-use support::{message, small_config};
+
+use crate::support::store::WAIT;
+use crate::support::{message, small_config};
 
 const MIB: u64 = 1 << 20;
 
@@ -87,14 +87,6 @@ fn fill(store: &Store, stored: &mut Vec<AppendResult>, body: &[u8]) -> AppendErr
     }
 }
 
-fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !condition() {
-        assert!(Instant::now() < deadline, "never: {what}");
-        std::thread::sleep(Duration::from_millis(2));
-    }
-}
-
 fn check(store: &Store, stored: &[AppendResult], body: &[u8]) {
     let min = store.log().min_offset();
     for result in stored.iter().filter(|result| result.physical_offset >= min) {
@@ -119,7 +111,7 @@ type Synced = Result<(), Arc<Refusal>>;
 /// Waits until messages are accepted again, and appends until one is refused.
 fn fill_again(store: &Store, stored: &mut Vec<AppendResult>, body: &[u8]) -> Synced {
     let (before, gate) = (stored.len(), store.log_store().gate());
-    eventually("messages are taken again", || {
+    WAIT.until("messages are taken again", || {
         let _ = fill(store, stored, body);
         stored.len() > before || gate.failure().is_some()
     });
@@ -172,7 +164,7 @@ fn fill_it(
         let trouble = store.dispatcher().trouble();
         opens == OpensFull::No && trouble.is_some_and(|why| why.reason.contains("No space"))
     };
-    eventually("the messages are in their queue", || {
+    WAIT.until("the messages are in their queue", || {
         store.dispatcher().position() >= store.log().max_offset() || lacks_room()
     });
     check(&store, &stored, &body);
@@ -193,7 +185,7 @@ fn fill_it(
     check(&store, &stored, &body);
     assert_eq!(store.reader().max_offset("T", 0).get(), stored.len() as i64);
     assert!(store.log().delete_oldest_file().unwrap().is_some());
-    eventually("a message is taken", || {
+    WAIT.until("a message is taken", || {
         let mut outcomes = Vec::new();
         store.append_blocking(&[message("T", 0, &body, "")], &mut outcomes);
         outcomes.remove(0).is_ok()
@@ -334,7 +326,7 @@ fn messages_refused_for_lack_of_space_leave_no_gap() {
     let stored = send(&[b"c", b"d"]);
     assert_eq!(place(&stored[0]), (1, end.get()));
     assert_eq!(place(&stored[1]).0, 2);
-    eventually("a message is taken that needs the next file", || {
+    WAIT.until("a message is taken that needs the next file", || {
         send(&[large])[0].is_ok()
     });
     let end = store.log().max_offset();

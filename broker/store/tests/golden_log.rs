@@ -1,12 +1,11 @@
 //! Commit logs written by 4.9.8, intact and damaged: which records are kept, what is reported, and whether the log
 //! continues.
 
-mod support;
-
 use std::path::Path;
 
 use minimq_store::{LogRead, PhysicalOffset};
-use support::{
+
+use crate::support::{
     NotedQueues, append_one, golden, golden_config, manifest, message, open, open_with, real,
 };
 
@@ -36,7 +35,7 @@ fn rows(manifest: &serde_json::Value) -> Vec<(i64, i64, String, i64, i64)> {
 }
 
 fn found(queues: &NotedQueues) -> Vec<(i64, i64, String, i64, i64)> {
-    let row = |noted: &support::Noted| {
+    let row = |noted: &crate::support::Noted| {
         (
             noted.at,
             noted.size.into(),

@@ -1,7 +1,5 @@
 //! Opens stores recorded from RocketMQ 4.9.8. Every message, offset, query and search by time gives the answer of Java.
 
-mod support;
-
 use std::collections::HashMap;
 use std::path::Path;
 
@@ -9,7 +7,8 @@ use minimq_store::{
     Blocking, GetRequest, GetStatus, NoFilter, PhysicalOffset, QueueOffset, Store, StoreConfig,
 };
 use serde_json::Value;
-use support::{golden, golden_config, manifest, message};
+
+use crate::support::{golden, golden_config, manifest, message};
 
 fn number(value: &Value) -> i64 {
     value
@@ -399,7 +398,7 @@ fn opening_a_recorded_store_does_not_change_its_queue_folders() {
 #[test]
 fn a_get_stops_at_the_end_of_a_queue_file_and_returns_the_next_offset() {
     let folder = tempfile::tempdir().unwrap();
-    let mut config = support::small_config(folder.path());
+    let mut config = crate::support::small_config(folder.path());
     config.mapped_file_size_consume_queue = 600;
     let store = open(&config);
     let mut outcomes = Vec::new();

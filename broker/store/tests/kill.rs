@@ -1,7 +1,5 @@
 //! Kills a process under load 200 times with SIGKILL. All messages that it has acknowledged must be in the store.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -11,7 +9,8 @@ use std::time::Duration;
 
 use minimq_protocol::message::MessageView;
 use minimq_store::{FlushDiskType, FlushOutcome, LogRead, PhysicalOffset, Store, StoreConfig};
-use support::{message, small_config};
+
+use crate::support::{message, small_config};
 
 const KILLS: u32 = 200;
 /// After this many kills, a new store is created, so that checking it does not take too long.
@@ -60,7 +59,7 @@ fn child() {
                     );
                     let result = outcomes.remove(0).unwrap();
                     if store.log_store().is_sync_flush() {
-                        let outcome = support::wait_flushed(store.log_store(), result.end());
+                        let outcome = crate::support::wait_flushed(store.log_store(), result.end());
                         assert_eq!(outcome, FlushOutcome::Flushed);
                     }
                     let mut out = out.lock().unwrap();
@@ -106,7 +105,7 @@ fn parse(line: &str) -> Option<(i64, Acknowledged)> {
 /// Starts a process that appends, kills it, and returns what it acknowledged.
 fn run_and_kill(root: &Path, round: u32, after: Duration) -> Vec<(i64, Acknowledged)> {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "child", "--ignored", "--nocapture"])
+        .args(["--exact", "kill::child", "--ignored", "--nocapture"])
         .env(CHILD, format!("{round} {}", root.display()))
         .stdout(Stdio::piped())
         .spawn()

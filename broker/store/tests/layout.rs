@@ -1,7 +1,5 @@
 //! README.md documents the layout of each file. These tests write a store and read its files at the documented offsets.
 
-mod support;
-
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,7 +7,8 @@ use std::time::Duration;
 
 use minimq_store::io::RealDisk;
 use minimq_store::{AppendMessage, FilterBits, Store, StoreClock, StoreConfig};
-use support::{message, small_config};
+
+use crate::support::{message, small_config};
 
 const STORED: i64 = 1_700_000_111_000;
 const PROPERTIES: &str = "TAGS\u{1}TagA\u{2}KEYS\u{1}order-1";
@@ -137,7 +136,7 @@ fn check_record(bytes: &[u8], at: usize, number: i64, sys_flag: i64, (b, s): (us
     assert_eq!(&record[73 + b + s + n..][..t], b"TopicTest", "topic");
     let length = 73 + b + s + n + t;
     assert_eq!(
-        crate::number::<2>(record, length),
+        self::number::<2>(record, length),
         p as i64,
         "propertiesLength"
     );

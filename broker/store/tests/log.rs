@@ -1,11 +1,9 @@
 //! The log of a store: how messages are stored, which ones are refused, and what is reported when a disk fails.
 
-mod support;
-
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use minimq_protocol::message::MessageView;
 use minimq_store::io::{Disk, Operation};
@@ -13,8 +11,10 @@ use minimq_store::{
     AppendError, AppendOutcome, Appended, FlushDiskType, FlushOutcome, LogRead, LogStore,
     PhysicalOffset, ReplicaAppended, StoreClock, StoreConfig, StoreError, StoreRole,
 };
-use support::store::{LONG, simulated};
-use support::{
+
+use crate::support::store::WAIT;
+use crate::support::store::{LONG, simulated};
+use crate::support::{
     NotedQueues, append_one, message, open, open_with, real, small_config, wait_flushed,
 };
 
@@ -31,15 +31,6 @@ fn record(log: &LogStore, at: PhysicalOffset, size: i32) -> MessageView {
     match log.log().read(at, size as usize, true).unwrap() {
         LogRead::Found(bytes) => MessageView::parse(bytes).unwrap(),
         other => panic!("{other:?}"),
-    }
-}
-
-/// Waits for a condition that a thread of the store will fulfil.
-fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + LONG;
-    while !condition() {
-        assert!(Instant::now() < deadline, "never: {what}");
-        std::thread::sleep(Duration::from_millis(1));
     }
 }
 
@@ -405,7 +396,7 @@ fn one_sync_answers_many_senders_whose_messages_are_durable() {
         })
         .collect();
     assert!(ends[0] > begin);
-    eventually("a sync is running", || raw.held_syncs() > 0);
+    WAIT.until("a sync is running", || raw.held_syncs() > 0);
     assert!(answers.try_recv().is_err());
     let before = log.counters().flushes.load(Ordering::Relaxed);
     raw.hold_syncs(false);
@@ -476,7 +467,7 @@ fn a_failed_sync_of_the_next_file_also_shuts_the_store() {
     };
     let (log, _) = open(&config, &disk);
     warm(&log);
-    eventually("the next file is made", || {
+    WAIT.until("the next file is made", || {
         log.counters().files_made.load(Ordering::Relaxed) == 2
     });
     // The system reports a failed write only once, to the first sync. Here this is the sync of the thread that prepares
@@ -486,7 +477,7 @@ fn a_failed_sync_of_the_next_file_also_shuts_the_store() {
     for _ in 0..5 {
         let _ = append_one(&log, message("T", 0, &body, ""));
     }
-    eventually("the store is shut", || log.gate().failure().is_some());
+    WAIT.until("the store is shut", || log.gate().failure().is_some());
     let Err(AppendError::Refused(refusal)) = append_one(&log, message("T", 0, b"more", "")) else {
         panic!("taken after a failed sync")
     };
@@ -510,7 +501,7 @@ fn pages_are_prepared_while_the_creation_of_the_next_file_hangs() {
     };
     let (log, _) = open(&config, &disk);
     append_one(&log, message("T", 0, b"", "")).unwrap();
-    eventually("the second file is made", || {
+    WAIT.until("the second file is made", || {
         log.counters().files_made.load(Ordering::Relaxed) == 2
     });
     raw.hold_syncs(true);
@@ -525,7 +516,7 @@ fn pages_are_prepared_while_the_creation_of_the_next_file_hangs() {
     }
     assert_eq!(log.counters().files_made.load(Ordering::Relaxed), 2);
     raw.hold_syncs(false);
-    eventually("the third file is made", || {
+    WAIT.until("the third file is made", || {
         log.counters().files_made.load(Ordering::Relaxed) == 3
     });
 }
@@ -545,7 +536,7 @@ fn a_sender_is_told_at_its_time_limit_that_the_sync_is_still_running() {
     let result = append_one(&log, message("T", 0, b"m", "")).unwrap();
     assert_eq!(wait_flushed(&log, result.end()), FlushOutcome::TimedOut);
     raw.hold_syncs(false);
-    eventually("the sync ends", || {
+    WAIT.until("the sync ends", || {
         log.log().flushed_offset() >= result.end()
     });
 }
@@ -564,7 +555,7 @@ fn with_sync_flush_dispatch_stops_at_the_flushed_offset() {
     assert_eq!(log.log().dispatch_limit(), begin);
     raw.hold_syncs(false);
     let end = outcomes.remove(0).unwrap().end();
-    eventually("it is flushed though nobody waits", || {
+    WAIT.until("it is flushed though nobody waits", || {
         log.log().dispatch_limit() == end
     });
 
@@ -584,8 +575,8 @@ fn background_flush_and_checkpoint_advance_by_themselves() {
     };
     let (log, _) = open(&config, &disk);
     let result = append_one(&log, message("T", 0, b"m", "")).unwrap();
-    eventually("flushed", || log.log().flushed_offset() == result.end());
-    eventually("checkpoint", || {
+    WAIT.until("flushed", || log.log().flushed_offset() == result.end());
+    WAIT.until("checkpoint", || {
         raw.content(Path::new("/s/checkpoint"))
             .is_some_and(|bytes| bytes[..8] == result.store_timestamp.to_be_bytes())
     });
@@ -597,7 +588,7 @@ fn on_a_full_disk_messages_are_refused_with_path_and_reason_until_there_is_room(
     let config = small_config("/s");
     let (log, _) = open(&config, &disk);
     append_one(&log, message("T", 0, b"first", "")).unwrap();
-    eventually("the next file is made", || {
+    WAIT.until("the next file is made", || {
         log.counters().files_made.load(Ordering::Relaxed) == 2
     });
     raw.set_capacity(Some(0));
@@ -625,7 +616,7 @@ fn on_a_full_disk_messages_are_refused_with_path_and_reason_until_there_is_room(
     // A message that still fits into the last file is accepted.
     append_one(&log, message("T", 0, b"small", "")).unwrap();
     raw.set_capacity(None);
-    eventually("messages are taken again", || {
+    WAIT.until("messages are taken again", || {
         append_one(&log, message("T", 0, &[1; 4000], "")).is_ok()
     });
     assert!(log.gate().check().is_ok());
@@ -684,7 +675,7 @@ fn old_bytes_are_read_from_the_file_unchanged() {
     let results: Vec<_> = (0..60)
         .map(|index| append_one(&log, message("T", 0, &body(index), "")).unwrap())
         .collect();
-    eventually("old bytes are cold", || {
+    WAIT.until("old bytes are cold", || {
         !log.log().is_hot(results[40].physical_offset)
     });
     assert!(log.log().is_hot(results[58].physical_offset));

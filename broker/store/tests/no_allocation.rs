@@ -1,14 +1,13 @@
 //! Appending allocates nothing, except for scratch memory that is kept. Reading allocates no more than a record can
 //! need, even if an entry is damaged.
 
-mod support;
-
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 use minimq_store::{Store, StoreConfig};
-use support::store::{bodies, dispatched};
-use support::{message, open, real, small_config};
+
+use crate::support::store::{bodies, dispatched};
+use crate::support::{message, open, real, small_config};
 
 /// Counts the allocations of the current thread and records the largest one.
 struct Counting;

@@ -7,8 +7,6 @@
 //!
 //! `MINIMQ_POWER_CUTS` sets the number of histories (48 by default).
 
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,8 +21,9 @@ use minimq_store::{
 };
 use parking_lot::Mutex;
 use proptest::prelude::*;
-use support::store::{LONG, messages_of};
-use support::{message, small_config};
+
+use crate::support::store::{LONG, messages_of};
+use crate::support::{message, small_config};
 
 const TOPICS: [&str; 3] = ["TopicA", "TopicB", "TopicC"];
 const QUEUES: i32 = 2;
@@ -298,7 +297,8 @@ impl World {
     fn kill(&mut self) {
         // Waits for threads that are still sending, because the last owner of the store ends the store's threads.
         let store = self.store.take().unwrap();
-        support::store::until(|| Arc::strong_count(&store) == 1);
+        crate::support::store::WAIT
+            .until("the store is released", || Arc::strong_count(&store) == 1);
     }
 
     fn keep(&mut self, sent: Vec<Stored>) {
@@ -318,7 +318,7 @@ impl World {
 
     fn wait_flushed(&mut self) {
         let end = self.store().log().max_offset();
-        let outcome = support::wait_flushed(self.store().log_store(), end);
+        let outcome = crate::support::wait_flushed(self.store().log_store(), end);
         assert_eq!(outcome, minimq_store::FlushOutcome::Flushed);
         self.stored
             .values_mut()
@@ -510,7 +510,7 @@ impl World {
         if self.config.flush_disk_type == FlushDiskType::SyncFlush {
             let end = store.log().max_offset();
             assert_eq!(
-                support::wait_flushed(store.log_store(), end),
+                crate::support::wait_flushed(store.log_store(), end),
                 minimq_store::FlushOutcome::Flushed
             );
         }

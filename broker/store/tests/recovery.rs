@@ -1,8 +1,6 @@
 //! What is kept after a stop, clean or not: damaged records at the end, missing queues or checkpoint, old bytes after
 //! the end, unreadable parts.
 
-mod support;
-
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +10,9 @@ use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
 use minimq_store::{
     AppendResult, Blocking, LogRead, PhysicalOffset, QueueOffset, Store, StoreClock, StoreConfig,
 };
-use support::store::{LONG, bodies, dispatched};
-use support::{message, small_config};
+
+use crate::support::store::{LONG, bodies, dispatched};
+use crate::support::{message, small_config};
 
 const PROPERTIES: &str = "KEYS\u{1}k\u{2}TAGS\u{1}TagA\u{2}UNIQ_KEY\u{1}0123456789ABCDEF";
 

@@ -1,7 +1,5 @@
 //! A store that copies the log of a master has the same bytes, the same messages and the same queue offsets.
 
-mod support;
-
 use std::path::Path;
 use std::sync::Arc;
 use std::task::{Wake, Waker};
@@ -12,8 +10,11 @@ use minimq_store::{
     Appended, PhysicalOffset, ReplicaError, Store, StoreClock, StoreConfig, StoreError, StoreRole,
     whole_len,
 };
-use support::store::{LONG, append, bodies, copy_log, dispatched, log_bytes, open, simulated};
-use support::{message, small_config};
+
+use crate::support::store::{
+    LONG, append, bodies, copy_log, dispatched, log_bytes, open, simulated,
+};
+use crate::support::{message, small_config};
 
 const TOPICS: [&str; 2] = ["A", "B"];
 

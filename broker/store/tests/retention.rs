@@ -1,7 +1,5 @@
 //! Which files are deleted when, and when messages are refused.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,8 +8,9 @@ use minimq_store::io::{Disk, RealDisk, SimulatedDisk};
 use minimq_store::{
     Blocking, GetRequest, GetStatus, NoFilter, QueueOffset, Store, StoreClock, StoreConfig,
 };
-use support::store::LONG;
-use support::{message, small_config};
+
+use crate::support::store::LONG;
+use crate::support::{message, small_config};
 
 const HOUR: i64 = 3_600_000;
 

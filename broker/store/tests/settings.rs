@@ -1,18 +1,17 @@
 //! Settings that can change while a store is open take effect at once.
 
-mod support;
-
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
 
 use minimq_store::io::{Disk, SimulatedDisk};
 use minimq_store::{
     Blocking, FlushDiskType, FlushOutcome, GetRequest, NoFilter, QueueOffset, Store, StoreClock,
     StoreConfig,
 };
-use support::store::LONG;
-use support::{message, small_config};
+
+use crate::support::store::LONG;
+use crate::support::store::WAIT;
+use crate::support::{message, small_config};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -27,14 +26,6 @@ fn append(store: &Store) -> Result<(), String> {
     let mut outcomes = Vec::new();
     store.append_blocking(&[message("t", 0, &[1; 1_000], "")], &mut outcomes);
     outcomes.remove(0).map(|_| ()).map_err(|e| e.to_string())
-}
-
-fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !condition() {
-        assert!(begun.elapsed() < LONG, "never: {what}");
-        std::thread::yield_now();
-    }
 }
 
 #[test]
@@ -94,14 +85,14 @@ fn flush_intervals_change_at_run_time() {
     config.flush_interval_commit_log_ms = 1;
     config.flush_commit_log_thorough_interval_ms = 0;
     store.reconfigure(&config);
-    until("the log is flushed", || store.log().flushed_offset() == end);
+    WAIT.until("the log is flushed", || store.log().flushed_offset() == end);
 
     let dispatched = || store.log_store().checkpoint().content().dispatched_offset;
     assert_ne!(dispatched(), Some(end.get()));
     config.flush_interval_consume_queue_ms = 1;
     config.flush_consume_queue_thorough_interval_ms = 0;
     store.reconfigure(&config);
-    until("queues are flushed", || dispatched() == Some(end.get()));
+    WAIT.until("queues are flushed", || dispatched() == Some(end.get()));
 
     // Flushes after each append and not at regular intervals.
     config.flush_interval_commit_log_ms = HOUR_MS;
@@ -110,7 +101,7 @@ fn flush_intervals_change_at_run_time() {
     store.reconfigure(&config);
     append(&store).unwrap();
     let end = store.log().max_offset();
-    until("the append is flushed", || {
+    WAIT.until("the append is flushed", || {
         store.log().flushed_offset() == end
     });
 }
@@ -173,11 +164,11 @@ fn thresholds_for_full_disks_and_expiry_change_at_run_time() {
     store.reconfigure(&config);
     // Does not append until the disk counts as full, because that could really fill it.
     let gate = store.log_store().gate();
-    until("the disk counts as full", || gate.is_disk_full());
+    WAIT.until("the disk counts as full", || gate.is_disk_full());
     append(&store).unwrap_err();
     config.disk_space_warning_level_ratio = 100;
     store.reconfigure(&config);
-    until("messages are taken", || append(&store).is_ok());
+    WAIT.until("messages are taken", || append(&store).is_ok());
 
     assert_eq!(store.cleaner().round().log_files, 0);
     config.delete_when = (0..24).collect();

@@ -1,8 +1,6 @@
 //! Tools read a store without changing it. Sizes are determined from the files, every record is returned, queues and
 //! index are compared with the log, and damage is reported as the next start of a broker would find it.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -11,8 +9,9 @@ use std::time::SystemTime;
 use minimq_store::delay_level::SCHEDULE_TOPIC;
 use minimq_store::verify::{Finding, ReaderOptions, StoreReader, VerifyReport};
 use minimq_store::{Store, StoreConfig, StoreError};
-use support::store::{LONG, append, dispatched};
-use support::{golden, golden_config, manifest, message, open, real, small_config};
+
+use crate::support::store::{LONG, append, dispatched};
+use crate::support::{golden, golden_config, manifest, message, open, real, small_config};
 
 const STORES: [&str; 8] = [
     "clean",

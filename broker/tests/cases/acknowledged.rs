@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_testkit::wait::until_async;
 use parking_lot::Mutex;
 
-use crate::invariants::Ledger;
-use crate::support::*;
+use super::invariants::Ledger;
+use super::support::*;
 
 const QUEUES: i32 = 4;
 
@@ -119,7 +120,7 @@ async fn produce_with(
 }
 
 async fn until_all_readable(broker: &TestBroker) {
-    until("everything stored can be pulled", || {
+    until_async("everything stored can be pulled", async || {
         broker.state().store.dispatch_behind_bytes() == 0
     })
     .await;
@@ -144,7 +145,7 @@ async fn no_message_is_lost_at_the_end_of_a_log_file() {
         let ledger = produce_with(&broker, 4, 150, 4_000).await;
         until_all_readable(&broker).await;
         drain(&broker, "G", &ledger).await;
-        broker.restart().await;
+        broker.local.restart().await;
         drain(&broker, "H", &ledger).await;
         no_faults(&ledger, &["G", "H"]);
         let folder = &broker.state().config.get().store.store_path_commit_log;
@@ -239,7 +240,7 @@ async fn consumers_that_crash_and_restart_miss_no_message() {
         consumer.await.unwrap();
     }
     drain(&broker, "Lagging", &ledger).await;
-    broker.restart().await;
+    broker.local.restart().await;
     drain(&broker, "AfterRestart", &ledger).await;
     no_faults(&ledger, &["Steady", "Crashing", "Lagging", "AfterRestart"]);
     println!("{} messages", ledger.lock().count());

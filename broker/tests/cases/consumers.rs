@@ -2,8 +2,9 @@
 
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_testkit::wait::until_async;
 
-use crate::support::*;
+use super::support::*;
 
 fn subscribed<'a>(topics: &'a [(&'a str, &'a str)]) -> Consumer<'a> {
     Consumer {
@@ -64,7 +65,7 @@ async fn members_are_notified_when_others_join_or_leave() {
     };
     assert_eq!(notice(&mut a).await.as_deref(), Some("CG1"));
     drop(b);
-    until("the member that left is gone", || {
+    until_async("the member that left is gone", async || {
         broker.state().clients.members_of("CG1").len() == 1
     })
     .await;

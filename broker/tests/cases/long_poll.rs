@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_testkit::wait::until_async;
 
-use crate::support::*;
+use super::support::*;
 
 const CONNECTIONS: usize = 20;
 const QUEUES: usize = 8;
@@ -43,7 +44,10 @@ async fn a_message_wakes_exactly_the_pulls_it_matches() {
         let opaque = wire.write(&pull.command()).await;
         opaques.push((opaque, i));
     }
-    until("all pulls are held", || broker.state().held.len() == pulls).await;
+    until_async("all pulls are held", async || {
+        broker.state().held.len() == pulls
+    })
+    .await;
     let matches = |i: usize| i % QUEUES == 3 && (i % TAGS == 5 || i.is_multiple_of(13));
     let sent = Instant::now();
     ok(&sender
@@ -101,9 +105,9 @@ async fn held_pulls_end_at_their_timeout_or_when_their_connection_closes() {
     for _ in 0..5 {
         other.write(&pull(60_000).command()).await;
     }
-    until("five wait", || broker.state().held.len() == 5).await;
+    until_async("five wait", async || broker.state().held.len() == 5).await;
     drop(other);
-    until("none waits", || broker.state().held.is_empty()).await;
+    until_async("none waits", async || broker.state().held.is_empty()).await;
 }
 
 async fn hold(broker: &TestBroker, wire: &mut Wire, pull: Pull<'_>) -> i32 {
@@ -112,7 +116,7 @@ async fn hold(broker: &TestBroker, wire: &mut Wire, pull: Pull<'_>) -> i32 {
         ..pull
     };
     let opaque = wire.write(&pull.command()).await;
-    until("the pull is held", || broker.state().held.len() == 1).await;
+    until_async("the pull is held", async || broker.state().held.len() == 1).await;
     opaque
 }
 

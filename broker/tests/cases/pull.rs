@@ -3,7 +3,7 @@
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 
-use crate::support::*;
+use super::support::*;
 
 async fn fill(wire: &mut Wire, broker: &TestBroker, topic: &str, count: usize, body: &[u8]) {
     for _ in 0..count {

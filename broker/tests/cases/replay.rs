@@ -9,7 +9,7 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::{Command, frame};
 use tokio::io::AsyncWriteExt;
 
-use crate::support::*;
+use super::support::*;
 
 /// Why a recorded request is not replayed here.
 fn left_out(entry: &serde_json::Value) -> Option<&'static str> {
@@ -91,8 +91,11 @@ async fn recorded_requests_get_answers_with_the_recorded_fields() {
         answered.entry((request, asked)).or_default().insert(code);
     }
 
-    let broker =
-        TestBroker::start_with(&["longPollingEnable=false", "shortPollingTimeMills=1"]).await;
+    // No client answers the requests that the broker passes on.
+    let mut environment = minimq_broker::Environment::default();
+    environment.timings.client_answer = std::time::Duration::from_millis(100);
+    let settings = ["longPollingEnable=false", "shortPollingTimeMills=1"];
+    let broker = TestBroker::start_in(environment, &settings).await;
     let mut setup = broker.connect().await;
     for topic in ["TopicA", "TopicB", "GoT", "FilterF", "DelT"] {
         ok(&setup.create_topic(topic, 8, 8, 6).await);

@@ -1,11 +1,12 @@
 //! What outlives a stop: offsets, topics, groups, delayed messages.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_testkit::wait::until_async;
 
-use crate::support::*;
+use super::support::*;
 
 fn offset_request(code: i32) -> Command {
     Command::request(code)
@@ -30,7 +31,7 @@ async fn offsets_topics_groups_and_messages_survive_a_restart() {
     let commit = offset_request(request::UPDATE_CONSUMER_OFFSET).with_ext("commitOffset", "3");
     ok(&wire.call(&commit).await);
     drop(wire);
-    broker.restart().await;
+    broker.local.restart().await;
     let mut wire = broker.connect().await;
     let query = offset_request(request::QUERY_CONSUMER_OFFSET);
     assert_eq!(number(&wire.call(&query).await, "offset"), 3);
@@ -57,20 +58,21 @@ async fn offsets_topics_groups_and_messages_survive_a_restart() {
 /// A delayed message comes when it is due, not before, though the broker is restarted meanwhile, and only once.
 #[tokio::test(flavor = "multi_thread")]
 async fn delayed_messages_are_delivered_once_and_on_time_across_restarts() {
-    let mut broker = TestBroker::start_with(&["messageDelayLevel=1s 3s"]).await;
+    let (environment, time) = manual_time();
+    let mut broker = TestBroker::start_in(environment, &["messageDelayLevel=1s 3s"]).await;
     let mut wire = broker.connect().await;
-    let sent = Instant::now();
     ok(&wire
         .send(&Send::new("T", 2, b"late").with("DELAY\u{1}2\u{2}k\u{1}v"))
         .await);
     drop(wire);
-    broker.restart().await;
+    broker.local.restart().await;
     let reader = |broker: &TestBroker| broker.state().store.reader().max_offset("T", 2).get();
-    if sent.elapsed() < Duration::from_millis(2_900) {
-        assert_eq!(reader(&broker), 0, "not before its time");
-    }
-    broker.until_readable("T", 2, 1).await;
-    assert!(sent.elapsed() >= Duration::from_millis(2_990));
+    time.advance(Duration::from_millis(2_999));
+    broker.local.settle().await;
+    assert_eq!(reader(&broker), 0, "not before its time");
+    time.advance(Duration::from_millis(1));
+    broker.local.settle().await;
+    assert_eq!(reader(&broker), 1, "at its time");
     let mut wire = broker.connect().await;
     let pulled = wire.pull(&Pull::new("T", 2, 0)).await;
     let message = &pulled.messages[0];
@@ -78,12 +80,14 @@ async fn delayed_messages_are_delivered_once_and_on_time_across_restarts() {
     assert_eq!(message.properties().get("k"), Some("v"));
     assert_eq!(message.topic(), "T");
     drop(wire);
-    broker.restart().await;
+    broker.local.restart().await;
     let mut wire = broker.connect().await;
     // Another one behind it in the same level shows that the level was gone through again.
     ok(&wire
         .send(&Send::new("T", 3, b"second").with("DELAY\u{1}2"))
         .await);
+    time.advance(Duration::from_secs(3));
+    broker.local.settle().await;
     broker.until_readable("T", 3, 1).await;
     assert_eq!(reader(&broker), 1);
 }
@@ -121,7 +125,8 @@ async fn delayed_messages_are_delivered_once_and_in_order_after_the_log_was_full
         &format!("mappedFileSizeCommitLog={FILE}"),
         "messageDelayLevel=2s",
     ];
-    let broker = TestBroker::start_with(&settings).await;
+    let (environment, time) = manual_time();
+    let broker = TestBroker::start_in(environment, &settings).await;
     // There is no third file as long as a folder has its name.
     let root = broker
         .state()
@@ -141,8 +146,9 @@ async fn delayed_messages_are_delivered_once_and_in_order_after_the_log_was_full
         let send = Send::new("T", 0, body.as_bytes()).with("DELAY\u{1}1");
         ok(&wire.send(&send).await);
     }
+    time.advance(Duration::from_secs(2));
     let refused = &broker.state().store.log_store().counters().refused_messages;
-    until("a delayed message finds no room", || {
+    until_async("a delayed message finds no room", async || {
         refused.load(std::sync::atomic::Ordering::Relaxed) > 0
     })
     .await;

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::properties::name as property;
+use minimq_testkit::wait::until_async;
 use tokio::io::AsyncWriteExt;
 
-use crate::support::*;
+use super::support::*;
 
 /// Delay levels above the highest count as the highest. 0 and negative levels mean no delay. A level that is not a number is refused.
 #[tokio::test(flavor = "multi_thread")]
@@ -262,7 +263,7 @@ async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer()
     // Connections are accepted in order: after this answer, none of the others still waits for that.
     ok(&broker.connect().await.create_topic("Last", 1, 1, 6).await);
     let state = broker.state();
-    until("all connections are gone", || {
+    until_async("all connections are gone", async || {
         broker.connections() == 1 && state.store.dispatch_behind_bytes() == 0
     })
     .await;

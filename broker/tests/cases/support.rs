@@ -4,26 +4,38 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use minimq_broker::broker::Running;
-use minimq_broker::{Broker, BrokerConfig};
-use minimq_common::config::{Config, Sources};
+use minimq_broker::{Broker, Environment};
+use minimq_common::clock::{Clock, ManualTime};
+use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
 use minimq_protocol::header::{PullMessageRequest, SendMessageRequest, SendMessageRequestV2};
 use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::{Command, sys_flag::pull as pull_flag};
+use minimq_testkit::wait::until_async;
+use minimq_testkit::{Keys, LocalBroker};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// Longer than any answer should take.
 pub const LONG: Duration = Duration::from_secs(20);
 
+/// Where a manual clock stands at first, ms since 1970.
+pub const START_MS: i64 = 1_800_000_000_000;
+
+/// An environment whose clock moves only by hand.
+pub fn manual_time() -> (Environment, ManualTime) {
+    let (clock, time) = Clock::manual(START_MS);
+    let mut environment = Environment::default();
+    environment.clock = clock;
+    (environment, time)
+}
+
 /// The broker `b0` of cluster `C1`.
 pub struct TestBroker {
-    running: Option<Running>,
-    folder: minimq_common::temporary::TemporaryFolder,
-    settings: Vec<String>,
+    pub local: LocalBroker,
+    _folder: TemporaryFolder,
 }
 
 impl TestBroker {
@@ -33,58 +45,36 @@ impl TestBroker {
 
     /// Starts it with additional settings `key=value`.
     pub async fn start_with(settings: &[&str]) -> Self {
-        let mut broker = Self {
-            running: None,
-            folder: minimq_common::temporary::TemporaryFolder::new().unwrap(),
-            settings: settings.iter().map(ToString::to_string).collect(),
-        };
-        broker.open().await;
-        broker
+        Self::start_in(Environment::default(), settings).await
     }
 
-    async fn open(&mut self) {
-        let mut sources = Sources::default();
-        for (key, value) in [
-            ("brokerClusterName", "C1"),
-            ("brokerName", "b0"),
-            ("bindAddress", "127.0.0.1"),
-            ("brokerIP1", "127.0.0.1"),
-            ("listenPort", "0"),
-            ("mappedFileSizeCommitLog", "33554432"),
-            ("diskSpaceWarningLevelRatio", "100"),
-            ("diskSpaceCleanForciblyRatio", "100"),
-        ] {
-            sources.set_key(key, value);
+    pub async fn start_in(environment: Environment, settings: &[&str]) -> Self {
+        let folder = TemporaryFolder::new().unwrap();
+        let keys = Keys::broker(folder.path()).with([
+            "brokerClusterName=C1",
+            "brokerName=b0",
+            "mappedFileSizeCommitLog=33554432",
+        ]);
+        let mut local = LocalBroker::new(keys.with(settings));
+        local.environment = environment;
+        local.open().await;
+        Self {
+            local,
+            _folder: folder,
         }
-        sources.set_key("storePathRootDir", self.folder.path().to_str().unwrap());
-        for pair in &self.settings {
-            sources.set(pair).unwrap();
-        }
-        let config: Config<BrokerConfig> = Config::load(&sources).unwrap();
-        self.running = Some(Broker::start(config, |_| {}).await.unwrap());
-    }
-
-    /// Stops the broker and starts it again with the same store.
-    pub async fn restart(&mut self) {
-        self.stop().await;
-        self.open().await;
-    }
-
-    pub async fn stop(&mut self) {
-        self.running.take().unwrap().stop().await.unwrap();
     }
 
     pub fn addr(&self) -> SocketAddr {
-        self.running.as_ref().unwrap().local_addr()
+        self.local.addr()
     }
 
     pub fn state(&self) -> &Broker {
-        &self.running.as_ref().unwrap().broker
+        self.local.state()
     }
 
     /// Number of open connections.
     pub fn connections(&self) -> usize {
-        self.running.as_ref().unwrap().server().connection_count()
+        self.local.running().server().connection_count()
     }
 
     pub async fn connect(&self) -> Wire {
@@ -93,7 +83,7 @@ impl TestBroker {
 
     /// Waits until a queue has this many messages.
     pub async fn until_readable(&self, topic: &str, queue_id: i32, count: i64) {
-        until("all messages can be pulled", || {
+        until_async("all messages can be pulled", async || {
             let reader = self.state().store.reader();
             reader.max_offset(topic, queue_id).get() >= count
         })
@@ -429,15 +419,4 @@ pub fn has_code(answer: &Command, code: i32) {
 #[track_caller]
 pub fn ok(answer: &Command) {
     has_code(answer, response::SUCCESS);
-}
-
-/// Waits until a condition holds.
-pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    for _ in 0..4_000 {
-        if condition() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    panic!("still not so after 20 s: {what}");
 }

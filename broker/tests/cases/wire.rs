@@ -6,7 +6,7 @@ use minimq_protocol::Command;
 use minimq_protocol::SerializeType;
 use minimq_protocol::code::response;
 
-use crate::support::*;
+use super::support::*;
 
 /// An unknown code is answered 3, unless it is one-way.
 #[tokio::test(flavor = "multi_thread")]

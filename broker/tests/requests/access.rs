@@ -7,10 +7,9 @@ use minimq_protocol::header::{
     DeleteTopicRequest, GetBrokerAclConfigResponse, QueryMessageRequest,
     RegisterFilterServerRequest, UpdateGlobalWhiteAddrsConfigRequest,
 };
+use minimq_testkit::wait::until_async;
 
-use crate::support::{
-    Harness, consumer, pull_request, send_request, send_request_with, signed, until,
-};
+use super::support::{Harness, consumer, pull_request, send_request, send_request_with, signed};
 
 const ACCOUNTS: &str = "
 accounts:
@@ -225,7 +224,7 @@ async fn requests_that_change_settings_for_all_clients_need_an_admin() {
         assert_eq!(answer.code, 0, "{code}: {}", answer.remark());
     }
     // Every code there is: by a plain account the admins' ones are refused, the others for other reasons only.
-    let codes = crate::answers::SERVED.iter().map(|(code, _)| *code);
+    let codes = super::answers::SERVED.iter().map(|(code, _)| *code);
     for code in codes.chain([request::END_TRANSACTION]) {
         let answer = broker.call(user(Command::request(code))).await;
         let refused = answer.remark().contains("Need admin permission");
@@ -359,7 +358,7 @@ async fn accounts_change_by_request_and_by_file_and_secrets_are_never_shown() {
     // Edited by hand: in force within the watch's time.
     let file = broker.folder.path().join("conf/plain_acl.yml");
     std::fs::write(&file, ACCOUNTS).unwrap();
-    until("the file to be read", async || {
+    until_async("the file to be read", async || {
         broker
             .call(Command::request(request::GET_BROKER_CONFIG))
             .await

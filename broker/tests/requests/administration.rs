@@ -4,8 +4,9 @@ use minimq_protocol::Command;
 use minimq_protocol::body::*;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::*;
+use minimq_testkit::wait::until_async;
 
-use crate::support::{Harness, TIMEOUT, send_request, until};
+use super::support::{Harness, TIMEOUT, send_request};
 
 async fn configure(broker: &Harness, text: &str) -> Command {
     let update = Command::request(request::UPDATE_BROKER_CONFIG).with_body(text.to_owned());
@@ -90,7 +91,7 @@ async fn a_changed_setting_takes_effect_at_once() {
         broker.send("SettingsT", &[], &format!("m{number}")).await;
     }
     let count = async || broker.messages("SettingsT", 0).await.len();
-    until("all are readable", async || count().await == 5).await;
+    until_async("all are readable", async || count().await == 5).await;
     let all = "maxTransferCountOnMessageInMemory=2\ndeleteWhen=04;16\nfileReservedTime=48\n\
         flushIntervalCommitLog=100\nsyncFlushTimeout=1000\nlogLevel=debug\nlongPollingEnable=false\n\
         registerNameServerPeriod=10000\nflushConsumerOffsetInterval=1000\nmaxMessageSize=1000";
@@ -143,7 +144,7 @@ fn children() -> Vec<String> {
 /// CVE-2023-33246: the requests of the published exploits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn published_exploits_change_nothing_and_are_logged() {
-    let lines = crate::support::warnings();
+    let lines = super::support::warnings();
     let broker = Harness::start(&[]).await;
     let before = settings(&broker).await;
     let file = broker.folder.path().join("broker.conf");
@@ -268,7 +269,7 @@ async fn three_messages(broker: &Harness) {
     for body in ["1", "2", "3"] {
         broker.send("T", &[], body).await;
     }
-    until("them", async || {
+    until_async("them", async || {
         broker.broker.store.reader().max_offset("T", 0).get() == 3
     })
     .await;
@@ -482,7 +483,7 @@ async fn offsets_of_deleted_topics_and_groups_are_dropped() {
     ] {
         assert_eq!(broker.call(Command::request(code)).await.code, 0, "{code}");
     }
-    until("the message", async || {
+    until_async("the message", async || {
         broker.messages("T", 0).await.len() == 1
     })
     .await;
@@ -525,7 +526,7 @@ async fn calls_are_passed_on_to_the_named_client() {
     };
     let relay = |header| Command::request_with(request::CONSUME_MESSAGE_DIRECTLY, &header);
     let answer = broker.call(relay(directly(&id))).await;
-    assert_eq!(crate::support::records(&answer)[0].body(), b"the message");
+    assert_eq!(super::support::records(&answer)[0].body(), b"the message");
     let passed = broker.received.of_code(request::CONSUME_MESSAGE_DIRECTLY);
     assert_eq!(passed[0].ext.get("brokerName"), Some("b0"));
     for wrong in ["", "no id", &"7".repeat(32)] {
@@ -539,8 +540,8 @@ async fn our_own_requests_show_what_the_broker_knows() {
     let broker = Harness::start(&[]).await;
     broker.create_topic("T", 1).await;
     broker.register_consumer("G", "T", ("TAG", "A"), 1).await;
-    let (second, _received) = crate::support::new_client();
-    let other = crate::support::consumer("G", "T", ("TAG", "B"), 2);
+    let (second, _received) = super::support::new_client();
+    let other = super::support::consumer("G", "T", ("TAG", "B"), 2);
     let beat = Command::request(request::HEART_BEAT).with_body(other.to_wire());
     assert_eq!(
         second.call(&broker.addr, beat, TIMEOUT).await.unwrap().code,
@@ -568,12 +569,12 @@ async fn our_own_requests_show_what_the_broker_knows() {
         ("client", 1)
     );
 
-    let mut pull = crate::support::pull_request("G", "T", 0, ("TAG", "*"));
+    let mut pull = super::support::pull_request("G", "T", 0, ("TAG", "*"));
     pull.ext.set("sysFlag", "6");
     pull.ext.set("suspendTimeoutMillis", "15000");
     let connection = broker.client.connection(&broker.addr).unwrap();
     let held = connection.start_call(pull, TIMEOUT).unwrap();
-    until("the pull to be held", async || {
+    until_async("the pull to be held", async || {
         let held = HeldPullList::from_json(&ask(request::GET_HELD_PULLS).await).unwrap();
         held.pulls.iter().map(|queue| queue.count).sum::<i64>() == 1
     })

@@ -3,7 +3,7 @@
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 
-use crate::support::{Harness, send_request};
+use super::support::{Harness, send_request};
 
 /// All request codes of the broker with their field names, except [`request::END_TRANSACTION`], which may get no answer.
 pub(crate) const SERVED: &[(i32, &[&str])] = &[

@@ -8,11 +8,12 @@ use minimq_protocol::body::KvTable;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{DeleteTopicRequest, RegisterBrokerRequest, RegisterBrokerResponse};
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, ServerHandle, Service};
+use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::slaves::{blocks_in, recorded};
-use crate::support::{Harness, TIMEOUT, send_request, until, warnings};
+use super::slaves::{blocks_in, recorded};
+use super::support::{Harness, TIMEOUT, send_request, warnings};
 
 /// A fake name server that knows one master. It also plays the master's port for clients.
 #[derive(Clone, Default)]
@@ -70,7 +71,7 @@ pub(crate) fn end(broker: &Harness) -> i64 {
 }
 
 pub(crate) async fn has_all(slave: &Harness, master: &Harness) {
-    until("the slave has all", async || end(slave) == end(master)).await;
+    until_async("the slave has all", async || end(slave) == end(master)).await;
     assert!(bytes(slave) == bytes(master), "the logs differ");
 }
 
@@ -107,8 +108,8 @@ async fn a_slave_copies_log_and_tables_and_serves_them() {
             && broker.groups.to_wrapper() == original.groups.to_wrapper()
             && broker.offsets.get("G", "T", 0) == Some(7)
     };
-    until("the tables", copied).await;
-    until("the queue", async || {
+    until_async("the tables", copied).await;
+    until_async("the queue", async || {
         slave.messages("T", 13).await.len() == 7
     })
     .await;
@@ -149,7 +150,7 @@ async fn a_topic_that_the_master_deletes_is_deleted_on_its_slave() {
     has_all(&slave, &master).await;
     // The slave copies the tables when it starts.
     let slave = slave.restart().await;
-    until("the topics", async || slave.broker.topics.contains("GONE")).await;
+    until_async("the topics", async || slave.broker.topics.contains("GONE")).await;
     for topic in ["GONE", "ANEW"] {
         let header = DeleteTopicRequest { topic };
         let delete = Command::request_with(request::DELETE_TOPIC_IN_BROKER, &header);
@@ -158,7 +159,7 @@ async fn a_topic_that_the_master_deletes_is_deleted_on_its_slave() {
     master.send("ANEW", &[], "third").await;
     has_all(&slave, &master).await;
     let slave = slave.restart().await;
-    until("the deletion", async || {
+    until_async("the deletion", async || {
         !slave.broker.topics.contains("GONE")
     })
     .await;
@@ -182,7 +183,7 @@ async fn a_slave_that_becomes_the_master_delivers_delayed_messages_once() {
     let master = Harness::start(&[levels, &name_server]).await;
     let delayed = [("DELAY", "1")];
     master.send("T", &delayed, "by the first master").await;
-    until("its delivery", async || {
+    until_async("its delivery", async || {
         !master.messages("T", 0).await.is_empty()
     })
     .await;
@@ -190,7 +191,7 @@ async fn a_slave_that_becomes_the_master_delivers_delayed_messages_once() {
     has_all(&slave, &master).await;
     let offsets = master.broker.delay.to_wrapper();
     assert!(offsets.offset_table.values().any(|offset| *offset == 1));
-    until("the delay offsets", async || {
+    until_async("the delay offsets", async || {
         slave.broker.delay.to_wrapper() == offsets
     })
     .await;
@@ -200,7 +201,7 @@ async fn a_slave_that_becomes_the_master_delivers_delayed_messages_once() {
         .restart_as(&["brokerRole=ASYNC_MASTER", "brokerId=0"])
         .await;
     master.send("T", &delayed, "by the second").await;
-    until("the next delivery", async || {
+    until_async("the next delivery", async || {
         master.messages("T", 0).await.len() > 1
     })
     .await;
@@ -306,11 +307,11 @@ async fn a_master_that_lost_its_disk_does_not_empty_the_tables_of_its_slave() {
     // The slave copies the tables when it starts.
     let slave = slave.restart().await;
     let copied = async || slave.broker.offsets.get("G", "T", 0) == Some(1);
-    until("the offset", copied).await;
+    until_async("the offset", copied).await;
     master.stop().await;
     let _emptied = Harness::start(&[&name_server]).await;
     let slave = slave.restart().await;
-    until("the slave sees it", async || {
+    until_async("the slave sees it", async || {
         let warnings = warnings().lock().unwrap();
         let what = "lost its disk, and its tables too";
         warnings.iter().any(|warning| warning.contains(what))

@@ -1,9 +1,10 @@
 //! How the progress of delayed messages is saved.
 
 use minimq_protocol::body::DelayOffsetWrapper;
+use minimq_testkit::wait::until_async;
 
-use crate::copies::end;
-use crate::support::{Harness, until};
+use super::copies::end;
+use super::support::Harness;
 
 const SETTINGS: [&str; 3] = [
     "messageDelayLevel=1s",
@@ -15,7 +16,7 @@ const SETTINGS: [&str; 3] = [
 async fn deliver_and_save(broker: &Harness) {
     broker.send("T", &[("DELAY", "1")], "later").await;
     let file = broker.folder.path().join("store/config/delayOffset.json");
-    until("the saved offset", async || {
+    until_async("the saved offset", async || {
         let saved = DelayOffsetWrapper::from_json(&std::fs::read(&file).unwrap_or_default());
         saved.is_ok_and(|saved| saved.offset_table.get(&1) == Some(&1))
     })
@@ -40,7 +41,7 @@ async fn new_delayed_messages_are_delivered_after_the_log_was_cut() {
     deliver_and_save(&broker).await;
     let broker = broker.restart().await.cut_at(kept, &SETTINGS).await;
     broker.send("T", &[("DELAY", "1")], "new").await;
-    until("the delivery", async || {
+    until_async("the delivery", async || {
         !broker.messages("T", 1).await.is_empty()
     })
     .await;

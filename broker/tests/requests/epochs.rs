@@ -2,16 +2,17 @@
 
 use minimq_common::temporary::TemporaryFolder;
 use minimq_store::Beginning;
+use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::copies::{FILES, NameServer, SLAVE, end, has_all};
-use crate::support::{Harness, TIMEOUT, send_request, signed, until};
+use super::copies::{FILES, NameServer, SLAVE, end, has_all};
+use super::support::{Harness, TIMEOUT, send_request, signed};
 
 /// Waits until the slave reports an error that contains these words.
 async fn trouble(slave: &Harness, words: &[&str]) {
     let mut last = None;
-    until(&words.join(", "), async || {
+    until_async(&words.join(", "), async || {
         last = slave.broker.master.trouble();
         let text = last.as_deref().unwrap_or_default();
         words.iter().all(|word| text.contains(word))
@@ -67,7 +68,7 @@ async fn a_master_gets_acknowledged_messages_back_from_its_slave_after_a_power_c
     ];
     let accepts = async |master: &Harness| {
         let gate = master.broker.store.log_store().gate();
-        until("a slave in sync", async || gate.refusal().is_none()).await;
+        until_async("a slave in sync", async || gate.refusal().is_none()).await;
     };
     let master = Harness::start(&settings).await;
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, &name_server]).await;
@@ -80,7 +81,7 @@ async fn a_master_gets_acknowledged_messages_back_from_its_slave_after_a_power_c
     let acknowledged = end(&master);
 
     let log_store = master.broker.store.log_store();
-    until("a saved in-sync set", async || {
+    until_async("a saved in-sync set", async || {
         log_store.epochs().unwrap().in_sync.len() == 1
     })
     .await;
@@ -113,7 +114,7 @@ async fn a_master_gets_acknowledged_messages_back_from_its_slave_after_a_power_c
     );
     master.send("T", &[], "after the cut").await;
     has_all(&slave, &master).await;
-    until("all messages in their queue", async || {
+    until_async("all messages in their queue", async || {
         master.messages("T", 0).await.len() == 10
     })
     .await;
@@ -136,7 +137,7 @@ async fn a_slave_that_lost_its_page_cache_lacks_nothing_after_it_has_caught_up()
         .update_epochs(|epochs| epochs.intact = false)
         .unwrap();
     let slave = slave.restart().await;
-    until("an intact store", async || {
+    until_async("an intact store", async || {
         slave.broker.store.log_store().epochs().unwrap().intact
     })
     .await;
@@ -176,7 +177,7 @@ async fn with_access_control_a_slave_proves_an_admin_account() {
     let slave = Harness::start(&settings).await;
     has_all(&slave, &master).await;
     // The slave also signs its requests for the tables.
-    until("the topic", async || slave.broker.topics.contains("T")).await;
+    until_async("the topic", async || slave.broker.topics.contains("T")).await;
     slave.stop().await;
     master.stop().await;
 }
@@ -223,7 +224,7 @@ async fn a_slave_does_not_copy_the_tables_of_a_master_of_another_set() {
     trouble(&other, &["brokerName=other"]).await;
     // A slave that starts later shows that there was time for a copy.
     let slave = Harness::start(&[SLAVE[0], "brokerId=1", &name_server]).await;
-    until("the topic", async || slave.broker.topics.contains("T")).await;
+    until_async("the topic", async || slave.broker.topics.contains("T")).await;
     assert!(!other.broker.topics.contains("T"));
     for broker in [other, slave, master] {
         broker.stop().await;
@@ -233,7 +234,8 @@ async fn a_slave_does_not_copy_the_tables_of_a_master_of_another_set() {
 /// Invalid data, as a port scan or a broken slave might send it after the offset with which mini-MQ slaves begin.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_connections_get_nothing_of_the_log() {
-    let master = Harness::start(&[]).await;
+    let second = std::time::Duration::from_secs(1);
+    let master = Harness::start_timed(&[], |timings| timings.handshake_step = second).await;
     master.send("T", &[], "secret").await;
     for nonsense in [
         &[0; 32][..],

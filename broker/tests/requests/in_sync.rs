@@ -3,11 +3,12 @@
 
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
+use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::copies::{NameServer, SLAVE, end, has_all};
-use crate::support::{Harness, TIMEOUT, send_request, until};
+use super::copies::{NameServer, SLAVE, end, has_all};
+use super::support::{Harness, TIMEOUT, send_request};
 
 /// A frame with its checksums.
 fn frame(kind: u32, offset: i64, payload: &[u8]) -> Vec<u8> {
@@ -78,7 +79,7 @@ impl Slave {
 }
 
 pub(crate) async fn in_sync(master: &Harness, count: usize) {
-    until(&format!("{count} in sync"), async || {
+    until_async(&format!("{count} in sync"), async || {
         let slaves = master.broker.slaves.connected();
         slaves.iter().filter(|(_, slave)| slave.in_sync).count() == count
     })
@@ -124,7 +125,7 @@ async fn a_message_is_acknowledged_and_shown_when_all_slaves_in_sync_have_it() {
         let send = send_request("T", &[], "copied");
         client.call(&address, send, TIMEOUT).await.unwrap().code
     });
-    until("the message", async || end(&master) > before).await;
+    until_async("the message", async || end(&master) > before).await;
     let whole = end(&master);
     for slave in &mut slaves {
         assert_eq!(master.messages("T", 0).await.len(), 1, "one lacks it");
@@ -133,7 +134,7 @@ async fn a_message_is_acknowledged_and_shown_when_all_slaves_in_sync_have_it() {
         slave.acknowledge().await;
     }
     assert_eq!(sending.await.unwrap(), response::SUCCESS);
-    until("the message", async || {
+    until_async("the message", async || {
         master.messages("T", 0).await.len() == 2
     })
     .await;
@@ -149,7 +150,7 @@ async fn a_message_is_acknowledged_and_shown_when_all_slaves_in_sync_have_it() {
     });
     // The limit is lowered when the send waits. Before that, both slaves might count as late.
     let lower = async {
-        until("the last message", async || end(&master) > whole).await;
+        until_async("the last message", async || end(&master) > whole).await;
         let set = Command::request(25).with_body("haMaxTimeSlaveNotCatchup=500");
         assert_eq!(master.call(set).await.code, 0);
     };
@@ -184,7 +185,7 @@ async fn a_restart_does_not_show_what_slaves_in_sync_lack() {
     slave.receive(end(&master)).await;
     slave.acknowledge().await;
     let shown = async |master: &Harness| master.messages("T", 0).await.len();
-    until("the first message", async || shown(&master).await == 1).await;
+    until_async("the first message", async || shown(&master).await == 1).await;
     assert_eq!(call(&master).await, response::FLUSH_SLAVE_TIMEOUT);
     for _ in 0..2 {
         master = master.restart().await;
@@ -195,7 +196,7 @@ async fn a_restart_does_not_show_what_slaves_in_sync_lack() {
         );
     }
     let _slave = join(&master).await;
-    until("the second message", async || shown(&master).await == 2).await;
+    until_async("the second message", async || shown(&master).await == 2).await;
     master.stop().await;
 }
 
@@ -229,7 +230,7 @@ async fn with_too_few_in_sync_a_message_is_refused_before_it_is_stored() {
     for count in 1..20 {
         assert_eq!(call("copied").await.code, response::SUCCESS);
         assert_eq!(end(&slave), end(&master), "it was acknowledged too soon");
-        until("the message on both", async || {
+        until_async("the message on both", async || {
             let (here, there) = (
                 master.messages("T", 0).await.len(),
                 slave.messages("T", 0).await.len(),
@@ -250,7 +251,7 @@ async fn with_too_few_in_sync_a_message_is_refused_before_it_is_stored() {
     // What comes before it is missed is stored, and waits for it.
     let set = Command::request(25).with_body("slaveTimeout=100");
     assert_eq!(master.call(set).await.code, 0);
-    until("the refusal", refused).await;
+    until_async("the refusal", refused).await;
     master.stop().await;
 }
 
@@ -263,7 +264,7 @@ async fn a_damaged_frame_ends_the_connection() {
     let mut ack = frame(5, 0, b"");
     ack[15] ^= 1;
     slave.stream.write_all(&ack).await.unwrap();
-    until("the end of the connection", async || {
+    until_async("the end of the connection", async || {
         master.broker.slaves.connected().is_empty()
     })
     .await;

@@ -4,7 +4,7 @@ use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 
-use crate::support::{Harness, consumer, send_request};
+use super::support::{Harness, consumer, send_request};
 
 async fn set(broker: &Harness, pair: String) {
     let update = Command::request(request::UPDATE_BROKER_CONFIG).with_body(pair);
@@ -72,7 +72,7 @@ async fn a_refusal_names_the_limit_of_groups() {
     let limit = broker.broker.groups.len();
     set(&broker, format!("maxGroups={limit}")).await;
     let expected = format!("the broker has {limit} groups, no more are allowed (maxGroups)");
-    let pull = crate::support::pull_request("MORE", "T", 0, ("TAG", "*"));
+    let pull = super::support::pull_request("MORE", "T", 0, ("TAG", "*"));
     let answer = broker.call(pull).await;
     assert_eq!(answer.code, response::SUBSCRIPTION_GROUP_NOT_EXIST);
     assert_eq!(answer.remark(), expected);

@@ -6,8 +6,9 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     GetConsumeStatsRequest, GetSubscriptionGroupConfigRequest, GetTopicConfigRequest,
 };
+use minimq_testkit::wait::until_async;
 
-use crate::support::{Harness, until};
+use super::support::Harness;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_settings_of_a_topic_are_returned_or_an_error_if_it_does_not_exist() {
@@ -69,7 +70,7 @@ async fn the_pull_progress_of_a_group_is_returned_while_it_has_members() {
     for _ in 0..5 {
         broker.send("T", &[], "x").await;
     }
-    until("the messages pulled", async || {
+    until_async("the messages pulled", async || {
         broker.messages("T", 0).await.len() == 5
     })
     .await;
@@ -89,6 +90,6 @@ async fn the_pull_progress_of_a_group_is_returned_while_it_has_members() {
     assert_eq!(progress().await, (2, 5));
     // Nobody has pulled messages that nobody consumed once the only member is gone.
     broker.client.close_all();
-    until("the member is gone", async || progress().await == (2, 2)).await;
+    until_async("the member is gone", async || progress().await == (2, 2)).await;
     broker.stop().await;
 }

@@ -6,8 +6,9 @@ use minimq_protocol::code::request;
 use minimq_protocol::header::{
     GetConsumeStatsRequest, QueryConsumerOffsetRequest, ResetOffsetRequest,
 };
+use minimq_testkit::wait::until_async;
 
-use crate::support::{Harness, consumer, new_client, until};
+use super::support::{Harness, consumer, new_client};
 
 async fn reset(broker: &Harness, group: &str, timestamp: i64) -> Command {
     let header = ResetOffsetRequest {
@@ -48,7 +49,7 @@ async fn ask_offset(client: &minimq_remoting::Client, addr: &str) -> i32 {
         bname: None,
     };
     let asked = Command::request_with(request::QUERY_CONSUMER_OFFSET, &header);
-    let answer = client.call(addr, asked, crate::support::TIMEOUT).await;
+    let answer = client.call(addr, asked, super::support::TIMEOUT).await;
     answer.unwrap().code
 }
 
@@ -56,7 +57,7 @@ async fn send(broker: &Harness, count: usize, end: i64) {
     for _ in 0..count {
         broker.send("T", &[], "x").await;
     }
-    until("the messages in their queue", async || {
+    until_async("the messages in their queue", async || {
         broker.broker.store.reader().max_offset("T", 0).get() == end
     })
     .await;
@@ -77,7 +78,7 @@ async fn a_group_without_offsets_is_shown_and_can_be_moved() {
     assert_eq!(answer.code, 0, "{}", answer.remark());
     let moved = ResetOffsetBody::from_json(&answer.body).unwrap();
     assert_eq!(Vec::from_iter(moved.offset_table.into_values()), [5, 0]);
-    until("the member to be told", async || {
+    until_async("the member to be told", async || {
         !broker
             .received
             .of_code(request::RESET_CONSUMER_CLIENT_OFFSET)

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use std::time::Duration;
+
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{DeleteTopicRequest, ElectMasterRequest, ElectMasterResponse};
 use minimq_protocol::{Command, name};
+use minimq_testkit::wait::until_async;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::copies::{NameServer, SLAVE, end, has_all};
-use crate::in_sync::{Slave, in_sync};
-use crate::support::{Harness, TIMEOUT, send_request, until};
+use super::copies::{NameServer, SLAVE, end, has_all};
+use super::in_sync::{Slave, in_sync};
+use super::support::{Harness, TIMEOUT, send_request};
 
 async fn elect(slave: &Harness, force: bool) -> Command {
     let header = ElectMasterRequest { force };
@@ -40,7 +43,7 @@ async fn a_slave_replaces_a_lost_master_and_continues_its_work() {
     for (group, topic, offset) in [("G", "T", 2), ("G", "LOST", 50), ("AHEAD", "T", 9)] {
         master.broker.offsets.commit(group, topic, 0, offset);
     }
-    until("the tables", async || {
+    until_async("the tables", async || {
         slave.broker.offsets.get("AHEAD", "T", 0) == Some(9)
     })
     .await;
@@ -67,7 +70,7 @@ async fn a_slave_replaces_a_lost_master_and_continues_its_work() {
         "{}",
         sent.remark()
     );
-    until("the delayed message", async || {
+    until_async("the delayed message", async || {
         texts(&slave, "T").await.len() == 5
     })
     .await;
@@ -90,8 +93,8 @@ async fn a_slave_that_has_shown_everything_shows_new_messages_as_master() {
     let master = Harness::start(&["brokerRole=SYNC_MASTER", &name_server]).await;
     in_sync(&master, 1).await;
     master.send("T", &[], "old").await;
-    until("the topic", async || slave.broker.topics.contains("T")).await;
-    until("the confirmation", async || {
+    until_async("the topic", async || slave.broker.topics.contains("T")).await;
+    until_async("the confirmation", async || {
         texts(&slave, "T").await == ["old"]
     })
     .await;
@@ -100,7 +103,7 @@ async fn a_slave_that_has_shown_everything_shows_new_messages_as_master() {
     assert_eq!(elect(&slave, false).await.code, 0);
     let sent = slave.call(send_request("T", &[], "new")).await;
     assert_eq!(sent.code, response::SLAVE_NOT_AVAILABLE);
-    until("the new message", async || {
+    until_async("the new message", async || {
         texts(&slave, "T").await == ["old", "new"]
     })
     .await;
@@ -118,7 +121,8 @@ async fn a_slave_delivers_a_delayed_message_whose_delivery_it_has_not_copied() {
     *fake.master.lock().unwrap() =
         Some((relay.local_addr().unwrap().to_string(), master.addr.clone()));
     let (_server, name_server) = fake.start();
-    let slave = Harness::start(&[SLAVE[0], SLAVE[1], settings[0], settings[1], &name_server]).await;
+    let keys = [SLAVE[0], SLAVE[1], settings[0], settings[1], &name_server];
+    let slave = Harness::start_timed(&keys, |timings| timings.table_copy = Duration::ZERO).await;
     let mut streams = None;
     let relaying = async {
         loop {
@@ -134,7 +138,7 @@ async fn a_slave_delivers_a_delayed_message_whose_delivery_it_has_not_copied() {
         in_sync(&master, 1).await;
         master.send("T", &[("DELAY", "1")], "later").await;
         let sent = end(&master);
-        until("the copy", async || end(&slave) >= sent).await;
+        until_async("the copy", async || end(&slave) >= sent).await;
     };
     tokio::select! {
         () = relaying => {}
@@ -142,7 +146,7 @@ async fn a_slave_delivers_a_delayed_message_whose_delivery_it_has_not_copied() {
     }
     // The connection stays open, but nothing passes any more.
     master.send("OTHER", &[], "not copied").await;
-    until("the delivery", async || {
+    until_async("the delivery", async || {
         texts(&master, "T").await == ["later"]
     })
     .await;
@@ -150,12 +154,12 @@ async fn a_slave_delivers_a_delayed_message_whose_delivery_it_has_not_copied() {
     master.broker.offsets.commit(checks, halves, 0, 1);
     master.broker.offsets.commit("G", "T", 0, 1);
     let offsets = &slave.broker.offsets;
-    until("the tables", async || offsets.get("G", "T", 0) == Some(1)).await;
+    until_async("the tables", async || offsets.get("G", "T", 0) == Some(1)).await;
     assert_eq!(offsets.get(checks, halves, 0), None);
     let _ports = master.lose().await;
 
     assert_eq!(elect(&slave, true).await.code, 0);
-    until("the delayed message", async || {
+    until_async("the delayed message", async || {
         !texts(&slave, "T").await.is_empty()
     })
     .await;
@@ -184,7 +188,7 @@ async fn a_running_master_hands_over_and_becomes_a_slave() {
 
     let follower = master.restart().await;
     has_all(&follower, &slave).await;
-    until("both messages", async || {
+    until_async("both messages", async || {
         texts(&follower, "T").await == ["first", "second"]
     })
     .await;
@@ -213,7 +217,7 @@ async fn a_master_that_cannot_hand_over_stays_master_unless_the_slave_is_forced(
     let figures: BTreeMap<_, _> = figures.map(|(k, v)| (k.to_owned(), v.to_owned())).into();
     stock.figures.lock().unwrap().table = figures;
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
-    until("the master's place", async || {
+    until_async("the master's place", async || {
         slave.broker.master.places().is_some()
     })
     .await;
@@ -256,7 +260,7 @@ async fn a_new_topic_is_found_though_its_messages_were_not_shown_yet() {
     let elected = elect(&slave, true).await;
     assert_eq!(elected.code, 0, "{}", elected.remark());
     assert!(slave.broker.topics.contains("NEW"));
-    until("the message", async || texts(&slave, "NEW").await == ["x"]).await;
+    until_async("the message", async || texts(&slave, "NEW").await == ["x"]).await;
     slave.stop().await;
 }
 
@@ -274,7 +278,7 @@ async fn the_topic_of_an_open_transaction_is_kept_though_the_slave_had_not_copie
     slave.broker.topics.remove("NEW", 0);
 
     assert_eq!(elect(&slave, true).await.code, 0);
-    until("the topic", async || slave.broker.topics.contains("NEW")).await;
+    until_async("the topic", async || slave.broker.topics.contains("NEW")).await;
     slave.stop().await;
 }
 
@@ -289,7 +293,7 @@ async fn a_delayed_message_does_not_bring_back_a_topic_that_the_new_master_has_d
     let header = DeleteTopicRequest { topic: "GONE" };
     let delete = Command::request_with(request::DELETE_TOPIC_IN_BROKER, &header);
     assert_eq!(master.call(delete).await.code, 0);
-    until("the delivery", async || end(&master) > sent_until).await;
+    until_async("the delivery", async || end(&master) > sent_until).await;
     assert!(!master.broker.topics.contains("GONE"));
     master.stop().await;
 }
@@ -317,7 +321,7 @@ async fn a_slave_that_restarted_without_its_master_knows_whom_it_replaces() {
     let address = master.broker.identity.address.clone();
     master.create_topic("T", 1).await;
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
-    until("the tables", async || slave.broker.topics.contains("T")).await;
+    until_async("the tables", async || slave.broker.topics.contains("T")).await;
     let _ports = master.lose().await;
     *names.master.lock().unwrap() = None;
 

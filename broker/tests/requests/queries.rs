@@ -8,8 +8,9 @@ use minimq_protocol::header::{
     ViewMessageRequest,
 };
 use minimq_protocol::message_id::OffsetId;
+use minimq_testkit::wait::until_async;
 
-use crate::support::{Harness, records, until};
+use super::support::{Harness, records};
 
 async fn query(broker: &Harness, key: &str, max_num: i32) -> Command {
     query_in(broker, "T", key, max_num).await
@@ -65,7 +66,7 @@ async fn every_word_of_the_keys_finds_its_message() {
             )
             .await;
     }
-    until("the index", async || {
+    until_async("the index", async || {
         !found(&broker, "last").await.is_empty()
     })
     .await;
@@ -105,7 +106,7 @@ async fn keys_with_the_same_hash_are_distinguished_by_the_client() {
             .send(topic, &properties, &format!("{topic}-{key}"))
             .await;
     }
-    until("the index", async || {
+    until_async("the index", async || {
         !found(&broker, "last").await.is_empty()
     })
     .await;
@@ -150,7 +151,7 @@ async fn entries_of_a_consume_queue_are_listed_with_the_result_of_a_groups_filte
         broker.send("T", &[("TAGS", tag)], "x").await;
     }
     broker.register_consumer("G", "T", ("TAG", "A"), 1).await;
-    until("the entries", async || {
+    until_async("the entries", async || {
         broker.broker.store.reader().max_offset("T", 0).get() == 3
     })
     .await;

@@ -15,10 +15,11 @@ use minimq_protocol::header::{
     UnRegisterBrokerRequest,
 };
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, ServerHandle, Service};
+use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Harness, TIMEOUT, new_client, pull_request, send_request, until};
+use super::support::{Harness, TIMEOUT, new_client, pull_request, send_request};
 
 /// A fake name server that accepts and records all requests.
 #[derive(Clone, Default)]
@@ -162,14 +163,14 @@ async fn name_servers_are_notified_of_start_changes_and_stop() {
     let register = Command::request_with(request::REGISTER_FILTER_SERVER, &header);
     let answer = filter_server.call(&broker.addr, register, TIMEOUT).await;
     assert_eq!(answer.unwrap().code, 0);
-    until("the news of it", async || {
+    until_async("the news of it", async || {
         servers
             .iter()
             .all(|server| server.filter_servers() == ["127.0.0.1:7777"])
     })
     .await;
     filter_server.close_all();
-    until("the filter server's end to be told", async || {
+    until_async("the filter server's end to be told", async || {
         servers
             .iter()
             .all(|server| server.filter_servers().is_empty())
@@ -179,7 +180,7 @@ async fn name_servers_are_notified_of_start_changes_and_stop() {
     // If the broker itself has no write permission, its topics are registered without it.
     let update = Command::request(request::UPDATE_BROKER_CONFIG).with_body("brokerPermission=4");
     assert_eq!(broker.call(update).await.code, 0);
-    until("the permission", async || {
+    until_async("the permission", async || {
         servers
             .iter()
             .all(|server| server.permission("NEW") == Some(4))
@@ -229,7 +230,7 @@ async fn a_registration_without_an_answer_is_repeated_before_the_period_ends() {
     ];
     let broker = Harness::start(&settings).await;
     name_server.hangs.store(false, Ordering::Relaxed);
-    until("a registration", async || {
+    until_async("a registration", async || {
         name_server.codes().contains(&request::REGISTER_BROKER)
     })
     .await;
@@ -328,14 +329,17 @@ async fn name_servers_with_the_current_version_get_no_new_registration_unless_fo
         handles[0].local_addr(),
         handles[1].local_addr()
     );
-    let period = "registerNameServerPeriod=10000";
-    let broker = Harness::start(&[&list, period, "forceRegister=false"]).await;
+    let keys = [&list, "registerNameServerPeriod=1", "forceRegister=false"];
+    let broker = Harness::start_timed(&keys, |timings| {
+        timings.shortest_registration = Duration::from_secs(3);
+    });
+    let broker = broker.await;
     let counts = |code: i32| {
         servers
             .each_ref()
             .map(|server| server.codes().iter().filter(|c| **c == code).count())
     };
-    until("they are asked", async || {
+    until_async("they are asked", async || {
         counts(request::QUERY_DATA_VERSION) == [1, 1]
     })
     .await;
@@ -350,7 +354,7 @@ async fn name_servers_with_the_current_version_get_no_new_registration_unless_fo
     assert_eq!(counts(request::REGISTER_BROKER), [1, 1], "at the start");
 
     servers[1].forget();
-    until("they are told", async || {
+    until_async("they are told", async || {
         counts(request::REGISTER_BROKER) == [2, 2]
     })
     .await;
@@ -387,7 +391,7 @@ async fn the_vip_port_serves_everything_but_pulls() {
         call(send_request("T", &[], "by the VIP port")).await.code,
         0
     );
-    until("the message", async || {
+    until_async("the message", async || {
         broker.messages("T", 0).await.len() == 1
     })
     .await;

@@ -3,12 +3,13 @@
 use minimq_protocol::Command;
 use minimq_protocol::body::HaRuntimeInfo;
 use minimq_protocol::code::{request, response};
+use minimq_testkit::ports;
+use minimq_testkit::wait::until_async;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::copies::{NameServer, SLAVE, end, has_all};
-use crate::ports;
-use crate::support::{Harness, send_request, until};
+use super::copies::{NameServer, SLAVE, end, has_all};
+use super::support::{Harness, send_request};
 
 async fn status(broker: &Harness) -> HaRuntimeInfo {
     let asked = Command::request(request::GET_BROKER_HA_STATUS);
@@ -27,7 +28,7 @@ async fn master_and_slave_report_the_progress_of_the_copy() {
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
     has_all(&slave, &master).await;
     let end = end(&master);
-    until("the slave's word that it has all", async || {
+    until_async("the slave's word that it has all", async || {
         let slaves = status(&master).await.ha_connection_info;
         slaves.iter().any(|slave| slave.diff == 0)
     })
@@ -49,7 +50,7 @@ async fn master_and_slave_report_the_progress_of_the_copy() {
     assert_eq!((told.in_sync_slave_nums, copy.in_sync), (1, true));
 
     // The slave notes the time after it has sent its word.
-    until("the time of that word", async || {
+    until_async("the time of that word", async || {
         let copy = status(&slave).await.ha_client_runtime_info;
         copy.last_write_timestamp > 0
     })
@@ -66,7 +67,7 @@ async fn master_and_slave_report_the_progress_of_the_copy() {
 
     let address = master.broker.identity.ha_address.clone();
     master.stop().await;
-    until("the reason why nothing is copied", async || {
+    until_async("the reason why nothing is copied", async || {
         let trouble = status(&slave).await.trouble;
         trouble.is_some_and(|trouble| trouble.contains(&address))
     })
@@ -82,7 +83,7 @@ async fn a_master_tells_what_a_slave_lacks() {
         .await
         .unwrap();
     silent.write_i64(0).await.unwrap();
-    until("the slave", async || {
+    until_async("the slave", async || {
         !status(&master).await.ha_connection_info.is_empty()
     })
     .await;
@@ -101,7 +102,7 @@ async fn a_master_whose_port_for_slaves_is_taken_serves_clients_and_reports_it()
         ("SYNC_MASTER", response::SLAVE_NOT_AVAILABLE),
     ] {
         // Ports for VIP clients, clients and slaves.
-        let port = ports::free(4) + 2;
+        let port = ports::for_broker();
         let _other = TcpListener::bind(("127.0.0.1", port + 1)).await.unwrap();
         let (role, listen) = (format!("brokerRole={role}"), format!("listenPort={port}"));
         let broker = Harness::start(&[&role, &listen]).await;
@@ -142,7 +143,7 @@ async fn a_master_keeps_the_port_that_its_slave_uses() {
     let address = master.broker.identity.ha_address.clone();
     let mut slave = TcpStream::connect(&address).await.unwrap();
     slave.write_i64(0).await.unwrap();
-    until("the slave", async || {
+    until_async("the slave", async || {
         !status(&master).await.ha_connection_info.is_empty()
     })
     .await;

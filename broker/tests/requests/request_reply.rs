@@ -4,8 +4,9 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{ReplyMessageRequest, SendMessageResponse};
 use minimq_protocol::properties::Properties;
+use minimq_testkit::wait::until_async;
 
-use crate::support::{Harness, send_request_with, until};
+use super::support::{Harness, send_request_with};
 
 const REPLY_TOPIC: &str = "C1_REPLY_TOPIC";
 
@@ -40,7 +41,7 @@ async fn a_reply_is_pushed_to_the_client_that_asked_and_stored() {
     assert_eq!(properties.get("CORRELATION_ID"), Some("c-1"));
     assert!(properties.get("PUSH_REPLY_TIME").is_some());
 
-    until("it to be stored", async || {
+    until_async("it to be stored", async || {
         broker
             .broker
             .store
@@ -88,7 +89,7 @@ async fn a_reply_that_reaches_no_client_is_refused_and_still_stored() {
         (answer.code, answer.remark()),
         (1, "push reply message to asker@1fail.")
     );
-    until("all to be stored", async || {
+    until_async("all to be stored", async || {
         broker
             .broker
             .store

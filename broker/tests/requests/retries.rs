@@ -6,9 +6,10 @@ use minimq_protocol::Command;
 use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{ConsumerSendMsgBackRequest, TRANSACTION_COMMIT};
+use minimq_testkit::wait::until_async;
 
-use crate::support::{Harness, pull_request, records, send_request, until};
-use crate::transactions::{GROUP, Half, TX, end, start};
+use super::support::{Harness, pull_request, records, send_request};
+use super::transactions::{GROUP, Half, TX, end, start};
 
 const RETRY: &str = "%RETRY%G";
 const MESSAGES: usize = 12;
@@ -46,7 +47,7 @@ async fn with_messages() -> Harness {
     for n in 0..MESSAGES {
         broker.send("T", &[], &format!("m{n}")).await;
     }
-    until("the messages", async || {
+    until_async("the messages", async || {
         broker.messages("T", 0).await.len() == MESSAGES
     })
     .await;
@@ -88,7 +89,7 @@ async fn readable(broker: &Harness, topic: &str) -> BTreeSet<Vec<u8>> {
 }
 
 async fn all_come_again(broker: &Harness) {
-    until("every message given back", async || {
+    until_async("every message given back", async || {
         readable(broker, RETRY).await.len() == MESSAGES
     })
     .await;
@@ -163,7 +164,7 @@ async fn delayed_messages_and_messages_without_a_queue_go_to_queues_that_consume
     for n in 0..10 {
         done(&broker, to(-1, &[], &format!("any{n}"))).await;
     }
-    until("all messages", async || {
+    until_async("all messages", async || {
         readable(&broker, TX).await.len() == 12
     })
     .await;

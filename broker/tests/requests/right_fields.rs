@@ -9,9 +9,10 @@ use minimq_protocol::body::{LockBatchBody, MessageQueue};
 use minimq_protocol::code::request::{self, *};
 use minimq_protocol::header::SendMessageResponse;
 use minimq_protocol::message_id::OffsetId;
+use minimq_testkit::wait::until_async;
 
-use crate::answers::SERVED;
-use crate::support::{Harness, consumer, pull_request, send_request_with, until};
+use super::answers::SERVED;
+use super::support::{Harness, consumer, pull_request, send_request_with};
 
 fn with(code: i32, fields: &[(&str, &str)]) -> Command {
     let mut command = Command::request(code);
@@ -289,7 +290,7 @@ async fn every_code_answers_requests_with_valid_fields() {
     broker.register_producer("PG", "client").await;
     broker.register_consumer("G", "T", ("TAG", "*"), 1).await;
     let requests = right(&broker).await;
-    until("the message and its key", async || {
+    until_async("the message and its key", async || {
         let query = requests
             .iter()
             .find(|(command, _)| command.code == QUERY_MESSAGE);

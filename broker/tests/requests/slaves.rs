@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::code::response;
 use minimq_store::{Appended, PhysicalOffset};
+use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Harness, TIMEOUT, new_client, send_request, until};
+use super::support::{Harness, TIMEOUT, new_client, send_request};
 
 /// The recorded connection between a Java master and its slave.
 pub(crate) fn recorded(file: &str) -> Vec<u8> {
@@ -117,7 +118,7 @@ async fn a_java_slave_gets_the_data_that_a_java_master_sent() {
     }
     slave.0.write_all(reports).await.unwrap();
     let end = log_store.log().max_offset().get();
-    until("the slave's acknowledgement", async || {
+    until_async("the slave's acknowledgement", async || {
         let connected = master.broker.slaves.connected();
         connected.iter().any(|(_, slave)| slave.acknowledged == end)
     })
@@ -139,7 +140,7 @@ async fn a_slave_gets_new_messages_and_an_empty_one_starts_with_the_last_file() 
     let master = Harness::start(&["mappedFileSizeCommitLog=65536"]).await;
     let mut first = Slave::begin(&master, 0).await;
     // The master has to see its request while the log has one file.
-    until("a slave", async || {
+    until_async("a slave", async || {
         master.broker.slaves.connected().len() == 1
     })
     .await;
@@ -222,7 +223,7 @@ async fn a_synchronous_master_answers_when_the_fastest_slave_has_the_message() {
         assert_eq!(call("nobody").await, response::SLAVE_NOT_AVAILABLE);
 
         let mut slow = Slave::begin(&master, 0).await;
-        until("a slave", async || {
+        until_async("a slave", async || {
             master.broker.slaves.connected().len() == 1
         })
         .await;
@@ -242,7 +243,7 @@ async fn a_synchronous_master_answers_when_the_fastest_slave_has_the_message() {
             }
             end
         });
-        until("the quick one", async || {
+        until_async("the quick one", async || {
             let end = master.broker.store.log().max_offset().get();
             let slaves = master.broker.slaves.connected();
             slaves.iter().any(|(_, slave)| slave.acknowledged == end)
@@ -275,7 +276,7 @@ async fn a_master_that_stops_answers_the_sends_that_wait_for_a_slave() {
         let master = Harness::start(&["brokerRole=SYNC_MASTER", "slaveTimeout=60000"]).await;
         master.create_topic("T", 1).await;
         let mut slave = Slave::begin(&master, 0).await;
-        until("a slave", async || {
+        until_async("a slave", async || {
             master.broker.slaves.connected().len() == 1
         })
         .await;
@@ -313,7 +314,7 @@ async fn a_slave_that_is_far_behind_or_silent_does_not_count() {
     let master = Harness::start(&settings).await;
     master.create_topic("T", 1).await;
     let mut slave = Slave::begin(&master, 0).await;
-    until("a slave", async || {
+    until_async("a slave", async || {
         master.broker.slaves.connected().len() == 1
     })
     .await;
@@ -323,7 +324,7 @@ async fn a_slave_that_is_far_behind_or_silent_does_not_count() {
     let set = minimq_protocol::Command::request(25).with_body("haHousekeepingInterval=300");
     assert_eq!(master.call(set).await.code, 0);
     slave.has(0).await;
-    until("the end of its silence", async || {
+    until_async("the end of its silence", async || {
         master.broker.slaves.connected().is_empty()
     })
     .await;

@@ -4,14 +4,15 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{CheckClientRequestBody, SubscriptionData};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::PullMessageResponse;
+use minimq_testkit::wait::until_async;
 
-use crate::support::{Harness, records, until};
+use super::support::{Harness, records};
 
 /// A broker with one message of these properties in topic `T`.
 async fn with_message(properties: &[(&str, &str)]) -> Harness {
     let broker = Harness::start(&[]).await;
     broker.send("T", properties, "x").await;
-    until("the message", async || {
+    until_async("the message", async || {
         broker.broker.store.reader().max_offset("T", 0).get() == 1
     })
     .await;
@@ -145,7 +146,7 @@ async fn an_error_counts_as_no_match_and_the_queue_continues() {
 }
 
 async fn not_matching_first(broker: &Harness, expressions: &[&str]) {
-    until("both", async || {
+    until_async("both", async || {
         broker.broker.store.reader().max_offset("T", 0).get() == 2
     })
     .await;
@@ -236,7 +237,7 @@ async fn invalid_expressions_are_refused_everywhere() {
     broker
         .register_consumer("G", "T", ("SQL92", "a =="), 1)
         .await;
-    let mut by_heartbeat = crate::support::pull_request("G", "T", 0, ("SQL92", ""));
+    let mut by_heartbeat = super::support::pull_request("G", "T", 0, ("SQL92", ""));
     by_heartbeat.ext.set("sysFlag", "0");
     let answer = broker.call(by_heartbeat).await;
     assert_eq!(answer.code, response::FILTER_DATA_NOT_EXIST);
@@ -309,7 +310,7 @@ async fn registered_filters_and_their_bits_are_stored() {
     for a in ["1", "2"] {
         broker.send("T", &[("a", a)], "x").await;
     }
-    until("both", async || {
+    until_async("both", async || {
         broker.broker.store.reader().max_offset("T", 0).get() == 2
     })
     .await;

@@ -10,8 +10,9 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::PullMessageResponse;
 use minimq_protocol::message::MessageView;
 use minimq_store::{Blocking, DispatchRecord, FilterBits, PhysicalOffset};
+use minimq_testkit::wait::until_async;
 
-use crate::support::{Harness, pull_request, records, until};
+use super::support::{Harness, pull_request, records};
 
 const ON: [&str; 2] = ["enableCalcFilterBitMap=true", "enableConsumeQueueExt=true"];
 
@@ -25,7 +26,7 @@ impl FilterBits for NoBits {
 }
 
 async fn stored(broker: &Harness, topic: &str, count: i64) {
-    until("the messages", async || {
+    until_async("the messages", async || {
         broker.broker.store.reader().max_offset(topic, 0).get() == count
     })
     .await;
@@ -47,7 +48,7 @@ async fn by_heartbeat(broker: &Harness, topic: &str) -> (i32, Vec<String>, i64) 
 /// Waits until new messages have a later timestamp than the registered filters.
 async fn next_millisecond(broker: &Harness) {
     let now_ms = broker.broker.clock.now_ms();
-    until("the next millisecond", async || {
+    until_async("the next millisecond", async || {
         broker.broker.clock.now_ms() > now_ms
     })
     .await;

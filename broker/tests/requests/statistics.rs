@@ -4,10 +4,11 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{BrokerStatsData, KvTable};
 use minimq_protocol::code::request;
 use minimq_protocol::header::ViewBrokerStatsDataRequest;
+use minimq_testkit::wait::until_async;
 
 use minimq_broker::stats::Period;
 
-use crate::support::{Harness, until};
+use super::support::Harness;
 
 async fn view(broker: &Harness, stats_name: &str, stats_key: &str) -> Command {
     let header = ViewBrokerStatsDataRequest {
@@ -29,7 +30,7 @@ async fn puts_and_gets_are_counted_by_topic_and_group() {
     for _ in 0..3 {
         broker.send("T", &[], "x").await;
     }
-    until("them", async || {
+    until_async("them", async || {
         broker.broker.store.reader().max_offset("T", 0).get() == 3
     })
     .await;
@@ -40,7 +41,7 @@ async fn puts_and_gets_are_counted_by_topic_and_group() {
         .map(|m| m.raw().len())
         .sum();
     // The next sample is up to 10 s away.
-    until("a sample", async || {
+    until_async("a sample", async || {
         let answer = view(&broker, "GROUP_GET_SIZE", "T@G").await;
         answer.code == 0
             && BrokerStatsData::from_json(&answer.body)
@@ -102,7 +103,7 @@ async fn hour_and_day_are_counted_separately_from_the_minute() {
     for _ in 0..3 {
         broker.send("T", &[], "x").await;
     }
-    until("them", async || {
+    until_async("them", async || {
         broker.broker.store.reader().max_offset("T", 0).get() == 3
     })
     .await;
@@ -151,7 +152,7 @@ async fn runtime_information_has_every_key_that_tools_read() {
     let broker = Harness::start(&["messageDelayLevel=1s"]).await;
     broker.create_topic("T", 1).await;
     broker.send("T", &[("DELAY", "1")], "x").await;
-    until("the delivery", async || {
+    until_async("the delivery", async || {
         broker.broker.store.reader().max_offset("T", 0).get() == 1
     })
     .await;

@@ -2,11 +2,9 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use minimq_broker::broker::Running;
-use minimq_broker::{Broker, BrokerConfig};
-use minimq_common::config::{Config, Sources};
+use minimq_broker::{Broker, Environment, Timings};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::body::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use minimq_protocol::code::request;
@@ -15,6 +13,7 @@ use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::properties::PropertiesBuf;
 use minimq_protocol::{Command, acl_signature};
 use minimq_remoting::{Answers, Client, ClientConfig, ServerRequests};
+use minimq_testkit::{Keys, LocalBroker};
 
 /// How long an answer may take.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -27,18 +26,7 @@ pub(crate) struct Harness {
     pub(crate) addr: String,
     /// Requests of the broker to the client, with what it answers to each.
     pub(crate) received: Arc<Received>,
-    running: Running,
-    settings: Vec<String>,
-    _stops: StopOnDrop,
-}
-
-/// Ends the broker's threads when a test fails, or the failed test would wait for them.
-struct StopOnDrop(Arc<Broker>);
-
-impl Drop for StopOnDrop {
-    fn drop(&mut self) {
-        self.0.stopping.cancel();
-    }
+    local: LocalBroker,
 }
 
 fn now_ms() -> i64 {
@@ -78,42 +66,6 @@ pub(crate) fn new_client() -> (Client, Arc<Received>) {
     (client, received)
 }
 
-async fn start_broker(folder: &Path, settings: &[String]) -> Running {
-    let mut sources = Sources::default();
-    for pair in [
-        "bindAddress=127.0.0.1",
-        "brokerIP1=127.0.0.1",
-        "listenPort=0",
-        "brokerName=b0",
-        "brokerClusterName=C1",
-        "mappedFileSizeCommitLog=8388608",
-        "maxHashSlotNum=1000",
-        "maxIndexNum=4000",
-        "diskSpaceWarningLevelRatio=100",
-        "diskSpaceCleanForciblyRatio=100",
-    ] {
-        sources.set(pair).unwrap();
-    }
-    sources
-        .set(&format!(
-            "storePathRootDir={}",
-            folder.join("store").display()
-        ))
-        .unwrap();
-    sources
-        .set(&format!(
-            "aclFile={}",
-            folder.join("conf/plain_acl.yml").display()
-        ))
-        .unwrap();
-    for pair in settings {
-        sources.set(pair).unwrap();
-    }
-    let config: Config<BrokerConfig> = Config::load(&sources).unwrap();
-    config.store_in(folder.join("broker.conf"));
-    Broker::start(config, |_| {}).await.unwrap()
-}
-
 fn copy_folder(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
@@ -134,29 +86,60 @@ impl Harness {
     }
 
     pub(crate) async fn start_in(folder: TemporaryFolder, settings: &[&str]) -> Self {
-        let settings = settings.iter().map(|pair| (*pair).to_owned()).collect();
-        Self::start_with(Arc::new(folder), settings).await
+        Self::start_as(Environment::default(), folder, settings).await
     }
 
-    async fn start_with(folder: Arc<TemporaryFolder>, settings: Vec<String>) -> Self {
-        let running = start_broker(folder.path(), &settings).await;
+    /// Starts a broker whose timings `shorten` has changed.
+    pub(crate) async fn start_timed(settings: &[&str], shorten: impl FnOnce(&mut Timings)) -> Self {
+        let mut environment = Environment::default();
+        shorten(&mut environment.timings);
+        Self::start_as(environment, TemporaryFolder::new().unwrap(), settings).await
+    }
+
+    async fn start_as(
+        environment: Environment,
+        folder: TemporaryFolder,
+        settings: &[&str],
+    ) -> Self {
+        let at = |name: &str| folder.path().join(name);
+        let keys = Keys::broker(&at("store"))
+            .with([
+                "brokerName=b0",
+                "brokerClusterName=C1",
+                "mappedFileSizeCommitLog=8388608",
+                "maxHashSlotNum=1000",
+                "maxIndexNum=4000",
+            ])
+            .set("aclFile", at("conf/plain_acl.yml").display());
+        let mut local = LocalBroker::new(keys.with(settings));
+        local.environment = environment;
+        local.config_file = Some(at("broker.conf"));
+        Self::open(Arc::new(folder), local).await
+    }
+
+    async fn open(folder: Arc<TemporaryFolder>, mut local: LocalBroker) -> Self {
+        local.open().await;
         let (client, received) = new_client();
         Self {
-            broker: running.broker.clone(),
-            addr: running.local_addr().to_string(),
+            broker: local.state().clone(),
+            addr: local.addr().to_string(),
             folder,
             client,
             received,
-            _stops: StopOnDrop(running.broker.clone()),
-            running,
-            settings,
+            local,
         }
     }
 
     pub(crate) async fn stop(self) {
+        self.close().await;
+    }
+
+    /// Returns the stopped broker.
+    async fn close(mut self) -> LocalBroker {
         self.client.close_all();
         drop(self.broker);
-        self.running.stop().await.unwrap();
+        self.local.stop().await;
+        self.local
     }
 
     /// Stops the broker and keeps its ports. Its slaves go on calling them, and must not reach the broker of another test.
@@ -173,10 +156,10 @@ impl Harness {
 
     /// With further settings.
     pub(crate) async fn restart_as(self, further: &[&str]) -> Self {
-        let (folder, mut settings) = (self.folder.clone(), self.settings.clone());
-        settings.extend(further.iter().map(|pair| (*pair).to_owned()));
-        self.stop().await;
-        Self::start_with(folder, settings).await
+        let folder = self.folder.clone();
+        let mut local = self.close().await;
+        local.keys = local.keys.with(further);
+        Self::open(folder, local).await
     }
 
     /// Simulates a power cut: starts another broker, with other settings, on a copy of the store whose log is cut at
@@ -402,15 +385,6 @@ impl tracing::Subscriber for Warnings {
     fn enter(&self, _span: &tracing::span::Id) {}
 
     fn exit(&self, _span: &tracing::span::Id) {}
-}
-
-/// Waits until a condition holds.
-pub(crate) async fn until(what: &str, mut so: impl AsyncFnMut() -> bool) {
-    let begun = Instant::now();
-    while !so().await {
-        assert!(begun.elapsed() < TIMEOUT, "{what} did not happen in time");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 /// Signs a request for an account.

@@ -6,7 +6,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_remoting::{Client, ClientConfig, ClientTls};
 
-use crate::support::{Harness, TIMEOUT};
+use super::support::{Harness, TIMEOUT};
 
 fn client(tls: bool) -> Client {
     let config = ClientConfig {

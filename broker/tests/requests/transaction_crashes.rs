@@ -7,9 +7,10 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::name;
 use minimq_protocol::properties::name as property;
+use minimq_testkit::wait::until_async;
 
-use crate::support::{Harness, until};
-use crate::transactions::{GROUP, Half, QUICK, TX, arrived, end, half, max, start};
+use super::support::Harness;
+use super::transactions::{GROUP, Half, QUICK, TX, arrived, end, half, max, start};
 
 const NO_ROUNDS: [&str; 2] = [
     "transactionCheckInterval=600000",
@@ -23,7 +24,7 @@ const ROUNDS: [&str; 3] = [
 
 /// Where the first message of a topic lies in the log.
 async fn place(broker: &Harness, topic: &str) -> i64 {
-    until("the message", async || max(broker, topic) > 0).await;
+    until_async("the message", async || max(broker, topic) > 0).await;
     let queue = broker.broker.store.queues().get(topic, 0).unwrap();
     queue.entry(0).unwrap().unwrap().physical_offset
 }
@@ -50,7 +51,7 @@ fn questions(broker: &Harness) -> usize {
 async fn answer_all(broker: &Harness, how: i32) {
     broker.register_producer(GROUP, "producer-1").await;
     let mut answered = 0;
-    until("all to be decided", async || {
+    until_async("all to be decided", async || {
         let all = broker.received.of_code(request::CHECK_TRANSACTION_STATE);
         for question in all.iter().skip(answered) {
             let header: CheckTransactionStateRequest<'_> = question.header().unwrap();
@@ -144,7 +145,7 @@ async fn a_message_whose_producer_never_answers_is_discarded_after_the_last_chec
     assert_eq!(aside.body(), b"half body");
     assert_eq!(properties.get(property::REAL_TOPIC), Some(TX));
     assert_eq!(properties.get(property::DELAY), Some("1"));
-    until("the round's end", async || is_done(&broker)).await;
+    until_async("the round's end", async || is_done(&broker)).await;
     assert_eq!(questions(&broker), 2, "transactionCheckMax");
     assert_eq!(
         (max(&broker, name::SCHEDULE_TOPIC), max(&broker, TX)),

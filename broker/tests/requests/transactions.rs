@@ -11,8 +11,9 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::name;
 use minimq_protocol::properties::name as property;
+use minimq_testkit::wait::until_async;
 
-use crate::support::{Harness, until};
+use super::support::Harness;
 
 pub(crate) const TX: &str = "TX";
 pub(crate) const GROUP: &str = "TXG";
@@ -71,7 +72,7 @@ pub(crate) fn max(broker: &Harness, topic: &str) -> i64 {
 }
 
 pub(crate) async fn arrived(broker: &Harness, topic: &str, offset: i64) -> MessageView {
-    until("the message", async || max(broker, topic) > offset).await;
+    until_async("the message", async || max(broker, topic) > offset).await;
     broker
         .messages(topic, offset)
         .await
@@ -122,7 +123,7 @@ async fn ending_a_transaction_needs_group_queue_offset_and_log_offset_of_the_hal
     let unknown = connection
         .start_call(
             end(&sent, GROUP, TRANSACTION_UNKNOWN),
-            crate::support::TIMEOUT,
+            super::support::TIMEOUT,
         )
         .unwrap();
     assert_eq!(
@@ -208,7 +209,7 @@ async fn a_half_message_is_invisible_until_it_is_committed_and_keeps_its_fields(
         end_timestamp: i64::MAX,
         unique_key_query: Some(true),
     };
-    until("the index", async || {
+    until_async("the index", async || {
         let query = Command::request_with(request::QUERY_MESSAGE, &query);
         broker.call(query).await.code == 0
     })
@@ -228,7 +229,7 @@ async fn a_delay_level_takes_effect_at_the_commit() {
             .code,
         0
     );
-    until("its delay queue", async || {
+    until_async("its delay queue", async || {
         broker
             .broker
             .store
@@ -254,7 +255,7 @@ async fn an_undecided_message_is_checked_and_the_answer_ends_its_newest_copy() {
     let broker = start(&["transactionCheckInterval=1000", "transactionTimeOut=0"]).await;
     broker.register_producer(GROUP, "producer-1").await;
     half(&broker, &[]).await;
-    until("a question", async || {
+    until_async("a question", async || {
         !broker
             .received
             .of_code(request::CHECK_TRANSACTION_STATE)
@@ -287,7 +288,7 @@ async fn an_undecided_message_is_checked_and_the_answer_ends_its_newest_copy() {
 
     // It is done with: once the round has passed the copy, nobody is asked any more.
     let offsets = &broker.broker.offsets;
-    until("the round to pass it", async || {
+    until_async("the round to pass it", async || {
         let done = offsets.get(name::TRANS_CONSUMER_GROUP, name::TRANS_HALF_TOPIC, 0);
         done == Some(max(&broker, name::TRANS_HALF_TOPIC))
     })
@@ -298,7 +299,7 @@ async fn an_undecided_message_is_checked_and_the_answer_ends_its_newest_copy() {
         .len();
     let halves = max(&broker, name::TRANS_HALF_TOPIC);
     let op_end = max(&broker, name::TRANS_OP_HALF_TOPIC);
-    until("the op queue to be passed", async || {
+    until_async("the op queue to be passed", async || {
         offsets.get(name::TRANS_CONSUMER_GROUP, name::TRANS_OP_HALF_TOPIC, 0) == Some(op_end)
     })
     .await;
@@ -346,7 +347,7 @@ async fn the_immunity_time_of_a_message_applies_and_ending_its_first_copy_ends_i
         &[("CHECK_IMMUNITY_TIME_IN_SECONDS", "2000000000000")],
     )
     .await;
-    until("a copy", async || max(&broker, name::TRANS_HALF_TOPIC) >= 3).await;
+    until_async("a copy", async || max(&broker, name::TRANS_HALF_TOPIC) >= 3).await;
     assert_eq!(
         max(&broker, name::TRANS_CHECK_MAX_TIME_TOPIC),
         0,
@@ -360,7 +361,7 @@ async fn the_immunity_time_of_a_message_applies_and_ending_its_first_copy_ends_i
         0
     );
     let offsets = &broker.broker.offsets;
-    until("the round to pass its copy", async || {
+    until_async("the round to pass its copy", async || {
         offsets.get(name::TRANS_CONSUMER_GROUP, name::TRANS_HALF_TOPIC, 0)
             == Some(max(&broker, name::TRANS_HALF_TOPIC))
     })

@@ -2,14 +2,15 @@
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
+use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::support::{Harness, consumer, new_client, until, warnings};
+use super::support::{Harness, consumer, new_client, warnings};
 
 /// Waits for a log line that contains all these words.
 async fn logged(parts: &[&str]) {
-    until("the line in the log", async || {
+    until_async("the line in the log", async || {
         let lines = warnings().lock().unwrap();
         lines
             .iter()
@@ -36,7 +37,7 @@ async fn a_client_id_used_at_two_addresses_is_logged() {
     assert_eq!(broker.heartbeat(&beat).await.code, 0);
     let (again, _received) = new_client();
     let request = Command::request(request::HEART_BEAT).with_body(beat.to_wire());
-    let answer = again.call(&broker.addr, request.clone(), crate::support::TIMEOUT);
+    let answer = again.call(&broker.addr, request.clone(), super::support::TIMEOUT);
     assert_eq!(answer.await.unwrap().code, 0);
     let told = |line: &String| line.contains("twin-id") && line.contains("another address");
     assert!(!lines.lock().unwrap().iter().any(told));
@@ -59,7 +60,7 @@ async fn members_that_subscribe_differently_are_logged_and_listed() {
     let mut other = consumer("Mixed", "T", ("TAG", "B"), 2);
     other.client_id = "second".into();
     let request = Command::request(request::HEART_BEAT).with_body(other.to_wire());
-    let answer = second.call(&broker.addr, request, crate::support::TIMEOUT);
+    let answer = second.call(&broker.addr, request, super::support::TIMEOUT);
     assert_eq!(answer.await.unwrap().code, 0);
     logged(&["Mixed", "second", "subscribe differently"]).await;
     broker.stop().await;

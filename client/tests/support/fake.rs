@@ -21,7 +21,7 @@ use minimq_remoting::{
 };
 use parking_lot::Mutex;
 
-use super::eventually;
+use super::WAIT;
 
 /// How the fake answers a request.
 pub enum Reply {
@@ -154,7 +154,7 @@ impl Fake {
     /// Waits for a request with this code for which `wanted` returns true.
     pub async fn first(&self, what: &str, code: i32, wanted: impl Fn(&Command) -> bool) -> Command {
         let find = || self.requests(code).into_iter().find(&wanted);
-        eventually(what, async || find().is_some()).await;
+        WAIT.until_async(what, async || find().is_some()).await;
         find().unwrap()
     }
 
@@ -169,7 +169,8 @@ impl Fake {
             pull.ext.get("topic") == Some(topic) && pull.ext.get("queueId") == Some("0")
         };
         let find = || self.state.held.lock().iter().position(own);
-        eventually("the queue is pulled", async || find().is_some()).await;
+        WAIT.until_async("the queue is pulled", async || find().is_some())
+            .await;
         let at = find().unwrap();
         let (pull, responder) = self.state.held.lock().swap_remove(at);
         let offset: i64 = pull.ext.get("queueOffset").unwrap().parse().unwrap();

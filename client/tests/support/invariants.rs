@@ -7,7 +7,7 @@ use std::sync::Arc;
 use minimq_client::{Delivery, Message, MessageQueue, Producer, PushConsumer};
 use parking_lot::Mutex;
 
-use super::eventually;
+use super::WAIT;
 
 #[derive(Clone, Default)]
 pub struct Invariants(Arc<Mutex<State>>);
@@ -75,12 +75,6 @@ impl Invariants {
         self.0.lock().delivered.len()
     }
 
-    /// Number of repeated deliveries.
-    pub fn repeated(&self) -> usize {
-        let state = self.0.lock();
-        state.delivered.values().map(|count| count - 1).sum()
-    }
-
     /// Waits until every acknowledged message is delivered, and fails if a check was violated before.
     pub async fn hold(&self) {
         let missing = || {
@@ -90,7 +84,7 @@ impl Invariants {
                 .find(|body| !state.delivered.contains_key(*body))
                 .cloned()
         };
-        eventually("all acknowledged messages are delivered", async || {
+        WAIT.until_async("all acknowledged messages are delivered", async || {
             missing().is_none()
         })
         .await;
@@ -111,5 +105,5 @@ pub async fn one_owner_each(consumers: &[PushConsumer], topic: &str, queues: usi
         owned.dedup();
         all == queues && owned.len() == queues
     };
-    eventually("every queue has one owner", settled).await;
+    WAIT.until_async("every queue has one owner", settled).await;
 }

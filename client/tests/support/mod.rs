@@ -1,64 +1,43 @@
 //! A name server and a broker in this process, on free ports and in a temporary folder.
-#![allow(dead_code, unreachable_pub)]
+#![allow(unreachable_pub)]
 
 pub mod applications;
 pub mod fake;
 pub mod invariants;
-#[path = "../../../tests/support/ports.rs"]
-mod ports;
 pub mod proxy;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_broker::{Broker, BrokerConfig};
 use minimq_client::{Client, ClientBuilder};
 use minimq_common::clock::Clock;
-use minimq_common::config::{Config, Sources};
+use minimq_common::config::Config;
 use minimq_common::temporary::TemporaryFolder;
 use minimq_filtersrv::{FilterServer, FiltersrvConfig};
-use minimq_namesrv::{NameServer, NamesrvConfig};
+use minimq_testkit::wait::Within;
+use minimq_testkit::{Keys, LocalBroker, name_server, ports};
 use parking_lot::Mutex;
 
 pub struct Cluster {
     pub name_server: minimq_namesrv::Running,
-    broker: Option<minimq_broker::broker::Running>,
+    broker: Option<LocalBroker>,
     port: u16,
-    second: Option<minimq_broker::broker::Running>,
+    second: Option<LocalBroker>,
     second_port: u16,
     name_server_port: u16,
     dir: TemporaryFolder,
     /// Additional broker settings.
-    settings: Vec<(String, String)>,
+    settings: Vec<String>,
     /// The broker's address in routes.
     host: &'static str,
-}
-
-fn config<T: minimq_common::config::Section>(settings: &[(&str, &str)]) -> Config<T> {
-    let mut sources = Sources::default();
-    for (key, value) in settings {
-        sources.set_key(key, value);
-    }
-    Config::load(&sources).expect("settings of a test are right")
 }
 
 /// Clients reach a broker behind a proxy at this address.
 const BEHIND: &str = "127.0.0.2";
 
-/// A port that stays free while its broker restarts. A broker also listens two ports below it and one above.
-fn broker_port() -> u16 {
-    ports::free(4) + 2
-}
-
-async fn name_server(dir: &std::path::Path, port: u16) -> minimq_namesrv::Running {
-    let (kv, port) = (dir.join("kv.json"), port.to_string());
-    let settings = [
-        ("bindAddress", "127.0.0.1"),
-        ("listenPort", &*port),
-        ("kvConfigPath", kv.to_str().unwrap()),
-    ];
-    NameServer::start(Arc::new(config::<NamesrvConfig>(&settings))).unwrap()
+fn start_name_server(dir: &std::path::Path, port: u16) -> minimq_namesrv::Running {
+    name_server(&Keys::name_server(dir).set("listenPort", port))
 }
 
 impl Cluster {
@@ -81,18 +60,18 @@ impl Cluster {
 
     async fn start_known_by(host: &'static str, settings: &[(&str, &str)]) -> Self {
         let dir = TemporaryFolder::new().unwrap();
-        let name_server = name_server(dir.path(), ports::free(1)).await;
+        let name_server = start_name_server(dir.path(), ports::free(1));
         let mut cluster = Self {
             name_server_port: name_server.local_addr().port(),
             name_server,
             broker: None,
-            port: broker_port(),
+            port: ports::for_broker(),
             second: None,
-            second_port: broker_port(),
+            second_port: ports::for_broker(),
             dir,
             settings: settings
                 .iter()
-                .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+                .map(|(key, value)| format!("{key}={value}"))
                 .collect(),
             host,
         };
@@ -106,7 +85,7 @@ impl Cluster {
 
     /// Starts the name server again at the same port. It has no registrations then.
     pub async fn start_name_server(&mut self) {
-        self.name_server = name_server(self.dir.path(), self.name_server_port).await;
+        self.name_server = start_name_server(self.dir.path(), self.name_server_port);
     }
 
     pub async fn start_broker(&mut self) {
@@ -117,7 +96,7 @@ impl Cluster {
     /// Ends the broker and starts it on the same store at another port.
     pub async fn move_broker(&mut self) {
         self.stop_broker().await;
-        self.port = broker_port();
+        self.port = ports::for_broker();
         self.start_broker().await;
     }
 
@@ -128,18 +107,18 @@ impl Cluster {
     }
 
     pub async fn stop_second_broker(&mut self) {
-        if let Some(broker) = self.second.take() {
-            broker.stop().await.unwrap();
+        if let Some(mut broker) = self.second.take() {
+            broker.stop().await;
         }
     }
 
     /// Starts a slave of the first broker.
-    pub async fn start_slave(&self) -> minimq_broker::broker::Running {
-        let role = [("brokerRole", "SLAVE"), ("brokerId", "1")];
+    pub async fn start_slave(&self) -> LocalBroker {
+        let role = ["brokerRole=SLAVE", "brokerId=1"];
         self.run_broker_in("slave", "broker-a", 0, &role).await
     }
 
-    async fn run_broker(&self, name: &str, port: u16) -> minimq_broker::broker::Running {
+    async fn run_broker(&self, name: &str, port: u16) -> LocalBroker {
         self.run_broker_in(name, name, port, &[]).await
     }
 
@@ -148,35 +127,25 @@ impl Cluster {
         folder: &str,
         name: &str,
         port: u16,
-        role: &[(&str, &str)],
-    ) -> minimq_broker::broker::Running {
-        let store = self.dir.path().join(folder);
-        let (names, port) = (self.name_server_addr(), port.to_string());
-        let mut settings = vec![
-            ("bindAddress", "127.0.0.1"),
-            ("brokerIP1", self.host),
-            ("brokerIP2", self.host),
-            ("listenPort", &port),
-            ("namesrvAddr", &names),
-            ("registerNameServerPeriod", "10000"),
-            ("brokerName", name),
-            ("storePathRootDir", store.to_str().unwrap()),
-            ("mappedFileSizeCommitLog", "16777216"),
-            ("mappedFileSizeConsumeQueue", "600000"),
-            ("diskSpaceWarningLevelRatio", "100"),
-            ("diskSpaceCleanForciblyRatio", "100"),
-        ];
-        let further = self.settings.iter();
-        settings.extend(further.map(|(key, value)| (key.as_str(), value.as_str())));
-        settings.extend(role);
-        Broker::start(config::<BrokerConfig>(&settings), |_| ())
-            .await
-            .unwrap()
+        role: &[&str],
+    ) -> LocalBroker {
+        let keys = Keys::broker(&self.dir.path().join(folder))
+            .set("brokerIP1", self.host)
+            .set("brokerIP2", self.host)
+            .set("listenPort", port)
+            .set("namesrvAddr", self.name_server_addr())
+            .set("brokerName", name)
+            .with([
+                "registerNameServerPeriod=10000",
+                "mappedFileSizeCommitLog=16777216",
+                "mappedFileSizeConsumeQueue=600000",
+            ]);
+        LocalBroker::start(keys.with(&self.settings).with(role)).await
     }
 
     pub async fn stop_broker(&mut self) {
-        if let Some(broker) = self.broker.take() {
-            broker.stop().await.unwrap();
+        if let Some(mut broker) = self.broker.take() {
+            broker.stop().await;
         }
     }
 
@@ -210,35 +179,26 @@ impl Cluster {
 
     /// The same on this port.
     pub async fn filter_server_at(&self, port: u16) -> minimq_filtersrv::Running {
-        let mut sources = Sources::default();
-        sources.set_key("bindAddress", "127.0.0.1");
-        sources.set_key("listenPort", &port.to_string());
-        sources.set_key("connectWhichBroker", &self.broker_addr());
         // In debug builds filters are slow.
-        for key in [
-            "filterMessageTimeout",
-            "filterStartTimeout",
-            "filterBatchTimeout",
-        ] {
-            sources.set_key(key, "10000");
-        }
+        let keys = Keys::filter_server(&self.broker_addr())
+            .set("listenPort", port)
+            .set("filterMessageTimeout", 10_000)
+            .set("filterStartTimeout", 10_000)
+            .set("filterBatchTimeout", 10_000);
         let config: Config<FiltersrvConfig> =
-            Config::load_with(&sources, FiltersrvConfig::finish, Clock::system()).unwrap();
+            Config::load_with(&keys.sources(), FiltersrvConfig::finish, Clock::system()).unwrap();
         // Another process may use the port for a moment.
-        let started = Mutex::new(None);
-        eventually("the filter server has its port", async || {
-            *started.lock() = FilterServer::start(&config).ok();
-            started.lock().is_some()
-        })
-        .await;
-        let running = started.into_inner().unwrap();
+        let start = async || FilterServer::start(&config).ok();
+        let running = WAIT
+            .until_async("the filter server has its port", start)
+            .await;
         tokio::time::timeout(Duration::from_secs(40), running.registered())
             .await
             .unwrap();
         // Clients get its address from the name server, which gets it from the broker.
         let admin = self.client().await.admin();
         let port = format!(":{}", running.local_addr().port());
-        eventually("routes name the filter server", async || {
+        WAIT.until_async("routes name the filter server", async || {
             let known = admin.filter_servers().await.unwrap_or_default();
             known.values().flatten().any(|addr| addr.ends_with(&port))
         })
@@ -255,12 +215,8 @@ impl Cluster {
             ..minimq_protocol::body::TopicConfig::new(topic)
         };
         let mut brokers = vec![self.broker_addr()];
-        brokers.extend(
-            self.second
-                .as_ref()
-                .map(|second| second.local_addr().to_string()),
-        );
-        eventually("the topic is created", async || {
+        brokers.extend(self.second.as_ref().map(|second| second.addr().to_string()));
+        WAIT.until_async("the topic is created", async || {
             for broker in &brokers {
                 if admin.create_topic(broker, &config).await.is_err() {
                     return false;
@@ -273,14 +229,8 @@ impl Cluster {
     }
 }
 
-/// Waits for a condition; fails after 40 seconds.
-pub async fn eventually(what: &str, condition: impl AsyncFn() -> bool) {
-    let end = std::time::Instant::now() + Duration::from_secs(40);
-    while !condition().await {
-        assert!(std::time::Instant::now() < end, "not within 40 s: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
+/// How long a condition may take to come true.
+pub const WAIT: Within = Within::seconds(40);
 
 /// Counts deliveries by body.
 #[derive(Clone, Default)]

@@ -1,10 +1,8 @@
 //! A proxy that causes faults: it delays or discards data, and cuts connections.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -31,7 +29,6 @@ pub enum Fault {
 pub struct Proxy {
     addr: SocketAddr,
     fault: watch::Sender<Fault>,
-    target: Arc<Mutex<SocketAddr>>,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -41,36 +38,24 @@ impl Proxy {
         let listener = TcpListener::bind(addr).await.unwrap();
         let addr = listener.local_addr().unwrap();
         let (fault, watched) = watch::channel(Fault::None);
-        let target = Arc::new(Mutex::new(target));
-        let to = target.clone();
         let task = tokio::spawn(async move {
             while let Ok((inbound, _)) = listener.accept().await {
-                let (watched, to) = (watched.clone(), *to.lock());
+                let watched = watched.clone();
                 tokio::spawn(async move {
                     if *watched.borrow() != Fault::Down
-                        && let Ok(outbound) = TcpStream::connect(to).await
+                        && let Ok(outbound) = TcpStream::connect(target).await
                     {
                         both_ways(inbound, outbound, watched).await;
                     }
                 });
             }
         });
-        Self {
-            addr,
-            fault,
-            target,
-            task,
-        }
+        Self { addr, fault, task }
     }
 
     /// The address for clients.
     pub fn addr(&self) -> SocketAddr {
         self.addr
-    }
-
-    /// Forwards new connections to this target.
-    pub fn to(&self, target: SocketAddr) {
-        *self.target.lock() = target;
     }
 
     pub fn set(&self, fault: Fault) {

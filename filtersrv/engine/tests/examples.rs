@@ -1,8 +1,6 @@
 //! The example filters: the text forms, and those built from source by `filtersrv/examples/build.sh`. How modules of
 //! other languages begin.
 
-mod support;
-
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -38,7 +36,7 @@ fn message(properties: &[(&str, &str)], body: &[u8]) -> MessageView<Bytes> {
 }
 
 fn start(module: &[u8]) -> Instance {
-    let filter = support::engine().compile(module).unwrap();
+    let filter = crate::support::engine().compile(module).unwrap();
     filter.instantiate(FilterContext::default()).unwrap()
 }
 

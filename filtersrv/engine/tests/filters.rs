@@ -1,7 +1,5 @@
 //! What modules are accepted, what they are told of a message, and how their faults end.
 
-mod support;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,7 +12,7 @@ use minimq_protocol::compression::CompressionType;
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::PropertiesBuf;
 
-use support::engine;
+use crate::support::engine;
 
 /// A filter whose body is `code`, with memory and the imports named.
 fn module(imports: &[(&str, &str)], code: &str) -> String {

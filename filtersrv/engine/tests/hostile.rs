@@ -1,14 +1,12 @@
 //! Modules that mean harm in ways that pass one check or another: what is refused, what is contained, and that the
 //! engine goes on.
 
-mod support;
-
 use bytes::Bytes;
 use minimq_filter_engine::{Engine, EngineConfig, Failure, FilterContext};
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::PropertiesBuf;
 
-use support::engine;
+use crate::support::engine;
 
 const MEMORY: &str = "(memory (export \"memory\") 1)";
 const MARKER: &str = "(func (export \"minimq_filter_abi_1\"))";

@@ -255,7 +255,7 @@ async fn garbage_at_the_port_closes_that_connection_only() {
         let mut stream = std::net::TcpStream::connect(server.local_addr()).unwrap();
         stream.write_all(garbage).unwrap();
     }
-    until("only the member is connected", || {
+    WAIT.until_async("only the member is connected", async || {
         server.connection_count() == 1
     })
     .await;

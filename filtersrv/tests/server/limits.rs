@@ -51,12 +51,16 @@ async fn second_pull_is_refused(setting: &str, groups: [&str; 2], remark: &str) 
             }
         }
     });
-    until("the first is under way", || server.figures().pulls >= 1).await;
-    let refused = until_some("the second is refused", || async {
-        let pulled = members[1].pull(1).await;
-        (pulled.code == response::SYSTEM_BUSY).then_some(pulled)
+    WAIT.until_async("the first is under way", async || {
+        server.figures().pulls >= 1
     })
     .await;
+    let refused = WAIT
+        .until_async("the second is refused", async || {
+            let pulled = members[1].pull(1).await;
+            (pulled.code == response::SYSTEM_BUSY).then_some(pulled)
+        })
+        .await;
     assert!(
         refused.remark.starts_with("[OVERLOAD]") && refused.remark.contains(remark),
         "{}",
@@ -104,12 +108,13 @@ async fn bytes_that_a_consumer_does_not_take_count_until_it_does() {
         .unwrap();
     let pull = member.pull_header(0, Duration::ZERO);
     let request = Command::request_with(request::PULL_MESSAGE, &pull).to_frame();
-    let refused = until_some("the other member is refused", || async {
-        let _ = lazy.try_write(&request);
-        let pulled = member.pull(0).await;
-        (pulled.code == response::SYSTEM_BUSY).then_some(pulled)
-    })
-    .await;
+    let refused = WAIT
+        .until_async("the other member is refused", async || {
+            let _ = lazy.try_write(&request);
+            let pulled = member.pull(0).await;
+            (pulled.code == response::SYSTEM_BUSY).then_some(pulled)
+        })
+        .await;
     assert!(
         refused
             .remark
@@ -120,7 +125,7 @@ async fn bytes_that_a_consumer_does_not_take_count_until_it_does() {
     // The bytes are released when the consumer reads them or disconnects.
     lazy.shutdown().await.unwrap();
     drop(lazy);
-    until_some("the other member is served", || async {
+    WAIT.until_async("the other member is served", async || {
         let pulled = member.pull(0).await;
         (pulled.sequence() == [0]).then_some(())
     })
@@ -148,7 +153,8 @@ async fn an_upload_that_compiles_slowly_must_be_repeated_and_is_then_accepted() 
         "{remark}"
     );
     // The compilation continues, and the filter is used even before it is uploaded again.
-    until("it is in use", || server.figures().filters.len() == 1).await;
+    WAIT.until_async("it is in use", async || server.figures().filters.len() == 1)
+        .await;
     assert_eq!(member.upload(&module).await, (0, String::new()));
     assert_eq!(member.pull(0).await.code, 19);
 }
@@ -161,7 +167,7 @@ async fn the_filter_in_use_serves_until_the_next_one_is_compiled() {
     });
     let server = filter_server(&broker.addr(), &["filterCompileWait=1"]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
-    until_some("the first is in use", || async {
+    WAIT.until_async("the first is in use", async || {
         let (code, _) = member.upload(modulo(1, 0)).await;
         (code == 0).then_some(())
     })
@@ -170,7 +176,7 @@ async fn the_filter_in_use_serves_until_the_next_one_is_compiled() {
     let next = large(0);
     assert_eq!(member.upload(&next).await.0, response::SYSTEM_ERROR);
     let (mut kept, mut refused) = (0, 0);
-    until_some("the next one is in use", || async {
+    WAIT.until_async("the next one is in use", async || {
         let pulled = member.pull(0).await;
         match pulled.code {
             0 => None,
@@ -233,7 +239,8 @@ async fn work_in_flight_is_reported() {
             member.client.call(&member.server, command, TIMEOUT).await
         }
     });
-    until("it is counted", || server.figures().pulls == 1).await;
+    WAIT.until_async("it is counted", async || server.figures().pulls == 1)
+        .await;
     let told = Member::new(server.local_addr(), "Other", "T")
         .figures()
         .await;
@@ -241,7 +248,8 @@ async fn work_in_flight_is_reported() {
     assert_eq!(told.broker_name.as_deref(), Some("fake"));
     held.abort();
     member.client.close(&member.server);
-    until("it is gone", || server.figures().pulls == 0).await;
+    WAIT.until_async("it is gone", async || server.figures().pulls == 0)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,8 +4,6 @@
 mod access;
 mod hostile;
 mod limits;
-#[path = "../../../tests/support/ports.rs"]
-mod ports;
 mod pulls;
 mod repository;
 mod shared;

@@ -439,7 +439,8 @@ async fn pulls_and_their_bytes_are_bounded_by_group_and_in_all() {
         })
     };
     let held = [hold(&a), hold(&a)];
-    until("two are held", || server.figures().pulls == 2).await;
+    WAIT.until_async("two are held", async || server.figures().pulls == 2)
+        .await;
     let refused = a.pull(0).await;
     assert_eq!(
         (refused.code, refused.remark.contains("2 pulls of group A")),
@@ -448,7 +449,8 @@ async fn pulls_and_their_bytes_are_bounded_by_group_and_in_all() {
         refused.remark
     );
     let other = hold(&b);
-    until("three are held", || server.figures().pulls == 3).await;
+    WAIT.until_async("three are held", async || server.figures().pulls == 3)
+        .await;
     let refused = b.pull(0).await;
     assert_eq!(
         (refused.code, refused.remark.starts_with("[OVERLOAD]")),
@@ -458,7 +460,8 @@ async fn pulls_and_their_bytes_are_bounded_by_group_and_in_all() {
     );
     // The pulls of a closed connection are cancelled at once.
     a.client.close(&a.server);
-    until("the pulls are gone", || server.figures().pulls == 1).await;
+    WAIT.until_async("the pulls are gone", async || server.figures().pulls == 1)
+        .await;
     for pull in held {
         assert!(pull.await.unwrap().is_err());
     }
@@ -481,7 +484,8 @@ async fn held_pulls_are_answered_when_the_server_stops() {
                 .await
         }
     });
-    until("it is held", || server.figures().pulls == 1).await;
+    WAIT.until_async("it is held", async || server.figures().pulls == 1)
+        .await;
     server.stop(Duration::ZERO).await;
     let pulled = pulling.await.unwrap();
     assert_eq!((pulled.code, pulled.next()), (20, 5));

@@ -103,11 +103,12 @@ async fn in_repository_mode_modules_are_fetched_by_name_and_uploads_are_ignored(
             .await,
         (0, String::new())
     );
-    let pulled = until_some("the module has come", || async {
-        let pulled = good.pull(0).await;
-        (pulled.code == 0).then_some(pulled)
-    })
-    .await;
+    let pulled = WAIT
+        .until_async("the module has come", async || {
+            let pulled = good.pull(0).await;
+            (pulled.code == 0).then_some(pulled)
+        })
+        .await;
     assert_eq!(pulled.sequence(), [12, 15, 18]);
     for (name, why) in [
         ("org.example.Changed", "but the module has"),
@@ -116,11 +117,12 @@ async fn in_repository_mode_modules_are_fetched_by_name_and_uploads_are_ignored(
     ] {
         let member = s.member(name, "TopicA");
         assert_eq!(member.upload_as(name, 0, b"").await.0, 0);
-        let pulled = until_some("the fault is told", || async {
-            let pulled = member.pull(0).await;
-            pulled.remark.contains(why).then_some(pulled)
-        })
-        .await;
+        let pulled = WAIT
+            .until_async("the fault is told", async || {
+                let pulled = member.pull(0).await;
+                pulled.remark.contains(why).then_some(pulled)
+            })
+            .await;
         assert_eq!(pulled.code, 1);
         assert!(
             pulled.remark.contains("registered but no class"),
@@ -178,7 +180,7 @@ async fn over_https_the_repository_must_show_a_certificate_that_is_trusted() {
     let trusting = filter_server(&broker.addr(), &[mode, &url, &trust]).await;
     let member = Member::new(trusting.local_addr(), "CG", "T");
     assert_eq!(member.upload_as("org.example.Good", 0, b"").await.0, 0);
-    until_some("the module has come", || async {
+    WAIT.until_async("the module has come", async || {
         (member.pull(0).await.code == 19).then_some(())
     })
     .await;
@@ -186,14 +188,15 @@ async fn over_https_the_repository_must_show_a_certificate_that_is_trusted() {
     let wary = filter_server(&broker.addr(), &[mode, &url]).await;
     let member = Member::new(wary.local_addr(), "CG", "T");
     assert_eq!(member.upload_as("org.example.Good", 0, b"").await.0, 0);
-    let pulled = until_some("the fault is told", || async {
-        let pulled = member.pull(0).await;
-        pulled
-            .remark
-            .contains("https://localhost")
-            .then_some(pulled)
-    })
-    .await;
+    let pulled = WAIT
+        .until_async("the fault is told", async || {
+            let pulled = member.pull(0).await;
+            pulled
+                .remark
+                .contains("https://localhost")
+                .then_some(pulled)
+        })
+        .await;
     assert_eq!(pulled.code, 1);
     assert!(
         pulled.remark.to_lowercase().contains("certificate"),
@@ -218,7 +221,10 @@ async fn in_repository_mode_only_the_first_uploaded_name_counts() {
     let member = Member::new(server.local_addr(), "CG", "T");
     // Without an entry, the name is accepted with any checksum, and the body is ignored.
     assert_eq!(member.upload_as("First", 77, b"nonsense").await.0, 0);
-    until("it is fetched", || server.figures().filters.len() == 1).await;
+    WAIT.until_async("it is fetched", async || {
+        server.figures().filters.len() == 1
+    })
+    .await;
     // With an entry, nothing changes, and another name is ignored.
     for (name, crc) in [("First", 0), ("First", 5), ("Second", 5)] {
         assert_eq!(member.upload_as(name, crc, b"").await.0, 0);

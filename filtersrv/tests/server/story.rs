@@ -4,10 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use minimq_common::clock::Clock;
-use minimq_common::config::{Config, Sources};
 use minimq_filtersrv::FilterServer;
-use minimq_namesrv::{NameServer, NamesrvConfig};
 use minimq_protocol::Command;
 use minimq_protocol::body::TopicRouteData;
 use minimq_protocol::code::request;
@@ -16,6 +13,7 @@ use minimq_protocol::header::{
     RegisterFilterServerRequest,
 };
 use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_testkit::{Keys, name_server};
 use parking_lot::Mutex;
 
 use crate::support::*;
@@ -120,7 +118,10 @@ async fn a_pull_waits_a_short_time_for_the_upload() {
         let member = member.clone();
         async move { member.pull(0).await }
     });
-    until("the pull is under way", || s.server.figures().pulls == 1).await;
+    WAIT.until_async("the pull is under way", async || {
+        s.server.figures().pulls == 1
+    })
+    .await;
     member.uploaded(SEQUENCE_ID).await;
     assert_eq!(pulling.await.unwrap().sequence(), [12, 15, 18]);
 }
@@ -133,7 +134,10 @@ async fn a_held_pull_gets_a_new_message_at_once_if_it_matches() {
     member.uploaded(modulo(2, 1)).await;
     let header = member.pull_header(1, Duration::from_secs(15));
     let (pulled, ()) = tokio::join!(member.pull_with(&header), async {
-        until("the pull is under way", || s.server.figures().pulls == 1).await;
+        WAIT.until_async("the pull is under way", async || {
+            s.server.figures().pulls == 1
+        })
+        .await;
         s.send("TopicA", &[("SequenceId", "2")], b"").await;
         s.send("TopicA", &[("SequenceId", "3")], b"").await;
     });
@@ -154,8 +158,8 @@ async fn a_held_pull_uses_a_filter_that_was_uploaded_later() {
     member.uploaded(modulo(2, 1)).await;
     let header = member.pull_header(1, Duration::from_secs(15));
     let (pulled, ()) = tokio::join!(member.pull_with(&header), async {
-        until("the broker holds the pull", || {
-            s.broker.as_ref().unwrap().held_pulls() == 1
+        WAIT.until_async("the broker holds the pull", async || {
+            s.broker.as_ref().unwrap().state().held.len() == 1
         })
         .await;
         member.uploaded(modulo(2, 0)).await;
@@ -201,8 +205,8 @@ async fn a_filter_server_that_stops_during_pulls_loses_nothing() {
     let second = filter_server(&s.broker_addr.to_string(), &[]).await;
     s.send_sequence("TopicA", 1000).await;
     let broker = s.broker.as_ref().unwrap();
-    let listed = |n: usize| move || broker.filter_servers().len() == n;
-    assert!(listed(2)());
+    let listed = |n: usize| broker.state().filter_servers.addresses().len() == n;
+    assert!(listed(2));
     let members = [
         s.member("CG", "TopicA"),
         Member::new(second.local_addr(), "CG", "TopicA"),
@@ -241,7 +245,8 @@ async fn a_filter_server_that_stops_during_pulls_loses_nothing() {
     }
     assert_eq!(got, (12..1000).step_by(3).collect::<Vec<_>>());
     assert!(round > 6);
-    until("the broker forgets it", listed(1)).await;
+    WAIT.until_async("the broker forgets it", async || listed(1))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -262,12 +267,12 @@ async fn after_a_restart_of_the_broker_the_filter_server_is_listed_again_and_ser
 
     let broker = broker(s.folder.path(), s.broker_addr.port(), &[]).await;
     let own = s.server.advertised().to_owned();
-    until("it registers again", || {
-        broker.filter_servers() == [own.clone()]
+    WAIT.until_async("it registers again", async || {
+        broker.state().filter_servers.addresses() == [own.clone()]
     })
     .await;
     // Pulls have a connection of their own, which is made again only after a pause.
-    until_some("pulls reach the broker again", || async {
+    WAIT.until_async("pulls reach the broker again", async || {
         let pulled = member.pull(0).await;
         (!pulled.remark.starts_with("Pull Callback Exception, ")).then_some(())
     })
@@ -287,7 +292,7 @@ async fn after_a_restart_of_the_broker_the_filter_server_is_listed_again_and_ser
 async fn a_second_address_on_the_connection_of_a_filter_server_is_ignored() {
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
     let broker = broker(folder.path(), 0, &[]).await;
-    let (client, addr) = (client(), broker.local_addr().to_string());
+    let (client, addr) = (client(), broker.addr().to_string());
     for address in ["127.0.0.1:7001", "127.0.0.1:7002"] {
         let header = RegisterFilterServerRequest {
             filter_server_addr: address,
@@ -295,11 +300,14 @@ async fn a_second_address_on_the_connection_of_a_filter_server_is_ignored() {
         let command = Command::request_with(request::REGISTER_FILTER_SERVER, &header);
         let answer = client.call(&addr, command, TIMEOUT).await.unwrap();
         assert_eq!(answer.code, 0, "{}", answer.remark());
-        assert_eq!(broker.filter_servers(), ["127.0.0.1:7001"]);
+        assert_eq!(
+            broker.state().filter_servers.addresses(),
+            ["127.0.0.1:7001"]
+        );
     }
     client.close(&addr);
-    until("it is forgotten with its connection", || {
-        broker.filter_servers().is_empty()
+    WAIT.until_async("it is forgotten with its connection", async || {
+        broker.state().filter_servers.addresses().is_empty()
     })
     .await;
 }
@@ -363,33 +371,24 @@ async fn route(name_server: SocketAddr, topic: &str) -> Option<TopicRouteData> {
 #[tokio::test(flavor = "multi_thread")]
 async fn routes_list_running_filter_servers() {
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
-    let mut sources = Sources::default();
-    sources.set("listenPort=0").unwrap();
-    sources.set("bindAddress=127.0.0.1").unwrap();
-    sources.set_key(
-        "kvConfigPath",
-        &folder.path().join("kv.json").display().to_string(),
-    );
-    let keys = Config::load_with(&sources, NamesrvConfig::finish, Clock::system()).unwrap();
-    let names = NameServer::start(Arc::new(keys)).unwrap();
+    let names = name_server(&Keys::name_server(folder.path()));
     let sets = [format!("namesrvAddr={}", names.local_addr())];
     let broker = broker(&folder.path().join("store"), 0, &sets).await;
-    let addr = broker.local_addr();
+    let addr = broker.addr();
     send(&client(), addr, "TopicA", &[], b"x").await;
     let first = filter_server(&addr.to_string(), &[]).await;
     let second = filter_server(&addr.to_string(), &[]).await;
-    let listed = |wanted: Vec<String>| {
-        let names = names.local_addr();
-        until_some("the route lists them", move || {
-            let mut wanted = wanted.clone();
-            wanted.sort();
-            async move {
-                let mut table = route(names, "TopicA").await?.filter_server_table;
-                let mut list = table.remove(&addr.to_string()).unwrap_or_default();
-                list.sort();
-                (list == wanted).then_some(())
-            }
+    let listed = async |mut wanted: Vec<String>| {
+        wanted.sort();
+        WAIT.until_async("the route lists them", async || {
+            let mut table = route(names.local_addr(), "TopicA")
+                .await?
+                .filter_server_table;
+            let mut list = table.remove(&addr.to_string()).unwrap_or_default();
+            list.sort();
+            (list == wanted).then_some(())
         })
+        .await;
     };
     listed(vec![
         first.advertised().to_owned(),

@@ -1,16 +1,14 @@
 //! Brokers, filter servers and members of consumer groups for the tests.
 
-use std::future::Future;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
-use minimq_broker::{Broker, BrokerConfig};
 use minimq_common::clock::Clock;
-use minimq_common::config::{Config, Sources};
+use minimq_common::config::Config;
 use minimq_filtersrv::{FilterServer, FiltersrvConfig, Running};
 use minimq_protocol::Command;
 use minimq_protocol::body::FilterServerStats;
@@ -26,96 +24,27 @@ use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_remoting::{
     Answers, Client, ClientConfig, Connection, Server, ServerConfig, ServerHandle, Service,
 };
+use minimq_testkit::wait::Within;
+use minimq_testkit::{Keys, LocalBroker, ports};
 
 pub(crate) use crate::shared::*;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Waits for a condition, and panics with its description after a timeout.
-pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let begin = Instant::now();
-    while !holds() {
-        assert!(begin.elapsed() < TIMEOUT, "{what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
-
-/// Repeats an asynchronous attempt until it returns a value.
-pub(crate) async fn until_some<T, F: Future<Output = Option<T>>>(
-    what: &str,
-    mut attempt: impl FnMut() -> F,
-) -> T {
-    let begin = Instant::now();
-    loop {
-        if let Some(value) = attempt().await {
-            return value;
-        }
-        assert!(begin.elapsed() < TIMEOUT, "{what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
+pub(crate) const WAIT: Within = Within(TIMEOUT);
 
 pub(crate) fn client() -> Client {
     Client::new(ClientConfig::default()).unwrap()
 }
 
-/// A broker; stops when dropped, so that a failing test ends.
-pub(crate) struct TestBroker(Option<minimq_broker::broker::Running>);
-
-impl TestBroker {
-    pub(crate) fn local_addr(&self) -> SocketAddr {
-        self.0.as_ref().unwrap().local_addr()
-    }
-
-    /// The filter servers it lists.
-    pub(crate) fn filter_servers(&self) -> Vec<String> {
-        self.0.as_ref().unwrap().broker.filter_servers.addresses()
-    }
-
-    /// Pulls that wait there for messages.
-    pub(crate) fn held_pulls(&self) -> usize {
-        self.0.as_ref().unwrap().broker.held.len()
-    }
-
-    pub(crate) async fn stop(mut self) {
-        self.0.take().unwrap().stop().await.unwrap();
-    }
-}
-
-impl Drop for TestBroker {
-    fn drop(&mut self) {
-        if let Some(running) = &self.0 {
-            running.broker.stopping.cancel();
-        }
-    }
-}
-
 /// A broker on a folder; port 0 takes a free one.
-pub(crate) async fn broker(folder: &Path, port: u16, sets: &[String]) -> TestBroker {
-    let mut sources = Sources::default();
-    let own = [
-        "brokerIP1=127.0.0.1".to_owned(),
-        "bindAddress=127.0.0.1".to_owned(),
-        format!("listenPort={port}"),
-        format!("storePathRootDir={}", folder.display()),
-        "mappedFileSizeCommitLog=4194304".to_owned(),
-        "diskSpaceWarningLevelRatio=100".to_owned(),
-        "diskSpaceCleanForciblyRatio=100".to_owned(),
-    ];
-    for set in own.iter().chain(sets) {
-        sources.set(set).unwrap();
-    }
-    let config: Config<BrokerConfig> = Config::load(&sources).unwrap();
-    TestBroker(Some(Broker::start(config, |_| ()).await.unwrap()))
+pub(crate) async fn broker(folder: &Path, port: u16, sets: &[String]) -> LocalBroker {
+    let keys = Keys::broker(folder).set("mappedFileSizeCommitLog", 4 << 20);
+    LocalBroker::start(keys.set("listenPort", port).with(sets)).await
 }
 
 pub(crate) fn config(broker: &str, sets: &[&str]) -> Config<FiltersrvConfig> {
-    let mut sources = Sources::default();
-    sources.set("bindAddress=127.0.0.1").unwrap();
-    sources.set_key("connectWhichBroker", broker);
-    for set in sets {
-        sources.set(set).unwrap();
-    }
+    let sources = Keys::filter_server(broker).with(sets).sources();
     Config::load_with(&sources, FiltersrvConfig::finish, Clock::system()).unwrap()
 }
 
@@ -131,7 +60,7 @@ pub(crate) async fn filter_server(broker: &str, sets: &[&str]) -> Running {
 /// Broker, filter server and their folder.
 pub(crate) struct Setting {
     pub(crate) folder: minimq_common::temporary::TemporaryFolder,
-    pub(crate) broker: Option<TestBroker>,
+    pub(crate) broker: Option<LocalBroker>,
     pub(crate) broker_addr: SocketAddr,
     pub(crate) server: Running,
 }
@@ -139,9 +68,8 @@ pub(crate) struct Setting {
 impl Setting {
     pub(crate) async fn start(sets: &[&str]) -> Self {
         let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
-        // These ports stay free while the broker restarts. It also listens two ports below its own and one above.
-        let broker = broker(folder.path(), crate::ports::free(4) + 2, &[]).await;
-        let broker_addr = broker.local_addr();
+        let broker = broker(folder.path(), ports::for_broker(), &[]).await;
+        let broker_addr = broker.addr();
         let server = filter_server(&broker_addr.to_string(), sets).await;
         Self {
             folder,
@@ -162,11 +90,7 @@ impl Setting {
 
     /// Waits until all messages can be pulled. The broker answers a send before that.
     async fn until_readable(&self) {
-        let running = self.broker.as_ref().unwrap().0.as_ref().unwrap();
-        until("all messages can be pulled", || {
-            running.broker.store.dispatch_behind_bytes() == 0
-        })
-        .await;
+        self.broker.as_ref().unwrap().settle().await;
     }
 
     /// Messages `SequenceId` 0 … `count` − 1.

@@ -195,7 +195,7 @@ async fn unused_filters_are_forgotten_and_used_ones_are_not() {
     );
     used.uploaded(SEQUENCE_ID).await;
     unused.uploaded(modulo(2, 0)).await;
-    until_some("one is forgotten", || async {
+    WAIT.until_async("one is forgotten", async || {
         assert_eq!(used.pull(0).await.code, 19);
         (server.figures().filters.len() == 1).then_some(())
     })

@@ -1,5 +1,4 @@
 //! Reading the golden tables: tab-separated, each cell JSON, a number or upper-case hexadecimal.
-#![allow(dead_code)] // each test binary uses its part
 
 pub(crate) mod frames;
 

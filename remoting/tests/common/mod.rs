@@ -1,5 +1,5 @@
 //! A service that shows what the transport did, and raw sockets to talk to it.
-#![allow(dead_code, unreachable_pub)]
+#![allow(unreachable_pub)]
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -238,17 +238,6 @@ impl Raw {
             }
         }
     }
-}
-
-/// Waits until `condition` holds.
-pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    for _ in 0..2_000 {
-        if condition() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("still not so after 20 s: {what}");
 }
 
 pub fn is_answer(answer: &Command, code: i32, serialize: SerializeType) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use minimq_protocol::message::MessageView;
 
 use super::client::Told;
-use crate::load::Taken;
+use crate::replication::load::Taken;
 
 /// All that is wrong. `epochs`: where each began in the log.
 pub(super) fn breaches(log: &[u8], epochs: &[i64], clients: &[Told]) -> Vec<String> {

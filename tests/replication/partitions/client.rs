@@ -10,8 +10,8 @@ use std::time::Duration;
 use minimq_client::{Client, Delivery, Outcome, StartFrom};
 use parking_lot::Mutex;
 
-use crate::load::{Load, QUEUES, Taken, now};
-use crate::until;
+use crate::replication::WAIT;
+use crate::replication::load::{Load, QUEUES, Taken, now};
 
 /// What a client was told.
 #[derive(Default)]
@@ -48,7 +48,7 @@ pub(super) async fn run(number: u32, name_servers: &str, file: &Path) {
     let producer = producer.build().await.unwrap();
     let load = Load::slowly(&producer, number * NUMBERS, Duration::from_millis(5));
     let copied = || load.sent.lock().copied.len();
-    until("the first messages", || copied() > 100);
+    WAIT.until("the first messages", || copied() > 100);
     let delivered = Arc::<Mutex<Vec<Taken>>>::default();
     let notes = delivered.clone();
     let consumer = client
@@ -66,7 +66,7 @@ pub(super) async fn run(number: u32, name_servers: &str, file: &Path) {
         tokio::task::spawn_blocking(|| std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
     faults.await.unwrap().unwrap();
     let before = copied();
-    until("new messages after the faults", || copied() > before + 100);
+    WAIT.until("new messages after the faults", || copied() > before + 100);
     let sent = load.end().await;
     println!(
         "client {number}: {} messages copied, {} not, {} failures",
@@ -80,7 +80,7 @@ pub(super) async fn run(number: u32, name_servers: &str, file: &Path) {
             .collect()
     };
     let owed = places(&sent.copied);
-    until("the delivery of all acknowledged messages", || {
+    WAIT.until("the delivery of all acknowledged messages", || {
         owed.is_subset(&places(&delivered.lock()))
     });
     consumer.shutdown().await;

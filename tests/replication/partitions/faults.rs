@@ -5,11 +5,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::process::Signal;
 
+use minimq_testkit::Random;
+
 use super::network::{Cuts, Network};
 use super::node::Node;
 use super::{HOSTS, SERVERS};
-use crate::load::now;
-use crate::random::Random;
+use crate::replication::load::now;
 
 enum Fault {
     /// The process on a host ends by this signal.
@@ -66,9 +67,9 @@ impl Fault {
         match self {
             Self::Ends(host, signal) => {
                 nodes[*host].check();
-                nodes[*host].signal(*signal);
+                nodes[*host].program.signal(*signal);
             }
-            Self::StandsStill(host) => nodes[*host].signal(Signal::STOP),
+            Self::StandsStill(host) => nodes[*host].program.signal(Signal::STOP),
             Self::IsSlow(host) => {
                 if let Err(error) = network.slow_down(*host) {
                     println!("no slow hosts here: {error}");
@@ -80,8 +81,8 @@ impl Fault {
 
     fn end(&self, network: &Network, nodes: &mut [Node]) {
         match self {
-            Self::Ends(host, _) => nodes[*host].start_again(),
-            Self::StandsStill(host) => nodes[*host].signal(Signal::CONT),
+            Self::Ends(host, _) => nodes[*host].program.spawn_again(),
+            Self::StandsStill(host) => nodes[*host].program.signal(Signal::CONT),
             Self::IsSlow(host) => network.speed_up(*host),
             Self::Divided(_) => {}
         }

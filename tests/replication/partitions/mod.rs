@@ -17,15 +17,17 @@ use std::time::Duration;
 use network::{Network, address};
 use node::Node;
 
-use crate::load::now;
-use crate::{log, until};
+use minimq_testkit::Keys;
+
+use crate::replication::load::now;
+use crate::replication::{WAIT, log};
 
 /// Hosts: first the name servers, then the brokers, then the clients.
 const NAME_SERVERS: usize = 3;
 const SERVERS: usize = 6;
 const HOSTS: usize = 8;
 
-const TEST: &str = "partitions::whatever_clients_were_told_is_true_after_all_faults";
+const TEST: &str = "replication::partitions::whatever_clients_were_told_is_true_after_all_faults";
 /// Tells a process of this test what it is: `faults SEED`, or `client NUMBER NAME_SERVERS FILE`.
 const PART: &str = "MINIMQ_TEST_PART";
 
@@ -66,20 +68,13 @@ fn whatever_clients_were_told_is_true_after_all_faults() {
 }
 
 fn name_servers(network: &Network, folder: &Path) -> Vec<Node> {
-    let peers = (0..NAME_SERVERS).map(|id| format!("n{id}-{}:9876", address(id)));
-    let peers: Vec<String> = peers.collect();
+    let addresses = (0..NAME_SERVERS).map(|id| format!("{}:9876", address(id)));
+    let addresses: Vec<String> = addresses.collect();
     let start = |id: usize| {
         let folder = folder.join(format!("n{id}"));
-        let settings = [
-            "listenPort=9876".to_owned(),
-            format!("kvConfigPath={}", folder.join("kv.json").display()),
-            "enableControllerInNamesrv=true".to_owned(),
-            format!("controllerDLegerPeers={}", peers.join(";")),
-            format!("controllerDLegerSelfId=n{id}"),
-            format!("controllerStorePath={}", folder.display()),
-        ];
+        let keys = Keys::electing_name_server(&folder, id, &addresses);
         let program = env!("CARGO_BIN_EXE_mqnamesrv");
-        Node::start(network, id, program, folder, &settings)
+        Node::start(network, id, program, folder, keys)
     };
     (0..NAME_SERVERS).map(start).collect()
 }
@@ -88,22 +83,19 @@ fn brokers(network: &Network, folder: &Path, name_servers: &str, min_in_sync: u6
     let start = |host: usize| {
         let id = host - NAME_SERVERS;
         let folder = folder.join(format!("b{id}"));
-        let settings = [
-            format!("brokerIP1={}", address(host)),
-            "listenPort=10911".to_owned(),
-            "brokerName=b".to_owned(),
-            format!("brokerId={id}"),
-            "brokerRole=SYNC_MASTER".to_owned(),
-            "enableControllerMode=true".to_owned(),
-            format!("minInSyncReplicas={min_in_sync}"),
-            format!("namesrvAddr={name_servers}"),
-            format!("storePathRootDir={}", folder.display()),
-            "mappedFileSizeCommitLog=1048576".to_owned(),
-            "diskSpaceWarningLevelRatio=100".to_owned(),
-            "diskSpaceCleanForciblyRatio=100".to_owned(),
-        ];
+        let keys = Keys::broker(&folder)
+            .with([
+                "listenPort=10911",
+                "brokerName=b",
+                "brokerRole=SYNC_MASTER",
+                "enableControllerMode=true",
+            ])
+            .set("brokerIP1", address(host))
+            .set("brokerId", id)
+            .set("minInSyncReplicas", min_in_sync)
+            .set("namesrvAddr", name_servers);
         let program = env!("CARGO_BIN_EXE_mqbroker");
-        Node::start(network, host, program, folder, &settings)
+        Node::start(network, host, program, folder, keys)
     };
     (NAME_SERVERS..SERVERS).map(start).collect()
 }
@@ -158,7 +150,7 @@ fn with_faults(seed: u64) {
         .iter()
         .map(|node| &*node.folder)
         .collect();
-    until("the same log on all brokers", || {
+    WAIT.until("the same log on all brokers", || {
         let first = log(stores[0]);
         stores[1..].iter().all(|other| log(other) == first)
     });

@@ -1,6 +1,6 @@
 //! Shared by the tests of the store: messages, queues in memory that record what they receive, recorded stores.
 //! [`store`] has helpers for whole stores.
-#![allow(dead_code, unreachable_pub, reason = "each test file uses its part")]
+#![allow(unreachable_pub)]
 
 pub mod store;
 

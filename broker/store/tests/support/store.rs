@@ -9,6 +9,7 @@ use minimq_store::{
     AppendMessage, AppendResult, Appended, Blocking, GetRequest, MessageFilter, NoFilter,
     PhysicalOffset, QueueOffset, Store, StoreClock, StoreConfig,
 };
+use minimq_testkit::wait::Within;
 
 /// A time limit that no working test reaches.
 pub const LONG: Duration = Duration::from_secs(60);
@@ -33,13 +34,7 @@ pub fn dispatched(store: &Store) {
     assert!(store.dispatcher().wait_for(store.log().max_offset(), LONG));
 }
 
-pub fn until(mut condition: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !condition() {
-        assert!(begun.elapsed() < LONG, "it did not happen");
-        std::thread::yield_now();
-    }
-}
+pub const WAIT: Within = Within(LONG);
 
 /// All messages that a consumer of a queue gets.
 pub fn messages(store: &Store, topic: &str, queue_id: i32) -> Vec<MessageView> {

@@ -14,6 +14,7 @@ use super::*;
 
 mod addresses;
 mod checks;
+mod commands;
 mod files;
 
 const FILE: &str = "

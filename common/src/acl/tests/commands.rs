@@ -4,11 +4,11 @@
 use std::fs;
 use std::net::IpAddr;
 
-use bytes::{Bytes, BytesMut};
-use minimq_common::acl::{
+use crate::acl::{
     AccessControl, AclError, AclSettings, BROKER_ADMIN_CODES, Pass, Request, needs_of,
 };
-use minimq_common::clock::Clock;
+use crate::clock::Clock;
+use bytes::{Bytes, BytesMut};
 use minimq_protocol::acl_signature::SigningKey;
 use minimq_protocol::{Command, SerializeType, frame};
 

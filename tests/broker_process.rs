@@ -1,10 +1,10 @@
 //! Runs a broker as a process, and sends plain requests to it.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command as Process, Stdio};
+use std::process::Command as Process;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -17,73 +17,19 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::message::split_records;
 use minimq_protocol::{Command, sys_flag};
+use minimq_testkit::{Keys, Program};
 
 const QUEUES: i32 = 3;
 
-/// A broker process on a free port. It is killed when this is dropped.
-pub(crate) struct Broker {
-    process: Child,
-    pub(crate) address: String,
+/// The command of broker `b0` with this store, and with these further settings.
+pub(crate) fn broker_command(store: &Path, settings: &[&str]) -> Process {
+    let keys = Keys::broker(store).set("brokerName", "b0").with(settings);
+    keys.command(env!("CARGO_BIN_EXE_mqbroker"))
 }
 
-impl Broker {
-    /// Starts a broker with this store, and with these settings in addition to those of all tests.
-    pub(crate) fn start(store: &Path, settings: &[&str]) -> Self {
-        let mut process = Process::new(env!("CARGO_BIN_EXE_mqbroker"))
-            .env_remove("MINIMQ_NAMESRV_ADDR")
-            .args(["--set", "bindAddress=127.0.0.1"])
-            .args(["--set", "brokerIP1=127.0.0.1"])
-            .args(["--set", "listenPort=0"])
-            .args(["--set", "brokerName=b0"])
-            .args(["--set", "mappedFileSizeCommitLog=1048576"])
-            .args(["--set", "diskSpaceWarningLevelRatio=100"])
-            .args(["--set", "diskSpaceCleanForciblyRatio=100"])
-            .arg("--set")
-            .arg(format!("storePathRootDir={}", store.display()))
-            .args(settings.iter().flat_map(|setting| ["--set", setting]))
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("mqbroker starts");
-        let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        let address = loop {
-            let line = lines
-                .next()
-                .expect("the broker says that it serves")
-                .unwrap();
-            // "The broker[b0, 127.0.0.1:1234] boot success. …"
-            if let Some((_, rest)) = line.split_once("The broker[b0, ") {
-                break rest.split(']').next().unwrap().to_owned();
-            }
-        };
-        // The rest of the output has to be read, or the broker would block when the pipe is full.
-        std::thread::spawn(move || lines.for_each(drop));
-        Self { process, address }
-    }
-
-    pub(crate) fn kill(mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
-    }
-}
-
-impl Broker {
-    /// Asks it to stop, and waits until it has.
-    #[allow(
-        dead_code,
-        reason = "some tests that share this file only kill brokers"
-    )]
-    pub(crate) fn stop(mut self) {
-        let id = rustix::process::Pid::from_child(&self.process);
-        rustix::process::kill_process(id, rustix::process::Signal::TERM).unwrap();
-        assert!(self.process.wait().unwrap().success());
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+/// Starts that broker, and returns when it serves.
+pub(crate) fn start_broker(store: &Path, settings: &[&str]) -> Program {
+    Program::start(broker_command(store, settings))
 }
 
 /// A connection that ends when the broker does.
@@ -201,7 +147,7 @@ pub(crate) fn produce(
 }
 
 /// Pulls all messages.
-pub(crate) fn pull_all(broker: &Broker) -> Messages {
+pub(crate) fn pull_all(broker: &Program) -> Messages {
     let mut wire = Wire::connect(&broker.address).unwrap();
     let mut found = Messages::new();
     for queue_id in 0..QUEUES {

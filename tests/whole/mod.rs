@@ -1,8 +1,6 @@
 //! Tests of a cluster of real processes. Producers and consumers of all kinds run while roles are stopped, killed, moved and absent;
 //! afterwards a checker compares what was acknowledged with what was delivered.
 
-#[path = "../support/ports.rs"]
-mod ports;
 mod processes;
 mod roles;
 mod soak;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Parser;
-use minimq_bench::echo::AppendEcho;
-use minimq_bench::measure::Report;
-use minimq_bench::options::{Mode, Options};
-use minimq_bench::{cold, e2e, pull, send};
-use minimq_broker::{Broker, BrokerConfig};
-use minimq_common::config::{Config, Sources};
+use minimq_testkit::{Keys, LocalBroker};
+
+use crate::echo::AppendEcho;
+use crate::measure::Report;
+use crate::options::{Mode, Options};
+use crate::{cold, e2e, pull, send};
 
 /// Repeats a short run with a longer one if the machine was too busy for any answer.
 fn run(line: &str) -> Report {
@@ -45,21 +45,9 @@ fn is_sound(line: &str, report: &Report) {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_mode_loads_a_broker() {
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
-    let mut sources = Sources::default();
-    for (key, value) in [
-        ("bindAddress", "127.0.0.1"),
-        ("brokerIP1", "127.0.0.1"),
-        ("listenPort", "0"),
-        ("mappedFileSizeCommitLog", "33554432"),
-        ("diskSpaceWarningLevelRatio", "100"),
-        ("diskSpaceCleanForciblyRatio", "100"),
-        ("storePathRootDir", folder.path().to_str().unwrap()),
-    ] {
-        sources.set_key(key, value);
-    }
-    let config: Config<BrokerConfig> = Config::load(&sources).unwrap();
-    let running = Broker::start(config, |_| {}).await.unwrap();
-    let (addr, pid) = (running.local_addr(), std::process::id());
+    let keys = Keys::broker(folder.path()).set("mappedFileSizeCommitLog", 32 << 20);
+    let mut broker = LocalBroker::start(keys).await;
+    let (addr, pid) = (broker.addr(), std::process::id());
     let store = folder.path().to_owned();
     let loading = tokio::task::spawn_blocking(move || {
         for headers in ["json", "rocketmq"] {
@@ -86,7 +74,7 @@ async fn every_mode_loads_a_broker() {
         is_sound(&line, &run(&line));
     });
     loading.await.unwrap();
-    running.stop().await.unwrap();
+    broker.stop().await;
 }
 
 #[test]

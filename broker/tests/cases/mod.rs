@@ -10,6 +10,7 @@ mod support;
 
 mod acknowledged;
 mod consumers;
+mod environment;
 mod long_poll;
 mod pull;
 mod replay;

@@ -1,25 +1,23 @@
 //! Replication between broker processes that are killed and replaced.
 
-#[path = "../support/broker_process.rs"]
-mod broker_process;
 mod elections;
 mod failover;
 mod kills;
 mod load;
 mod mistakes;
 mod partitions;
-#[path = "../support/ports.rs"]
-mod ports;
-#[path = "../support/random.rs"]
-mod random;
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use broker_process::{Broker, Messages, pull_all};
+use minimq_testkit::Program;
+use minimq_testkit::wait::Within;
+
+use crate::broker_process::{Messages, pull_all};
 
 /// Longer than anything takes.
 const LONG: Duration = Duration::from_secs(40);
+const WAIT: Within = Within(LONG);
 
 /// A whole log; behind its end there are only zeros.
 fn log(store: &Path) -> Vec<u8> {
@@ -44,21 +42,11 @@ fn log(store: &Path) -> Vec<u8> {
 
 /// All messages of a broker, as soon as it shows those at `places`, or after [`LONG`]. A synchronous master may answer a send before the
 /// message is in its queue, and a new one first waits for its slaves.
-fn pull_when_shown(broker: &Broker, places: impl Iterator<Item = (i32, i64)> + Clone) -> Messages {
-    let begun = Instant::now();
-    loop {
+fn pull_when_shown(broker: &Program, places: impl Iterator<Item = (i32, i64)> + Clone) -> Messages {
+    let shown = WAIT.attempt(|| {
         let found = pull_all(broker);
-        if places.clone().all(|place| found.contains_key(&place)) || begun.elapsed() > LONG {
-            return found;
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
-
-fn until(what: &str, mut so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !so() {
-        assert!(begun.elapsed() < LONG, "{what} did not happen in time");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        let has_all = places.clone().all(|place| found.contains_key(&place));
+        has_all.then_some(found)
+    });
+    shown.unwrap_or_else(|| pull_all(broker))
 }

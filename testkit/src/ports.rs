@@ -10,7 +10,7 @@ const LOWEST: u32 = 12_000;
 const PORTS: u32 = 20_000;
 
 /// A run of `count` ports that are free now, and that no other test of this process has got.
-pub(crate) fn free(count: u16) -> u16 {
+pub fn free(count: u16) -> u16 {
     static GIVEN: AtomicU32 = AtomicU32::new(0);
     // Processes begin at different places.
     let begin = (std::process::id() % PORTS) * 997;
@@ -22,6 +22,11 @@ pub(crate) fn free(count: u16) -> u16 {
             return first;
         }
     }
+}
+
+/// A port for a broker, which also listens two ports below its own and one above.
+pub fn for_broker() -> u16 {
+    free(4) + 2
 }
 
 /// Does not listen: a process that another test is starting has a copy of the socket for a moment, which would block the port.

@@ -13,8 +13,6 @@ mod name_servers;
 mod offline;
 mod offsets;
 mod overview;
-#[path = "../support/ports.rs"]
-mod ports;
 mod replicas;
 mod servers;
 mod shapes;

@@ -4,6 +4,4 @@ mod actions;
 mod browser;
 mod guards;
 mod pages;
-#[path = "../support/ports.rs"]
-mod ports;
 mod scene;

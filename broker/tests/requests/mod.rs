@@ -9,8 +9,6 @@ mod epochs;
 mod in_sync;
 mod limits;
 mod newer_tools;
-#[path = "../../../tests/support/ports.rs"]
-mod ports;
 mod positions;
 mod promotion;
 mod queries;

@@ -6,10 +6,6 @@ mod cases;
 mod changes;
 mod consensus;
 mod harness;
-#[path = "../support/ports.rs"]
-mod ports;
 mod program;
-#[path = "../support/random.rs"]
-mod random;
 mod replay;
 mod soak;

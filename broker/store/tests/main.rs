@@ -1,0 +1,19 @@
+//! The store on the real and on the simulated disk.
+
+mod deleted_topics;
+mod dispatch;
+mod full_disk;
+mod fuzz_corpus;
+mod golden_log;
+mod golden_store;
+mod kill;
+mod layout;
+mod log;
+mod no_allocation;
+mod power_cut;
+mod recovery;
+mod replica;
+mod retention;
+mod settings;
+mod support;
+mod verify;

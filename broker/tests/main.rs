@@ -1,0 +1,7 @@
+//! A broker in this process.
+
+mod allocations;
+mod cases;
+mod requests;
+mod sql_differential;
+mod sql_golden;

@@ -1,0 +1,20 @@
+//! The client against roles in this process, and against fakes.
+
+mod batches;
+mod connecting;
+mod consumer_settings;
+mod consuming;
+mod ends;
+mod examples;
+mod faults;
+mod features;
+mod filter_servers;
+mod frames;
+mod handlers;
+mod options;
+mod polling;
+mod producer_settings;
+mod sending;
+mod slaves;
+mod support;
+mod unpulled;

@@ -1,0 +1,6 @@
+//! Modules in the sandbox.
+
+mod examples;
+mod filters;
+mod hostile;
+mod support;

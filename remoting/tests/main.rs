@@ -1,0 +1,10 @@
+//! Servers and clients over real sockets.
+
+mod allocations;
+mod client;
+mod common;
+mod descriptors;
+mod hostile;
+mod limits;
+mod server;
+mod tls;

@@ -1,0 +1,98 @@
+//! The settings of a role in a test.
+
+use std::fmt::Display;
+use std::path::Path;
+use std::process::Command;
+
+use minimq_common::config::{Config, Section, Sources};
+
+/// Configuration keys, for a role in this process or for its program. A later value of a key replaces an earlier one.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Keys(Vec<String>);
+
+impl Keys {
+    fn on_loopback() -> Self {
+        Self(Vec::new()).with(["bindAddress=127.0.0.1", "listenPort=0"])
+    }
+
+    /// A broker on a free port of loopback, with its store in this folder. It works on a disk that is nearly full.
+    pub fn broker(store: &Path) -> Self {
+        let keys = Self::on_loopback().with([
+            "brokerIP1=127.0.0.1",
+            "mappedFileSizeCommitLog=1048576",
+            "diskSpaceWarningLevelRatio=100",
+            "diskSpaceCleanForciblyRatio=100",
+        ]);
+        keys.set("storePathRootDir", store.display())
+    }
+
+    /// A name server on a free port of loopback, with its files in this folder.
+    pub fn name_server(folder: &Path) -> Self {
+        Self::on_loopback()
+            .set("kvConfigPath", folder.join("kv.json").display())
+            .set(
+                "configStorePath",
+                folder.join("namesrv.properties").display(),
+            )
+    }
+
+    /// Name server `id` of those at `addresses`, which elect masters together.
+    pub fn electing_name_server(folder: &Path, id: usize, addresses: &[String]) -> Self {
+        let peers = addresses.iter().enumerate();
+        let peers: Vec<_> = peers.map(|(id, at)| format!("n{id}-{at}")).collect();
+        let (host, port) = addresses[id].rsplit_once(':').expect("host:port");
+        Self::name_server(folder)
+            .set("bindAddress", host)
+            .set("listenPort", port)
+            .set("enableControllerInNamesrv", true)
+            .set("controllerDLegerPeers", peers.join(";"))
+            .set("controllerDLegerSelfId", format!("n{id}"))
+            .set("controllerStorePath", folder.display())
+    }
+
+    /// A filter server on a free port of loopback, for the broker at this address.
+    pub fn filter_server(broker: &str) -> Self {
+        Self::on_loopback().set("connectWhichBroker", broker)
+    }
+
+    /// Sets one key.
+    pub fn set(self, key: &str, value: impl Display) -> Self {
+        self.with([format!("{key}={value}")])
+    }
+
+    /// Sets keys that are written as `key=value`.
+    pub fn with(mut self, pairs: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        self.0
+            .extend(pairs.into_iter().map(|pair| pair.as_ref().to_owned()));
+        self
+    }
+
+    /// The keys as a role reads them.
+    pub fn sources(&self) -> Sources {
+        let mut sources = Sources::default();
+        for pair in &self.0 {
+            sources.set(pair).unwrap();
+        }
+        sources
+    }
+
+    /// The configuration of a role in this process.
+    pub fn config<T: Section>(&self) -> Config<T> {
+        Config::load(&self.sources()).unwrap()
+    }
+
+    /// The command that runs the program at this path with these keys.
+    pub fn command(&self, program: &str) -> Command {
+        self.pass_to(Command::new(program))
+    }
+
+    /// Adds the keys to the command of a role. The role does not get the name servers of the user who runs the tests.
+    pub fn pass_to(&self, mut command: Command) -> Command {
+        command
+            .env_remove("MINIMQ_NAMESRV_ADDR")
+            .env_remove("NAMESRV_ADDR")
+            .args(self.0.iter().flat_map(|pair| ["--set", pair]));
+        command
+    }
+}

@@ -1,0 +1,27 @@
+//! What the tests of mini-MQ share. Everything here panics instead of returning an error.
+//!
+//! | for | use |
+//! |---|---|
+//! | the settings of a role: loopback, a free port, a folder | [`Keys`] |
+//! | a role in the test's process, whose state the test reads | [`LocalBroker`], [`name_server`] |
+//! | a role as a process, which can be killed | [`Program`] |
+//! | waiting for a condition | [`wait`] |
+//! | a port that stays free while its role is down | [`ports`] |
+//! | a test that measures or changes the whole process | [`alone`] |
+//!
+//! A test of a whole cluster in one process uses `minimq::Cluster`, as users do.
+#![forbid(unsafe_code)]
+
+pub mod alone;
+mod keys;
+mod local;
+pub mod ports;
+mod program;
+mod random;
+pub mod wait;
+
+pub use keys::Keys;
+pub use local::{LocalBroker, name_server};
+pub use program::Program;
+pub use random::Random;
+pub use rustix::process::Signal;

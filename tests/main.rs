@@ -1,0 +1,20 @@
+//! Tests of the programs and of whole clusters.
+
+mod broker_config;
+mod broker_kill;
+mod broker_process;
+mod cluster;
+mod cluster_roles;
+mod console;
+mod demo;
+mod filtersrv;
+mod first_hour;
+mod kit;
+mod metrics;
+mod mqadmin;
+mod namesrv;
+mod prometheus;
+mod readme;
+mod released;
+mod replication;
+mod whole;
