@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 
 use minimq_client::{Client, Filter, Message, StartFrom};
-use minimq_testkit::ports;
+use minimq_testkit::{alone, ports};
 
 /// The code blocks of a page in one language.
 fn blocks(page: &str, language: &str) -> Vec<String> {
@@ -126,8 +126,13 @@ async fn consume(name_server: &str, folder: &Path) -> Result<(), Box<dyn std::er
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rust_blocks_run() -> Result<(), Box<dyn std::error::Error>> {
+    // It changes the working directory of the process.
+    if alone::has_passed() {
+        return Ok(());
+    }
     let cluster = minimq::Cluster::builder().start().await?; // free ports, a temporary folder
     let name_server = cluster.name_server(); // "127.0.0.1:PORT", for any client; dropped = gone
+    cluster.restart_role(minimq::Role::Broker(0)).await?; // same address, same messages
     produce(name_server).await?;
     let folder = tempfile::tempdir()?;
     consume(name_server, folder.path()).await?;
@@ -150,7 +155,8 @@ wait_ready() {
 }
 cargo() {
   case "$*" in
-    "run --release") target/release/minimq --memory --port 9876 & wait_ready ;;
+    run | "run --release") target/release/minimq --memory --port 9876 & wait_ready ;;
+    "run -- admin "*) target/release/mqadmin "${@:4}" ;;
     "test --workspace" | "build --release --bins") ;;
     # In the new project of a filter, which tests/mqadmin/filters.rs builds.
     test) [ -f src/lib.rs ] ;;
