@@ -334,7 +334,7 @@ impl Cluster {
         &self.addresses.slaves
     }
 
-    /// `host:port` of each filter server.
+    /// `host:port` of each filter server: those of `broker-a`, `broker-b`, …, then those of their slaves.
     #[must_use]
     pub fn filter_servers(&self) -> &[String] {
         &self.addresses.filter_servers

@@ -229,11 +229,12 @@ async fn three_name_servers_elect_the_masters_and_change_them_on_request() {
 }
 
 async fn is_master_with_a_slave(admin: &minimq_client::admin::Admin, broker: &str) {
-    WAIT.until_async(&format!("{broker} is master, with a slave"), async || {
-        let state = admin.replication(broker).await;
+    let mut last = None;
+    let found = WAIT.attempt_async(async || {
+        let state = last.insert(admin.replication(broker).await).as_ref();
         state.is_ok_and(|state| state.master && state.in_sync_slave_nums == 1)
-    })
-    .await;
+    });
+    assert!(found.await.is_some(), "{broker}: {last:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

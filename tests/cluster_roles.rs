@@ -118,7 +118,10 @@ async fn a_stopped_master_of_an_elected_set_is_replaced_and_returns_as_a_slave()
     let former = send(&cluster, "before").await.unwrap();
     assert_eq!(former, cluster.brokers()[0]);
     for index in 0..3 {
-        cluster.restart_role(Role::NameServer(index)).await.unwrap();
+        cluster.stop_role(Role::NameServer(index)).await.unwrap();
+    }
+    for index in 0..3 {
+        cluster.start_role(Role::NameServer(index)).await.unwrap();
     }
     cluster.stop_role(Role::Broker(0)).await.unwrap();
     let sent = async || send(&cluster, "after").await.ok();

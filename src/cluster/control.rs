@@ -17,13 +17,13 @@ use super::{Cluster, ClusterBuilder, ClusterError, name_servers};
 const KNOWN: Duration = Duration::from_secs(3);
 /// How long a name server may take to release its files after its stop.
 const RELEASE: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(10);
+const PAUSE: Duration = Duration::from_millis(20);
 
 /// One server of a [`Cluster`], by its index in the cluster's list of such addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Role {
-    /// One of [`Cluster::name_server`].
+    /// One of the addresses that [`Cluster::name_server`] separates by `;`.
     NameServer(usize),
     /// One of [`Cluster::brokers`], even if it has become a slave since.
     Broker(usize),
@@ -73,7 +73,7 @@ pub(super) struct Order {
 
 impl Cluster {
     /// Stops one role cleanly, as SIGTERM stops its program. The others go on, and the role keeps its files and its address.
-    /// A role that is stopped already stays so.
+    /// A role that is stopped already stays so. Like the other calls, this one is carried out even if its future is dropped after the first poll.
     ///
     /// ```no_run
     /// # async fn test(cluster: minimq::Cluster) -> Result<(), minimq::RoleError> {
@@ -92,10 +92,13 @@ impl Cluster {
         self.order(Action::Stop, role).await
     }
 
-    /// Starts a stopped role again, and returns when it serves. A role that runs already goes on.
+    /// Starts a stopped role again, and returns when it accepts requests. A role that runs already goes on.
     ///
-    /// A name server has the routes of the running brokers by then. A slave catches up afterwards, and name servers elect a master
-    /// afterwards.
+    /// * The start of a name server waits until the running brokers have registered there, and that of a filter server until its
+    ///   broker knows it. After 3 s it logs a warning and returns.
+    /// * A broker starts with the settings of the builder: what `updateBrokerConfig` changed is gone.
+    /// * The others find a broker again by themselves, which takes some seconds. Until then routes lack its filter servers, a
+    ///   master lacks its slaves, and a set that elects its master may have none.
     ///
     /// # Errors
     /// If the cluster has no such role, or the role does not start.
@@ -249,19 +252,27 @@ impl ClusterBuilder {
                 started => break started?,
             }
         };
-        // By themselves, the brokers would register again only after `registerNameServerPeriod`.
-        for one in roles.running_brokers() {
-            one.broker.registration.changed();
-        }
         let registered = async {
-            while !roles
-                .running_brokers()
-                .all(|one| running.knows(one.advertised()))
-            {
+            loop {
+                let brokers = roles.running_brokers();
+                let missing: Vec<_> = brokers
+                    .filter(|one| !running.knows(one.advertised()))
+                    .collect();
+                if missing.is_empty() {
+                    break;
+                }
+                // By itself, a broker would try again only after a pause of up to `registerNameServerPeriod`.
+                for one in missing {
+                    one.broker.registration.changed();
+                }
                 tokio::time::sleep(PAUSE).await;
             }
         };
-        let _ = tokio::time::timeout(KNOWN, registered).await;
+        if tokio::time::timeout(KNOWN, registered).await.is_err() {
+            tracing::warn!(
+                "name server {at} lacks brokers after {KNOWN:?}; `mqadmin clusterList` shows which it has"
+            );
+        }
         roles.name_servers[at].fill(running);
         Ok(())
     }
@@ -293,7 +304,14 @@ impl ClusterBuilder {
             return Ok(());
         };
         let running = self.start_filter_server(at / self.filter_servers, roles, ports)?;
-        let _ = tokio::time::timeout(KNOWN, running.registered()).await;
+        if tokio::time::timeout(KNOWN, running.registered())
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "filter server {at} has not registered after {KNOWN:?}; it keeps trying to reach its broker"
+            );
+        }
         roles.filter_servers[at].fill(running);
         Ok(())
     }

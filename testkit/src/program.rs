@@ -11,6 +11,7 @@ use crate::wait::Within;
 
 /// Recovery and elections take their time on a busy machine.
 const WAIT: Within = Within::seconds(40);
+const END: Within = Within::seconds(30);
 /// How many lines of its log a program shows when its test fails.
 const SHOWN_LINES: usize = 60;
 
@@ -122,7 +123,7 @@ impl Program {
 
     /// Waits until its process has ended.
     pub fn wait(&mut self) -> ExitStatus {
-        WAIT.until("the program ends", || self.child.try_wait().unwrap())
+        END.until("the program ends", || self.child.try_wait().unwrap())
     }
 
     /// Sends a signal, and waits until the process has ended.

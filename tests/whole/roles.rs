@@ -8,9 +8,9 @@ use minimq_testkit::Signal;
 use super::processes::Cluster;
 use super::traffic::Traffic;
 
-/// Duration of the longer phases: 5 s, or `MINIMQ_SOAK_S`.
+/// Duration of the longer phases: 10 s, or `MINIMQ_SOAK_S`.
 fn soak() -> Duration {
-    soak_or(5)
+    soak_or(10)
 }
 
 /// The duration in `MINIMQ_SOAK_S`, or else this many seconds.
