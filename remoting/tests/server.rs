@@ -531,9 +531,12 @@ async fn answers_are_sent_before_postponed_work_starts() {
     let server = Server::bind(ServerConfig::new("127.0.0.1:0".parse().unwrap()), service)
         .unwrap()
         .spawn();
-    let mut raw = Raw::connect(server.local_addr()).await;
-    for opaque in 0..100 {
-        raw.call(&request(ECHO, opaque, b"")).await;
-        answered.send(()).unwrap();
+    // After 128 reads and writes without a pause, tokio puts off a task's next one. Each connection stays below that.
+    for _ in 0..4 {
+        let mut raw = Raw::connect(server.local_addr()).await;
+        for opaque in 0..25 {
+            raw.call(&request(ECHO, opaque, b"")).await;
+            answered.send(()).unwrap();
+        }
     }
 }
