@@ -155,8 +155,7 @@ wait_ready() {
 }
 cargo() {
   case "$*" in
-    run | "run --release") target/release/minimq --memory --port 9876 & wait_ready ;;
-    "run -- admin "*) target/release/mqadmin "${@:4}" ;;
+    "run --release") target/release/minimq --memory --port 9876 & wait_ready ;;
     "test --workspace" | "build --release --bins") ;;
     # In the new project of a filter, which tests/mqadmin/filters.rs builds.
     test) [ -f src/lib.rs ] ;;
