@@ -236,9 +236,9 @@ fn the_shell_blocks_run() {
             .current_dir(folder.path())
             .env("HOME", folder.path())
             .env("FILTER", root().join("filtersrv/examples/price.wat"))
-            // Works on a full disk too.
-            .env("MINIMQ_DISKSPACEWARNINGLEVELRATIO", "100")
-            .env("MINIMQ_DISKSPACECLEANFORCIBLYRATIO", "100")
+            .envs(minimq_testkit::ON_A_FULL_DISK)
+            // Each broker would reserve two files of 1 GiB.
+            .env("MINIMQ_MAPPEDFILESIZECOMMITLOG", "16777216")
             .output()
             .unwrap();
         assert!(

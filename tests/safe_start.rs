@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use minimq_testkit::wait::until;
-use minimq_testkit::{Keys, Program, ports};
+use minimq_testkit::{Keys, ON_A_FULL_DISK, Program, ports};
 
 use crate::broker_process::{Wire, broker_command, pull_all, start_broker};
 
@@ -21,7 +21,9 @@ fn server(program: &str, home: &Path, lines: &str) -> Command {
     command.env_clear().env("HOME", home).current_dir(home);
     command.args(["-c", "server.conf", "--listen", "127.0.0.1:0"]);
     match program {
-        BROKER => command.args(["--set", "brokerIP1=127.0.0.1"]),
+        BROKER => command
+            .args(["--set", "brokerIP1=127.0.0.1"])
+            .envs(ON_A_FULL_DISK),
         FILTER_SERVER => command.args(["--broker", &format!("127.0.0.1:{}", ports::free(1))]),
         _ => &mut command,
     };
@@ -349,7 +351,9 @@ fn files_that_are_mounted_singly_are_changed_in_place() {
     ] {
         as_operator(&broker, words).unwrap();
         let text = std::fs::read_to_string(file).unwrap();
-        assert!(text.contains(written) && !text.contains("00\n"), "{text}");
+        // A file that is not cut to its new length would keep the end of "1000".
+        let has_old_end = text.lines().any(|line| line == "00");
+        assert!(text.contains(written) && !has_old_end, "{text}");
         assert!(!file.with_added_extension("tmp").exists());
     }
 }

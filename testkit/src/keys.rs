@@ -6,6 +6,12 @@ use std::process::Command;
 
 use minimq_common::config::{Config, Section, Sources};
 
+/// Variables with which a broker works on a disk that is nearly full, for a test that cannot give it [`Keys::broker`].
+pub const ON_A_FULL_DISK: [(&str, &str); 2] = [
+    ("MINIMQ_DISKSPACEWARNINGLEVELRATIO", "100"),
+    ("MINIMQ_DISKSPACECLEANFORCIBLYRATIO", "100"),
+];
+
 /// Configuration keys, for a role in this process or for its program. A later value of a key replaces an earlier one.
 #[derive(Debug, Clone)]
 #[must_use]

@@ -20,7 +20,7 @@ mod program;
 mod random;
 pub mod wait;
 
-pub use keys::Keys;
+pub use keys::{Keys, ON_A_FULL_DISK};
 pub use local::{LocalBroker, name_server};
 pub use program::Program;
 pub use random::Random;

@@ -56,10 +56,11 @@ impl Browser {
     pub(super) async fn open(console: &str) -> Self {
         // Debian has it in the package chromium-driver.
         let mut command = Command::new("chromedriver");
-        command.arg("--port=0");
+        // With port 0 it takes one that is free for IPv6, and ends if that is in use for IPv4.
+        let port = minimq_testkit::ports::free(1);
+        command.arg(format!("--port={port}"));
         let mut driver = Program::spawn(command);
-        let line = driver.line("successfully on port ");
-        let port = line.rsplit(' ').next().unwrap().trim_end_matches('.');
+        driver.line("successfully on port ");
         let profile = tempfile::tempdir().unwrap();
         let mut arguments = vec![
             "--headless=new".to_owned(),
@@ -98,7 +99,15 @@ impl Browser {
             "POST" => body.to_string(),
             _ => String::new(),
         };
-        let answer = ask(&self.address, &request, &[], &text).await;
+        let begin = Instant::now();
+        let answer = loop {
+            let answer = ask(&self.address, &request, &[], &text).await;
+            // The driver gives up on a command when pages that reload themselves interrupt it. Keys are never pressed twice.
+            let is_interrupted = answer.status != 200 && answer.body.contains("by navigation");
+            if !is_interrupted || path == "/actions" || begin.elapsed() > PATIENCE {
+                break answer;
+            }
+        };
         assert_eq!(answer.status, 200, "{path} {body}: {}", answer.body);
         let mut value: Value = serde_json::from_str(&answer.body).unwrap();
         value["value"].take()
@@ -186,7 +195,7 @@ impl Browser {
     }
 
     async fn text(&self) -> String {
-        let text = self.script("return document.body.innerText").await;
+        let text = self.script("return document.body?.innerText ?? ''").await;
         text.as_str().unwrap().to_owned()
     }
 

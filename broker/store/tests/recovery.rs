@@ -807,6 +807,8 @@ fn a_store_opens_with_any_configured_file_sizes_and_its_files_keep_theirs() {
     assert_eq!(bodies(&store, "T", 0).len(), 53);
     let found = store.query("T", "k", 100, 0, i64::MAX);
     assert_eq!(found.unwrap().records.len(), 53);
+    // An open store may be making its next file, which has no length yet.
+    store.close().unwrap();
     for (part, len) in [("commitlog", 16 * 1024), ("consumequeue/T/0", 400)] {
         for file in std::fs::read_dir(folder.path().join(part)).unwrap() {
             assert_eq!(file.unwrap().metadata().unwrap().len(), len, "{part}");

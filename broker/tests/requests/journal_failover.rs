@@ -146,6 +146,8 @@ async fn a_deletion_that_the_master_lost_is_undone_on_its_slave() {
     let master = Harness::start(&[&name_server]).await;
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
     master.send("T", &[], "kept").await;
+    // The master's store has epochs only after a slave has joined.
+    has_all(&slave, &master).await;
     let (before, spare) = (end(&master), master.copy_of_store());
     done(&master, delete_topic("T")).await;
     has_all(&slave, &master).await;
@@ -154,10 +156,12 @@ async fn a_deletion_that_the_master_lost_is_undone_on_its_slave() {
     master.stop().await;
     let master = Harness::start_in(spare, &[&name_server]).await;
     assert_eq!(end(&master), before);
-    slave.broker.registration.changed();
-    tokio::time::timeout(TIMEOUT, slave.broker.start_again.cancelled())
-        .await
-        .unwrap();
+    // The name server names the old address until the new master has registered.
+    until_async("the slave's restart", async || {
+        slave.broker.registration.changed();
+        slave.broker.start_again.is_cancelled()
+    })
+    .await;
     let slave = slave.restart().await;
     until_async("the message", async || texts(&slave, "T").await == ["kept"]).await;
     slave.stop().await;

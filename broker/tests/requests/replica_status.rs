@@ -107,7 +107,11 @@ async fn a_master_whose_port_for_slaves_is_taken_serves_clients_and_reports_it()
         let (role, listen) = (format!("brokerRole={role}"), format!("listenPort={port}"));
         let broker = Harness::start(&[&role, &listen]).await;
         assert_eq!(broker.call(send_request("T", &[], "x")).await.code, code);
-        assert_eq!(broker.messages("T", 0).await.len(), 1);
+        // A refusal does not wait until the message is in its queue.
+        until_async("the message", async || {
+            broker.messages("T", 0).await.len() == 1
+        })
+        .await;
         let trouble = status(&broker).await.trouble.unwrap();
         assert!(trouble.contains(&format!("port {}", port + 1)), "{trouble}");
         broker.stop().await;
