@@ -155,6 +155,8 @@ impl Table {
         }
         self.put("commitLogDiskRatio", format!("{least:?}"));
         self.put("consumeQueueDiskRatio", format!("{:?}", ratio(&root)));
+        // The ratios alone do not tell this, because the limit is a setting.
+        self.put("diskFull", broker.store.log_store().gate().is_disk_full());
         let log = config
             .store
             .store_path_commit_log

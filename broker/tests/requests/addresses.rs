@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::Command;
-use minimq_protocol::body::{ClusterInfo, KvTable};
+use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::code::request;
 use minimq_protocol::header::TROUBLE;
 use minimq_testkit::wait::until_async;
@@ -20,13 +20,7 @@ async fn configure(broker: &Harness, text: &str) -> Command {
 }
 
 async fn trouble(broker: &Harness) -> Option<String> {
-    let figures = broker
-        .call(Command::request(request::GET_BROKER_RUNTIME_INFO))
-        .await;
-    KvTable::from_json(&figures.body)
-        .unwrap()
-        .table
-        .remove(TROUBLE)
+    broker.figures().await.remove(TROUBLE)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

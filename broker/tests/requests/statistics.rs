@@ -1,9 +1,14 @@
 //! Statistics (315) and runtime information (28).
 
+use std::sync::Arc;
+
+use minimq_broker::Environment;
+use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::Command;
-use minimq_protocol::body::{BrokerStatsData, KvTable};
+use minimq_protocol::body::BrokerStatsData;
 use minimq_protocol::code::request;
 use minimq_protocol::header::ViewBrokerStatsDataRequest;
+use minimq_store::io::SimulatedDisk;
 use minimq_testkit::wait::until_async;
 
 use minimq_broker::stats::Period;
@@ -156,10 +161,7 @@ async fn runtime_information_has_every_key_that_tools_read() {
         broker.broker.store.reader().max_offset("T", 0).get() == 1
     })
     .await;
-    let answer = broker
-        .call(Command::request(request::GET_BROKER_RUNTIME_INFO))
-        .await;
-    let table = KvTable::from_json(&answer.body).unwrap().table;
+    let table = broker.figures().await;
     for key in [
         "brokerVersionDesc",
         "brokerVersion",
@@ -240,10 +242,7 @@ async fn runtime_information_shows_the_time_of_each_stage_of_a_send() {
     for _ in 0..100 {
         broker.send("T", &[], "x").await;
     }
-    let answer = broker
-        .call(Command::request(request::GET_BROKER_RUNTIME_INFO))
-        .await;
-    let table = KvTable::from_json(&answer.body).unwrap().table;
+    let table = broker.figures().await;
     let figure = |key: &str| table[&format!("send.{key}")].parse::<u64>().unwrap();
     assert_eq!((figure("timed_reads"), figure("timed_messages")), (3, 3));
     for stage in ["parse_nanos", "append_nanos", "answer_nanos", "write_nanos"] {
@@ -251,4 +250,19 @@ async fn runtime_information_shows_the_time_of_each_stage_of_a_send() {
         assert!((1..60_000_000_000).contains(&figure(stage)), "{stage}");
     }
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn runtime_information_says_whether_the_disk_is_over_its_limit() {
+    let disk = SimulatedDisk::new();
+    let mut environment = Environment::default();
+    environment.disk = Arc::new(disk.clone());
+    let folder = TemporaryFolder::new().unwrap();
+    let broker = Harness::start_as(environment, folder, &["diskSpaceWarningLevelRatio=90"]).await;
+    for (reserved, is_full) in [(0, "false"), (1 << 40, "true"), (0, "false")] {
+        disk.set_reserved(reserved);
+        broker.broker.store.cleaner().check_disks();
+        let table = broker.figures().await;
+        assert_eq!(table["diskFull"], is_full);
+    }
 }

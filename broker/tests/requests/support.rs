@@ -1,12 +1,13 @@
 //! A broker in this process, with a folder and a free port of its own, and raw requests to it.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use minimq_broker::{Broker, Environment, Timings};
 use minimq_common::temporary::TemporaryFolder;
-use minimq_protocol::body::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
+use minimq_protocol::body::{ConsumerData, HeartbeatData, KvTable, ProducerData, SubscriptionData};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::*;
 use minimq_protocol::message::{MessageView, split_records};
@@ -247,6 +248,14 @@ impl Harness {
     /// Pulls from queue 0 at an offset, with an expression.
     pub(crate) async fn pull(&self, topic: &str, offset: i64, filter: (&str, &str)) -> Command {
         self.call(pull_request("G", topic, offset, filter)).await
+    }
+
+    /// The broker's runtime information.
+    pub(crate) async fn figures(&self) -> BTreeMap<String, String> {
+        let answer = self
+            .call(Command::request(request::GET_BROKER_RUNTIME_INFO))
+            .await;
+        KvTable::from_json(&answer.body).unwrap().table
     }
 
     /// Messages of queue 0 from an offset on.

@@ -75,11 +75,17 @@ impl BrokerState {
     }
 
     pub(crate) fn health(&self) -> &'static str {
-        match (&self.state, self.disk()) {
-            (Health::Well | Health::Trouble(_), disk) if disk >= DISK_FULL => "DISK FULL",
-            (Health::Well, disk) if disk >= DISK_HIGH => "DISK HIGH",
-            (state, _) => state.word(),
+        match self.state {
+            _ if self.is_disk_full() => "DISK FULL",
+            Health::Well if self.disk() >= DISK_HIGH => "DISK HIGH",
+            _ => self.state.word(),
         }
+    }
+
+    /// Whether it refuses messages for lack of room. A broker that does not say so, as RocketMQ's, is judged by the default limit.
+    fn is_disk_full(&self) -> bool {
+        self.figure("diskFull")
+            .map_or_else(|| self.disk() >= DISK_FULL, |is| is == "true")
     }
 
     /// What is wrong with it, with its name.
@@ -400,4 +406,42 @@ async fn round(cx: &Context) -> Outcome {
         .screen_columns(&groups, GROUP_COLUMNS, GROUP_SPARE)
         .missing(away.collect::<Vec<_>>())
         .missing(missing))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn health(figures: &[(&str, &str)]) -> &'static str {
+        let figures = figures
+            .iter()
+            .map(|&(key, value)| (key.into(), value.into()));
+        let answer = Ok(figures.collect());
+        let broker = BrokerState {
+            place: Place {
+                cluster: "c".into(),
+                broker: "b".into(),
+                id: 0,
+                addr: "127.0.0.1:10911".into(),
+            },
+            state: Health::of_broker(&answer),
+            figures: answer.map_err(|error| error.to_string()),
+            missing: None,
+        };
+        broker.health()
+    }
+
+    #[test]
+    fn a_disk_is_full_at_the_limit_of_its_broker() {
+        let used = |ratio| ("commitLogDiskRatio", ratio);
+        let (full, has_room) = (("diskFull", "true"), ("diskFull", "false"));
+        let trouble = ("trouble", "no messages are taken");
+        assert_eq!(health(&[used("0.5"), has_room]), "OK");
+        assert_eq!(health(&[used("0.99"), has_room]), "DISK HIGH");
+        assert_eq!(health(&[used("0.99"), has_room, trouble]), "TROUBLE");
+        assert_eq!(health(&[used("0.5"), full, trouble]), "DISK FULL");
+        // A broker of RocketMQ.
+        assert_eq!(health(&[used("0.8")]), "DISK HIGH");
+        assert_eq!(health(&[used("0.9")]), "DISK FULL");
+    }
 }
