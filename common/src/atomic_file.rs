@@ -181,7 +181,7 @@ fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileErr
     if let Err(error) = write_temporary(&temporary, content, mode, old.is_some()) {
         // A partly written file would only waste space on a full disk.
         let _ = fs::remove_file(&temporary);
-        return match is_mounted(&target) {
+        return match crate::system::is_mount_point(&target) {
             true => write_in_place(&target, content),
             false => Err(error),
         };
@@ -191,7 +191,7 @@ fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileErr
     }
     if let Err(error) = rename(&temporary, &target) {
         let _ = fs::remove_file(&temporary);
-        return match is_mounted(&target) {
+        return match crate::system::is_mount_point(&target) {
             true => write_in_place(&target, content),
             false => Err(error),
         };
@@ -200,13 +200,6 @@ fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileErr
     File::open(folder)
         .and_then(|folder| folder.sync_all())
         .map_err(io_error("sync the folder", folder))
-}
-
-/// Whether the file is a mount point.
-fn is_mounted(path: &Path) -> bool {
-    use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
-    statx(CWD, path, AtFlags::empty(), StatxFlags::empty())
-        .is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }
 
 /// The file is never empty: an empty file of accounts or settings would be valid.

@@ -6,6 +6,7 @@
 //! * `atomic_file`: state files that survive a power cut, each with a `.bak` of its old content
 //! * `acl`: access control by `plain_acl.yml`
 //! * `program`: options, start and end of a server program
+//! * `system`: the calls that only Linux has, and what other systems do in their place
 //! * `clock`, `shutdown`, `logging`, `limits`, `memory`, `names`, `ready`, `temporary`
 //! * `http` (a feature): a small HTTP server
 //! * `monitoring` (a feature): metrics and health over HTTP
@@ -47,6 +48,8 @@ pub mod shutdown;
 pub mod similar;
 #[doc(hidden)]
 pub mod strangers;
+#[doc(hidden)]
+pub mod system;
 #[doc(hidden)]
 pub mod temporary;
 #[doc(hidden)]

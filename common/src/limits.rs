@@ -4,6 +4,9 @@ use std::io;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+/// macOS reports no hard limit, but refuses to go without one. It allows so many files.
+const OPEN_MAX: u64 = 10_240;
+
 /// Limits of open files before and after [`raise_open_files`]. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenFiles {
@@ -22,13 +25,13 @@ pub struct OpenFiles {
 /// The system refused. The old limit stays in force.
 pub fn raise_open_files() -> io::Result<OpenFiles> {
     let before = getrlimit(Resource::Nofile);
-    setrlimit(
-        Resource::Nofile,
-        Rlimit {
-            current: before.maximum,
-            maximum: before.maximum,
-        },
-    )?;
+    let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, ..before });
+    raise(before.maximum).or_else(|error| {
+        match before.current.is_some_and(|current| current < OPEN_MAX) {
+            true => raise(Some(OPEN_MAX)),
+            false => Err(error),
+        }
+    })?;
     Ok(OpenFiles {
         before: before.current,
         now: getrlimit(Resource::Nofile).current,

@@ -5,11 +5,13 @@ use std::fmt::Display;
 use std::io;
 use std::path::Path;
 
+use crate::system;
+
 /// The memory that this process may use, bytes: that of the machine, or the limit of its control group.
 #[must_use]
 pub fn available() -> u64 {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let machine = rustix::system::sysinfo().totalram as u64;
+    let groups = system::read_proc("self/cgroup").unwrap_or_default();
+    let machine = system::total_memory();
     limit_of(&groups, Path::new("/sys/fs/cgroup")).map_or(machine, |limit| limit.min(machine))
 }
 
@@ -77,11 +79,7 @@ impl Memory {
     }
 
     fn read(process: impl Display) -> io::Result<Self> {
-        let path = format!("/proc/{process}/status");
-        let text = std::fs::read_to_string(&path).map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot read {path}: {error}"))
-        })?;
-        Ok(Self::parse(&text))
+        Ok(Self::parse(&system::process_status(process)?))
     }
 
     fn parse(status: &str) -> Self {

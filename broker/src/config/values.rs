@@ -75,9 +75,10 @@ fn hour(text: &str) -> Option<u8> {
 
 /// The machine's name, as RocketMQ names a broker without a key.
 pub(super) fn default_broker_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let name = rustix::system::uname();
     let name: String = name
-        .trim()
+        .nodename()
+        .to_string_lossy()
         .chars()
         .filter(|c| c.is_ascii_alphanumeric() || "-_".contains(*c))
         .collect();

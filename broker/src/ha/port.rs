@@ -6,7 +6,6 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net as unix;
 use std::time::Duration;
 
@@ -51,9 +50,9 @@ fn no_port(port: u16, why: &dyn std::fmt::Display) -> String {
     format!("no slave can copy this broker: port {port} (listenPort + 1) is not available: {why}")
 }
 
-/// Address of the Unix socket on which a broker takes requests to release `port`. It is abstract: no file is left behind.
+/// Address of the Unix socket on which a broker takes requests to release `port`. Only Linux has one.
 fn release_socket(port: u16) -> io::Result<unix::SocketAddr> {
-    unix::SocketAddr::from_abstract_name(format!("minimq/port-for-slaves/{port}"))
+    minimq_common::system::socket_without_file(&format!("minimq/port-for-slaves/{port}"))
 }
 
 /// If another mini-MQ broker holds `addr` as its port for slaves, asks it to release the port, and waits for the answer.

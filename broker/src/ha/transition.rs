@@ -11,7 +11,6 @@ use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
 use minimq_store::QueueOffset;
 use minimq_store::{Refusal as Shut, StoreError};
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{Notify, watch};
 
 use crate::broker::Broker;
@@ -30,8 +29,7 @@ const PREDECESSOR: Duration = Duration::from_secs(1);
 
 /// Monotonic time since boot, including time in suspend.
 pub(crate) fn boot_time() -> Duration {
-    let now = clock_gettime(ClockId::Boottime);
-    Duration::try_from(now).unwrap_or_default()
+    minimq_common::system::time_since_boot()
 }
 
 /// The role of a running broker.

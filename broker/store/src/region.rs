@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use memmap2::{Advice, MmapOptions, MmapRaw, UncheckedAdvice};
+use memmap2::{MmapOptions, MmapRaw, UncheckedAdvice};
 
 /// The memory of a region.
 ///
@@ -326,17 +326,7 @@ unsafe impl RegionMemory for Mapped {
     }
 
     fn populate(&self, range: Range<usize>, how: Populate) -> io::Result<()> {
-        let advice = match how {
-            Populate::ForWriting => Advice::PopulateWrite,
-            Populate::Clean => Advice::PopulateRead,
-        };
-        match self.map.advise_range(advice, range.start, range.len()) {
-            // Kernels before 5.14 do not support this. Pages are then loaded by the first write.
-            Err(error) if error.raw_os_error() == Some(rustix::io::Errno::INVAL.raw_os_error()) => {
-                Ok(())
-            }
-            result => result,
-        }
+        minimq_common::system::populate(&self.map, range, how == Populate::ForWriting)
     }
 
     fn sync(&self, range: Range<usize>) -> Option<io::Result<()>> {

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::memory::Memory;
+use crate::system;
 
 use super::{Series, Total};
 
@@ -15,12 +16,14 @@ pub(super) fn figures(series: &mut Series<'_>) -> fmt::Result {
         let help = "Resident memory without mapped files";
         series.one("process_resident_anonymous_memory_bytes", help, bytes)?;
     }
-    if let Some(seconds) = cpu_seconds() {
-        let help = "Processor time of the program and of the kernel for it";
-        series.one("process_cpu_seconds", help, Total(seconds))?;
-    }
-    if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
-        let open = i64::try_from(files.count()).unwrap_or(i64::MAX);
+    let help = "Processor time of the program and of the kernel for it";
+    series.one(
+        "process_cpu_seconds",
+        help,
+        Total(system::cpu_time().as_secs_f64()),
+    )?;
+    if let Some(files) = system::open_files() {
+        let open = i64::try_from(files).unwrap_or(i64::MAX);
         series.one("process_open_fds", "Open files and connections", open)?;
     }
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
@@ -30,17 +33,4 @@ pub(super) fn figures(series: &mut Series<'_>) -> fmt::Result {
         "Files and connections that may be open",
         limit,
     )
-}
-
-/// The sum of the fields `utime` and `stime` in `/proc/self/stat`, which come after the program's name in brackets.
-fn cpu_seconds() -> Option<f64> {
-    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    let (_, fields) = stat.rsplit_once(')')?;
-    let ticks: u64 = fields
-        .split_whitespace()
-        .skip(11)
-        .take(2)
-        .map(|field| field.parse::<u64>().unwrap_or(0))
-        .sum();
-    Some(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
 }

@@ -131,7 +131,7 @@ pub trait Disk: Debug + Send + Sync {
 
     /// An id that changes with each start of the machine, which loses the page cache; empty if it is unknown.
     fn boot_id(&self) -> String {
-        let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
+        let id = minimq_common::system::read_proc("sys/kernel/random/boot_id");
         id.unwrap_or_default().trim().to_owned()
     }
 

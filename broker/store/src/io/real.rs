@@ -3,24 +3,20 @@
 use std::any::Any;
 use std::collections::HashSet;
 use std::fs::{self, File};
-use std::io::{self, IoSliceMut, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 use std::time::SystemTime;
 
+use minimq_common::system;
 use parking_lot::Mutex;
-use rustix::fs::{FallocateFlags, FlockOperation};
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::fs::FlockOperation;
+use rustix::io::Errno;
 use rustix::process::{Flock, FlockType};
 
 use super::{Disk, DiskFile, FolderEntry, Space, write_zeros};
 use crate::region::{Region, map_copy, map_file};
-
-/// File systems that write in place, so that a write to allocated blocks never needs new ones: ext2 to ext4, XFS,
-/// tmpfs. btrfs, ZFS and bcachefs use new blocks for each write. For FUSE, overlayfs and network file systems this is
-/// unknown.
-const WRITES_IN_PLACE: [u64; 3] = [0xEF53, 0x5846_5342, 0x0102_1994];
 
 /// The file systems of this machine.
 #[derive(Clone, Copy, Debug, Default)]
@@ -88,7 +84,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_all(&self, folder: &Path) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(File::open(folder)?)?)
+        system::sync_below(folder)
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
@@ -200,33 +196,17 @@ impl DiskFile for RealFile {
     }
 
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), offset, len) {
-            // This file system cannot reserve blocks, so zeros are written after the end of the file.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
-                let end = offset.saturating_add(len);
-                let from = self.len()?.max(offset);
-                if from < end {
-                    write_zeros(self, from, end - from)
-                } else {
-                    Ok(())
-                }
-            }
-            result => Ok(result?),
+        if system::allocate(&self.0, offset, len)? {
+            return Ok(());
         }
+        let from = self.len()?.max(offset);
+        write_zeros(self, from, offset.saturating_add(len).saturating_sub(from))
     }
 
     fn zero(&self, offset: u64, len: u64) -> io::Result<()> {
-        if len == 0 {
-            return Ok(());
-        }
-        match rustix::fs::fallocate(
-            &self.0,
-            FallocateFlags::ZERO_RANGE | FallocateFlags::KEEP_SIZE,
-            offset,
-            len,
-        ) {
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => write_zeros(self, offset, len),
-            result => Ok(result?),
+        match len == 0 || system::zero(&self.0, offset, len)? {
+            true => Ok(()),
+            false => write_zeros(self, offset, len),
         }
     }
 
@@ -244,21 +224,7 @@ impl DiskFile for RealFile {
     }
 
     fn read_at_nowait(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        match rustix::io::preadv2(
-            &self.0,
-            &mut [IoSliceMut::new(buffer)],
-            offset,
-            ReadWriteFlags::NOWAIT,
-        ) {
-            // Not every file system supports this. Then the bytes must be read where waiting is allowed.
-            Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
-                Err(io::ErrorKind::WouldBlock.into())
-            }
-            // Linux 5.9 and 5.10 may return 0 before the end of the file. A read that may wait finds out whether it is
-            // the end.
-            Ok(0) if !buffer.is_empty() => Err(io::ErrorKind::WouldBlock.into()),
-            result => Ok(result?),
-        }
+        system::read_without_waiting(&self.0, buffer, offset)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
@@ -276,7 +242,7 @@ impl DiskFile for RealFile {
     fn map(&self, published: usize) -> io::Result<Arc<Region>> {
         let len = usize::try_from(self.len()?)
             .map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?;
-        if WRITES_IN_PLACE.contains(&(rustix::fs::fstatfs(&self.0)?.f_type as u64)) {
+        if system::writes_in_place(&self.0)? {
             return Ok(Region::new(map_file(&self.0, len)?, published));
         }
         static LOGGED: Once = Once::new();

@@ -1,0 +1,221 @@
+//! The calls that only Linux has. Each has a portable way too, which other systems such as macOS take. On Linux, a debug build takes
+//! it if the variable `PORTABLE_CALLS` is set, so that tests cover it.
+//!
+//! Syncs need no case of their own: on macOS, `File::sync_data` and `File::sync_all` use `F_FULLFSYNC`. A sync of mapped memory would
+//! not, but without [`writes_in_place`] the store writes and syncs through its files.
+#![cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::os::unix::net::SocketAddr;
+use std::path::Path;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use memmap2::MmapRaw;
+use rustix::time::{ClockId, clock_gettime};
+
+/// The memory that is assumed if the system does not tell it.
+const USUAL_MEMORY: u64 = 8 << 30;
+
+/// Whether the portable ways are taken.
+pub fn is_portable() -> bool {
+    static IS_ASKED: LazyLock<bool> =
+        LazyLock::new(|| std::env::var_os("PORTABLE_CALLS").is_some());
+    !cfg!(target_os = "linux") || cfg!(debug_assertions) && *IS_ASKED
+}
+
+/// Returns the value of a block that only Linux compiles. The portable way follows it.
+macro_rules! on_linux {
+    ($way:block) => {
+        #[cfg(target_os = "linux")]
+        if !is_portable() {
+            return $way;
+        }
+    };
+}
+
+/// `false` for a call that the file system does not have.
+#[cfg(target_os = "linux")]
+fn is_done(result: rustix::io::Result<()>) -> io::Result<bool> {
+    match result {
+        Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => Ok(false),
+        result => Ok(result.map(|()| true)?),
+    }
+}
+
+/// Reserves the blocks of a range. `false`: the caller has to write zeros for that.
+pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<bool> {
+    on_linux!({
+        is_done(rustix::fs::fallocate(
+            file,
+            rustix::fs::FallocateFlags::empty(),
+            offset,
+            len,
+        ))
+    });
+    // Without `writes_in_place`, blocks that are reserved now do not help a later write.
+    let end = offset.saturating_add(len);
+    if file.metadata()?.len() < end {
+        file.set_len(end)?;
+    }
+    Ok(true)
+}
+
+/// Fills a range with zeros. `false`: the caller has to write them.
+pub fn zero(file: &File, offset: u64, len: u64) -> io::Result<bool> {
+    on_linux!({
+        use rustix::fs::{FallocateFlags, fallocate};
+        is_done(fallocate(
+            file,
+            FallocateFlags::ZERO_RANGE | FallocateFlags::KEEP_SIZE,
+            offset,
+            len,
+        ))
+    });
+    Ok(false)
+}
+
+/// Reads what is in memory. With `WouldBlock`, the bytes must be read where waiting is allowed.
+pub fn read_without_waiting(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    on_linux!({
+        use rustix::io::{Errno, ReadWriteFlags, preadv2};
+        match preadv2(
+            file,
+            &mut [io::IoSliceMut::new(buffer)],
+            offset,
+            ReadWriteFlags::NOWAIT,
+        ) {
+            // Not every file system supports this.
+            Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
+                Err(ErrorKind::WouldBlock.into())
+            }
+            // Linux 5.9 and 5.10 may return 0 before the end of the file. A read that may wait finds out whether it is the end.
+            Ok(0) if !buffer.is_empty() => Err(ErrorKind::WouldBlock.into()),
+            result => Ok(result?),
+        }
+    });
+    Err(ErrorKind::WouldBlock.into())
+}
+
+/// Makes all files below a folder durable.
+pub fn sync_below(folder: &Path) -> io::Result<()> {
+    on_linux!({ Ok(rustix::fs::syncfs(File::open(folder)?)?) });
+    hand_to_disk(folder)?;
+    // On macOS this empties the cache of the drive, once for all files.
+    File::open(folder)?.sync_all()
+}
+
+fn hand_to_disk(path: &Path) -> io::Result<()> {
+    let handed = (|| {
+        if path.is_dir() {
+            std::fs::read_dir(path)?.try_for_each(|entry| hand_to_disk(&entry?.path()))?;
+        }
+        Ok(rustix::fs::fsync(File::open(path)?)?)
+    })();
+    // Retention may delete a file meanwhile.
+    handed.or_else(|error: io::Error| {
+        if error.kind() == ErrorKind::NotFound {
+            Ok(())
+        } else {
+            Err(error)
+        }
+    })
+}
+
+/// Whether a write to allocated blocks of the file never needs new ones. That holds for ext2 to ext4, XFS and tmpfs. btrfs, ZFS,
+/// bcachefs and APFS use new blocks for each write. For FUSE, overlayfs and network file systems it is unknown.
+pub fn writes_in_place(file: &File) -> io::Result<bool> {
+    on_linux!({
+        Ok(
+            [0xEF53, 0x5846_5342, 0x0102_1994]
+                .contains(&(rustix::fs::fstatfs(file)?.f_type as u64)),
+        )
+    });
+    Ok(false)
+}
+
+/// Loads pages of a mapping ahead of their use. Where that is not possible, the first write loads them.
+pub fn populate(map: &MmapRaw, range: Range<usize>, for_writing: bool) -> io::Result<()> {
+    on_linux!({
+        let advice = if for_writing {
+            memmap2::Advice::PopulateWrite
+        } else {
+            memmap2::Advice::PopulateRead
+        };
+        match map.advise_range(advice, range.start, range.len()) {
+            // Kernels before 5.14 do not support this.
+            Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
+            result => result,
+        }
+    });
+    Ok(())
+}
+
+/// Whether a file is mounted singly, as containers do it.
+pub fn is_mount_point(path: &Path) -> bool {
+    on_linux!({
+        use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+        statx(CWD, path, AtFlags::empty(), StatxFlags::empty())
+            .is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+    });
+    false
+}
+
+/// Monotonic time that goes on while the machine sleeps. On macOS the ordinary monotonic clock does.
+pub fn time_since_boot() -> Duration {
+    let read = |clock| Duration::try_from(clock_gettime(clock)).unwrap_or_default();
+    on_linux!({ read(ClockId::Boottime) });
+    read(ClockId::Monotonic)
+}
+
+/// The address of a Unix socket that leaves no file behind.
+pub fn socket_without_file(name: &str) -> io::Result<SocketAddr> {
+    on_linux!({ <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name) });
+    Err(ErrorKind::Unsupported.into())
+}
+
+/// The memory of the machine, bytes.
+pub fn total_memory() -> u64 {
+    on_linux!({ rustix::system::sysinfo().totalram as u64 });
+    static TOLD: LazyLock<Option<u64>> = LazyLock::new(|| {
+        let output = std::process::Command::new("/usr/sbin/sysctl")
+            .args(["-n", "hw.memsize"])
+            .output()
+            .ok()?;
+        String::from_utf8(output.stdout).ok()?.trim().parse().ok()
+    });
+    TOLD.unwrap_or(USUAL_MEMORY)
+}
+
+/// A file below `/proc`.
+pub fn read_proc(name: &str) -> io::Result<String> {
+    on_linux!({ std::fs::read_to_string(Path::new("/proc").join(name)) });
+    Err(ErrorKind::Unsupported.into())
+}
+
+/// What `/proc` tells about the memory of a process. There is no portable way: it fails where `/proc` is missing.
+pub fn process_status(process: impl std::fmt::Display) -> io::Result<String> {
+    let path = format!("/proc/{process}/status");
+    std::fs::read_to_string(&path)
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot read {path}: {error}")))
+}
+
+/// The processor time of this process, with that of the kernel for it.
+pub fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
+}
+
+/// The number of files and connections that this process has open.
+pub fn open_files() -> Option<usize> {
+    Some(
+        std::fs::read_dir(if is_portable() {
+            "/dev/fd"
+        } else {
+            "/proc/self/fd"
+        })
+        .ok()?
+        .count(),
+    )
+}
