@@ -29,9 +29,9 @@ fn inside(host: IpAddr) -> IpAddr {
 /// Which ports a cluster listens on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ports {
-    /// 9876 for the name server, 10911, 10921, … for the brokers.
+    /// 9876 for the name server, 10911, 10921, … for the brokers, 8081 for the proxy.
     Usual,
-    /// This port for the name server; the brokers use the ports 10, 20, … above it.
+    /// This port for the name server; the brokers use the ports 10, 20, … above it, and the proxy the port 4 above it.
     From(u16),
     /// Free ports that the system chooses.
     Free,
@@ -56,6 +56,14 @@ impl Ports {
         match self {
             Self::Usual => 10_911u16.saturating_add(step),
             Self::From(base) => base.saturating_add(10).saturating_add(step),
+            Self::Free => 0,
+        }
+    }
+
+    fn proxy(self) -> u16 {
+        match self {
+            Self::Usual => 8081,
+            Self::From(base) => base.saturating_add(4),
             Self::Free => 0,
         }
     }
@@ -115,6 +123,7 @@ pub struct ClusterBuilder {
     replicas: usize,
     name_servers: usize,
     filter_servers: usize,
+    has_proxy: bool,
     config_file: Option<PathBuf>,
     settings: Vec<(String, String)>,
 }
@@ -175,6 +184,13 @@ impl ClusterBuilder {
     #[must_use]
     pub fn filter_servers(mut self, filter_servers: usize) -> Self {
         self.filter_servers = filter_servers;
+        self
+    }
+
+    /// Starts no proxy for the gRPC SDKs of RocketMQ 5.x.
+    #[must_use]
+    pub fn without_proxy(mut self) -> Self {
+        self.has_proxy = false;
         self
     }
 
@@ -273,6 +289,7 @@ struct Addresses {
     brokers: Vec<String>,
     slaves: Vec<String>,
     filter_servers: Vec<String>,
+    proxy: Option<String>,
     metrics: Vec<String>,
 }
 
@@ -329,6 +346,7 @@ impl Cluster {
             replicas: 1,
             name_servers: 1,
             filter_servers: filter_servers::USUAL.into(),
+            has_proxy: cfg!(feature = "proxy"),
             config_file: None,
             settings: Vec::new(),
         }
@@ -356,6 +374,13 @@ impl Cluster {
     #[must_use]
     pub fn filter_servers(&self) -> &[String] {
         &self.addresses.filter_servers
+    }
+
+    /// `host:port` of the proxy, the endpoint for the gRPC SDKs of RocketMQ 5.x. It takes a free port if its own is in use. `None`
+    /// without the feature `proxy`, or if the proxy did not start; the log then says why.
+    #[must_use]
+    pub fn proxy(&self) -> Option<&str> {
+        self.addresses.proxy.as_deref()
     }
 
     /// `host:port` of the metrics of the name server, each broker, each slave and each filter server, in this order; empty unless the

@@ -13,7 +13,7 @@ use minimq_common::shutdown::Shutdown;
 use minimq_common::{limits, ready};
 use minimq_mqadmin::Console;
 
-use crate::{Cluster, ClusterBuilder, Data, Ports, demo, filter_servers};
+use crate::{Cluster, ClusterBuilder, Data, Ports, demo, filter_servers, proxy};
 
 /// The brokers' ports follow the name server's, so `--port` must leave room for them.
 const HIGHEST_PORT: i64 = u16::MAX as i64 - 10 * MOST_BROKERS;
@@ -70,6 +70,10 @@ struct Options {
     /// that is in use; it serves this machine only.
     #[arg(long)]
     no_console: bool,
+    /// Do not start the proxy, which serves the gRPC SDKs of RocketMQ 5.x. Its port is 8081 (with --port: PORT + 4), or a free one if
+    /// that is in use.
+    #[arg(long)]
+    no_proxy: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -120,7 +124,7 @@ pub fn run() -> ExitCode {
         }
         Some(Action::Broker { words }) => {
             let program = std::iter::once("mqbroker".into());
-            return minimq_broker::run_with(program.chain(words));
+            return broker(program.chain(words));
         }
         Some(Action::Demo { what }) => show(what),
         None => start(&options).map(|()| true),
@@ -132,6 +136,11 @@ pub fn run() -> ExitCode {
             ExitCode::from(1)
         }
     }
+}
+
+/// Runs `mqbroker`, and returns its exit status. The first argument is the name of the program.
+pub fn broker(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    minimq_broker::run_with_proxy(arguments, proxy::INSIDE_BROKER)
 }
 
 fn builder(options: &Options) -> Result<ClusterBuilder, String> {
@@ -160,6 +169,9 @@ fn builder(options: &Options) -> Result<ClusterBuilder, String> {
         .replicas(usize::from(options.replicas))
         .name_servers(usize::from(options.name_servers))
         .filter_servers(usize::from(options.filter_servers));
+    if options.no_proxy {
+        builder = builder.without_proxy();
+    }
     if let Some(file) = &options.config {
         builder = builder.config_file(file);
     }
@@ -272,10 +284,14 @@ fn describe(cluster: &Cluster, console: Option<&Console>, begin: Instant) -> Str
         [] => String::new(),
         some => format!("\n  metrics      {}", some.join(", ")),
     };
+    let proxy = cluster
+        .proxy()
+        .map(|proxy| format!("\n  proxy        {proxy}"))
+        .unwrap_or_default();
     let console = console.map(|console| format!("\n  console      {}", console.address()));
     let console = console.unwrap_or_default();
     format!(
-        "mini-MQ is ready after {} ms\n  name server  {name_servers}\n  brokers      {}{slaves}\n  filters      {}{metrics}{console}\n  data         {}\n\
+        "mini-MQ is ready after {} ms\n  name server  {name_servers}\n  brokers      {}{slaves}\n  filters      {}{proxy}{metrics}{console}\n  data         {}\n\
          Try in another terminal:\n  {tool} updateTopic -n {name_server} -b {} -t Hello\n  \
          {tool} sendMessage -n {name_server} -t Hello -p world\n  {tool} consumeMessage -n {name_server} -t Hello\n\
          In your own program, tracing_subscriber::fmt().init() shows the client's log, for example why a handler failed.\n\

@@ -1,4 +1,4 @@
-//! mini-MQ in one process: a whole cluster (name server, brokers, filter servers) for development, and for tests of programs that use
+//! mini-MQ in one process: a whole cluster (name server, brokers, filter servers, proxy) for development, and for tests of programs that use
 //! mini-MQ.
 //!
 //! ```no_run
@@ -18,6 +18,7 @@ pub mod command_line;
 mod data;
 mod demo;
 mod filter_servers;
+mod proxy;
 
 pub use cluster::{Cluster, ClusterBuilder, ClusterError, Ports, Role, RoleError};
 pub use data::{Data, DataError};

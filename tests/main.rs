@@ -14,6 +14,7 @@ mod metrics;
 mod mqadmin;
 mod namesrv;
 mod prometheus;
+mod proxy;
 mod readme;
 mod released;
 mod replication;

@@ -83,7 +83,7 @@ pub(crate) async fn metrics(address: &str) -> String {
 }
 
 /// Values of the series with this name and these labels.
-fn values(text: &str, name: &str, labels: &[(&str, &str)]) -> Vec<f64> {
+pub(crate) fn values(text: &str, name: &str, labels: &[(&str, &str)]) -> Vec<f64> {
     let pairs: Vec<String> = labels.iter().map(|(k, v)| format!("{k}=\"{v}\"")).collect();
     let lines = text.lines().filter_map(|line| line.rsplit_once(' '));
     lines
@@ -98,7 +98,7 @@ fn values(text: &str, name: &str, labels: &[(&str, &str)]) -> Vec<f64> {
 }
 
 /// Waits until the figures meet a condition.
-async fn figures_show(address: &str, so: impl Fn(&str) -> bool) {
+pub(crate) async fn figures_show(address: &str, so: impl Fn(&str) -> bool) {
     let mut text = String::new();
     let found = Within(PATIENCE).attempt_async(async || {
         text = metrics(address).await;
@@ -108,7 +108,7 @@ async fn figures_show(address: &str, so: impl Fn(&str) -> bool) {
 }
 
 /// Waits until `/readyz` has this status and says this. Returns the value of `minimq_healthy`.
-async fn readiness(address: &str, status: u16, words: &str) -> f64 {
+pub(crate) async fn readiness(address: &str, status: u16, words: &str) -> f64 {
     let (mut answer, status) = (Default::default(), format!("HTTP/1.1 {status}"));
     let found = Within::seconds(60).attempt_async(async || {
         answer = ask(address, "GET /readyz").await;
@@ -119,7 +119,7 @@ async fn readiness(address: &str, status: u16, words: &str) -> f64 {
 }
 
 /// The keys with metrics on a free port, and its address.
-fn monitored(keys: Keys) -> (Keys, String) {
+pub(crate) fn monitored(keys: Keys) -> (Keys, String) {
     let port = ports::free(1);
     let keys = keys.set("metricsExporterType", "PROM");
     (

@@ -182,6 +182,8 @@ pub struct Broker {
     /// has failed.
     #[doc(hidden)]
     pub start_again: CancellationToken,
+    /// The proxy in this process. Its figures are served with the broker's.
+    pub(crate) proxy: std::sync::OnceLock<Option<Arc<dyn minimq_common::monitoring::Monitored>>>,
     /// Background tasks.
     #[doc(hidden)]
     pub tasks: TaskTracker,

@@ -1,13 +1,16 @@
 //! The program `mqbroker`: options, start, signals, stop.
 
 use std::ffi::OsString;
+use std::pin::Pin;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Instant;
 
 use clap::Parser;
 use minimq_common::config::Config;
+use minimq_common::monitoring::Monitored;
 use minimq_common::shutdown::Shutdown;
-use minimq_common::{logging, program, ready};
+use minimq_common::{logging, names, program, ready};
 use minimq_store::RecoveryProgress;
 
 use crate::broker::Broker;
@@ -32,7 +35,19 @@ struct Arguments {
     /// Check the configuration, files, folders and addresses without starting or writing anything
     #[arg(short = 't', long = "test")]
     test: bool,
+
+    /// Also serve the gRPC SDKs of RocketMQ 5.x, on grpcServerPort
+    #[arg(long)]
+    enable_proxy: bool,
 }
+
+/// A proxy inside the broker's process: its figures, and what stops it.
+#[doc(hidden)]
+pub type InnerProxy = (Arc<dyn Monitored>, Pin<Box<dyn Future<Output = ()>>>);
+
+/// Starts a proxy with the keys of a broker. The program passes it in, so that this crate does not depend on gRPC.
+#[doc(hidden)]
+pub type StartProxy = fn(&BrokerConfig) -> Result<InnerProxy, String>;
 
 /// Runs `mqbroker` with the arguments of the process, and returns its exit status.
 pub fn run() -> ExitCode {
@@ -41,7 +56,16 @@ pub fn run() -> ExitCode {
 
 /// As [`run`], with other arguments. The first is the name of the program.
 pub fn run_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    program::run(arguments, |arguments: Arguments| start(&arguments))
+    run_with_proxy(arguments, None)
+}
+
+/// As [`run_with`], in a program that has a proxy.
+#[doc(hidden)]
+pub fn run_with_proxy(
+    arguments: impl IntoIterator<Item = OsString>,
+    proxy: Option<StartProxy>,
+) -> ExitCode {
+    program::run(arguments, |arguments: Arguments| start(&arguments, proxy))
 }
 
 fn load(options: &program::Options) -> Result<Config<BrokerConfig>, String> {
@@ -61,7 +85,7 @@ fn load(options: &program::Options) -> Result<Config<BrokerConfig>, String> {
     Ok(config)
 }
 
-fn start(arguments: &Arguments) -> Result<(), String> {
+fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String> {
     if arguments.help_keys {
         print!("{}", help::list());
         return Ok(());
@@ -70,6 +94,15 @@ fn start(arguments: &Arguments) -> Result<(), String> {
     let config = load(&arguments.options)?;
     if arguments.options.prints(&config) {
         return Ok(());
+    }
+    if arguments.enable_proxy && proxy.is_none() {
+        return Err("--enable-proxy needs a build with the feature `proxy`".to_owned());
+    }
+    if arguments.enable_proxy
+        && config.get().broker.namesrv_addr.is_none()
+        && names::from_environment().is_none()
+    {
+        return Err("--enable-proxy needs name servers: add -n HOST:PORT".to_owned());
     }
     if arguments.test {
         let check = async {
@@ -95,10 +128,15 @@ fn start(arguments: &Arguments) -> Result<(), String> {
         shutdown
             .on_signals()
             .map_err(|error| format!("cannot listen for signals: {error}"))?;
-        let mut port = serve(config, begin, 0, &shutdown).await?;
+        let proxy = proxy.filter(|_| arguments.enable_proxy);
+        let (figures, stop_proxy) = proxy.map(|start| start(&config.get())).transpose()?.unzip();
+        let mut port = serve(config, begin, 0, (&shutdown, &figures)).await?;
         while !shutdown.is_requested() {
             let config = load(&arguments.options)?;
-            port = serve(config, Instant::now(), port, &shutdown).await?;
+            port = serve(config, Instant::now(), port, (&shutdown, &figures)).await?;
+        }
+        if let Some(stop) = stop_proxy {
+            stop.await;
         }
         Ok(())
     })
@@ -110,12 +148,13 @@ async fn serve(
     config: Config<BrokerConfig>,
     begin: Instant,
     port: u16,
-    shutdown: &Shutdown,
+    (shutdown, proxy): (&Shutdown, &Option<Arc<dyn Monitored>>),
 ) -> Result<u16, String> {
     let running = Broker::start_at(config, port, log_progress())
         .await
         .map_err(|error| error.to_string())?;
     let broker = &running.broker;
+    broker.proxy.get_or_init(|| proxy.clone());
     let name_servers = broker.name_servers();
     let known = match name_servers.as_slice() {
         [] => String::new(),
@@ -247,9 +286,9 @@ mod tests {
         let store = folder.path().join("store");
         let set = format!("storePathRootDir={}", store.display());
         for what in ["-t", "-p", "-m"] {
-            start(&arguments(&[what, "--set", &set])).unwrap();
+            start(&arguments(&[what, "--set", &set]), None).unwrap();
         }
         assert!(!store.exists());
-        assert!(start(&arguments(&["-t", "--set", "listenPort=x"])).is_err());
+        assert!(start(&arguments(&["-t", "--set", "listenPort=x"]), None).is_err());
     }
 }

@@ -48,6 +48,7 @@ pub mod registration;
 #[doc(hidden)]
 pub mod request;
 mod saved;
+mod sdk;
 #[doc(hidden)]
 pub mod send;
 #[doc(hidden)]
@@ -70,6 +71,8 @@ pub mod transaction;
 
 pub use broker::{Broker, Running, StartError};
 #[doc(hidden)]
+#[doc(hidden)]
+pub use command_line::{InnerProxy, StartProxy, run_with_proxy};
 pub use command_line::{run, run_with};
 pub use config::BrokerConfig;
 #[doc(hidden)]

@@ -13,7 +13,7 @@ use crate::broker::Broker;
 use crate::request::RequestContext;
 use crate::{
     access, admin, client_registry, deployed, filter_server_registry, ha, offset, pull, query,
-    queue_lock, receive, send, stats, subscription_group, timer, topic, transaction,
+    queue_lock, receive, sdk, send, stats, subscription_group, timer, topic, transaction,
 };
 
 pub use crate::session::Session;
@@ -143,6 +143,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::ACK_MESSAGE => receive::acknowledge(cx, &command),
         request::BATCH_ACK_MESSAGE => receive::acknowledge_batch(cx, &command),
         request::CHANGE_MESSAGE_INVISIBLETIME => receive::change_invisible_time(cx, &command),
+        request::DESCRIBE_FOR_SDK => cx.slow(command, sdk::describe),
         request::QUERY_ASSIGNMENT => cx.slow(command, receive::query_assignment),
         request::SET_MESSAGE_REQUEST_MODE => cx.slow(command, receive::set_mode),
         request::GET_RECEIVED_QUEUES => cx.slow(command, receive::received_queues),

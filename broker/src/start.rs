@@ -230,6 +230,7 @@ impl Broker {
             admin_permits: Arc::new(Semaphore::new(keys.admin_concurrency)),
             settings_changed: Notify::new(),
             stopping: CancellationToken::new(),
+            proxy: Default::default(),
             start_again: CancellationToken::new(),
             tasks: TaskTracker::new(),
             config,

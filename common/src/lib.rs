@@ -7,6 +7,7 @@
 //! * `acl`: access control by `plain_acl.yml`
 //! * `program`: options, start and end of a server program
 //! * `system`: the calls that only Linux has, and what other systems do in their place
+//! * `grpc`: the keys of a proxy that a broker has too
 //! * `clock`, `shutdown`, `logging`, `limits`, `memory`, `names`, `ready`, `temporary`
 //! * `http` (a feature): a small HTTP server
 //! * `monitoring` (a feature): metrics and health over HTTP
@@ -22,6 +23,8 @@ pub mod atomic_file;
 #[doc(hidden)]
 pub mod clock;
 pub mod config;
+#[doc(hidden)]
+pub mod grpc;
 #[cfg(feature = "http")]
 #[doc(hidden)]
 pub mod http;

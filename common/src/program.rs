@@ -56,6 +56,14 @@ impl Options {
     /// # Errors
     /// An option has a wrong value.
     pub fn sources(&self) -> Result<Sources, String> {
+        self.sources_with("listenPort")
+    }
+
+    /// As [`Options::sources`], for a program that has another key for its port.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn sources_with(&self, port_key: &str) -> Result<Sources, String> {
         let mut sources = Sources::default()
             .with_file(self.config_file.clone())
             .with_surplus_words(&self.words)
@@ -64,7 +72,7 @@ impl Options {
             sources.set(pair).map_err(text)?;
         }
         if let Some(listen) = &self.listen {
-            set_listen(&mut sources, listen)?;
+            set_listen(&mut sources, listen, port_key)?;
         }
         Ok(sources)
     }
@@ -157,13 +165,13 @@ pub fn check_address(addr: SocketAddr) -> std::io::Result<()> {
     }
 }
 
-fn set_listen(sources: &mut Sources, listen: &str) -> Result<(), String> {
+fn set_listen(sources: &mut Sources, listen: &str, port_key: &str) -> Result<(), String> {
     let port = listen.strip_prefix(':');
     if let Some(port) = port.filter(|port| port.parse::<u16>().is_ok()) {
-        sources.set_key("listenPort", port);
+        sources.set_key(port_key, port);
     } else if let Ok(addr) = listen.parse::<SocketAddr>() {
         sources.set_key("bindAddress", &addr.ip().to_string());
-        sources.set_key("listenPort", &addr.port().to_string());
+        sources.set_key(port_key, &addr.port().to_string());
     } else if let Ok(ip) = listen.parse::<IpAddr>() {
         sources.set_key("bindAddress", &ip.to_string());
     } else {

@@ -115,6 +115,20 @@ impl SigningKey {
                 .is_ok()
     }
 
+    /// Whether `signature` is what a gRPC SDK makes of `date`: its HMAC in hex. Compares in constant time.
+    ///
+    /// Only a date counts. Otherwise the content and signature of any overheard request would pass for ever.
+    #[must_use]
+    pub fn verify_date(&self, date: &str, signature: &str) -> bool {
+        let fits = |byte: u8| byte.is_ascii_digit() || b"TZ:+-. ".contains(&byte);
+        let mut decoded = [0; SIGNATURE_LEN];
+        let mac = self.requests.clone().chain_update(date);
+        (1..=40).contains(&date.len())
+            && date.bytes().all(fits)
+            && crate::hex::decode_into(signature, &mut decoded).is_some()
+            && mac.verify_slice(&decoded).is_ok()
+    }
+
     fn mac(&self, fields: &Sorted<'_>, left_out: Option<&str>, body: &[u8]) -> Hmac<Sha1> {
         let mut mac = self.requests.clone();
         for (name, value) in fields {

@@ -116,6 +116,7 @@ typed! {
         31031 => FilterVersionRequest,
         31033 => DetachFilterRequest,
         31035 => FilterVersionRequest,
+        31040 => DescribeForSdkRequest,
     }
     responses {
         10: 0 | 10 | 11 | 12 => SendMessageResponse,

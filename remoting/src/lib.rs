@@ -50,6 +50,8 @@ mod credentials;
 #[doc(hidden)]
 pub mod error;
 mod frame_buffer;
+#[doc(hidden)]
+pub mod grpc_client;
 mod latencies;
 #[doc(hidden)]
 pub mod limits;
@@ -80,7 +82,7 @@ pub use latencies::{CLASS_ENDS_MS, Latencies, Latency, LatencyRow};
 pub use limits::Limits;
 pub use server::ServerHandle;
 #[doc(hidden)]
-pub use server::{Server, ServerConfig, cannot_listen};
+pub use server::{Server, ServerConfig, cannot_listen, is_due, listen};
 #[doc(hidden)]
 pub use service::{NoServerRequests, ServerRequests, Service};
 #[doc(hidden)]

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::address::plain;
 use crate::connection::{Connection, Origin, RequestSerialize};
 use crate::error::CloseReason;
+use crate::grpc_client;
 use crate::latencies::Latencies;
 use crate::limits::Limits;
 use crate::registry::{Membership, Registry};
@@ -30,6 +31,8 @@ const BACKLOG: i32 = 1024;
 const ACCEPT_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 /// Refused connections are logged at most once in this time.
 const REFUSAL_LOG: Duration = Duration::from_secs(5);
+/// The same for gRPC clients, which connect again and again.
+const GRPC_LOG: Duration = Duration::from_secs(600);
 
 /// Addresses, limits and TLS settings of a server.
 #[derive(Debug, Clone, Default)]
@@ -76,6 +79,7 @@ struct Inner<S> {
     tls: ServerTls,
     counters: Arc<Counters>,
     refusal_logged: Mutex<Option<Instant>>,
+    grpc_logged: Mutex<Option<Instant>>,
     latencies: OnceLock<Arc<Latencies>>,
 }
 
@@ -106,6 +110,7 @@ impl<S: Service> Server<S> {
             registry: Registry::new(config.limits),
             counters: Arc::default(),
             refusal_logged: Mutex::new(None),
+            grpc_logged: Mutex::new(None),
             latencies: OnceLock::new(),
         };
         Ok(Self {
@@ -302,12 +307,18 @@ impl<S: Service> Inner<S> {
         connection: &Connection,
         stream: TcpStream,
     ) -> Result<Stream, CloseReason> {
-        let Some(acceptor) = &self.acceptor else {
-            return Ok(Stream::Plain(stream));
+        let accept = async {
+            if grpc_client::is_at(&stream).await? && is_due(&self.grpc_logged, GRPC_LOG) {
+                tracing::warn!(peer = %connection.peer(), port = connection.local().port(), "{}", grpc_client::advice());
+            }
+            match &self.acceptor {
+                Some(acceptor) => acceptor.accept(stream, connection.limits().handshake).await,
+                None => Ok(Stream::Plain(stream)),
+            }
         };
         tokio::select! {
             reason = connection.close_asked() => Err(reason),
-            accepted = acceptor.accept(stream, connection.limits().handshake) => {
+            accepted = accept => {
                 let stream = accepted.map_err(|error| CloseReason::Tls(error.to_string().into()))?;
                 connection.shared.secure.store(stream.is_tls(), Ordering::Relaxed);
                 Ok(stream)
@@ -317,17 +328,25 @@ impl<S: Service> Inner<S> {
 
     fn refuse(&self, peer: SocketAddr) {
         self.counters.refused.fetch_add(1, Ordering::Relaxed);
-        let now = Instant::now();
-        let mut logged = self.refusal_logged.lock();
-        if logged.is_none_or(|last| now.duration_since(last) >= REFUSAL_LOG) {
-            *logged = Some(now);
+        if is_due(&self.refusal_logged, REFUSAL_LOG) {
             let limit = self.registry.limits().connections;
             tracing::warn!(%peer, "{limit} connections are open, no more are allowed: the new one is closed");
         }
     }
 }
 
-fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
+/// Whether a log line may be written again. If so, notes the time.
+pub fn is_due(logged: &Mutex<Option<Instant>>, gap: Duration) -> bool {
+    let mut logged = logged.lock();
+    let is_due = logged.is_none_or(|last| last.elapsed() >= gap);
+    if is_due {
+        *logged = Some(Instant::now());
+    }
+    is_due
+}
+
+/// Binds a port. The error names the address and a remedy.
+pub fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     let bind = || {
         let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
         socket.set_reuse_address(true)?;
@@ -344,7 +363,7 @@ fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
 pub fn cannot_listen(addr: &impl std::fmt::Display, error: &io::Error) -> io::Error {
     let remedy = match error.kind() {
         io::ErrorKind::AddrInUse => {
-            "; another process uses this port: stop it, or choose another: --listen, key listenPort, or --port of minimq"
+            "; another process uses this port: stop it, or choose another: --listen, key listenPort (grpcServerPort for a proxy), or --port of minimq"
         }
         io::ErrorKind::AddrNotAvailable => {
             "; this machine does not have that address: see bindAddress"

@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    minimq_broker::run()
+    minimq::command_line::broker(std::env::args_os())
 }

@@ -31,6 +31,8 @@ pub enum Role {
     Slave(usize),
     /// One of [`Cluster::filter_servers`].
     FilterServer(usize),
+    /// [`Cluster::proxy`].
+    Proxy,
 }
 
 /// Why a role did not stop or start.
@@ -51,6 +53,9 @@ pub enum RoleError {
     /// The role did not start. It stays stopped.
     #[error(transparent)]
     Start(#[from] ClusterError),
+    /// The proxy did not start. It stays stopped.
+    #[error("{0}")]
+    Proxy(String),
     /// The cluster's thread has ended unexpectedly.
     #[error("the cluster has ended; start a new one")]
     Ended,
@@ -130,6 +135,7 @@ enum Member {
     NameServer(usize),
     Broker(usize),
     FilterServer(usize),
+    Proxy,
 }
 
 impl Roles {
@@ -139,6 +145,7 @@ impl Roles {
         let (found, count) = match role {
             Role::Broker(at) => broker(&self.masters, at),
             Role::Slave(at) => broker(&self.slaves, at),
+            Role::Proxy => (self.proxy.as_ref().map(|_| Member::Proxy), 0),
             Role::NameServer(at) => {
                 let count = self.name_servers.len();
                 ((at < count).then_some(Member::NameServer(at)), count)
@@ -160,6 +167,11 @@ impl Roles {
             Member::FilterServer(at) => {
                 let slot = &mut self.filter_servers[at];
                 slot.stop(async |one| one.stop(DRAIN).await).await;
+            }
+            Member::Proxy => {
+                if let Some(slot) = &mut self.proxy {
+                    slot.stop(async |one| one.stop().await).await;
+                }
             }
             Member::Broker(at) => {
                 let stopped = self.brokers[at].stop(async |one| one.stop().await).await;
@@ -224,6 +236,7 @@ impl ClusterBuilder {
                 Member::NameServer(at) => self.name_server_again(at, folder, roles).await?,
                 Member::Broker(at) => self.broker_again(at, folder, roles).await?,
                 Member::FilterServer(at) => self.filter_server_again(at, roles).await?,
+                Member::Proxy => self.proxy_again(folder, roles).map_err(RoleError::Proxy)?,
             }
         }
         Ok(())
@@ -296,6 +309,16 @@ impl ClusterBuilder {
             return Err(self.does_not_start(at, error));
         }
         roles.brokers[at].fill(running);
+        Ok(())
+    }
+
+    fn proxy_again(&self, folder: &Path, roles: &mut Roles) -> Result<(), String> {
+        if let Some((port, _)) = roles.proxy.as_ref().and_then(Slot::vacant_ports) {
+            let running = self.start_proxy(folder, roles, Some(port))?;
+            if let Some(slot) = &mut roles.proxy {
+                slot.fill(running);
+            }
+        }
         Ok(())
     }
 

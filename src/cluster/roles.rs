@@ -11,7 +11,7 @@ use minimq_remoting::address::own_ip;
 
 use super::slot::Slot;
 use super::{Addresses, ClusterBuilder, ClusterError, name_servers};
-use crate::filter_servers;
+use crate::{filter_servers, proxy};
 
 /// How long a stopping cluster waits for requests in flight.
 pub(super) const DRAIN: Duration = Duration::from_secs(2);
@@ -39,6 +39,7 @@ pub(super) struct Roles {
     pub(super) slaves: Vec<usize>,
     /// Those of the first broker, then those of the second one, ….
     pub(super) filter_servers: Vec<Slot<filter_servers::Running>>,
+    pub(super) proxy: Option<Slot<proxy::Running>>,
 }
 
 impl Roles {
@@ -122,6 +123,8 @@ impl Roles {
             name_server: self.name_servers_at(self.host),
             brokers: advertised(&self.masters),
             slaves: advertised(&self.slaves),
+            proxy: (self.proxy.as_ref())
+                .map(|slot| SocketAddr::new(self.host, slot.address().port()).to_string()),
             metrics: metrics
                 .flatten()
                 .map(|address| address.to_string())
@@ -133,6 +136,9 @@ impl Roles {
     }
 
     pub(super) async fn stop(self) {
+        if let Some(proxy) = self.proxy.and_then(Slot::into_running) {
+            proxy.stop().await;
+        }
         let filter_servers = self.filter_servers.into_iter();
         for filter_server in filter_servers.filter_map(Slot::into_running) {
             filter_server.stop(DRAIN).await;
@@ -182,6 +188,7 @@ impl ClusterBuilder {
             masters: Vec::new(),
             slaves: Vec::new(),
             filter_servers: Vec::new(),
+            proxy: None,
         };
         // All masters first: they have the same ports as without slaves.
         for index in 0..self.brokers * self.replicas {
@@ -192,7 +199,33 @@ impl ClusterBuilder {
         }
         roles.wait_for_slaves(self.brokers, self.replicas - 1).await;
         roles.note_masters();
+        match self
+            .has_proxy
+            .then(|| self.start_proxy(folder, &roles, None))
+        {
+            Some(Ok(running)) => {
+                let address = running.local_addr();
+                roles.proxy = Some(Slot::new(running, (address, None)));
+            }
+            Some(Err(why)) => tracing::warn!("{why}. The cluster goes on without it"),
+            None => {}
+        }
         Ok(roles)
+    }
+
+    /// Starts the proxy with the keys of the first broker, on `port` if it has had one before.
+    pub(super) fn start_proxy(
+        &self,
+        folder: &Path,
+        roles: &Roles,
+        port: Option<u16>,
+    ) -> Result<proxy::Running, String> {
+        let config = self
+            .broker_config(folder, 0, roles, 0)
+            .map_err(|error| error.to_string())?;
+        let mut keys = BrokerConfig::clone(&config.get());
+        keys.grpc.port = port.unwrap_or(keys.grpc.port);
+        proxy::start(&keys, port.is_none())
     }
 
     /// Starts a broker and the filter servers beside it.
@@ -283,6 +316,7 @@ impl ClusterBuilder {
             ("bindAddress", self.host.to_string()),
             ("brokerIP1", roles.host.to_string()),
             ("listenPort", self.ports.broker(index).to_string()),
+            ("grpcServerPort", self.ports.proxy().to_string()),
             ("storePathRootDir", root.display().to_string()),
             ("mappedFileSizeCommitLog", self.segment_size().to_string()),
             ("traceTopicEnable", "true".to_owned()),

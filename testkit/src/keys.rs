@@ -62,6 +62,11 @@ impl Keys {
         Self::on_loopback().set("connectWhichBroker", broker)
     }
 
+    /// A proxy on a free port of loopback.
+    pub fn proxy() -> Self {
+        Self(Vec::new()).with(["bindAddress=127.0.0.1", "grpcServerPort=0"])
+    }
+
     /// Sets one key.
     pub fn set(self, key: &str, value: impl Display) -> Self {
         self.with([format!("{key}={value}")])

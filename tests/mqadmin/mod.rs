@@ -26,7 +26,7 @@ mod servers;
 pub(crate) mod service;
 mod shapes;
 mod snapshots;
-mod support;
+pub(crate) mod support;
 mod terminal;
 mod timers;
 mod topics;

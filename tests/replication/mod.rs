@@ -1,7 +1,7 @@
 //! Replication between broker processes that are killed and replaced.
 
 mod deployed;
-mod elections;
+pub(crate) mod elections;
 mod failover;
 mod kills;
 mod load;

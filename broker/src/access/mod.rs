@@ -14,6 +14,7 @@ use minimq_common::clock::Clock;
 use minimq_protocol::Command;
 use minimq_protocol::body::{BatchAckRequest, HeartbeatData};
 use minimq_protocol::code::request;
+use minimq_protocol::header::{SDK_PEER, SdkCaller, sdk_peer};
 use minimq_remoting::Connection;
 
 use crate::broker::Broker;
@@ -25,6 +26,21 @@ pub use requests::{delete_account, info, update_account, update_white_list};
 const WATCH: Duration = Duration::from_secs(5);
 /// Folder for further files, next to the main file.
 const FOLDER: &str = "acl";
+
+/// The requests that a proxy makes for its clients. An SDK's signature does not cover the request, so it counts for no other one.
+const FOR_SDKS: [i32; 11] = [
+    request::SEND_MESSAGE_V2,
+    request::SEND_BATCH_MESSAGE,
+    request::END_TRANSACTION,
+    request::RECALL_MESSAGE,
+    request::POP_MESSAGE,
+    request::ACK_MESSAGE,
+    request::BATCH_ACK_MESSAGE,
+    request::CHANGE_MESSAGE_INVISIBLETIME,
+    request::HEART_BEAT,
+    request::UNREGISTER_CLIENT,
+    request::DESCRIBE_FOR_SDK,
+];
 
 /// Reads the rules. `None` if access control is off.
 ///
@@ -120,30 +136,53 @@ pub fn check(
     connection: &Connection,
     command: &Command,
 ) -> Result<(), AclError> {
-    let checked = Request {
-        code: command.code,
-        fields: || command.ext.iter(),
-        body: &command.body,
-        peer: connection.peer().ip(),
+    let (code, field) = (command.code, |name: &str| command.ext.get(name));
+    let sdk = command
+        .ext
+        .contains(SDK_PEER)
+        .then(|| command.header::<SdkCaller<'_>>().unwrap_or_default());
+    let (batch, heartbeat);
+    let mut needs = match needs_of(code, field) {
+        Some(needs) => needs,
+        None if code == request::BATCH_ACK_MESSAGE => {
+            batch = BatchAckRequest::from_json(&command.body).unwrap_or_default();
+            let items = batch.acks.iter();
+            items
+                .flat_map(|one| [Need::consume_as(&one.group), Need::subscribe(&one.topic)])
+                .collect()
+        }
+        None => {
+            // A body that is no heartbeat needs nothing: its handler refuses it.
+            heartbeat = HeartbeatData::from_json(&command.body).unwrap_or_default();
+            // The producer group of an SDK is its topic, and its members get the messages of open transactions.
+            let producers = heartbeat.producer_data_set.iter().filter(|_| sdk.is_some());
+            let topics = producers.map(|producer| Need::publish(&producer.group_name));
+            needs_of_heartbeat(&heartbeat).chain(topics).collect()
+        }
     };
-    let passed = match needs_of(command.code, |field| command.ext.get(field)) {
-        Some(needs) => control.check(&checked, needs),
-        None if command.code == request::BATCH_ACK_MESSAGE => {
-            let batch = BatchAckRequest::from_json(&command.body).unwrap_or_default();
-            let needs = batch
-                .acks
-                .iter()
-                .flat_map(|one| [Need::consume_as(&one.group), Need::subscribe(&one.topic)]);
+    let passed = match &sdk {
+        Some(caller) if !FOR_SDKS.contains(&code) => Err(AclError::WrongSignature(
+            caller.access_key.unwrap_or_default().to_owned(),
+        )),
+        Some(caller) => {
+            if code == request::END_TRANSACTION {
+                needs.extend(field("producerGroup").map(Need::publish));
+            }
+            control.check_sdk(caller, needs)
+        }
+        None => {
+            let checked = Request {
+                code,
+                fields: || command.ext.iter(),
+                body: &command.body,
+                peer: connection.peer().ip(),
+            };
             control.check(&checked, needs)
         }
-        // A body that is no heartbeat needs nothing: its handler refuses it.
-        None => match HeartbeatData::from_json(&command.body) {
-            Ok(heartbeat) => control.check(&checked, needs_of_heartbeat(&heartbeat)),
-            Err(_) => control.check(&checked, []),
-        },
     };
     passed.map(drop).inspect_err(|error| {
-        tracing::info!(code = command.code, peer = %connection.peer(), %error, "refused");
+        let peer = sdk_peer(command).unwrap_or(connection.peer());
+        tracing::info!(code, %peer, %error, "refused");
     })
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{ClientVersions, HeartbeatData};
+use minimq_protocol::header::sdk_peer;
 use minimq_protocol::{name, perm};
 use minimq_remoting::Connection;
 
@@ -42,6 +43,7 @@ fn register(
         .map_err(|error| Refusal::error(format!("the heartbeat is not readable: {error}")))?;
     let member = Member {
         connection: connection.clone(),
+        address: sdk_peer(request).unwrap_or(connection.peer()),
         client_id: data.client_id.as_str().into(),
         language: request.language,
         version: request.version,

@@ -1,6 +1,7 @@
 //! The tables of producers and consumers. Callers pass the time and the connections in, and get back what has changed.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use minimq_protocol::Language;
@@ -18,6 +19,8 @@ const EXPIRY_MS: i64 = 120_000;
 pub struct Member {
     /// Its connection.
     pub connection: Connection,
+    /// The client's address. Behind a proxy it is not the peer of the connection.
+    pub address: SocketAddr,
     /// Client id.
     pub client_id: Arc<str>,
     /// Language of the heartbeat.
@@ -105,8 +108,7 @@ impl ClientRegistry {
         group.from_where = data.consume_from_where;
         changed.duplicate_id = !group.members.contains_key(&id)
             && group.members.values().any(|other| {
-                other.client_id == member.client_id
-                    && other.connection.peer().ip() != member.connection.peer().ip()
+                other.client_id == member.client_id && other.address.ip() != member.address.ip()
             });
         changed.membership = group.members.insert(id, member).is_none();
 

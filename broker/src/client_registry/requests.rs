@@ -93,7 +93,7 @@ pub(crate) fn property_filter_off(expression_type: &str) -> Refusal {
 
 fn connection_body(member: &Member) -> ConnectionBody {
     ConnectionBody {
-        client_addr: member.connection.peer().to_string(),
+        client_addr: member.address.to_string(),
         client_id: member.client_id.to_string(),
         language: member.language.name().map(str::to_owned),
         version: member.version,
@@ -157,7 +157,7 @@ pub fn all_producers(broker: &Arc<Broker>, request: &Command) -> Handled {
         client_id: member.client_id.to_string(),
         language: member.language.name().map(str::to_owned),
         last_update_timestamp: member.seen_ms,
-        remote_ip: member.connection.peer().to_string(),
+        remote_ip: member.address.to_string(),
         version: member.version,
     };
     let data = broker

@@ -98,6 +98,8 @@ minimq_common::config! {
         server: ServerKeys,
         /// TLS towards other servers.
         client_tls: minimq_common::tls::ClientKeys,
+        /// The proxy inside the broker.
+        grpc: minimq_common::grpc::GrpcKeys,
         /// Metrics and health.
         monitoring: minimq_common::monitoring::MonitoringKeys,
         /// Where log lines go.

@@ -47,7 +47,12 @@ impl Monitored for Broker {
     }
 
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
-        PARTS.iter().try_for_each(|part| part(self, series))
+        PARTS.iter().try_for_each(|part| part(self, series))?;
+        self.proxy
+            .get()
+            .into_iter()
+            .flatten()
+            .try_for_each(|proxy| proxy.figures(series))
     }
 }
 

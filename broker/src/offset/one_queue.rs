@@ -85,10 +85,13 @@ fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Ref
                 "group {group} broadcasts, so each member has an offset of its own: `mqadmin resetOffsetByTime` moves them all"
             )));
         }
-        if !matches!(
-            running.consume_type,
-            Some(ConsumeType::ConsumePassively | ConsumeType::ConsumePop)
-        ) {
+        // The simple consumers of the SDKs are of the type that pulls, but they receive.
+        if broker.received_figures(group, topic, queue_id).is_none()
+            && !matches!(
+                running.consume_type,
+                Some(ConsumeType::ConsumePassively | ConsumeType::ConsumePop)
+            )
+        {
             return Err(Refusal::error(format!(
                 "the members of group {group} pull by themselves, and may not follow: stop them first"
             )));

@@ -27,4 +27,5 @@ pub(crate) use desk::Desks;
 pub(crate) use queue::Claim;
 pub(crate) use queue::{Run, Step};
 pub(crate) use requests::{acknowledge, acknowledge_batch, change_invisible_time, receive};
+pub(crate) use settle::pause_ms;
 pub(crate) use table::Received;

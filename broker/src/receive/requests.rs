@@ -7,8 +7,8 @@ use std::time::Duration;
 use minimq_protocol::body::BatchAckRequest;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
-    AckMessageRequest, ChangeInvisibleTimeRequest, LAST_ERROR, MOST_RECEIVED, PopMessageRequest,
-    PopMessageResponse, ReceiptHandle, STALE,
+    AckMessageRequest, ChangeInvisibleTimeRequest, LAST_ERROR, LONGEST_INVISIBLE_MS, MOST_RECEIVED,
+    PopMessageRequest, PopMessageResponse, ReceiptHandle, STALE,
 };
 use minimq_protocol::{Command, RequestId};
 use tokio::sync::oneshot;
@@ -22,8 +22,6 @@ use super::desk::{Order, Waiter};
 use super::settle::{Handle, Settled, Settlement};
 use super::take::Wish;
 
-/// The longest time for which a request hides a message: 12 hours, as in RocketMQ's proxy.
-const LONGEST_INVISIBLE_MS: i64 = 12 * 3_600_000;
 const LONGEST_POLL_MS: i64 = 600_000;
 /// Messages that one request acknowledges.
 const MOST_ACKNOWLEDGED: usize = 1 << 16;

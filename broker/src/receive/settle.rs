@@ -235,7 +235,7 @@ impl Desk {
 }
 
 /// The pause after an attempt, by the group's policy. The default list is that of the delay levels.
-fn pause_ms(settings: &FullGroup, levels: &DelayLevels, attempt: u32) -> i64 {
+pub(crate) fn pause_ms(settings: &FullGroup, levels: &DelayLevels, attempt: u32) -> i64 {
     let (policy, before) = (
         settings
             .extras

@@ -1,11 +1,12 @@
 //! What a connection collects of the sends of one read, until they are stored together.
 
 use std::borrow::Cow;
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
 use minimq_protocol::command::UsualSend;
-use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
+use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2, sdk_peer};
 use minimq_protocol::{Command, HeaderError, RequestId};
 use minimq_store::{AppendMessage, AppendOutcome, Store};
 
@@ -79,6 +80,14 @@ impl SendRequest {
         match self {
             Self::Usual(send) => send.code,
             Self::Parsed(command) => command.code,
+        }
+    }
+
+    /// The client of the proxy that has sent it.
+    pub(super) fn sdk_peer(&self) -> Option<SocketAddr> {
+        match self {
+            Self::Usual(_) => None,
+            Self::Parsed(command) => sdk_peer(command),
         }
     }
 

@@ -361,7 +361,7 @@ impl Planner<'_> {
             flag: plan.header.flag,
             sys_flag: plan.sys_flag,
             born_timestamp: plan.header.born_timestamp,
-            born_host: self.peer,
+            born_host: plan.request.sdk_peer().unwrap_or(self.peer),
             store_host: self.broker.identity.store_host,
             reconsume_times: plan.header.reconsume_times.unwrap_or(0),
             prepared_transaction_offset: 0,

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{EndTransactionRequest, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
+use minimq_protocol::header::{
+    EndTransactionRequest, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK, sdk_peer,
+};
 use minimq_protocol::message::MessageView;
 use minimq_protocol::properties::name as property;
 use minimq_protocol::refusal::RefusalKind;
@@ -93,6 +95,12 @@ fn plan(broker: &Broker, config: &BrokerConfig, command: &Command) -> Result<Opt
     }
     if half.physical_offset() != header.commit_log_offset {
         return Err(Refusal::error("The commit log offset wrong"));
+    }
+    // After a failover, another message may be at that offset.
+    if sdk_peer(command).is_some() && half.unique_key() != Some(header.msg_id) {
+        return Err(Refusal::error(
+            "The transaction id is that of another message",
+        ));
     }
     let mut end = End {
         commit,

@@ -207,6 +207,7 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::DEPLOY_FILTER, &["name", "version"]),
     (request::DELETE_FILTER, &["name", "version"]),
     (request::GET_FILTER_MODULE, &["name", "version"]),
+    (request::DESCRIBE_FOR_SDK, &[]),
     (request::DETACH_FILTER, &["group", "topic"]),
     (request::GET_DEAD_LETTERS, &["group"]),
     (request::HANDLE_DEAD_LETTERS, &["group", "offsets"]),

@@ -260,6 +260,7 @@ async fn right(broker: &Harness) -> Vec<(Command, i32)> {
             with(GET_FILTER_MODULE, &[("name", "g"), ("version", "1")]),
             22,
         ),
+        (of_topic(DESCRIBE_FOR_SDK), 0),
         (with(DELETE_FILTER, &[("name", "g"), ("version", "1")]), 0),
         (
             with(ATTACH_FILTER, &[]).with_body(r#"{"name":"g","group":"G","topic":"T"}"#),

@@ -182,10 +182,14 @@ impl Admin {
 
     async fn track(&self, message: &Delivery, group: &str) -> Result<(TrackState, Option<String>)> {
         let connections = self.consumer_connections(group, None).await?;
-        if !matches!(
-            connections.consume_type,
-            Some(ConsumeType::ConsumePassively | ConsumeType::ConsumePop)
-        ) {
+        let received = self.received_queues(group).await?;
+        // The simple consumers of the SDKs are of the type that pulls, but they receive.
+        if received.is_empty()
+            && !matches!(
+                connections.consume_type,
+                Some(ConsumeType::ConsumePassively | ConsumeType::ConsumePop)
+            )
+        {
             return Ok((TrackState::Pull, None));
         }
         let record = message.record();
@@ -207,7 +211,6 @@ impl Admin {
         let Some((queue, offsets)) = entry else {
             return Ok((TrackState::Unknown, None));
         };
-        let received = self.received_queues(group).await?;
         let (passed, offset) = match received.iter().find(|one| one.queue == *queue) {
             Some(one) => (one.oldest_offset..one.cursor, record.queue_offset()),
             None => (

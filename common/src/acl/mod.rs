@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use minimq_protocol::acl_signature::{ACCESS_KEY, Proof, SIGNATURE};
+use minimq_protocol::header::SdkCaller;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -217,19 +218,32 @@ impl AccessControl {
                 access_key: access_key.to_owned(),
             });
         }
-        if account.is_unlimited() {
-            return Ok(Pass::Signed);
+        account.satisfies(needs).map(|()| Pass::Signed)
+    }
+
+    /// Checks a request that a proxy makes for an SDK client. White lists do not count, because the connection is the proxy's.
+    ///
+    /// # Errors
+    /// As [`AccessControl::check`].
+    pub fn check_sdk<'n>(
+        &self,
+        caller: &SdkCaller<'_>,
+        needs: impl IntoIterator<Item = Need<'n>>,
+    ) -> Result<Pass, AclError> {
+        let rules = self.rules.load();
+        let access_key = caller.access_key.ok_or(AclError::NoAccessKey)?;
+        let account = rules
+            .accounts
+            .get(access_key)
+            .ok_or_else(|| AclError::UnknownAccount(access_key.to_owned()))?;
+        let (date, signature) = (
+            caller.date.unwrap_or_default(),
+            caller.signature.unwrap_or_default(),
+        );
+        if !account.signing_key.verify_date(date, signature) {
+            return Err(AclError::WrongSignature(access_key.to_owned()));
         }
-        for need in needs {
-            if need == Need::publish(TRACE_TOPIC) {
-                continue;
-            }
-            account.has(need).map_err(|resource| match resource {
-                Resource::Topic(name) => AclError::NoTopicPermission(name.to_owned()),
-                Resource::Group(name) => AclError::NoGroupPermission(name.to_owned()),
-            })?;
-        }
-        Ok(Pass::Signed)
+        account.satisfies(needs).map(|()| Pass::Signed)
     }
 
     /// Whether `proof` shows that its sender knows the secret of an account that may do everything.

@@ -78,6 +78,8 @@ enum Access {
     Group(&'static str),
     /// SUB on the topic and on the consumer group.
     TopicAndGroup,
+    /// PUB or SUB on the topic, and SUB on the consumer group.
+    Describe,
     /// SUB on the groups and topics in the body.
     InBody,
 }
@@ -101,6 +103,7 @@ fn declared(code: i32) -> Option<Access> {
         QUERY_MESSAGE | GET_WAITING_MESSAGES => Access::Topic,
         CONSUMER_SEND_MSG_BACK | HANDLE_DEAD_LETTERS => Access::Group("group"),
         UNREGISTER_CLIENT | GET_CONSUMER_LIST_BY_GROUP => Access::Group("consumerGroup"),
+        DESCRIBE_FOR_SDK => Access::Describe,
         HEART_BEAT | BATCH_ACK_MESSAGE => Access::InBody,
         QUERY_CONSUMER_OFFSET
         | GET_MAX_OFFSET
@@ -179,6 +182,13 @@ pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Optio
         Some(Access::Group(name)) => needs.extend(group(name)),
         Some(Access::TopicAndGroup) => {
             needs.extend(topic().into_iter().chain(group("consumerGroup")))
+        }
+        Some(Access::Describe) => {
+            let any = topic().map(|need| Need {
+                permission: Permission::ANY,
+                ..need
+            });
+            needs.extend(any.into_iter().chain(group("consumerGroup")))
         }
         Some(Access::AnyAccount | Access::Admin) | None => {}
     }

@@ -9,6 +9,7 @@ use super::address::AddressList;
 use super::file::{AccountText, FileText};
 use super::needs::{DEAD_LETTER_PREFIX, Need, RETRY_PREFIX, Resource};
 use super::permission::Permission;
+use super::{AclError, TRACE_TOPIC};
 
 /// Access keys and secrets must be longer than this, counted in UTF-16 units as in Java.
 const LONGER_THAN: usize = 6;
@@ -146,12 +147,31 @@ impl Account {
     }
 
     /// Whether it is an admin without permissions of its own for topics or groups. Such an account may do everything.
-    pub(super) fn is_unlimited(&self) -> bool {
+    fn is_unlimited(&self) -> bool {
         self.admin && self.topics.is_empty() && self.groups.is_empty()
     }
 
+    /// Refuses the first need that this account does not satisfy.
+    pub(super) fn satisfies<'a>(
+        &self,
+        needs: impl IntoIterator<Item = Need<'a>>,
+    ) -> Result<(), AclError> {
+        if self.is_unlimited() {
+            return Ok(());
+        }
+        let mut needs = needs
+            .into_iter()
+            .filter(|need| *need != Need::publish(TRACE_TOPIC));
+        needs
+            .try_for_each(|need| self.has(need))
+            .map_err(|resource| match resource {
+                Resource::Topic(name) => AclError::NoTopicPermission(name.to_owned()),
+                Resource::Group(name) => AclError::NoGroupPermission(name.to_owned()),
+            })
+    }
+
     /// Whether this account satisfies a need. If not, returns the topic or group that decided.
-    pub(super) fn has<'a>(&self, need: Need<'a>) -> Result<(), Resource<'a>> {
+    fn has<'a>(&self, need: Need<'a>) -> Result<(), Resource<'a>> {
         let of_group = |name| self.groups.get(name).copied();
         let (decides, owned, needed) = match need.resource {
             Resource::Group(group) => (

@@ -22,6 +22,7 @@ mod name_server;
 mod pull;
 mod receive;
 mod remedies;
+mod sdk;
 mod send;
 
 pub use crate::command::{EncodedFields, FieldName};
@@ -37,6 +38,7 @@ pub use name_server::*;
 pub use pull::*;
 pub use receive::*;
 pub use remedies::*;
+pub use sdk::*;
 pub use send::*;
 
 use macros::{header, header_fields};

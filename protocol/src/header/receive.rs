@@ -10,6 +10,8 @@ pub const POLLING_FULL: i32 = 209;
 pub const POLLING_TIMEOUT: i32 = 210;
 /// The most messages of one request.
 pub const MOST_RECEIVED: i32 = 32;
+/// The longest time for which a request hides a message: 12 hours, as in RocketMQ's proxy.
+pub const LONGEST_INVISIBLE_MS: i64 = 12 * 3_600_000;
 /// In an answer of mini-MQ: how many of the handles belong to an earlier delivery, or to none.
 pub const STALE: &str = "stale";
 

@@ -22,12 +22,22 @@ const HANDSHAKE: u8 = 0x16;
 /// Makes a [`Stream`] of each new connection.
 pub struct Acceptor {
     settings: ServerTls,
+    is_grpc: bool,
     config: Renewed<ServerConfig>,
 }
 
 impl Acceptor {
     /// Reads the files, so that errors are reported at start. `None`: TLS is disabled.
     pub fn new(settings: ServerTls) -> Result<Option<Arc<Self>>, TlsError> {
+        Self::with(settings, false)
+    }
+
+    /// As [`Acceptor::new`], for a port that speaks HTTP/2.
+    pub fn for_grpc(settings: ServerTls) -> Result<Option<Arc<Self>>, TlsError> {
+        Self::with(settings, true)
+    }
+
+    fn with(settings: ServerTls, is_grpc: bool) -> Result<Option<Arc<Self>>, TlsError> {
         if settings.mode == TlsMode::Disabled {
             return Ok(None);
         }
@@ -36,8 +46,12 @@ impl Acceptor {
             &settings.cert_path,
             &settings.trust_cert_path,
         ];
-        let config = Renewed::new(files, || configure(&settings))?;
-        Ok(Some(Arc::new(Self { settings, config })))
+        let config = Renewed::new(files, || configure(&settings, is_grpc))?;
+        Ok(Some(Arc::new(Self {
+            settings,
+            is_grpc,
+            config,
+        })))
     }
 
     /// Waits for the first byte, without a time limit, and performs the handshake if it is TLS.
@@ -47,7 +61,7 @@ impl Acceptor {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if first == [HANDSHAKE] {
-            let config = self.config.get(|| configure(&self.settings));
+            let config = self.config.get(|| configure(&self.settings, self.is_grpc));
             // Boxed to keep this future small: there may be many connections that have not sent anything.
             let accept = Box::pin(TlsAcceptor::from(config).accept(stream));
             return match tokio::time::timeout(handshake, accept).await {
@@ -68,18 +82,25 @@ impl Acceptor {
     }
 }
 
-fn configure(settings: &ServerTls) -> Result<Arc<ServerConfig>, TlsError> {
+fn configure(settings: &ServerTls, is_grpc: bool) -> Result<Arc<ServerConfig>, TlsError> {
     let (chain, key) = if settings.test_mode {
         made_up()?
     } else {
         from_files(settings)?
     };
-    let config = ServerConfig::builder_with_provider(provider())
+    let clients = match is_grpc && settings.test_mode {
+        true => WebPkiClientVerifier::no_client_auth(),
+        false => clients(settings)?,
+    };
+    let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| TlsError::unusable("TLS versions", error))?
-        .with_client_cert_verifier(clients(settings)?)
+        .with_client_cert_verifier(clients)
         .with_single_cert(chain, key)
         .map_err(|error| TlsError::unusable("tls.server.keyPath and tls.server.certPath", error))?;
+    config
+        .alpn_protocols
+        .extend(is_grpc.then(|| b"h2".to_vec()));
     Ok(Arc::new(config))
 }
 

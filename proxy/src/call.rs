@@ -1,0 +1,255 @@
+//! What every handler works with: who calls, how long it waits, and requests to brokers in its name.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use http::HeaderMap;
+use minimq_protocol::header::SdkCaller;
+use minimq_protocol::{Command, version};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::link::{Link, Seat};
+use crate::routes::Route;
+use crate::server::State;
+use crate::session::{Identity, Session};
+use crate::status::{Refusal, Result, code, succeeded};
+
+/// The time of a call that names none, and the most that one gets.
+const LONGEST_CALL: Duration = Duration::from_secs(60);
+/// A call ends this long before the client gives up, so that the client learns the reason.
+const MARGIN: Duration = Duration::from_millis(100);
+/// The pause before a request is repeated.
+const PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_CLIENT_ID: usize = 255;
+
+/// A header, or nothing if it is missing or no text.
+pub(crate) fn header<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
+    let value = headers
+        .get(name)
+        .and_then(|value| str::from_utf8(value.as_bytes()).ok());
+    value.unwrap_or_default().trim()
+}
+
+/// One call of a client.
+#[derive(Clone)]
+pub(crate) struct Call {
+    pub(crate) state: Arc<State>,
+    pub(crate) session: Arc<Session>,
+    pub(crate) has_renewed: Arc<AtomicBool>,
+    pub(crate) deadline: Instant,
+    peer: Arc<str>,
+    /// The value of `x-mq-date-time` and its signature.
+    signed: Option<(String, String)>,
+}
+
+impl Call {
+    pub(crate) fn new(link: &Link, headers: &HeaderMap) -> Result<Self> {
+        let id = header(headers, "x-mq-client-id");
+        if !(1..=LONGEST_CLIENT_ID).contains(&id.len()) || id.contains(char::is_control) {
+            let why = format!(
+                "the header x-mq-client-id must have 1 to {LONGEST_CLIENT_ID} printable bytes"
+            );
+            return Err(Refusal::new(code::CLIENT_ID_REQUIRED, why));
+        }
+        let credential = credential(header(headers, "authorization"));
+        let identity = Identity {
+            client_id: id.to_owned(),
+            access_key: credential.map(|(key, _)| key.to_owned()),
+        };
+        let time = timeout_of(header(headers, "grpc-timeout"))
+            .map_or(LONGEST_CALL, |time| time.min(LONGEST_CALL));
+        let Seat {
+            session,
+            has_renewed,
+            ..
+        } = link.seat(identity, headers)?;
+        Ok(Self {
+            state: link.state.clone(),
+            session,
+            has_renewed,
+            deadline: Instant::now() + (time - MARGIN.min(time / 10)),
+            peer: link.peer_text.clone(),
+            signed: credential.map(|(_, signature)| {
+                (
+                    header(headers, "x-mq-date-time").to_owned(),
+                    signature.to_owned(),
+                )
+            }),
+        })
+    }
+
+    /// The same caller with another deadline.
+    pub(crate) fn within(&self, time: Duration) -> Self {
+        Self {
+            deadline: Instant::now() + time,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// Adds who asks. Without these fields a broker would judge the request by the proxy's address.
+    pub(crate) fn in_its_name(&self, request: Command) -> Command {
+        let member = &self.session.member;
+        let mut request = request.with_header(&SdkCaller {
+            peer: &self.peer,
+            access_key: member.identity.access_key.as_deref(),
+            date: self.signed.as_ref().map(|(date, _)| &**date),
+            signature: self.signed.as_ref().map(|(_, signature)| &**signature),
+        });
+        (request.language, request.version) = (member.language, version::V5_0_0);
+        request
+    }
+
+    /// Asks the broker at an address once.
+    pub(crate) async fn ask(&self, address: &Arc<str>, request: Command) -> Result<Command> {
+        let answer = self
+            .session
+            .brokers
+            .call(address, self.in_its_name(request), self.left())
+            .await;
+        let result = answer.map_err(Refusal::from).and_then(succeeded);
+        if result
+            .as_ref()
+            .is_err_and(|refusal| refusal.is_passing() && refusal.code != code::TOPIC_NOT_FOUND)
+        {
+            self.state.routes.suspect(address);
+        }
+        result
+    }
+
+    /// Sends a request without an answer, if the broker is connected. Otherwise it has released this client's messages anyway.
+    pub(crate) fn tell(&self, address: &str, request: Command) {
+        if let Some(connection) = self.session.brokers.connection(address) {
+            let _ = connection.oneway(self.in_its_name(request));
+        }
+    }
+
+    /// Asks the master of one of a topic's brokers, and waits for a new master if necessary.
+    pub(crate) async fn ask_master(
+        &self,
+        topic: &str,
+        broker: &str,
+        request: Command,
+    ) -> Result<Command> {
+        let mut route = self.route(topic).await?;
+        if route.broker(broker).is_none() {
+            route = self.fresh_route(topic).await?;
+        }
+        loop {
+            let Some(broker) = route.broker(broker) else {
+                let why =
+                    format!("the name servers know no broker {broker:.127} with topic {topic}");
+                return Err(Refusal::new(code::TOPIC_NOT_FOUND, why));
+            };
+            let refusal = match broker.master() {
+                Ok(address) => match self.ask(address, request.clone()).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(refusal) if refusal.code == code::TOPIC_NOT_FOUND => return Err(refusal),
+                    Err(refusal) => refusal,
+                },
+                Err(refusal) => refusal,
+            };
+            route = self.after(topic, refusal).await?;
+        }
+    }
+
+    /// The route of a topic. It may be a few seconds old, and is empty if the topic does not exist.
+    pub(crate) async fn route(&self, topic: &str) -> Result<Arc<Route>> {
+        match self.state.routes.known(topic) {
+            Some(route) => Ok(route),
+            None => Box::pin(self.fresh_route(topic)).await,
+        }
+    }
+
+    pub(crate) async fn fresh_route(&self, topic: &str) -> Result<Arc<Route>> {
+        let fetched = timeout_at(self.deadline, self.state.routes.fetch(topic)).await;
+        fetched.unwrap_or_else(|_| {
+            Err(Refusal::passing(
+                "no name server has answered the proxy in time",
+            ))
+        })
+    }
+
+    /// The route for the next attempt. Returns the refusal if that would be in vain, or too late.
+    pub(crate) async fn after(&self, topic: &str, refusal: Refusal) -> Result<Arc<Route>> {
+        if refusal.is_passing() && self.left() > 2 * PAUSE && !self.state.stopping.is_cancelled() {
+            sleep(PAUSE).await;
+            return Box::pin(self.fresh_route(topic)).await.map_err(|_| refusal);
+        }
+        if refusal.code > code::UNAUTHORIZED {
+            self.state.routes.fetch_later(topic);
+        }
+        Err(refusal)
+    }
+}
+
+/// The access key and the signature of `MQv2-HMAC-SHA1 Credential=KEY/…, SignedHeaders=x-mq-date-time, Signature=HEX`.
+fn credential(authorization: &str) -> Option<(&str, &str)> {
+    let (_, parts) = authorization.split_once(' ')?;
+    let part = |name: &str| {
+        parts
+            .split(',')
+            .find_map(|part| part.trim().strip_prefix(name)?.strip_prefix('='))
+    };
+    // Without an account, the Python SDK signs with an empty key.
+    let key = part("Credential")?
+        .split('/')
+        .next()
+        .filter(|key| !key.is_empty())?;
+    Some((key, part("Signature").unwrap_or_default()))
+}
+
+/// Reads `grpc-timeout`: a number and its unit.
+fn timeout_of(text: &str) -> Option<Duration> {
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_secs(3600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    Some(unit.saturating_mul(number.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_read_as_each_sdk_writes_them() {
+        let of = |credential| {
+            format!(
+                "MQv2-HMAC-SHA1 Credential={credential}, SignedHeaders=x-mq-date-time, Signature=AB"
+            )
+        };
+        assert_eq!(credential(&of("key")), Some(("key", "AB")));
+        assert_eq!(
+            credential(&of("key=/region/Rocketmq")),
+            Some(("key=", "AB"))
+        );
+        assert_eq!(credential(&of("")), None);
+        assert_eq!(credential("Credential=key"), None);
+    }
+
+    #[test]
+    fn time_outs_are_read_in_every_unit_and_nonsense_is_none() {
+        assert_eq!(
+            timeout_of("2999871u"),
+            Some(Duration::from_micros(2_999_871))
+        );
+        assert_eq!(
+            timeout_of("99999999H"),
+            Some(Duration::from_secs(99_999_999 * 3600))
+        );
+        for text in ["", "S", "3", "-3S", "3é"] {
+            assert_eq!(timeout_of(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The program `mqproxy`.
+
+use std::error::Error;
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::time::Instant;
+
+use clap::Parser;
+use minimq_common::config::Config;
+use minimq_common::shutdown::Shutdown;
+use minimq_common::{logging, program, ready};
+use minimq_remoting::cannot_listen;
+
+use crate::{Proxy, ProxyConfig};
+
+/// The mini-MQ proxy: serves the gRPC SDKs of RocketMQ 5.x.
+#[derive(Debug, Parser)]
+#[command(
+    name = "mqproxy",
+    version,
+    after_help = "Example:\n  mqproxy -n 127.0.0.1:9876 --set grpcServerPort=8081\n\n\
+                  Keys come from the file, then the environment (MINIMQ_GRPCSERVERPORT=…), then these options."
+)]
+struct Arguments {
+    #[command(flatten)]
+    options: program::Options,
+
+    /// Check the configuration, files and addresses without starting or writing anything
+    #[arg(short = 't', long = "test")]
+    test: bool,
+}
+
+type Outcome = Result<(), Box<dyn Error>>;
+
+/// Runs the program. Returns its exit status.
+pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    program::run(arguments, |arguments| as_text(start(&arguments)))
+}
+
+fn as_text(outcome: Outcome) -> Result<(), String> {
+    outcome.map_err(|error| error.to_string())
+}
+
+fn start(Arguments { options, test }: &Arguments) -> Outcome {
+    let begin = Instant::now();
+    let mut sources = options.sources_with("grpcServerPort")?;
+    if let Some(list) = &options.namesrv_addr {
+        sources.set_key("namesrvAddr", list);
+    }
+    let config = ProxyConfig::load(&sources)?;
+    if options.prints(&config) {
+        return Ok(());
+    }
+    if *test {
+        return Ok(options.test(&config, || as_text(check(&config.get())))?);
+    }
+    let _logging = logging::init(&config.get().logging, "mqproxy")?;
+    program::warn_and_raise_limits(&config);
+    Ok(program::block_on("proxy", 8, async {
+        as_text(serve(&config, begin).await)
+    })?)
+}
+
+/// What a start would refuse.
+fn check(keys: &ProxyConfig) -> Outcome {
+    keys.name_servers()?;
+    keys.logging
+        .folder
+        .as_deref()
+        .map_or(Ok(()), program::check_folder)?;
+    keys.tls().check()?;
+    keys.client_tls().check()?;
+    let addr = keys.listen_addr()?;
+    Ok(program::check_address(addr).map_err(|error| cannot_listen(&addr, &error))?)
+}
+
+async fn serve(config: &Config<ProxyConfig>, begin: Instant) -> Outcome {
+    let shutdown = Shutdown::new();
+    shutdown.on_signals()?;
+    let running = Proxy::start(config)?;
+    ready::announce(format_args!(
+        "The proxy boot success, {} (ready in {} ms)",
+        running.local_addr(),
+        begin.elapsed().as_millis()
+    ));
+    let reason = shutdown.requested().await;
+    tracing::info!(reason, "stopping");
+    running.stop().await;
+    Ok(())
+}

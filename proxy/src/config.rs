@@ -1,0 +1,105 @@
+//! The keys of the proxy, with RocketMQ's names where it has them.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+
+use minimq_common::clock::Clock;
+use minimq_common::config::{Config, ConfigError, Invalid, Sources};
+use minimq_common::grpc::GrpcKeys;
+use minimq_common::logging::LogConfig;
+use minimq_common::monitoring::MonitoringKeys;
+use minimq_common::{names, tls};
+use minimq_remoting::{ClientTls, ServerTls};
+
+minimq_common::config! {
+    /// All keys.
+    pub struct ProxyConfig {
+        /// Name servers, host:port separated by ;. Default: the variable NAMESRV_ADDR.
+        namesrv_addr: Option<String> = None, "namesrvAddr", important;
+        /// Address to listen on.
+        bind_address: String = "0.0.0.0".into(), "bindAddress", important;
+        /// Largest body of a message. Give it the value that the brokers have.
+        max_message_size: usize = 4_194_304, "maxMessageSize", important, range(1..=16_000_000);
+        /// Only false. The brokers check the signature of each client.
+        acl_enable: bool = false, "aclEnable";
+        /// Port for metrics; 0 takes a free one.
+        metrics_port: u16 = 5560, "metricsPromExporterPort", important;
+
+        /// TLS on the port: disabled, permissive or enforcing.
+        tls_mode: String = "permissive".into(), "tls.server.mode";
+        /// Whether the proxy makes a certificate at each start. With tls.server.certPath the default is false.
+        tls_test_mode: bool = true, "tls.test.mode.enable", derived(|c| c.tls_cert.is_none());
+        /// Certificate chain, PEM.
+        tls_cert: Option<PathBuf> = None, "tls.server.certPath";
+        /// Its private key, PEM.
+        tls_key: Option<PathBuf> = None, "tls.server.keyPath";
+        /// Password of that key.
+        tls_key_password: Option<String> = None, "tls.server.keyPassword", secret;
+        /// Certificates of clients: none, optional or require. The SDKs have no setting for one.
+        tls_client_auth: String = "none".into(), "tls.server.need.client.auth";
+        /// Whether certificates of clients are checked.
+        tls_auth_client: bool = false, "tls.server.authClient";
+        /// Certificates for checking those of clients, PEM.
+        tls_trust: Option<PathBuf> = None, "tls.server.trustCertPath";
+    }
+    with {
+        /// The port and its limits.
+        grpc: GrpcKeys,
+        /// TLS towards name servers and brokers.
+        client_tls: tls::ClientKeys,
+        /// Metrics and health.
+        monitoring: MonitoringKeys,
+        /// The log.
+        logging: LogConfig,
+    }
+}
+
+impl ProxyConfig {
+    /// Reads and checks the keys.
+    ///
+    /// # Errors
+    /// The first value that is wrong.
+    pub fn load(sources: &Sources) -> Result<Config<Self>, ConfigError> {
+        let finish = |keys: &mut Self| {
+            keys.namesrv_addr = keys.namesrv_addr.take().or_else(names::from_environment);
+            keys.listen_addr()?;
+            if keys.acl_enable {
+                return Err(Invalid::new(
+                    "aclEnable",
+                    "false: set it at the brokers, since brokers check the signature of each client",
+                ));
+            }
+            tls::check(keys)
+        };
+        Config::load_with(sources, finish, Clock::system())
+    }
+
+    pub(crate) fn name_servers(&self) -> Result<Vec<String>, Invalid> {
+        let list = names::parse_list(self.namesrv_addr.as_deref().unwrap_or_default());
+        let wrong = || {
+            Invalid::new(
+                "namesrvAddr",
+                "host:port of the name servers, separated by ; (option -n)",
+            )
+        };
+        list.ok().filter(|list| !list.is_empty()).ok_or_else(wrong)
+    }
+
+    pub(crate) fn listen_addr(&self) -> Result<SocketAddr, Invalid> {
+        let ip = self
+            .bind_address
+            .trim()
+            .trim_matches(['[', ']'])
+            .parse::<IpAddr>();
+        ip.map(|ip| SocketAddr::new(ip, self.grpc.port))
+            .map_err(|_| Invalid::new("bindAddress", "an IP address, as 127.0.0.1 or ::"))
+    }
+
+    pub(crate) fn tls(&self) -> ServerTls {
+        ServerTls::from_keys(tls::values(self))
+    }
+
+    pub(crate) fn client_tls(&self) -> ClientTls {
+        ClientTls::of_server(tls::values(self))
+    }
+}

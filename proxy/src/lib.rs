@@ -1,0 +1,43 @@
+//! The proxy. It serves the gRPC protocol of the RocketMQ 5.x SDKs, and makes remoting requests to brokers for them. It stores
+//! nothing and has no account: receipt handles and transaction ids say where a message is, and brokers check each client's own
+//! signature. So any proxy serves any call.
+//!
+//! | module | what |
+//! |---|---|
+//! | `server`, `link` | the port, and one connection at it |
+//! | `grpc` | from an HTTP/2 request to its handler, and back |
+//! | `wire`, `status` | the protocol's messages and codes |
+//! | `call` | what every handler works with: the caller, its deadline, requests to brokers |
+//! | `routes` | the brokers of each topic |
+//! | `session`, `membership` | one producer or consumer, and how brokers learn of it |
+//! | `discovery`, `send`, `receive`, `settle`, `telemetry` | the handlers |
+//! | `message` | between a message of the protocol and a stored record |
+//! | `config`, `command_line`, `metrics` | the program `mqproxy` |
+#![forbid(unsafe_code)]
+
+mod call;
+mod command_line;
+mod config;
+mod discovery;
+mod grpc;
+mod link;
+mod membership;
+mod message;
+mod metrics;
+mod receive;
+mod routes;
+mod send;
+mod server;
+mod session;
+mod settle;
+mod status;
+mod telemetry;
+#[doc(hidden)]
+pub mod wire;
+
+#[doc(hidden)]
+pub use command_line::run;
+pub use config::ProxyConfig;
+pub use server::{Proxy, Running, StartError};
+#[doc(hidden)]
+pub use status::code;

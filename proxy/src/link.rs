@@ -1,0 +1,213 @@
+//! One HTTP/2 connection, from its first byte to its end.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::convert::Infallible;
+use std::error::Error;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use minimq_remoting::{Stream, is_due};
+use parking_lot::Mutex;
+use tokio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{sleep, timeout};
+
+use crate::grpc;
+use crate::server::State;
+use crate::session::{Identity, Session};
+use crate::status::Result;
+
+/// The time for the first byte and the TLS handshake.
+const HANDSHAKE: Duration = Duration::from_secs(10);
+/// A connection is closed after so long without a call, and a client is forgotten. Both can take up to twice as long.
+const IDLE: Duration = Duration::from_secs(120);
+/// A silent connection gets a ping after this time, and has as long again to answer.
+const PING: Duration = Duration::from_secs(30);
+/// The time for open calls when a connection is to close. The SDKs give a call 3 s.
+const DRAIN: Duration = Duration::from_secs(3);
+/// HTTP/2 allows so many streams beyond the limit. At its own limit clients wait in silence, and do not learn why.
+const SURPLUS_STREAMS: usize = 100;
+const LOG_GAP: Duration = Duration::from_secs(60);
+
+pub(crate) struct Link {
+    pub(crate) state: Arc<State>,
+    pub(crate) peer_text: Arc<str>,
+    /// `None` beyond `grpcMaxConnections`.
+    permit: Option<OwnedSemaphorePermit>,
+    calls: AtomicU64,
+    open_calls: AtomicUsize,
+    seats: Mutex<HashMap<Identity, Seat>>,
+}
+
+/// One client on one connection.
+#[derive(Clone)]
+pub(crate) struct Seat {
+    pub(crate) session: Arc<Session>,
+    /// Whether messages that brokers renew have gone out on this connection.
+    pub(crate) has_renewed: Arc<AtomicBool>,
+    /// Whether it has made a call since the last look.
+    is_used: bool,
+}
+
+/// Counts a call until it is dropped.
+pub(crate) struct OpenCall(Arc<Link>);
+
+impl Drop for OpenCall {
+    fn drop(&mut self) {
+        self.0.open_calls.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+pub(crate) async fn serve(
+    state: Arc<State>,
+    stream: TcpStream,
+    peer: SocketAddr,
+    permit: Option<OwnedSemaphorePermit>,
+) {
+    let link = Arc::new(Link {
+        state,
+        peer_text: peer.to_string().into(),
+        permit,
+        calls: AtomicU64::new(0),
+        open_calls: AtomicUsize::new(0),
+        seats: Mutex::default(),
+    });
+    if link.permit.is_none() && is_due(&link.state.limit_logged, LOG_GAP) {
+        tracing::warn!(%peer, "{}", link.too_many());
+    }
+    if let Err(error) = link.run(stream).await
+        && link.calls.load(Ordering::Relaxed) == 0
+        && is_due(&link.state.stranger_logged, LOG_GAP)
+    {
+        tracing::warn!(
+            %peer,
+            "a connection to the proxy has failed before its first call: {error}. This port serves the gRPC SDKs; other clients need that of a name server"
+        );
+    }
+    for seat in std::mem::take(&mut *link.seats.lock()).into_values() {
+        // A response may have been lost with the connection, and the brokers would renew its messages for hours.
+        if seat.has_renewed.load(Ordering::Relaxed) {
+            seat.session.brokers.close_all();
+        }
+    }
+}
+
+impl Link {
+    async fn run(
+        self: &Arc<Self>,
+        stream: TcpStream,
+    ) -> std::result::Result<(), Box<dyn Error + Send + Sync>> {
+        let (state, stopping) = (&self.state, &self.state.stopping);
+        stream.set_nodelay(true)?;
+        let secure = async {
+            // A probe of the port says nothing, and is not worth a line in the log.
+            if stream.peek(&mut [0]).await.unwrap_or(0) == 0 {
+                return Ok(None);
+            }
+            match &state.acceptor {
+                Some(acceptor) => acceptor.accept(stream, HANDSHAKE).await.map(Some),
+                None => Ok(Some(Stream::Plain(stream))),
+            }
+        };
+        let secured = stopping
+            .run_until_cancelled(timeout(HANDSHAKE, secure))
+            .await;
+        let Some(stream) = secured
+            .and_then(|in_time| in_time.ok())
+            .transpose()?
+            .flatten()
+        else {
+            return Ok(());
+        };
+        // Boxed, because the future is large and would be copied several times on its way into a task.
+        let service = service_fn(|request| {
+            grpc::serve(self.clone(), request)
+                .map(Ok::<_, Infallible>)
+                .boxed()
+        });
+        let mut connection = pin!(
+            http2::Builder::new(TokioExecutor::new())
+                .timer(TokioTimer::new())
+                .keep_alive_interval(PING)
+                .keep_alive_timeout(PING)
+                .auto_date_header(false)
+                .max_concurrent_streams((state.config.grpc.max_streams + SURPLUS_STREAMS) as u32)
+                // A consumer that closes cancels all its calls at once.
+                .max_pending_accept_reset_streams(state.config.grpc.max_streams)
+                .serve_connection(TokioIo::new(stream), service)
+        );
+        tokio::select! {
+            ended = &mut connection => return Ok(ended?),
+            () = self.until_unused() => {}
+            () = stopping.cancelled() => {}
+        }
+        connection.as_mut().graceful_shutdown();
+        let _ = timeout(DRAIN, connection).await;
+        Ok(())
+    }
+
+    async fn until_unused(&self) {
+        if self.permit.is_none() {
+            return sleep(DRAIN).await;
+        }
+        loop {
+            let before = self.calls.load(Ordering::Relaxed);
+            sleep(IDLE).await;
+            self.seats
+                .lock()
+                .retain(|_, seat| std::mem::take(&mut seat.is_used));
+            if self.calls.load(Ordering::Relaxed) == before
+                && self.open_calls.load(Ordering::Relaxed) == 0
+            {
+                return;
+            }
+        }
+    }
+
+    fn too_many(&self) -> String {
+        let most = self.state.config.grpc.max_connections;
+        format!("the proxy has {most} connections, no more are allowed (grpcMaxConnections)")
+    }
+
+    /// Begins a call. The error names the limit that forbids it.
+    pub(crate) fn open_call(self: &Arc<Self>) -> std::result::Result<OpenCall, String> {
+        self.calls.fetch_add(1, Ordering::Relaxed);
+        let others = self.open_calls.fetch_add(1, Ordering::Relaxed);
+        let (call, most) = (OpenCall(self.clone()), self.state.config.grpc.max_streams);
+        match &self.permit {
+            None => Err(self.too_many()),
+            Some(_) if others >= most => Err(format!(
+                "the connection has {most} open calls, no more are allowed (grpcMaxConcurrentCallsPerConnection)"
+            )),
+            Some(_) => Ok(call),
+        }
+    }
+
+    pub(crate) fn seat(&self, identity: Identity, headers: &http::HeaderMap) -> Result<Seat> {
+        let mut seats = self.seats.lock();
+        let seat = match seats.entry(identity) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => {
+                let session = self
+                    .state
+                    .sessions
+                    .open(&self.state, place.key(), headers)?;
+                place.insert(Seat {
+                    session,
+                    has_renewed: Arc::default(),
+                    is_used: true,
+                })
+            }
+        };
+        seat.is_used = true;
+        Ok(seat.clone())
+    }
+}

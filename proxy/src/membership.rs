@@ -1,0 +1,384 @@
+//! How brokers learn what a client sends and receives. A client may begin with any call, because the proxy may have restarted.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use minimq_common::clock::Clock;
+use minimq_protocol::body::{
+    ClientVersions, ConsumeFromWhere, ConsumeType, ConsumerData, HeartbeatData, MessageModel,
+    ProducerData, SubscriptionData,
+};
+use minimq_protocol::code::request;
+use minimq_protocol::header::{
+    DescribeForSdkRequest, DescribeForSdkResponse, UnregisterClientRequest,
+};
+use minimq_protocol::subscription::{ALL, TYPE_SQL92, TYPE_TAG};
+use minimq_protocol::{Command, name};
+
+use crate::call::Call;
+use crate::routes::Route;
+use crate::session::Activity;
+use crate::status::{Refusal, Result, code, done};
+use crate::wire::{FILTER_SQL, FilterExpression, HeartbeatRequest, Outcome, message_type};
+
+/// The time of one broker for a request that others can answer too, or that is repeated anyway.
+const BRIEF: Duration = Duration::from_secs(1);
+
+/// A filter as brokers name it: its type and its text.
+pub(crate) type Filter<'a> = (&'static str, &'a str);
+
+pub(crate) fn filter_of(filter: &Option<FilterExpression>) -> Filter<'_> {
+    match filter {
+        Some(filter) if filter.kind == FILTER_SQL => (TYPE_SQL92, &filter.expression),
+        Some(filter) if !filter.expression.trim().is_empty() => (TYPE_TAG, &filter.expression),
+        _ => (TYPE_TAG, ALL),
+    }
+}
+
+/// What a broker says about a topic and a group.
+pub(crate) struct Description {
+    /// The only type of message that the topic takes.
+    pub(crate) only_type: Option<i32>,
+    pub(crate) in_order: bool,
+    pub(crate) attempts: i32,
+    pub(crate) pauses_ms: Vec<i64>,
+}
+
+impl Description {
+    fn of(answer: &Command) -> Self {
+        let header: DescribeForSdkResponse<'_> = answer.header().unwrap_or_default();
+        let named = message_type::ALL
+            .into_iter()
+            .find(|(_, name)| Some(*name) == header.message_type);
+        Self {
+            only_type: named.map(|(number, _)| number),
+            in_order: header.in_order,
+            attempts: header.attempts,
+            pauses_ms: header
+                .pauses
+                .unwrap_or_default()
+                .split(',')
+                .filter_map(|ms| ms.parse().ok())
+                .collect(),
+        }
+    }
+}
+
+impl Call {
+    fn briefly(&self) -> Self {
+        self.within(self.left().min(BRIEF))
+    }
+
+    /// Asks the first of these masters that answers. Its access control decides whether the client may know.
+    pub(crate) async fn describe_at(
+        &self,
+        mut masters: Vec<Arc<str>>,
+        about: &DescribeForSdkRequest<'_>,
+    ) -> Result<Description> {
+        let mut refusal = Refusal::passing("no broker has a master now");
+        masters.sort_by_cached_key(|address| self.state.routes.is_suspect(address));
+        for (at, address) in masters.iter().enumerate() {
+            let call = if at + 1 < masters.len() {
+                self.briefly()
+            } else {
+                self.clone()
+            };
+            match call
+                .ask(
+                    address,
+                    Command::request_with(request::DESCRIBE_FOR_SDK, about),
+                )
+                .await
+            {
+                Err(failed) if failed.is_passing() => refusal = failed,
+                other => return other.map(|answer| Description::of(&answer)),
+            }
+        }
+        Err(refusal)
+    }
+
+    /// The route and description of a topic, which is created if necessary.
+    pub(crate) async fn describe(
+        &self,
+        topic: &str,
+        consumer: Option<(&str, Filter<'_>)>,
+    ) -> Result<(Arc<Route>, Description)> {
+        let about = DescribeForSdkRequest {
+            topic: Some(topic),
+            creates: false,
+            consumer_group: consumer.map(|(group, _)| group),
+            exp_type: consumer.map(|(_, (kind, _))| kind),
+            exp: consumer.map(|(_, (_, text))| text),
+        };
+        let mut route = self.route(topic).await?;
+        loop {
+            if route.brokers.is_empty() {
+                route = self.create(topic).await?;
+            }
+            match self
+                .describe_at(route.masters().cloned().collect(), &about)
+                .await
+            {
+                Ok(description) => return Ok((route, description)),
+                Err(refusal) => route = self.after(topic, refusal).await?,
+            }
+        }
+    }
+
+    /// Creates a topic at all brokers that allow it. Adding brokers later would move its message groups to other queues.
+    async fn create(&self, topic: &str) -> Result<Arc<Route>> {
+        let mut about = DescribeForSdkRequest {
+            topic: Some(topic),
+            ..Default::default()
+        };
+        let template = self.fresh_route(name::AUTO_CREATE_TOPIC).await?;
+        let is_of_group = name::group_of_dlq_topic(topic)
+            .or(name::group_of_retry_topic(topic))
+            .is_some();
+        let mut why = match is_of_group {
+            true => "a broker creates it when its group needs it".to_owned(),
+            false => format!(
+                "create it with `mqadmin updateTopic -t {topic}`, or set autoCreateTopicEnable=true at the brokers"
+            ),
+        };
+        if is_of_group || template.masters().next().is_none() {
+            // Only a client with the permission learns that the topic is missing.
+            self.describe_at(self.state.routes.all_masters().await?, &about)
+                .await?;
+        } else {
+            about.creates = true;
+            let request = Command::request_with(request::DESCRIBE_FOR_SDK, &about);
+            // A silent broker must leave time to fetch the route.
+            let call = self.within(self.left() / 2);
+            let answers = join_all(
+                template
+                    .masters()
+                    .map(|address| call.ask(address, request.clone())),
+            )
+            .await;
+            self.state.routes.forget(topic);
+            let route = self.fresh_route(topic).await?;
+            if !route.brokers.is_empty() {
+                return Ok(route);
+            }
+            match answers.into_iter().find_map(Result::err) {
+                Some(refusal) if refusal.code != code::TOPIC_NOT_FOUND => return Err(refusal),
+                Some(_) => {}
+                None => {
+                    why = "the brokers have created it, but the name servers do not know it yet"
+                        .to_owned()
+                }
+            }
+        }
+        Err(Refusal::new(
+            code::TOPIC_NOT_FOUND,
+            format!("topic {topic} does not exist: {why}"),
+        ))
+    }
+
+    /// Notes that the client sends to a topic, and returns the only type of message that the topic takes.
+    pub(crate) async fn publishes(&self, topic: &str) -> Result<Option<i32>> {
+        if let Some(only_type) = self.session.member.activity.lock().published.get(topic) {
+            return Ok(*only_type);
+        }
+        Box::pin(self.begins_to_publish(topic)).await
+    }
+
+    async fn begins_to_publish(&self, topic: &str) -> Result<Option<i32>> {
+        let mut data = self.heartbeat_data();
+        data.producer_data_set = vec![ProducerData {
+            group_name: topic.to_owned(),
+        }];
+        loop {
+            let (route, Description { only_type, .. }) = self.describe(topic, None).await?;
+            // The description needs only the permission to subscribe. A heartbeat with this topic needs that to publish.
+            match self.beat_at(route.masters(), &data).await {
+                Ok(()) => {
+                    self.session
+                        .member
+                        .activity
+                        .lock()
+                        .published
+                        .insert(topic.to_owned(), only_type);
+                    return Ok(only_type);
+                }
+                Err(refusal) => self.after(topic, refusal).await?,
+            };
+        }
+    }
+
+    /// Notes that the client receives a topic. Returns whether that is new.
+    pub(crate) async fn subscribes(
+        &self,
+        group: &str,
+        topic: &str,
+        (kind, text): Filter<'_>,
+        is_push: bool,
+    ) -> Result<bool> {
+        let activity = &self.session.member.activity;
+        let is_same = |known: &SubscriptionData| {
+            (&*known.expression_type, &*known.sub_string) == (kind, text)
+        };
+        if activity
+            .lock()
+            .subscriptions
+            .get(topic)
+            .is_some_and(is_same)
+        {
+            return Ok(false);
+        }
+        self.describe(topic, Some((group, (kind, text)))).await?;
+        let subscription = SubscriptionData {
+            expression_type: kind.to_owned(),
+            sub_string: text.to_owned(),
+            sub_version: Clock::system().now_ms(),
+            topic: topic.to_owned(),
+            ..Default::default()
+        };
+        let mut activity = activity.lock();
+        (activity.group, activity.is_push) = (Some(group.to_owned()), is_push);
+        activity
+            .subscriptions
+            .insert(topic.to_owned(), subscription);
+        Ok(true)
+    }
+
+    /// A producer is a member of one group for each topic, which has the topic's name. Check-backs go to that group.
+    fn heartbeat_data(&self) -> HeartbeatData {
+        let member = &self.session.member;
+        let activity = member.activity.lock();
+        let consumer = activity.group.clone().map(|group_name| ConsumerData {
+            consume_from_where: Some(ConsumeFromWhere::ConsumeFromLastOffset),
+            consume_type: Some(match activity.is_push {
+                true => ConsumeType::ConsumePassively,
+                false => ConsumeType::ConsumeActively,
+            }),
+            group_name,
+            message_model: Some(MessageModel::Clustering),
+            subscription_data_set: activity.subscriptions.values().cloned().collect(),
+            unit_mode: false,
+        });
+        HeartbeatData {
+            client_id: member.identity.client_id.clone(),
+            consumer_data_set: consumer.into_iter().collect(),
+            producer_data_set: activity
+                .published
+                .keys()
+                .map(|topic| ProducerData {
+                    group_name: topic.clone(),
+                })
+                .collect(),
+        }
+    }
+
+    /// The masters of all topics of the client.
+    async fn masters(&self) -> BTreeSet<Arc<str>> {
+        let topics = {
+            let activity = self.session.member.activity.lock();
+            Vec::from_iter(
+                activity
+                    .published
+                    .keys()
+                    .chain(activity.subscriptions.keys())
+                    .cloned(),
+            )
+        };
+        let call = self.briefly();
+        let routes = join_all(topics.iter().map(|topic| call.route(topic))).await;
+        routes
+            .iter()
+            .flatten()
+            .flat_map(|route| route.masters().cloned())
+            .collect()
+    }
+
+    /// Fails unless a broker has allowed the request and none has forbidden it.
+    async fn ask_all(
+        &self,
+        masters: impl Iterator<Item = &Arc<str>>,
+        request: Command,
+    ) -> Result<()> {
+        let call = self.briefly();
+        let answers = join_all(masters.map(|address| call.ask(address, request.clone()))).await;
+        let is_allowed = answers.iter().any(Result::is_ok);
+        let refusals = answers.into_iter().filter_map(Result::err);
+        let mut counting =
+            refusals.filter(|refusal| !is_allowed || refusal.code == code::UNAUTHORIZED);
+        counting.next().map_or(Ok(()), Err)
+    }
+
+    async fn beat_at(
+        &self,
+        masters: impl Iterator<Item = &Arc<str>>,
+        data: &HeartbeatData,
+    ) -> Result<()> {
+        let request = Command::request(request::HEART_BEAT)
+            .with_ext(ClientVersions::FIELD, &self.session.member.version);
+        self.ask_all(masters, request.with_body(data.to_wire()))
+            .await
+    }
+
+    /// Tells the brokers that the client lives. One that does not hear it now will hear the next heartbeat.
+    pub(crate) async fn beat(&self) -> Result<()> {
+        only_if_forbidden(
+            self.beat_at(self.masters().await.iter(), &self.heartbeat_data())
+                .await,
+        )
+    }
+}
+
+fn only_if_forbidden(result: Result<()>) -> Result<()> {
+    result.or_else(|refusal| {
+        if refusal.code == code::UNAUTHORIZED {
+            Err(refusal)
+        } else {
+            Ok(())
+        }
+    })
+}
+
+pub(crate) async fn heartbeat(call: &Call, _: HeartbeatRequest) -> Result<Outcome> {
+    call.beat().await.map(|()| done())
+}
+
+/// NotifyClientTermination.
+pub(crate) async fn leave(call: &Call, _: HeartbeatRequest) -> Result<Outcome> {
+    let (masters, data) = (call.masters().await, call.heartbeat_data());
+    if masters.is_empty() {
+        return Ok(done());
+    }
+    let header = UnregisterClientRequest {
+        client_id: &data.client_id,
+        producer_group: None,
+        consumer_group: data
+            .consumer_data_set
+            .first()
+            .map(|consumer| &*consumer.group_name),
+    };
+    let request = Command::request_with(request::UNREGISTER_CLIENT, &header);
+    // Without a broker's word, the caller may be anybody who knows the id. The client then leaves when its connection ends.
+    if let Err(refusal) = call.ask_all(masters.iter(), request).await {
+        return only_if_forbidden(Err(refusal)).map(|()| done());
+    }
+    for producer in &data.producer_data_set {
+        let header = UnregisterClientRequest {
+            producer_group: Some(&producer.group_name),
+            consumer_group: None,
+            ..header
+        };
+        masters.iter().for_each(|address| {
+            call.tell(
+                address,
+                Command::request_with(request::UNREGISTER_CLIENT, &header),
+            )
+        });
+    }
+    let mut activity = call.session.member.activity.lock();
+    *activity = Activity {
+        terminations: activity.terminations + 1,
+        ..Default::default()
+    };
+    Ok(done())
+}

@@ -1,0 +1,385 @@
+//! ReceiveMessage. The proxy asks brokers in short polls, so that it soon notices a new master, or a client that has gone.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt};
+use minimq_protocol::code::request;
+use minimq_protocol::header::{
+    LAST_ERROR, LONGEST_INVISIBLE_MS, MOST_RECEIVED, POLLING_TIMEOUT, PopMessageRequest,
+    PopMessageResponse, ReceiptHandle,
+};
+use minimq_protocol::message::split_records;
+use minimq_protocol::subscription::{TYPE_TAG, TagExpression};
+use minimq_protocol::{Command, Language, MessageView, name};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout};
+
+use crate::call::Call;
+use crate::discovery::unreadable;
+use crate::grpc::{Frames, encode};
+use crate::membership::filter_of;
+use crate::message;
+use crate::routes::Broker;
+use crate::settle::{RENEWED, Receipt};
+use crate::status::{Refusal, Result, code, group_of, ok, topic_of};
+use crate::wire::{ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time};
+
+pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(20);
+/// What is left of the client's time when the wait ends.
+const RESERVE: Duration = Duration::from_secs(1);
+/// One poll at the only broker, and one at each of several.
+const POLL: Duration = Duration::from_secs(3);
+const SHORT_POLL: Duration = Duration::from_millis(200);
+/// A broker that is so late with its answer counts as failed.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// An answer is still expected for so long, because its messages have to be given back.
+const LATEST_ANSWER: Duration = Duration::from_secs(30);
+/// The invisible time after which a broker first renews a message.
+const RENEWED_MS: i64 = 30_000;
+const SHORTEST_INVISIBLE_MS: i64 = 1_000;
+
+/// A call that has passed its checks.
+struct Wish {
+    call: Call,
+    group: String,
+    topic: String,
+    /// The topic as the client has named it.
+    resource: Option<Resource>,
+    /// Brokers compare only the hashes of tags.
+    tags: Option<TagExpression>,
+    renews: bool,
+    invisible_ms: i64,
+    /// The request to a broker, but for its `pollTime`.
+    pop: Command,
+    _waiting: OwnedSemaphorePermit,
+}
+
+pub(crate) async fn receive(call: Call, mut request: ReceiveMessageRequest) -> Result<Frames> {
+    let queue = request.message_queue.take().unwrap_or_default();
+    let wished = request
+        .long_polling_timeout
+        .as_ref()
+        .map(|time| Duration::from_millis(time.ms().max(0) as u64));
+    let wait = wished
+        .unwrap_or(LONGEST_WAIT)
+        .min(LONGEST_WAIT)
+        .min(call.left() - RESERVE.min(call.left() / 2));
+    let until = Instant::now() + wait;
+    let wish = Arc::new(check(call, &request, queue.topic)?);
+    let (call, filter) = (&wish.call, filter_of(&request.filter_expression));
+    if call
+        .subscribes(&wish.group, &wish.topic, filter, wish.renews)
+        .await?
+    {
+        call.beat().await?;
+    }
+    let broker = queue.broker.unwrap_or_default().name;
+    let taken = call
+        .state
+        .stopping
+        .run_until_cancelled(wait_for_messages(&wish, &broker, until))
+        .await;
+    match taken.transpose()?.flatten() {
+        Some(taken) => {
+            call.has_renewed.fetch_or(wish.renews, Ordering::Relaxed);
+            let status = ReceiveMessageResponse {
+                status: ok(),
+                ..Default::default()
+            };
+            // The push consumer for Python fails without this frame. The SDK for Rust takes it for the due time of each message.
+            let time =
+                (call.session.member.language != Language::Rust).then(|| ReceiveMessageResponse {
+                    delivery_timestamp: Some(Time::of_ms(taken.pop_time)),
+                    ..Default::default()
+                });
+            let frames = std::iter::once(status).chain(taken).chain(time);
+            Ok(stream::iter(frames.map(|frame| encode(&frame))).boxed())
+        }
+        None => Err(Refusal::new(code::MESSAGE_NOT_FOUND, "no new message")),
+    }
+}
+
+fn check(call: Call, request: &ReceiveMessageRequest, resource: Option<Resource>) -> Result<Wish> {
+    let (topic, group) = (topic_of(&resource)?, group_of(&request.group)?);
+    let invisible_ms = match request.auto_renew {
+        true => RENEWED_MS,
+        false => request.invisible_duration.as_ref().map_or(0, Time::ms),
+    };
+    if !(SHORTEST_INVISIBLE_MS..=LONGEST_INVISIBLE_MS).contains(&invisible_ms) {
+        return Err(Refusal::new(
+            code::ILLEGAL_INVISIBLE_TIME,
+            "the invisible duration must be from 1 s to 12 h",
+        ));
+    }
+    if request.batch_size < 1 {
+        return Err(Refusal::new(
+            code::BAD_REQUEST,
+            "a receive must ask for at least one message",
+        ));
+    }
+    let (kind, expression) = filter_of(&request.filter_expression);
+    let tags = (kind == TYPE_TAG)
+        .then(|| TagExpression::parse(Some(expression)))
+        .transpose();
+    let tags = tags.map_err(|_| {
+        Refusal::new(
+            code::ILLEGAL_FILTER_EXPRESSION,
+            "the filter must be *, or tags joined by ||",
+        )
+    })?;
+    let waiting = call.state.receives.clone().try_acquire_owned().map_err(|_| {
+        let most = call.state.config.grpc.max_waiting;
+        Refusal::new(code::TOO_MANY_REQUESTS, format!("{most} calls wait for messages at the proxy, no more are allowed (grpcMaxWaitingReceives)"))
+    })?;
+    let header = PopMessageRequest {
+        consumer_group: group,
+        topic,
+        queue_id: -1,
+        max_msg_nums: request.batch_size.min(MOST_RECEIVED),
+        invisible_time: invisible_ms,
+        init_mode: 1,
+        exp_type: Some(kind),
+        exp: Some(expression),
+        attempt_id: request.attempt_id.as_deref(),
+        auto_renew: request.auto_renew,
+        ..Default::default()
+    };
+    Ok(Wish {
+        pop: Command::request_with(request::POP_MESSAGE, &header),
+        group: group.to_owned(),
+        topic: topic.to_owned(),
+        resource,
+        tags,
+        renews: request.auto_renew,
+        invisible_ms,
+        call,
+        _waiting: waiting,
+    })
+}
+
+/// A push consumer has a call for each broker. A simple consumer has one, which must not wait at an empty broker while another one
+/// has messages. So it asks them in turn, beginning with the one that the client has named.
+async fn wait_for_messages(wish: &Arc<Wish>, named: &str, until: Instant) -> Result<Option<Taken>> {
+    let (call, topic) = (&wish.call, &*wish.topic);
+    let terminations = || call.session.member.activity.lock().terminations;
+    let (mut route, before, mut is_first_round) = (call.route(topic).await?, terminations(), true);
+    loop {
+        if route.brokers.is_empty() {
+            (route, _) = call.describe(topic, None).await?;
+        }
+        let mut brokers =
+            Vec::from_iter(route.brokers.iter().filter(|broker| broker.read_queues > 0));
+        if let Some(at) = brokers.iter().position(|broker| broker.name == named) {
+            brokers.rotate_left(at);
+            brokers.truncate(if wish.renews { 1 } else { brokers.len() });
+        }
+        let is_sound = |broker: &&Broker| {
+            broker
+                .master()
+                .is_ok_and(|address| !call.state.routes.is_suspect(address))
+        };
+        let poll = match brokers.len() {
+            1 => POLL,
+            _ if is_first_round => Duration::ZERO,
+            _ => SHORT_POLL,
+        };
+        if brokers.iter().any(is_sound) {
+            brokers.retain(is_sound);
+        }
+        let (mut refusal, mut has_answer) = (None, false);
+        for broker in brokers {
+            if terminations() != before {
+                return Ok(None);
+            }
+            match pop(
+                wish,
+                broker,
+                poll.min(until.saturating_duration_since(Instant::now())),
+            )
+            .await
+            {
+                Ok(Some(taken)) => return Ok(Some(taken)),
+                Ok(None) => has_answer = true,
+                Err(failed) => refusal = Some(failed),
+            }
+        }
+        is_first_round = false;
+        route = match (has_answer, Instant::now() < until) {
+            (true, true) => call.route(topic).await?,
+            // A broker that refuses for good must not look like an empty one.
+            (true, false) => {
+                return refusal
+                    .filter(|refusal| !refusal.is_passing())
+                    .map_or(Ok(None), Err);
+            }
+            (false, true) => {
+                call.after(topic, refusal.unwrap_or_else(|| unreadable(topic)))
+                    .await?
+            }
+            (false, false) => return Err(refusal.unwrap_or_else(|| unreadable(topic))),
+        };
+    }
+}
+
+async fn pop(wish: &Arc<Wish>, broker: &Broker, poll: Duration) -> Result<Option<Taken>> {
+    let address = broker.master()?;
+    // A task of its own gets the answer even if the client has gone. Its result is then dropped, which gives the messages back.
+    let asking = tokio::spawn(take(
+        wish.clone(),
+        broker.name.clone(),
+        address.clone(),
+        poll,
+    ));
+    match timeout((poll + PATIENCE).min(wish.call.left()), asking).await {
+        Ok(Ok(result)) => result,
+        _ => {
+            wish.call.state.routes.suspect(address);
+            Err(Refusal::passing(format!(
+                "broker {} has not answered the proxy in time",
+                broker.name
+            )))
+        }
+    }
+}
+
+async fn take(
+    wish: Arc<Wish>,
+    broker: String,
+    address: Arc<str>,
+    poll: Duration,
+) -> Result<Option<Taken>> {
+    let mut request = wish.pop.clone();
+    request
+        .ext
+        .set("pollTime", &poll.as_micros().div_ceil(1000).to_string());
+    let answer = match wish.call.within(LATEST_ANSWER).ask(&address, request).await {
+        Ok(answer) => answer,
+        Err(refusal) if refusal.remoting == Some(POLLING_TIMEOUT) => return Ok(None),
+        Err(refusal) => {
+            if refusal.code == code::PROXY_TIMEOUT {
+                // The broker must not renew messages that nobody has got.
+                wish.call.session.brokers.close(&address);
+            }
+            return Err(refusal);
+        }
+    };
+    let damaged = |error: &dyn std::fmt::Display| {
+        Refusal::new(
+            code::INTERNAL_SERVER_ERROR,
+            format!("the answer of broker {broker} is damaged: {error}"),
+        )
+    };
+    let header: PopMessageResponse<'_> = answer.header().map_err(|error| damaged(&error))?;
+    let records: std::result::Result<Vec<_>, _> = split_records(answer.body.clone()).collect();
+    let records = records.map_err(|error| damaged(&error))?;
+    let is_wanted = |record: &MessageView| {
+        wish.tags
+            .as_ref()
+            .is_none_or(|tags| tags.takes_all() || tags.matches(record.tags()))
+    };
+    let (records, others): (Vec<_>, Vec<_>) = records.into_iter().partition(is_wanted);
+    let taken = Taken {
+        wish,
+        broker,
+        address,
+        pop_time: header.pop_time,
+        checksum: header.revive_qid,
+        records,
+        next: 0,
+    };
+    for record in others {
+        taken.tell(taken.receipt(&record).acknowledgement());
+    }
+    Ok(Some(taken).filter(|taken| !taken.records.is_empty()))
+}
+
+/// The messages of one answer. They are converted one by one as the client reads, because a body may be unpacked to many times its
+/// size. If the client does not read them all, they are given back.
+struct Taken {
+    wish: Arc<Wish>,
+    broker: String,
+    address: Arc<str>,
+    pop_time: i64,
+    checksum: i32,
+    records: Vec<MessageView>,
+    next: usize,
+}
+
+impl Taken {
+    fn receipt(&self, record: &MessageView) -> Receipt<'_> {
+        let handle = ReceiptHandle {
+            pop_time: self.pop_time,
+            invisible_time: self.wish.invisible_ms,
+            revive_qid: self.checksum,
+            broker_name: &self.broker,
+            queue_id: record.queue_id(),
+            offset: record.queue_offset(),
+        };
+        Receipt {
+            group: &self.wish.group,
+            topic: &self.wish.topic,
+            handle,
+        }
+    }
+
+    fn tell(&self, request: Command) {
+        self.wish.call.tell(&self.address, request);
+    }
+}
+
+impl Iterator for Taken {
+    type Item = ReceiveMessageResponse;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        while let Some(record) = self.records.get(self.next) {
+            self.next += 1;
+            let receipt = self.receipt(record);
+            match message::from_record(record, &self.wish.resource) {
+                Ok(mut message) => {
+                    let system = message.system_properties.get_or_insert_default();
+                    system.receipt_handle = Some(format!(
+                        "{}{}",
+                        receipt.handle,
+                        if self.wish.renews { RENEWED } else { "" }
+                    ));
+                    system.invisible_duration = Some(Time::of_ms(self.wish.invisible_ms));
+                    return Some(ReceiveMessageResponse {
+                        message: Some(message),
+                        ..Default::default()
+                    });
+                }
+                Err(error) => {
+                    let why = format!("the proxy cannot unpack the body: {error}");
+                    tracing::warn!(
+                        group = receipt.group,
+                        topic = receipt.topic,
+                        id = record.unique_key(),
+                        "a dead letter, since {why}"
+                    );
+                    // A group that reads its own dead letters would otherwise copy this one for ever.
+                    self.tell(
+                        match name::group_of_dlq_topic(receipt.topic) == Some(receipt.group) {
+                            true => receipt.acknowledgement(),
+                            false => receipt
+                                .change(0, false, Some("reject"))
+                                .with_ext(LAST_ERROR, &why),
+                        },
+                    );
+                }
+            }
+        }
+        self.records.clear();
+        None
+    }
+}
+
+impl Drop for Taken {
+    fn drop(&mut self) {
+        // An SDK hands messages to its program only when the whole response has come.
+        for record in &self.records {
+            self.tell(self.receipt(record).change(0, true, None));
+        }
+    }
+}

@@ -1,0 +1,385 @@
+//! The calls of producers: SendMessage, EndTransaction and RecallMessage.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use minimq_protocol::batch::BatchRecord;
+use minimq_protocol::code::request;
+use minimq_protocol::hash::java_string_hash;
+use minimq_protocol::header::{
+    self, SendMessageAnswer, SendMessageRequestV2, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
+};
+use minimq_protocol::timer::RecallHandle;
+use minimq_protocol::{Command, Language, OffsetId};
+
+use crate::call::Call;
+use crate::grpc::decode;
+use crate::message::{self, Checked};
+use crate::routes::{Broker, Route};
+use crate::status::{Refusal, Result, Retry, code, done, ok, topic_of};
+use crate::wire::{
+    COMMIT, EndTransactionRequest, Message, Outcome, ROLLBACK, RecallMessageRequest,
+    RecallMessageResponse, SOURCE_CHECK, SendMessageRequest, SendMessageResponse, SendResult,
+    message_type,
+};
+
+const LARGEST_BATCH: usize = 4096;
+
+/// Says where a half message is, so that any proxy can end its transaction at any time.
+pub(crate) struct TransactionId<'a> {
+    pub(crate) log_offset: i64,
+    pub(crate) queue_offset: i64,
+    pub(crate) broker: &'a str,
+}
+
+impl<'a> TransactionId<'a> {
+    fn parse(text: &'a str) -> Option<Self> {
+        let mut parts = text.splitn(3, ':');
+        Some(Self {
+            log_offset: parts.next()?.parse().ok()?,
+            queue_offset: parts.next()?.parse().ok()?,
+            broker: parts.next()?,
+        })
+    }
+}
+
+impl fmt::Display for TransactionId<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            out,
+            "{}:{}:{}",
+            self.log_offset, self.queue_offset, self.broker
+        )
+    }
+}
+
+pub(crate) async fn send(call: &Call, request: SendMessageRequest) -> Result<SendMessageResponse> {
+    let (topic, messages) = check(request, call.state.config.max_message_size)
+        .map_err(|refusal| with_known_code(call, refusal))?;
+    let (first, only_type) = (&messages[0], call.publishes(&topic).await?);
+    if let Some((_, name)) = message_type::ALL
+        .iter()
+        .find(|(kind, _)| Some(*kind) == only_type && *kind != first.kind)
+    {
+        let why = format!(
+            "topic {topic} takes only messages of type {name}: use another topic, or `mqadmin updateTopic -a +message.type=MIXED`"
+        );
+        return Err(Refusal::new(code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, why));
+    }
+    let is_half = first.kind == message_type::TRANSACTION;
+    let (broker, answer) = store(call, &topic, &messages).await?;
+    let unreadable = || {
+        Refusal::new(
+            code::INTERNAL_SERVER_ERROR,
+            "the broker has stored the message, but its answer is unreadable",
+        )
+    };
+    let stored: SendMessageAnswer<'_> = answer.header().map_err(|_| unreadable())?;
+    let mut transaction_id = String::new();
+    if is_half {
+        call.session.member.activity.lock().sends_transactions = true;
+        let log_offset = stored
+            .msg_id
+            .parse::<OffsetId>()
+            .map_err(|_| unreadable())?
+            .physical_offset;
+        transaction_id = TransactionId {
+            log_offset,
+            queue_offset: stored.queue_offset,
+            broker: &broker,
+        }
+        .to_string();
+    }
+    let entries = messages
+        .into_iter()
+        .zip(stored.queue_offset..)
+        .map(|(message, offset)| SendResult {
+            status: ok(),
+            message_id: message.id,
+            transaction_id: transaction_id.clone(),
+            offset,
+            recall_handle: stored.recall_handle.unwrap_or_default().to_owned(),
+        });
+    Ok(SendMessageResponse {
+        status: ok(),
+        entries: entries.collect(),
+    })
+}
+
+/// The SDK for Rust panics on a code that it does not know. Version 5.0.0 knows all of ours but this one.
+fn with_known_code(call: &Call, mut refusal: Refusal) -> Refusal {
+    if call.session.member.language == Language::Rust && refusal.code == code::MESSAGE_BODY_EMPTY {
+        refusal.code = code::BAD_REQUEST;
+    }
+    refusal
+}
+
+/// The topic and its messages. There is at least one.
+fn check(request: SendMessageRequest, largest_body: usize) -> Result<(String, Vec<Checked>)> {
+    if !(1..=LARGEST_BATCH).contains(&request.messages.len()) {
+        return Err(Refusal::new(
+            code::MESSAGE_CORRUPTED,
+            format!("a send has 1 to {LARGEST_BATCH} messages"),
+        ));
+    }
+    let (mut topic, mut messages, mut bytes) = (String::new(), Vec::<Checked>::new(), 0);
+    for encoded in request.messages {
+        let message: Message = decode(encoded)?;
+        let named = topic_of(&message.topic)?;
+        if messages.is_empty() {
+            topic = named.to_owned();
+        } else if topic != named {
+            return Err(Refusal::new(
+                code::MESSAGE_CORRUPTED,
+                "the messages of one send must have the same topic",
+            ));
+        }
+        let message = message::check(&topic, message, largest_body)?;
+        // A batch is stored as a whole, in one queue.
+        if messages.first().is_some_and(|first| {
+            first.group != message.group || first.kind.max(message.kind) > message_type::FIFO
+        }) {
+            let why = "the messages of one send must have the same message group, and be neither timed nor transactional";
+            return Err(Refusal::new(code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, why));
+        }
+        bytes += message.body.len();
+        if bytes > largest_body {
+            let why = format!(
+                "the bodies of one send have at most {largest_body} bytes together (maxMessageSize)"
+            );
+            return Err(Refusal::new(code::MESSAGE_BODY_TOO_LARGE, why));
+        }
+        messages.push(message);
+    }
+    Ok((topic, messages))
+}
+
+/// Tries until a broker has the messages, or the client's time is over. Returns that broker's name and its answer.
+async fn store(call: &Call, topic: &str, messages: &[Checked]) -> Result<(String, Command)> {
+    let (first, mut route) = (&messages[0], call.route(topic).await?);
+    // The brokers that have refused for a reason of their own, such as a full disk.
+    let mut refusing = Vec::new();
+    loop {
+        if route.brokers.is_empty() {
+            (route, _) = Box::pin(call.describe(topic, None)).await?;
+        }
+        let attempt = async {
+            let (broker, queue_id) = match &first.group {
+                Some(group) => queue_of_group(&route, group),
+                None => next_queue(call, &route, &refusing),
+            }
+            .ok_or_else(|| {
+                Refusal::new(
+                    code::FORBIDDEN,
+                    format!(
+                        "topic {topic} has no writable queue: see `mqadmin topicRoute -t {topic}`"
+                    ),
+                )
+            })?;
+            let result = call
+                .ask(broker.master()?, command(topic, queue_id, messages)?)
+                .await;
+            Ok((broker.name.clone(), result))
+        };
+        let refusal = match attempt.await {
+            Ok((broker, Ok(answer))) => return Ok((broker, answer)),
+            Ok((broker, Err(refusal)))
+                if refusal.retry == Retry::Elsewhere && first.group.is_none() =>
+            {
+                refusing.push(broker);
+                match next_queue(call, &route, &refusing) {
+                    Some(_) => continue,
+                    None => refusal,
+                }
+            }
+            // A second half message would be committed too, by a check-back.
+            Ok((_, Err(refusal)))
+                if refusal.retry == Retry::Unsure && first.kind == message_type::TRANSACTION =>
+            {
+                Refusal {
+                    retry: Retry::No,
+                    ..refusal
+                }
+            }
+            Ok((_, Err(refusal))) | Err(refusal) => refusal,
+        };
+        route = call.after(topic, refusal).await?;
+    }
+}
+
+/// The queue with this number, counted through these brokers.
+fn nth_queue<'r>(
+    brokers: impl Iterator<Item = &'r Broker> + Clone,
+    number: impl FnOnce(i32) -> i32,
+) -> Option<(&'r Broker, i32)> {
+    let count = brokers.clone().map(|broker| broker.write_queues).sum();
+    let mut number = (count > 0).then(|| number(count))?;
+    brokers.into_iter().find_map(|broker| {
+        number -= broker.write_queues;
+        (number < 0).then_some((broker, number + broker.write_queues))
+    })
+}
+
+/// A message group has its queue even while that broker is away. At another one it would lose its order.
+fn queue_of_group<'r>(route: &'r Route, group: &str) -> Option<(&'r Broker, i32)> {
+    nth_queue(route.brokers.iter(), |count| {
+        jump_hash(java_string_hash(group), count)
+    })
+}
+
+/// The consistent hash of Lamping and Veach (arXiv:1406.2294). When queues are added at the end, few groups move.
+fn jump_hash(key: i32, count: i32) -> i32 {
+    let (mut key, mut bucket, mut next) = (i64::from(key) as u64, 0, 0);
+    while next < i64::from(count) {
+        bucket = next;
+        key = key.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
+        next = ((bucket + 1) as f64 * (f64::from(1_u32 << 31) / ((key >> 33) + 1) as f64)) as i64;
+    }
+    bucket as i32
+}
+
+/// The queues in turn, first those of brokers that work.
+fn next_queue<'r>(call: &Call, route: &'r Route, refusing: &[String]) -> Option<(&'r Broker, i32)> {
+    let turn = call.session.turn.fetch_add(1, Ordering::Relaxed);
+    let number = |count: i32| (turn % count as usize) as i32;
+    let willing = route
+        .brokers
+        .iter()
+        .filter(|broker| !refusing.contains(&broker.name));
+    let is_sound = |address: &Arc<str>| !call.state.routes.is_suspect(address);
+    let led = willing.clone().filter(|broker| broker.master().is_ok());
+    nth_queue(
+        led.clone()
+            .filter(|broker| broker.master().is_ok_and(is_sound)),
+        number,
+    )
+    .or_else(|| nth_queue(led, number))
+    .or_else(|| nth_queue(willing, number))
+}
+
+fn command(topic: &str, queue_id: i32, messages: &[Checked]) -> Result<Command> {
+    let (first, batch) = (&messages[0], messages.len() > 1);
+    let header = SendMessageRequestV2(header::SendMessageRequest {
+        producer_group: topic,
+        topic,
+        // Without a template, an old route cannot bring a deleted topic back.
+        default_topic: "none",
+        queue_id,
+        sys_flag: first.sys_flag,
+        born_timestamp: first.born_ms,
+        properties: (!batch).then(|| first.properties.as_str()),
+        batch,
+        ..Default::default()
+    });
+    if !batch {
+        return Ok(
+            Command::request_with(request::SEND_MESSAGE_V2, &header).with_body(first.body.clone())
+        );
+    }
+    let mut body = Vec::new();
+    for message in messages {
+        let record = BatchRecord {
+            flag: 0,
+            body: &message.body,
+            properties: message.properties.as_str().as_bytes(),
+        };
+        record
+            .encode(&mut body)
+            .map_err(|error| Refusal::new(code::BAD_REQUEST, error.to_string()))?;
+    }
+    Ok(Command::request_with(request::SEND_BATCH_MESSAGE, &header).with_body(body))
+}
+
+pub(crate) async fn end_transaction(
+    call: &Call,
+    request: EndTransactionRequest,
+) -> Result<Outcome> {
+    let topic = topic_of(&request.topic)?;
+    let invalid = |why: &str| Refusal::new(code::INVALID_TRANSACTION_ID, why);
+    let id = TransactionId::parse(&request.transaction_id);
+    let id = id.ok_or_else(|| invalid("the transaction id is not one that a send has returned"))?;
+    let commit_or_rollback = match request.resolution {
+        COMMIT => TRANSACTION_COMMIT,
+        ROLLBACK => TRANSACTION_ROLLBACK,
+        // The broker asks again later.
+        _ => return Ok(done()),
+    };
+    let header = header::EndTransactionRequest {
+        producer_group: topic,
+        tran_state_table_offset: id.queue_offset,
+        commit_log_offset: id.log_offset,
+        commit_or_rollback,
+        from_transaction_check: request.source == SOURCE_CHECK,
+        msg_id: &request.message_id,
+        transaction_id: None,
+        bname: Some(id.broker),
+    };
+    call.ask_master(
+        topic,
+        id.broker,
+        Command::request_with(request::END_TRANSACTION, &header),
+    )
+    .await?;
+    Ok(done())
+}
+
+pub(crate) async fn recall(
+    call: &Call,
+    request: RecallMessageRequest,
+) -> Result<RecallMessageResponse> {
+    let topic = topic_of(&request.topic)?;
+    let wrong = |_| {
+        Refusal::new(
+            code::BAD_REQUEST,
+            "the recall handle is not one that the send of a timed message has returned",
+        )
+    };
+    let handle: RecallHandle = request.recall_handle.parse().map_err(wrong)?;
+    let header = header::RecallMessageRequest {
+        producer_group: Some(topic),
+        topic,
+        recall_handle: &request.recall_handle,
+    };
+    call.ask_master(
+        topic,
+        &handle.broker_name,
+        Command::request_with(request::RECALL_MESSAGE, &header),
+    )
+    .await?;
+    Ok(RecallMessageResponse {
+        status: ok(),
+        message_id: handle.id,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn message_groups_spread_evenly_and_a_new_queue_takes_only_its_share() {
+        let hashes =
+            Vec::from_iter((0..8000).map(|group| java_string_hash(&format!("order-{group}"))));
+        for queue in 0..8 {
+            let share = hashes
+                .iter()
+                .filter(|hash| jump_hash(**hash, 8) == queue)
+                .count();
+            assert!((800..1200).contains(&share), "{share}");
+        }
+        assert!(
+            hashes
+                .iter()
+                .all(|hash| [jump_hash(*hash, 8), 8].contains(&jump_hash(*hash, 9)))
+        );
+    }
+
+    /// Proxies of different releases must agree.
+    #[test]
+    fn the_queue_of_a_message_group_never_changes() {
+        let queues =
+            ["a", "order-1", "order-2", "Ω"].map(|group| jump_hash(java_string_hash(group), 1000));
+        assert_eq!(queues, [346, 489, 184, 365]);
+    }
+}

@@ -1,0 +1,181 @@
+//! A running proxy: its start, its port and its end.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use minimq_common::config::{Config, Invalid};
+use minimq_common::monitoring::{Monitored, Monitoring, Node};
+use minimq_common::strangers::Strangers;
+use minimq_remoting::tls::Acceptor;
+use minimq_remoting::{TlsError, grpc_client, listen};
+use parking_lot::Mutex;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::config::ProxyConfig;
+use crate::link;
+use crate::metrics::Counts;
+use crate::routes::Routes;
+use crate::session::Sessions;
+
+/// The pause after accepting has failed, for example because the process has no file descriptors left.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
+
+/// Why a proxy did not start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// A setting is wrong.
+    #[error("{0}")]
+    Config(#[from] Invalid),
+    /// The TLS certificates cannot be used.
+    #[error("TLS: {0}")]
+    Tls(#[from] TlsError),
+    /// A port is not available.
+    #[error("{0}")]
+    Io(#[from] io::Error),
+}
+
+/// The proxy; see [`Proxy::start`].
+#[derive(Debug, Clone, Copy)]
+pub struct Proxy;
+
+/// A running proxy. It continues when this is dropped.
+pub struct Running {
+    address: SocketAddr,
+    state: Arc<State>,
+    tasks: TaskTracker,
+    _monitoring: Option<Monitoring>,
+}
+
+pub(crate) struct State {
+    pub(crate) config: Arc<ProxyConfig>,
+    pub(crate) acceptor: Option<Arc<Acceptor>>,
+    pub(crate) routes: Arc<Routes>,
+    pub(crate) sessions: Sessions,
+    /// The permits of `grpcMaxConnections` and `grpcMaxWaitingReceives`.
+    pub(crate) connections: Arc<Semaphore>,
+    pub(crate) receives: Arc<Semaphore>,
+    /// What counts to `grpcMaxPendingBytes`.
+    pub(crate) pending_bytes: AtomicUsize,
+    pub(crate) counts: Counts,
+    /// When a connection without a call, and one beyond the limit, was last logged.
+    pub(crate) stranger_logged: Mutex<Option<Instant>>,
+    pub(crate) limit_logged: Mutex<Option<Instant>>,
+    pub(crate) stopping: CancellationToken,
+}
+
+impl Proxy {
+    /// Binds the port and accepts connections. Must be called inside a tokio runtime.
+    ///
+    /// # Errors
+    /// [`StartError`]. It is no error if the name servers cannot be reached.
+    pub fn start(config: &Config<ProxyConfig>) -> Result<Running, StartError> {
+        let keys = config.to_arc();
+        let state = Arc::new(State {
+            routes: Arc::new(Routes::new(keys.name_servers()?, keys.client_tls())?),
+            acceptor: Acceptor::for_grpc(keys.tls())?,
+            sessions: Sessions::new(keys.client_tls()),
+            connections: Arc::new(Semaphore::new(keys.grpc.max_connections)),
+            receives: Arc::new(Semaphore::new(keys.grpc.max_waiting)),
+            pending_bytes: AtomicUsize::new(0),
+            counts: Counts::default(),
+            stranger_logged: Mutex::default(),
+            limit_logged: Mutex::default(),
+            stopping: CancellationToken::new(),
+            config: keys.clone(),
+        });
+        let listener = listen(keys.listen_addr()?)?;
+        let address = listener.local_addr()?;
+        let node = Node {
+            cluster: None,
+            kind: "proxy",
+            id: address.to_string(),
+        };
+        let monitoring = Monitoring::start_with(
+            &keys.monitoring,
+            (keys.metrics_port, keys.tls()),
+            node,
+            state.clone(),
+        );
+        let monitoring = monitoring.map_err(io::Error::other)?;
+        grpc_client::name_proxy_port(address.port());
+        let (tasks, stopping) = (TaskTracker::new(), &state.stopping);
+        tasks.spawn(stopping.clone().run_until_cancelled_owned(accept(
+            state.clone(),
+            listener,
+            tasks.clone(),
+        )));
+        tasks.spawn(
+            stopping
+                .clone()
+                .run_until_cancelled_owned(state.routes.clone().keep()),
+        );
+        Ok(Running {
+            address,
+            state,
+            tasks,
+            _monitoring: monitoring,
+        })
+    }
+}
+
+async fn accept(state: Arc<State>, listener: TcpListener, tasks: TaskTracker) {
+    let mut surplus = Strangers::default();
+    loop {
+        match listener.accept().await {
+            Ok((stream, peer)) => {
+                let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+                let permit = state.connections.clone().try_acquire_owned().ok();
+                // A connection beyond the limit stays for a moment, so that its client learns the reason.
+                let stranger = permit.is_none().then(|| surplus.add());
+                let serve = link::serve(state.clone(), stream, peer, permit);
+                tasks.spawn(async move {
+                    match stranger {
+                        Some(stranger) => _ = stranger.run_until_cancelled(serve).await,
+                        None => serve.await,
+                    }
+                });
+            }
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(error) => {
+                tracing::warn!(%error, "the proxy cannot accept connections");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+impl Running {
+    /// The address on which it listens.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Its figures, for a role that serves them with its own.
+    #[doc(hidden)]
+    pub fn monitored(&self) -> Arc<dyn Monitored> {
+        self.state.clone()
+    }
+
+    /// Stops accepting, gives open calls a few seconds to end, and closes all connections.
+    pub async fn stop(self) {
+        self.state.stopping.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}
+
+impl std::fmt::Debug for Running {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Running")
+            .field("address", &self.address)
+            .finish_non_exhaustive()
+    }
+}

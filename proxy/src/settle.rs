@@ -1,0 +1,199 @@
+//! What a consumer says about a message: AckMessage, ChangeInvisibleDuration and ForwardMessageToDeadLetterQueue.
+
+use futures_util::future::join_all;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{
+    self, ChangeInvisibleTimeRequest, LAST_ERROR, LONGEST_INVISIBLE_MS, ReceiptHandle, STALE,
+};
+use minimq_protocol::{Command, Language};
+
+use crate::call::Call;
+use crate::status::{Refusal, Result, code, code_of, done, group_of, ok, topic_of};
+use crate::wire::{
+    AckMessageRequest, AckMessageResponse, AckResult, ChangeInvisibleDurationRequest,
+    ChangeInvisibleDurationResponse, ForwardMessageToDeadLetterQueueRequest, Outcome, Resource,
+    Status, Time,
+};
+
+/// The end of the handles that push consumers get.
+pub(crate) const RENEWED: &str = " renewed";
+const MOST_ACKNOWLEDGED: usize = 1024;
+
+/// One delivery of a message to a group.
+pub(crate) struct Receipt<'a> {
+    pub(crate) group: &'a str,
+    pub(crate) topic: &'a str,
+    pub(crate) handle: ReceiptHandle<'a>,
+}
+
+impl<'a> Receipt<'a> {
+    fn new(
+        group: &'a Option<Resource>,
+        topic: &'a Option<Resource>,
+        handle: &'a str,
+    ) -> Result<Self> {
+        let damaged = || {
+            Refusal::new(
+                code::INVALID_RECEIPT_HANDLE,
+                "the receipt handle is damaged: use it as it came with the message",
+            )
+        };
+        Ok(Self {
+            topic: topic_of(topic)?,
+            group: group_of(group)?,
+            handle: ReceiptHandle::parse(handle).ok_or_else(damaged)?,
+        })
+    }
+
+    fn request(&self, code: i32) -> Command {
+        let handle = self.handle.to_string();
+        let header = header::AckMessageRequest {
+            consumer_group: self.group,
+            topic: self.topic,
+            queue_id: self.handle.queue_id,
+            offset: self.handle.offset,
+            extra_info: &handle,
+        };
+        Command::request_with(code, &header)
+    }
+
+    pub(crate) fn acknowledgement(&self) -> Command {
+        self.request(request::ACK_MESSAGE)
+    }
+
+    pub(crate) fn change(
+        &self,
+        invisible_time: i64,
+        suspend: bool,
+        outcome: Option<&str>,
+    ) -> Command {
+        let header = ChangeInvisibleTimeRequest {
+            invisible_time,
+            suspend,
+            outcome,
+            max_reconsume_times: None,
+        };
+        self.request(request::CHANGE_MESSAGE_INVISIBLETIME)
+            .with_header(&header)
+    }
+
+    /// Push consumers repeat a failed call without end, unless it says that the handle is invalid.
+    async fn ask(&self, call: &Call, request: Command) -> Result<()> {
+        let invalid = |why: &str| Refusal::new(code::INVALID_RECEIPT_HANDLE, why);
+        match call
+            .ask_master(self.topic, self.handle.broker_name, request)
+            .await
+        {
+            Ok(answer) if answer.ext.contains(STALE) => Err(invalid(answer.remark())),
+            Ok(_) => Ok(()),
+            Err(Refusal {
+                remoting: Some(response::NO_MESSAGE | response::MESSAGE_ILLEGAL),
+                message,
+                ..
+            }) => Err(invalid(&message)),
+            Err(refusal) if refusal.code == code::TOPIC_NOT_FOUND => Err(invalid(&refusal.message)),
+            Err(refusal) => Err(refusal),
+        }
+    }
+}
+
+/// The push consumer of the SDK for Rust repeats even a call with an invalid handle, and its later calls wait behind it.
+fn status_of(call: &Call, handle: &str, result: Result<()>) -> Option<Status> {
+    let must_pass = call.session.member.language == Language::Rust && handle.ends_with(RENEWED);
+    match result {
+        Err(refusal) if !must_pass || refusal.code != code::INVALID_RECEIPT_HANDLE => {
+            refusal.status()
+        }
+        _ => ok(),
+    }
+}
+
+pub(crate) async fn acknowledge(
+    call: &Call,
+    request: AckMessageRequest,
+) -> Result<AckMessageResponse> {
+    let AckMessageRequest {
+        group,
+        topic,
+        entries,
+    } = request;
+    if !(1..=MOST_ACKNOWLEDGED).contains(&entries.len()) {
+        return Err(Refusal::new(
+            code::BAD_REQUEST,
+            format!("one call acknowledges 1 to {MOST_ACKNOWLEDGED} messages"),
+        ));
+    }
+    let (group, topic) = (&group, &topic);
+    let entries = join_all(entries.into_iter().map(|entry| async move {
+        let result = match Receipt::new(group, topic, &entry.receipt_handle) {
+            Ok(receipt) => receipt.ask(call, receipt.acknowledgement()).await,
+            Err(refusal) => Err(refusal),
+        };
+        AckResult {
+            status: status_of(call, &entry.receipt_handle, result),
+            message_id: entry.message_id,
+            receipt_handle: entry.receipt_handle,
+        }
+    }))
+    .await;
+    let status = match entries
+        .iter()
+        .all(|entry| code_of(&entry.status) == code_of(&entries[0].status))
+    {
+        true => entries[0].status.clone(),
+        false => Refusal::new(code::MULTIPLE_RESULTS, "each message has its own result").status(),
+    };
+    Ok(AckMessageResponse { status, entries })
+}
+
+/// A handle stays valid after a change. It is returned in any case, because most SDKs replace theirs even after a failure.
+pub(crate) async fn change(
+    call: &Call,
+    request: ChangeInvisibleDurationRequest,
+) -> ChangeInvisibleDurationResponse {
+    let changed = async {
+        let receipt = Receipt::new(&request.group, &request.topic, &request.receipt_handle)?;
+        let (ms, suspends) = (
+            request.invisible_duration.as_ref().map_or(0, Time::ms),
+            request.suspend == Some(true),
+        );
+        let has_failed = request.receipt_handle.ends_with(RENEWED) && !suspends;
+        let command = match (has_failed, call.session.member.language) {
+            // That SDK takes the seconds of a pause for ms, so the broker chooses the pause.
+            (true, Language::NodeJs) => receipt.change(-1, false, Some("retry")),
+            // After its last attempt, the message becomes a dead letter at once.
+            (true, _) => receipt.change(ms.clamp(0, LONGEST_INVISIBLE_MS), false, Some("retry")),
+            _ if (0..=LONGEST_INVISIBLE_MS).contains(&ms) => receipt.change(ms, suspends, None),
+            _ => {
+                return Err(Refusal::new(
+                    code::ILLEGAL_INVISIBLE_TIME,
+                    "the invisible duration must be from 0 to 12 h",
+                ));
+            }
+        };
+        receipt.ask(call, command).await
+    };
+    let status = status_of(call, &request.receipt_handle, changed.await);
+    ChangeInvisibleDurationResponse {
+        status,
+        receipt_handle: request.receipt_handle,
+    }
+}
+
+pub(crate) async fn forward(
+    call: &Call,
+    request: ForwardMessageToDeadLetterQueueRequest,
+) -> Result<Outcome> {
+    let forwarded = async {
+        let receipt = Receipt::new(&request.group, &request.topic, &request.receipt_handle)?;
+        let command = receipt
+            .change(0, false, Some("reject"))
+            .with_ext(LAST_ERROR, "the consumer has given up on it");
+        receipt.ask(call, command).await
+    };
+    match forwarded.await {
+        // Push consumers repeat this call after every failure. The message is acknowledged, or comes again.
+        Err(refusal) if refusal.code != code::INVALID_RECEIPT_HANDLE => Err(refusal),
+        _ => Ok(done()),
+    }
+}

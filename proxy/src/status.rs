@@ -1,0 +1,214 @@
+//! The protocol's result codes, and what a broker's refusal means in them.
+
+use minimq_protocol::code::response;
+use minimq_protocol::header::POLLING_FULL;
+use minimq_protocol::refusal::RefusalKind;
+use minimq_protocol::{Command, name};
+use minimq_remoting::{CallError, SendError};
+
+use crate::wire::{Outcome, Resource, Status};
+
+/// The codes that the proxy uses.
+#[allow(missing_docs, reason = "the protocol defines them")]
+pub mod code {
+    pub const OK: i32 = 20000;
+    pub const MULTIPLE_RESULTS: i32 = 30000;
+    pub const BAD_REQUEST: i32 = 40000;
+    pub const ILLEGAL_ACCESS_POINT: i32 = 40001;
+    pub const ILLEGAL_TOPIC: i32 = 40002;
+    pub const ILLEGAL_CONSUMER_GROUP: i32 = 40003;
+    pub const ILLEGAL_MESSAGE_TAG: i32 = 40004;
+    pub const ILLEGAL_MESSAGE_KEY: i32 = 40005;
+    pub const ILLEGAL_MESSAGE_GROUP: i32 = 40006;
+    pub const ILLEGAL_MESSAGE_PROPERTY_KEY: i32 = 40007;
+    pub const INVALID_TRANSACTION_ID: i32 = 40008;
+    pub const ILLEGAL_MESSAGE_ID: i32 = 40009;
+    pub const ILLEGAL_FILTER_EXPRESSION: i32 = 40010;
+    pub const ILLEGAL_INVISIBLE_TIME: i32 = 40011;
+    pub const ILLEGAL_DELIVERY_TIME: i32 = 40012;
+    pub const INVALID_RECEIPT_HANDLE: i32 = 40013;
+    pub const MESSAGE_PROPERTY_CONFLICT_WITH_TYPE: i32 = 40014;
+    pub const MESSAGE_CORRUPTED: i32 = 40016;
+    pub const CLIENT_ID_REQUIRED: i32 = 40017;
+    pub const UNAUTHORIZED: i32 = 40100;
+    pub const FORBIDDEN: i32 = 40300;
+    pub const MESSAGE_NOT_FOUND: i32 = 40401;
+    pub const TOPIC_NOT_FOUND: i32 = 40402;
+    pub const CONSUMER_GROUP_NOT_FOUND: i32 = 40403;
+    pub const PAYLOAD_TOO_LARGE: i32 = 41300;
+    pub const MESSAGE_BODY_TOO_LARGE: i32 = 41301;
+    pub const MESSAGE_BODY_EMPTY: i32 = 41302;
+    pub const TOO_MANY_REQUESTS: i32 = 42900;
+    pub const MESSAGE_PROPERTIES_TOO_LARGE: i32 = 43101;
+    pub const INTERNAL_SERVER_ERROR: i32 = 50001;
+    pub const HA_NOT_AVAILABLE: i32 = 50002;
+    pub const NOT_IMPLEMENTED: i32 = 50100;
+    pub const PROXY_TIMEOUT: i32 = 50400;
+    pub const MASTER_PERSISTENCE_TIMEOUT: i32 = 50401;
+    pub const SLAVE_PERSISTENCE_TIMEOUT: i32 = 50402;
+}
+
+/// What a broker puts before the reason of its access control.
+const ACL_REMARK: &str = "org.apache.rocketmq.acl.common.AclException: ";
+
+/// Whether the proxy may repeat a request that has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Retry {
+    /// It would fail again.
+    No,
+    /// It had no effect, and another broker may take it.
+    Elsewhere,
+    /// It had no effect, and the broker may have a new master soon.
+    Soon,
+    /// As `Soon`, but it may have had its effect.
+    Unsure,
+}
+
+/// Why a call fails.
+#[derive(Clone, Debug)]
+pub(crate) struct Refusal {
+    pub(crate) code: i32,
+    pub(crate) message: String,
+    pub(crate) retry: Retry,
+    /// The code of the broker's answer.
+    pub(crate) remoting: Option<i32>,
+}
+
+pub(crate) type Result<T> = std::result::Result<T, Refusal>;
+
+impl Refusal {
+    pub(crate) fn new(code: i32, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
+            retry: Retry::No,
+            remoting: None,
+        }
+    }
+
+    /// For a failure that passes, such as a broker without a master.
+    pub(crate) fn passing(message: impl Into<String>) -> Self {
+        Self {
+            retry: Retry::Soon,
+            ..Self::new(code::INTERNAL_SERVER_ERROR, message)
+        }
+    }
+
+    pub(crate) fn is_passing(&self) -> bool {
+        matches!(self.retry, Retry::Soon | Retry::Unsure)
+    }
+
+    pub(crate) fn status(&self) -> Option<Status> {
+        Some(Status {
+            code: self.code,
+            message: self.message.clone(),
+        })
+    }
+}
+
+impl From<CallError> for Refusal {
+    fn from(error: CallError) -> Self {
+        let (code, retry) = match &error {
+            CallError::Timeout { .. } => (code::PROXY_TIMEOUT, Retry::Unsure),
+            CallError::Send(SendError::TooLong { .. }) => (code::PAYLOAD_TOO_LARGE, Retry::No),
+            CallError::Send(SendError::Closed { .. }) => {
+                (code::INTERNAL_SERVER_ERROR, Retry::Unsure)
+            }
+            CallError::Send(_) | CallError::TooMany { .. } => {
+                (code::TOO_MANY_REQUESTS, Retry::Elsewhere)
+            }
+            _ => (code::INTERNAL_SERVER_ERROR, Retry::Soon),
+        };
+        Self {
+            retry,
+            ..Self::new(code, error.to_string())
+        }
+    }
+}
+
+/// A broker's answer, if it is a success.
+pub(crate) fn succeeded(answer: Command) -> Result<Command> {
+    let remark = answer.remark();
+    let (code, retry) = match answer.code {
+        response::SUCCESS => return Ok(answer),
+        _ if remark.starts_with(ACL_REMARK) => (code::UNAUTHORIZED, Retry::No),
+        response::SYSTEM_BUSY | POLLING_FULL => (code::TOO_MANY_REQUESTS, Retry::Elsewhere),
+        response::REQUEST_CODE_NOT_SUPPORTED => (code::NOT_IMPLEMENTED, Retry::No),
+        response::FLUSH_DISK_TIMEOUT => (code::MASTER_PERSISTENCE_TIMEOUT, Retry::No),
+        response::SLAVE_NOT_AVAILABLE => (code::HA_NOT_AVAILABLE, Retry::No),
+        response::FLUSH_SLAVE_TIMEOUT => (code::SLAVE_PERSISTENCE_TIMEOUT, Retry::No),
+        response::MESSAGE_ILLEGAL if remark.starts_with("timer") => {
+            (code::ILLEGAL_DELIVERY_TIME, Retry::No)
+        }
+        response::MESSAGE_ILLEGAL | response::INVALID_PARAMETER | response::ILLEGAL_OPERATION => {
+            (code::BAD_REQUEST, Retry::No)
+        }
+        response::SERVICE_NOT_AVAILABLE => (code::INTERNAL_SERVER_ERROR, Retry::Elsewhere),
+        response::NO_PERMISSION => (code::FORBIDDEN, Retry::Elsewhere),
+        // The route that named this broker is out of date.
+        response::TOPIC_NOT_EXIST => (code::TOPIC_NOT_FOUND, Retry::Soon),
+        response::SUBSCRIPTION_PARSE_FAILED => (code::ILLEGAL_FILTER_EXPRESSION, Retry::No),
+        response::SUBSCRIPTION_GROUP_NOT_EXIST => (code::CONSUMER_GROUP_NOT_FOUND, Retry::No),
+        _ => (code::INTERNAL_SERVER_ERROR, Retry::No),
+    };
+    let message = match (code, remark.strip_prefix(ACL_REMARK).unwrap_or(remark)) {
+        (code::NOT_IMPLEMENTED, _) => {
+            "the broker is too old for a proxy, or is no broker of mini-MQ: upgrade it".to_owned()
+        }
+        (_, "") => format!(
+            "the broker has answered {}",
+            response::name(answer.code).unwrap_or("with an unknown code")
+        ),
+        (_, remark) => remark.to_owned(),
+    };
+    let is_changing = matches!(
+        RefusalKind::of(&answer),
+        Some(RefusalKind::NotMaster | RefusalKind::Stopping | RefusalKind::TooFewInSync)
+    );
+    Err(Refusal {
+        code,
+        message,
+        retry: if is_changing { Retry::Soon } else { retry },
+        remoting: Some(answer.code),
+    })
+}
+
+pub(crate) fn ok() -> Option<Status> {
+    Some(Status {
+        code: code::OK,
+        message: "OK".to_owned(),
+    })
+}
+
+pub(crate) fn code_of(status: &Option<Status>) -> i32 {
+    status.as_ref().map_or(code::OK, |status| status.code)
+}
+
+pub(crate) fn done() -> Outcome {
+    Outcome { status: ok() }
+}
+
+/// The name of a topic that clients may use. Namespaces do not count, as in RocketMQ.
+pub(crate) fn topic_of(resource: &Option<Resource>) -> Result<&str> {
+    let topic = resource.as_ref().map_or("", |topic| &topic.name);
+    let why = match name::validate_topic(topic) {
+        Ok(()) if name::is_system_topic(topic) => name::system_topic_remark(topic),
+        Ok(()) => return Ok(topic),
+        Err(error) => error.to_string(),
+    };
+    Err(Refusal::new(code::ILLEGAL_TOPIC, why))
+}
+
+/// The name of a group that clients may use.
+pub(crate) fn group_of(resource: &Option<Resource>) -> Result<&str> {
+    let group = resource.as_ref().map_or("", |group| &group.name);
+    if name::check_group(group).is_ok() && !name::is_system_group(group) {
+        return Ok(group);
+    }
+    let why = format!(
+        "a group has 1 to {} characters of %|a-zA-Z0-9_- and does not begin with {}",
+        name::MAX_GROUP_LEN,
+        name::SYSTEM_GROUP_PREFIX
+    );
+    Err(Refusal::new(code::ILLEGAL_CONSUMER_GROUP, why))
+}

@@ -1,0 +1,323 @@
+//! The stream between a client and the proxy: the client's settings and their answers, and the check-backs of transactions. All
+//! other calls work without it, because several SDKs reopen a broken stream late or never.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
+use minimq_protocol::header::{CheckTransactionStateRequest, DescribeForSdkRequest, MOST_RECEIVED};
+use minimq_protocol::{Command, Language, MessageView};
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tonic::Streaming;
+
+use crate::call::Call;
+use crate::grpc::{Frames, decode, encode};
+use crate::membership::{Description, filter_of};
+use crate::message;
+use crate::receive::LONGEST_WAIT;
+use crate::send::TransactionId;
+use crate::server::State;
+use crate::session::Member;
+use crate::status::{Refusal, Result, code, group_of, ok, topic_of};
+use crate::wire::{
+    CustomizedBackoff, ExponentialBackoff, Metric, Publishing, RecoverTransaction, Resource,
+    RetryPolicy, Settings, Subscription, TelemetryCommand, Time, client_type,
+};
+
+/// So many commands wait for a client that does not read. Brokers repeat the check-backs that find no room.
+const BACKLOG: usize = 1024;
+/// The time for one attempt to answer settings, and the pause before the next one.
+const ATTEMPT: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(500);
+/// The SDK for Node.js misses an answer that comes before its last route. So it gets the first one again after these pauses.
+const REPEATS_MS: [u64; 3] = [200, 800, 2000];
+
+type Sender = mpsc::Sender<tonic::Result<TelemetryCommand>>;
+
+/// Answers the client's commands until one side ends the stream.
+pub(crate) fn open(call: Call, commands: Streaming<Bytes>) -> Frames {
+    let (sender, mut receiver) = mpsc::channel(BACKLOG);
+    tokio::spawn(async move {
+        let ended = tokio::select! {
+            ended = converse(&call, commands, &sender) => ended,
+            () = sender.closed() => Ok(()),
+            () = call.state.stopping.cancelled() => Err(tonic::Status::unavailable("the proxy stops")),
+        };
+        call.session
+            .member
+            .activity
+            .lock()
+            .stream
+            .take_if(|stream| stream.same_channel(&sender));
+        if let Err(status) = ended {
+            let _ = sender.try_send(Err(status));
+        }
+    });
+    stream::poll_fn(move |cx| receiver.poll_recv(cx))
+        .map(|command| encode(&command?))
+        .boxed()
+}
+
+async fn converse(
+    call: &Call,
+    mut commands: Streaming<Bytes>,
+    sender: &Sender,
+) -> tonic::Result<()> {
+    let mut is_first = true;
+    while let Some(bytes) = commands.message().await? {
+        let command: TelemetryCommand =
+            decode(bytes).map_err(|refusal| tonic::Status::invalid_argument(refusal.message))?;
+        let Some(settings) = command.settings else {
+            continue;
+        };
+        let answer = loop {
+            match answer(&call.within(ATTEMPT), settings.clone()).await {
+                // A guess could make a consumer ignore its group's order for good, so the answer waits for a broker.
+                Err(refusal) if refusal.is_passing() => sleep(PAUSE).await,
+                answer => break answer,
+            }
+        };
+        let command = match answer {
+            Ok(settings) => TelemetryCommand {
+                status: ok(),
+                settings: Some(settings),
+                ..Default::default()
+            },
+            Err(refusal) => {
+                let client = &call.session.member.identity.client_id;
+                tracing::info!(
+                    client,
+                    code = refusal.code,
+                    why = refusal.message,
+                    "settings refused"
+                );
+                let _ = sender
+                    .send(Ok(TelemetryCommand {
+                        status: refusal.status(),
+                        ..Default::default()
+                    }))
+                    .await;
+                // Some SDKs wait for their first settings without a limit, unless the stream fails.
+                match (is_first, refusal.code) {
+                    (false, _) => continue,
+                    (true, code::UNAUTHORIZED) => {
+                        return Err(tonic::Status::permission_denied(refusal.message));
+                    }
+                    (true, _) => return Err(tonic::Status::invalid_argument(refusal.message)),
+                }
+            }
+        };
+        call.session.member.activity.lock().stream = Some(sender.clone());
+        let _ = sender.send(Ok(command.clone())).await;
+        if std::mem::take(&mut is_first) && call.session.member.language == Language::NodeJs {
+            tokio::spawn(repeat(sender.downgrade(), command));
+        }
+    }
+    Ok(())
+}
+
+async fn repeat(
+    sender: mpsc::WeakSender<tonic::Result<TelemetryCommand>>,
+    command: TelemetryCommand,
+) {
+    for pause_ms in REPEATS_MS {
+        sleep(Duration::from_millis(pause_ms)).await;
+        if let Some(sender) = sender.upgrade() {
+            let _ = sender.try_send(Ok(command.clone()));
+        }
+    }
+}
+
+/// The client's own settings, with those that the server decides.
+async fn answer(call: &Call, mut settings: Settings) -> Result<Settings> {
+    if settings
+        .client_type
+        .is_some_and(|kind| kind > client_type::SIMPLE_CONSUMER)
+    {
+        return Err(Refusal::new(
+            code::NOT_IMPLEMENTED,
+            "the proxy serves producers, simple consumers and push consumers",
+        ));
+    }
+    let is_push = settings.client_type == Some(client_type::PUSH_CONSUMER);
+    let policy = match (&mut settings.publishing, &mut settings.subscription) {
+        (Some(publishing), None) => answer_producer(call, publishing).await?,
+        (None, Some(subscription)) => answer_consumer(call, subscription, is_push).await?,
+        _ => {
+            return Err(Refusal::new(
+                code::BAD_REQUEST,
+                "settings must be those of a producer or those of a consumer",
+            ));
+        }
+    };
+    // Without this, SDKs export their metrics to the proxy.
+    Ok(Settings {
+        backoff_policy: Some(policy),
+        metric: Some(Metric { on: false }),
+        ..settings
+    })
+}
+
+/// A missing topic does not concern the settings. The calls that need it say so.
+fn unless_missing<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(refusal) if refusal.code == code::TOPIC_NOT_FOUND => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Asks a broker of a topic, or any broker. It also checks the account, which the calls for known topics do not.
+async fn describe(
+    call: &Call,
+    topic: Option<&str>,
+    consumer_group: Option<&str>,
+) -> Result<Description> {
+    let mut masters = match topic {
+        Some(topic) => Vec::from_iter(call.route(topic).await?.masters().cloned()),
+        None => Vec::new(),
+    };
+    if masters.is_empty() {
+        masters = call.state.routes.all_masters().await?;
+    }
+    call.describe_at(
+        masters,
+        &DescribeForSdkRequest {
+            consumer_group,
+            ..Default::default()
+        },
+    )
+    .await
+}
+
+async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<RetryPolicy> {
+    describe(call, None, None).await?;
+    for topic in &publishing.topics {
+        unless_missing(call.publishes(topic_of(&Some(topic.clone()))?).await)?;
+    }
+    (publishing.max_body_size, publishing.validate_message_type) =
+        (call.state.config.max_message_size as i32, true);
+    Ok(exponential(3, 10, 1000))
+}
+
+async fn answer_consumer(
+    call: &Call,
+    subscription: &mut Subscription,
+    is_push: bool,
+) -> Result<RetryPolicy> {
+    let (group, mut topics) = (group_of(&subscription.group)?, Vec::new());
+    for entry in &subscription.subscriptions {
+        let topic = topic_of(&entry.topic)?;
+        unless_missing(
+            call.subscribes(group, topic, filter_of(&entry.expression), is_push)
+                .await,
+        )?;
+        topics.push(topic);
+    }
+    let Description {
+        in_order,
+        attempts,
+        pauses_ms,
+        ..
+    } = describe(call, topics.first().copied(), Some(group)).await?;
+    call.session
+        .member
+        .activity
+        .lock()
+        .subscriptions
+        .retain(|topic, _| topics.contains(&&**topic));
+    call.beat().await?;
+    subscription.fifo = Some(in_order);
+    subscription.receive_batch_size = Some(MOST_RECEIVED);
+    subscription.long_polling_timeout = Some(Time::of_ms(LONGEST_WAIT.as_millis() as i64));
+    Ok(
+        match (
+            call.session.member.language,
+            pauses_ms.first(),
+            pauses_ms.iter().max(),
+        ) {
+            // That SDK understands no list, and the one for Python nothing else.
+            (Language::NodeJs, Some(first), Some(longest)) => {
+                exponential(attempts, *first, *longest)
+            }
+            _ => RetryPolicy {
+                max_attempts: attempts,
+                exponential: None,
+                customized: Some(CustomizedBackoff {
+                    next: pauses_ms.into_iter().map(Time::of_ms).collect(),
+                }),
+            },
+        },
+    )
+}
+
+fn exponential(max_attempts: i32, initial_ms: i64, max_ms: i64) -> RetryPolicy {
+    let backoff = ExponentialBackoff {
+        initial: Some(Time::of_ms(initial_ms)),
+        max: Some(Time::of_ms(max_ms)),
+        multiplier: 2.0,
+    };
+    RetryPolicy {
+        max_attempts,
+        exponential: Some(backoff),
+        customized: None,
+    }
+}
+
+/// Passes a broker's question about a transaction on. The broker has chosen any producer of the topic, which may have no stream or
+/// no checker. So another one of this proxy gets the question if it suits better.
+pub(crate) fn check_transaction(state: &State, asked: &Member, request: &Command) {
+    let (Ok(header), Ok(record)) = (
+        request.header::<CheckTransactionStateRequest<'_>>(),
+        MessageView::parse(request.body.clone()),
+    ) else {
+        return;
+    };
+    let topic = record.topic();
+    let stream_of = |member: &Member| {
+        let activity = member.activity.lock();
+        let stream = activity
+            .stream
+            .clone()
+            .filter(|_| activity.published.contains_key(topic))?;
+        Some((activity.sends_transactions, stream))
+    };
+    let own = stream_of(asked);
+    let best = match &own {
+        Some((true, _)) => own,
+        // Of equals, the last one wins.
+        _ => state
+            .sessions
+            .members()
+            .iter()
+            .filter_map(|member| stream_of(member))
+            .chain(own)
+            .max_by_key(|(sends, _)| *sends),
+    };
+    let id = TransactionId {
+        log_offset: header.commit_log_offset,
+        queue_offset: header.tran_state_table_offset,
+        broker: header.bname.unwrap_or_default(),
+    };
+    let is_passed = best
+        .zip(message::from_record(&record, &Resource::named(topic)).ok())
+        .is_some_and(|((_, stream), message)| {
+            let recover = RecoverTransaction {
+                message: Some(message),
+                transaction_id: id.to_string(),
+            };
+            stream
+                .try_send(Ok(TelemetryCommand {
+                    recover_transaction: Some(recover),
+                    ..Default::default()
+                }))
+                .is_ok()
+        });
+    if !is_passed {
+        tracing::warn!(
+            topic,
+            id = header.msg_id,
+            "no producer with an open stream can be asked about a transaction; the broker asks again"
+        );
+    }
+}

@@ -1,0 +1,55 @@
+//! Notices a gRPC client at a remoting port. Its own errors do not say that the port is wrong.
+
+use std::io;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use tokio::net::TcpStream;
+
+/// How HTTP/2 begins without TLS (RFC 9113, section 3.4).
+const PREFACE: &[u8] = b"PRI * HTTP/2";
+/// First byte of a TLS connection.
+const HANDSHAKE: u8 = 0x16;
+/// The first message of a TLS client is shorter than this.
+const LOOK_AHEAD: usize = 4096;
+
+/// 0 while this process has no proxy.
+static PROXY_PORT: AtomicU16 = AtomicU16::new(0);
+
+/// Makes the servers of this process name that port.
+pub fn name_proxy_port(port: u16) {
+    PROXY_PORT.store(port, Ordering::Relaxed);
+}
+
+/// The line for the log.
+pub(crate) fn advice() -> String {
+    let port = match PROXY_PORT.load(Ordering::Relaxed) {
+        0 => "that of `mqproxy` or `mqbroker --enable-proxy`, 8081 by default".to_owned(),
+        port => format!("that of the proxy, {port}"),
+    };
+    format!(
+        "a gRPC client, such as an SDK of RocketMQ 5.x, has connected to the wrong port: it needs {port}"
+    )
+}
+
+/// Waits for the first bytes of a connection, and leaves them unread.
+pub(crate) async fn is_at(stream: &TcpStream) -> io::Result<bool> {
+    let mut first = [0];
+    stream.peek(&mut first).await?;
+    if first != [HANDSHAKE] && first != [PREFACE[0]] {
+        return Ok(false);
+    }
+    let mut bytes = vec![0; LOOK_AHEAD];
+    let len = stream.peek(&mut bytes).await?;
+    Ok(bytes.starts_with(PREFACE) || offers_http2(&bytes[..len]))
+}
+
+/// Looks for the extension ALPN (RFC 7301) with `h2`: its type 16, its length, and the length of its list of names.
+fn offers_http2(hello: &[u8]) -> bool {
+    (0..hello.len()).any(|at| match &hello[at..] {
+        [0, 16, 0, len, 0, list_len, rest @ ..] if len.checked_sub(2) == Some(*list_len) => {
+            let list = rest.get(..usize::from(*list_len)).unwrap_or_default();
+            list.windows(3).any(|name| name == b"\x02h2")
+        }
+        _ => false,
+    })
+}

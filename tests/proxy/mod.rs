@@ -1,0 +1,29 @@
+//! The proxy, as a gRPC client sees it. `tests/interop/sdks.sh` runs the official SDKs against it.
+#![cfg(feature = "proxy")]
+
+mod access;
+mod failures;
+mod limits;
+mod programs;
+mod receiving;
+mod sdk;
+mod sending;
+
+use minimq::{Cluster, ClusterBuilder};
+use minimq_testkit::wait::Within;
+
+use crate::mqadmin::support::Lab;
+use sdk::Sdk;
+
+const WAIT: Within = Within::seconds(60);
+
+fn cluster() -> ClusterBuilder {
+    Cluster::builder().filter_servers(0)
+}
+
+/// A cluster, and a client of its proxy.
+async fn start(builder: ClusterBuilder) -> (Lab, Sdk) {
+    let cluster = builder.start().await.unwrap();
+    let sdk = Sdk::connect(cluster.proxy().unwrap(), "first").await;
+    (Lab { cluster }, sdk)
+}
