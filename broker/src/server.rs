@@ -220,6 +220,8 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::GET_BROKER_HA_STATUS => cx.slow(command, ha::status),
         request::GET_DAMAGED_RECORDS => cx.slow(command, admin::damaged_records),
         request::GET_MIXED_SUBSCRIPTIONS => cx.slow(command, admin::mixed_subscriptions),
+        request::BEGIN_BACKUP => cx.slow(command, admin::backup::begin),
+        request::READ_LOG => cx.slow(command, admin::backup::read_log),
         request::GET_HELD_PULLS => cx.slow(command, admin::held_pulls),
         request::GET_QUEUE_LOCKS => cx.slow(command, admin::queue_locks),
         request::ELECT_MASTER => ha::elect_master(cx, command),

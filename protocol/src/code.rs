@@ -153,6 +153,8 @@ codes! {
         GET_DEPLOYED_FILTERS = 31034, "B, our own: versions and attachments of filters.";
         GET_FILTER_MODULE = 31035, "B, our own: the module of a version of a filter.";
         DESCRIBE_FOR_SDK = 31040, "B, our own: a proxy asks about a topic or group for its client, and has it created.";
+        BEGIN_BACKUP = 31041, "B, our own: the range of its log, and what a restore needs beside it.";
+        READ_LOG = 31042, "B, our own: bytes of its log.";
         POP_MESSAGE = 200050, "B: receives messages, which are then invisible for the group, as in 5.x.";
         ACK_MESSAGE = 200051, "B: acknowledges a received message.";
         CHANGE_MESSAGE_INVISIBLETIME = 200053, "B: sets when a received message comes again.";

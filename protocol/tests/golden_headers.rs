@@ -117,6 +117,7 @@ typed! {
         31033 => DetachFilterRequest,
         31035 => FilterVersionRequest,
         31040 => DescribeForSdkRequest,
+        31042 => ReadLogRequest,
     }
     responses {
         10: 0 | 10 | 11 | 12 => SendMessageResponse,
@@ -148,7 +149,7 @@ typed! {
 const WITHOUT_FIELDS: &[i32] = &[
     18, 21, 25, 26, 28, 34, 41, 42, 43, 45, 46, 52, 54, 106, 200, 201, 206, 225, 304, 305, 306,
     311, 312, 313, 316, 318, 319, 328, 329, 907, 1005, 1006, 31000, 31001, 31002, 31003, 31010,
-    31032, 31034, 400, 401, 200151,
+    31032, 31034, 31041, 400, 401, 200151,
 ];
 
 /// Requests that nobody serves.

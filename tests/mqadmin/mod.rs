@@ -2,6 +2,7 @@
 
 mod access;
 mod attributes;
+mod backup;
 mod brokers;
 mod dead_letters;
 pub(crate) mod deployed;

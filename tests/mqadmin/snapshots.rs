@@ -715,6 +715,7 @@ fn files(book: &mut Book, folder: &Path) {
     let path = |name: &str| -> PathBuf { folder.join(name) };
     let export = path("export");
     let export = export.display();
+    let backup = path("backup").display().to_string();
     let out = path("out.jsonl");
     let conf = path("broker.conf");
     std::fs::write(&conf, "brokerName=broker-a\nlistenPort=0\nnoSuchKey=1\n").unwrap();
@@ -724,6 +725,7 @@ fn files(book: &mut Book, folder: &Path) {
         Kept::Loose,
         &[
             &format!("exportMetadata -c DefaultCluster -f {export}"),
+            &format!("backup {backup} -b broker-a"),
             &format!("exportConfigs -c DefaultCluster -f {export}"),
             &format!("exportMetrics -c DefaultCluster -f {export}"),
             &format!("consume Snap --max 1 --each json --file {}", out.display()),

@@ -2,6 +2,7 @@
 //! tables for slaves, calls passed on to clients. Requests about topics, groups, offsets and the like are in the folders
 //! of these names.
 
+pub(crate) mod backup;
 mod cleaning;
 mod config;
 mod consumption;

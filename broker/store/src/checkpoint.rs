@@ -100,7 +100,7 @@ impl CheckpointContent {
             .map_err(|error| StoreError::io(&path, "write", error))
     }
 
-    fn encode(&self) -> [u8; LEN] {
+    pub(crate) fn encode(&self) -> [u8; LEN] {
         let times = [
             self.physic_timestamp,
             self.logics_timestamp,

@@ -40,6 +40,8 @@
 #[doc(hidden)]
 pub mod append;
 #[doc(hidden)]
+pub mod backup;
+#[doc(hidden)]
 pub mod checkpoint;
 #[doc(hidden)]
 pub mod clock;

@@ -31,9 +31,9 @@ accounts:
 ";
 
 /// Codes for admin accounts only. None of our own changes anything.
-const ADMINS_ONLY: [i32; 25] = [
+const ADMINS_ONLY: [i32; 27] = [
     17, 18, 25, 50, 51, 53, 200, 207, 215, 222, 225, 301, 306, 314, 316, 323, 329, 31022, 31024,
-    31007, 31030, 31031, 31032, 31033, 401,
+    31007, 31030, 31031, 31032, 31033, 401, 31041, 31042,
 ];
 
 async fn start(rules: &str) -> Harness {

@@ -208,6 +208,8 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::DELETE_FILTER, &["name", "version"]),
     (request::GET_FILTER_MODULE, &["name", "version"]),
     (request::DESCRIBE_FOR_SDK, &[]),
+    (request::BEGIN_BACKUP, &[]),
+    (request::READ_LOG, &["offset", "length"]),
     (request::DETACH_FILTER, &["group", "topic"]),
     (request::GET_DEAD_LETTERS, &["group"]),
     (request::HANDLE_DEAD_LETTERS, &["group", "offsets"]),

@@ -261,6 +261,8 @@ async fn right(broker: &Harness) -> Vec<(Command, i32)> {
             22,
         ),
         (of_topic(DESCRIBE_FOR_SDK), 0),
+        (Command::request(BEGIN_BACKUP), 0),
+        (with(READ_LOG, &[("offset", "0"), ("length", "8")]), 0),
         (with(DELETE_FILTER, &[("name", "g"), ("version", "1")]), 0),
         (
             with(ATTACH_FILTER, &[]).with_body(r#"{"name":"g","group":"G","topic":"T"}"#),

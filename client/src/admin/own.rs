@@ -39,6 +39,12 @@ impl Admin {
         })
     }
 
+    /// Sends request 31041 or 31042. They change nothing, so a dry run sends them too.
+    #[doc(hidden)]
+    pub async fn read_for_backup(&self, addr: &str, request: Command) -> Result<Command> {
+        self.core.call(addr, request, self.timeout * 6).await
+    }
+
     /// Damaged parts of a broker's log, which are never returned to consumers (31000).
     pub async fn damaged_records(&self, addr: &str) -> Result<DamagedRecordList> {
         let answer = self

@@ -195,7 +195,7 @@ pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Optio
     Some(needs)
 }
 
-/// Codes of a broker that change what all its clients share. They need an admin account. 4.9.8 has only 17, 25, 200,
+/// Codes of a broker that change what all its clients share, or show all their messages. They need an admin account. 4.9.8 has only 17, 25, 200,
 /// 207 and 215 here; it leaves 50 to 53 open, so any account can make itself admin.
 pub const BROKER_ADMIN_CODES: &[i32] = &[
     request::UPDATE_AND_CREATE_TOPIC,
@@ -223,4 +223,6 @@ pub const BROKER_ADMIN_CODES: &[i32] = &[
     request::DELETE_FILTER,
     request::ATTACH_FILTER,
     request::DETACH_FILTER,
+    request::BEGIN_BACKUP,
+    request::READ_LOG,
 ];

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod allocation;
+mod backup;
 pub(crate) mod body;
 pub(crate) mod brokers;
 pub(crate) mod completion;
@@ -124,7 +125,7 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static CommandSpec>)> {
                 exports::COMMANDS,
             ],
         ),
-        family("Stores on disk", &[offline::COMMANDS]),
+        family("Stores on disk", &[backup::COMMANDS, offline::COMMANDS]),
         family(
             "Filters",
             &[

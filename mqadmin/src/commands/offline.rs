@@ -107,7 +107,7 @@ fn open(cx: &Context) -> Result<StoreReader, Failure> {
     }
 }
 
-fn bar() -> ProgressBar {
+pub(super) fn bar() -> ProgressBar {
     crate::screen::bar(
         "{bar:40} {percent}% {bytes} of {total_bytes}, {binary_bytes_per_sec}, {eta} left",
     )
@@ -132,8 +132,10 @@ fn verify(cx: &Context) -> Outcome {
         .iter()
         .map(ToString::to_string)
         .collect();
+    let (damage, damage_total) = report.findings.damage();
+    let needs_recovery = !report.is_sound() && damage_total == 0;
     let json = json!({
-        "sound": report.is_sound(), "clean": report.clean, "from": report.log_min.get(), "end": end,
+        "sound": report.is_sound(), "needsOnlyRecovery": needs_recovery, "clean": report.clean, "from": report.log_min.get(), "end": end,
         "records": report.log.records, "damaged": report.log.damaged.len(),
         "cutAt": report.log.cut.as_ref().map(|cut| cut.at.get()),
         "queues": {
@@ -163,14 +165,27 @@ fn verify(cx: &Context) -> Outcome {
     if report.is_sound() {
         return Ok(out.painted(Colour::Green, "the store is sound"));
     }
-    for finding in &findings {
-        out = out.painted(Colour::Red, finding.as_str());
+    if let Some(flushed) = report
+        .checkpoint
+        .flushed_offset
+        .filter(|flushed| *flushed > end)
+    {
+        out = out.line(format!(
+            "the broker had written its log up to {flushed}. A copy of a running store lacks the rest; any other store has lost it"
+        ));
     }
-    let more = report.findings.total.saturating_sub(findings.len() as u64);
+    if needs_recovery {
+        let line = "the store is not damaged. It needs only the recovery that a broker does at its next start";
+        return Ok(out.painted(Colour::Green, line));
+    }
+    for finding in damage {
+        out = out.painted(Colour::Red, finding.to_string());
+    }
+    let more = damage_total.saturating_sub(damage.len() as u64);
     if more > 0 {
         out = out.line(format!("and {more} more"));
     }
-    Ok(out.partly(format!("{} findings", report.findings.total)))
+    Ok(out.partly(format!("{damage_total} findings")))
 }
 
 fn record_json(record: &RecordRef<'_>) -> Value {

@@ -11,6 +11,7 @@ use crate::ext_fields::{ExtFields, Text};
 
 mod access;
 mod admin;
+mod backup;
 mod callback;
 mod client;
 mod consensus;
@@ -28,6 +29,7 @@ mod send;
 pub use crate::command::{EncodedFields, FieldName};
 pub use access::*;
 pub use admin::*;
+pub use backup::*;
 pub use callback::*;
 pub use client::*;
 pub use consensus::*;

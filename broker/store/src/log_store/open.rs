@@ -56,6 +56,7 @@ pub(super) fn open(
 ) -> Result<LogStore, StoreError> {
     config.check()?;
     let delay_levels = DelayLevels::of_setting(&config.message_delay_level)?;
+    crate::backup::check_finished(&*disk, &config.store_path_root_dir)?;
     let lock = lock(&*disk, &config.store_path_root_dir)?;
     let recovered = recover(config, &disk, &delay_levels, derived, progress)?;
     log_report(&recovered.scanned.report);

@@ -191,6 +191,14 @@ impl StoreReader {
             findings: Findings::new(self.most_findings),
             stopped: false,
         };
+        // The checkpoint names a place in a file that is gone: that is no trace of a crash.
+        let files_end = self.layout.log.last().map_or(0, |file| file.end());
+        let has_all_files = self
+            .checkpoint
+            .flushed_offset
+            .is_none_or(|flushed| flushed <= files_end);
+        walk.findings.rebuilt_from = (!self.clean && has_all_files)
+            .then(|| self.checkpoint.dispatched_offset.unwrap_or(log_min));
         for (path, len, expected) in &self.layout.short {
             walk.findings.add(Finding::ShortFile {
                 path: path.clone(),
@@ -200,6 +208,7 @@ impl StoreReader {
         }
         let log = self.scan(&mut walk, progress)?;
         let mut findings = walk.findings;
+        findings.rebuilt_from = findings.rebuilt_from.map(|from| from.min(log.end.get()));
         for range in &log.damaged {
             findings.add(Finding::Damaged(range.clone()));
         }

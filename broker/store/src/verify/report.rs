@@ -103,6 +103,27 @@ pub enum Finding {
     },
 }
 
+impl Finding {
+    /// Whether a recovery that writes queues and index again from this offset on mends it, and no whole message is lost by that.
+    fn is_mended(&self, from: i64) -> bool {
+        match self {
+            Self::Damaged(_) | Self::ShortFile { .. } => false,
+            Self::Cut(_)
+            | Self::QueueGap { .. }
+            | Self::NoQueue { .. }
+            | Self::DeletedTopic { .. }
+            | Self::IndexFile { .. } => true,
+            Self::EntryMissing { at, .. }
+            | Self::KeyMissing { at, .. }
+            | Self::KeyDangling { at, .. } => at.get() >= from,
+            Self::EntryWrong {
+                expected: entry, ..
+            }
+            | Self::EntryDangling { entry, .. } => entry.physical_offset >= from,
+        }
+    }
+}
+
 impl fmt::Display for Finding {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let end_of = |entry: &QueueEntry| (entry.physical_offset, entry.size, entry.tags_code);
@@ -208,6 +229,11 @@ pub struct Findings {
     /// The number of all findings.
     pub total: u64,
     most: usize,
+    /// After an unclean stop: the offset from which the next start writes queues and index again.
+    pub(super) rebuilt_from: Option<i64>,
+    /// The number of findings that this recovery mends, and the first of the others.
+    mended: u64,
+    damage: Vec<Finding>,
 }
 
 impl Findings {
@@ -220,9 +246,23 @@ impl Findings {
 
     pub(super) fn add(&mut self, finding: Finding) {
         self.total += 1;
+        if self
+            .rebuilt_from
+            .is_some_and(|from| finding.is_mended(from))
+        {
+            self.mended += 1;
+        } else if self.damage.len() < self.most {
+            self.damage.push(finding.clone());
+        }
         if self.list.len() < self.most {
             self.list.push(finding);
         }
+    }
+
+    /// The first findings that are more than the usual traces of a crash, or of a copy of a running store, and their number.
+    #[must_use]
+    pub fn damage(&self) -> (&[Finding], u64) {
+        (&self.damage, self.total - self.mended)
     }
 }
 

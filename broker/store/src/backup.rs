@@ -1,0 +1,165 @@
+//! The store's part in backups. A backup is a range of the log and a catalogue; the first start of a restored store builds queues and
+//! index from them.
+
+use std::fmt::Write as _;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::checkpoint::CheckpointContent;
+use crate::commit_log::folders::file_name;
+use crate::damage::replace_file;
+use crate::error::StoreError;
+use crate::io::{Disk, DiskFile, RealDisk};
+use crate::store::Store;
+
+/// The folder of the log while a store is being restored.
+pub const UNFINISHED_LOG: &str = "commitlog.unfinished";
+
+/// Refuses the store of a restore that has broken off. It would open as an empty one.
+pub(crate) fn check_finished(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
+    match disk.exists(&root.join(UNFINISHED_LOG)) {
+        true => Err(StoreError::io(
+            root,
+            "open",
+            io::Error::other("`mqadmin restore` has not finished this store: run it again"),
+        )),
+        false => Ok(()),
+    }
+}
+
+/// What the log from `first` on does not tell, as lines of the file `queues`: the offsets at which queues begin, and the deleted topics.
+pub fn catalogue(store: &Store, first: i64) -> String {
+    let mut text = String::new();
+    for queue in store.queues().all() {
+        // Retention raises the minimum of a queue only some time after it has deleted its messages.
+        let begin = if queue.physical_end() <= first {
+            queue.max_offset()
+        } else {
+            queue.min_offset()
+        };
+        if begin > 0 {
+            let _ = writeln!(text, "{}\t{}\t{begin}", queue.topic(), queue.queue_id());
+        }
+    }
+    for (topic, below) in store.queues().deleted_topics() {
+        let _ = writeln!(text, "{topic}\tdeleted\t{below}");
+    }
+    text
+}
+
+/// The lines of a catalogue for a log that ends at `end`. Without `with_queues`, only the deletions.
+pub fn catalogue_until(text: &str, end: i64, with_queues: bool) -> String {
+    let counts = |line: &&str| match line.split_once("\tdeleted\t") {
+        Some((_, below)) => below.parse().is_ok_and(|below: i64| below <= end),
+        None => with_queues,
+    };
+    text.lines()
+        .filter(counts)
+        .flat_map(|line| [line, "\n"])
+        .collect()
+}
+
+/// Writes a new store. Until [`Restoring::finish`], its log has another name, so that no broker takes a part for the whole.
+#[derive(Debug)]
+pub struct Restoring {
+    root: PathBuf,
+    file_size: i64,
+    /// The first offsets of the files so far, and the last file.
+    bases: Vec<i64>,
+    last: Option<Arc<dyn DiskFile>>,
+}
+
+fn at<T>(path: &Path, result: io::Result<T>) -> Result<T, StoreError> {
+    result.map_err(|error| StoreError::io(path, "write", error))
+}
+
+impl Restoring {
+    /// Begins in an empty folder, for a log that will end at `end` or before.
+    pub fn begin(
+        root: &Path,
+        file_size: i64,
+        (first, end): (i64, i64),
+    ) -> Result<Self, StoreError> {
+        let restoring = Self {
+            root: root.to_owned(),
+            file_size,
+            bases: Vec::new(),
+            last: None,
+        };
+        at(root, RealDisk.create_folder(&restoring.log_folder()))?;
+        restoring.write_checkpoint(first, end)?;
+        // A start that finds it reads the whole log.
+        replace_file(&RealDisk, &root.join("abort"), b"")?;
+        Ok(restoring)
+    }
+
+    /// Where the log is until it is complete.
+    pub fn log_folder(&self) -> PathBuf {
+        self.root.join(UNFINISHED_LOG)
+    }
+
+    fn path(&self, base: i64) -> PathBuf {
+        self.log_folder().join(file_name(base))
+    }
+
+    /// Everything below `end` counts as durable, so a record that was damaged at the broker does not end the log.
+    fn write_checkpoint(&self, first: i64, end: i64) -> Result<(), StoreError> {
+        let content = CheckpointContent {
+            flushed_offset: Some(end),
+            dispatched_offset: Some(first),
+            entered_offset: Some(first),
+            ..CheckpointContent::default()
+        };
+        replace_file(&RealDisk, &self.root.join("checkpoint"), &content.encode())
+    }
+
+    /// Adds the next bytes of the log. They lie in one file.
+    pub fn write(&mut self, offset: i64, bytes: &[u8]) -> Result<(), StoreError> {
+        let (base, within) = (offset - offset % self.file_size, offset % self.file_size);
+        assert!(
+            within + bytes.len() as i64 <= self.file_size,
+            "a part lies in one file"
+        );
+        let path = self.path(base);
+        if self.bases.last() != Some(&base) {
+            at(
+                &path,
+                self.last.take().map_or(Ok(()), |file| file.sync_data()),
+            )?;
+            let file = at(&path, RealDisk.create(&path))?;
+            at(&path, file.allocate(0, self.file_size as u64))?;
+            self.bases.push(base);
+            self.last = Some(file);
+        }
+        at(
+            &path,
+            self.last
+                .as_ref()
+                .map_or(Ok(()), |file| file.write_all_at(bytes, within as u64)),
+        )
+    }
+
+    /// Ends the log at `end`, and makes the store ready for a broker.
+    pub fn finish(mut self, end: i64, catalogue: &str) -> Result<(), StoreError> {
+        let first = self.bases.first().copied().unwrap_or(end);
+        while let Some(base) = self.bases.pop_if(|base| *base >= end) {
+            at(&self.path(base), RealDisk.remove_file(&self.path(base)))?;
+        }
+        if let Some(&base) = self.bases.last() {
+            let cut = RealDisk.open(&self.path(base)).and_then(|file| {
+                file.set_len((end - base) as u64)?;
+                file.allocate(0, self.file_size as u64)?;
+                file.sync_data()
+            });
+            at(&self.path(base), cut)?;
+        }
+        self.write_checkpoint(first, end)?;
+        replace_file(&RealDisk, &self.root.join("queues"), catalogue.as_bytes())?;
+        let named = RealDisk.sync_folder(&self.log_folder()).and_then(|()| {
+            RealDisk.rename(&self.log_folder(), &self.root.join("commitlog"))?;
+            RealDisk.sync_folder(&self.root)
+        });
+        at(&self.root, named)
+    }
+}

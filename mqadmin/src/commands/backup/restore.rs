@@ -1,0 +1,212 @@
+//! The command `restore`.
+
+use std::ops::ControlFlow;
+use std::path::Path;
+
+use futures_util::{StreamExt, stream};
+use minimq_protocol::CompressionType;
+use minimq_protocol::name::JOURNAL_TOPIC;
+use minimq_store::StoreError;
+use minimq_store::backup::{Restoring, UNFINISHED_LOG, catalogue_until};
+use minimq_store::verify::{ReaderOptions, StoreReader};
+use serde_json::json;
+
+use super::manifest::{self, Manifest, Run};
+use super::place::{Place, other_entry};
+use super::{AT_ONCE, bar};
+use crate::command::Outcome;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::report::Report;
+use crate::text;
+
+/// What a restore has made before it has finished.
+const UNFINISHED: [&str; 7] = [
+    "checkpoint",
+    "checkpoint.tmp",
+    "abort",
+    "abort.tmp",
+    "queues",
+    "queues.tmp",
+    UNFINISHED_LOG,
+];
+const LARGEST_CATALOGUE: usize = 1 << 30;
+
+fn failed(error: StoreError) -> Failure {
+    Failure::Refused(error.to_string())
+}
+
+/// The run from whose first offset the log is restored, and the run that has its end.
+fn runs_for(runs: &[Run], until: Option<i64>) -> (Run, Run) {
+    let Some(at) = until.and_then(|until| runs.iter().position(|run| run.time > until)) else {
+        return (runs[runs.len() - 1], runs[runs.len() - 1]);
+    };
+    // The later run may lack messages that the broker still had at that time.
+    let before = runs[..at]
+        .last()
+        .filter(|before| before.end >= runs[at].first);
+    (*before.unwrap_or(&runs[at]), runs[at])
+}
+
+pub(super) async fn restore(cx: &Context) -> Outcome {
+    let (place, root, until) = (
+        Place::of(cx.text("BACKUP")?)?,
+        Path::new(cx.text("DIR")?),
+        cx.time("until")?,
+    );
+    let was_begun = root.join(UNFINISHED_LOG).is_dir();
+    if let Some(name) = other_entry(root, if was_begun { &UNFINISHED } else { &[] })? {
+        return Err(Failure::Refused(format!(
+            "{} is not empty, it has {name}: restore into an empty or a new folder",
+            root.display()
+        )));
+    }
+    let manifest = Manifest::read(&place).await?;
+    let manifest = manifest.ok_or_else(|| {
+        Failure::NotFound(format!(
+            "{place} is no backup: it has no file {}",
+            manifest::NAME
+        ))
+    })?;
+    let (base, last) = runs_for(&manifest.runs, until);
+    let mut end = last.end;
+    if cx.dry_run {
+        catalogues(&place, (base, last)).await?;
+        read_parts(&place, &manifest, (base, last), |_, _| Ok(())).await?;
+    } else {
+        remove_unfinished(root);
+        let written = write_store(&place, &manifest, (base, last), root, until).await;
+        end = written.inspect_err(|_| remove_unfinished(root))?;
+    }
+    let (time, broker) = (
+        until.map_or(last.time, |until| until.min(last.time)),
+        &manifest.broker,
+    );
+    let json = json!({ "broker": broker, "time": time, "from": base.first, "end": end });
+    let (root, verb) = (
+        root.display(),
+        if cx.dry_run { "would have" } else { "has" },
+    );
+    Ok(Report::new(json)
+        .line(format!("{root} {verb} {broker} as it was at {}, with {} of log", text::time(time), text::size((end - base.first) as u64)))
+        .line(format!("Start a broker with brokerName={broker} and storePathRootDir={root}. Its first start reads the whole log.")))
+}
+
+/// The log goes last, because it keeps brokers from opening the rest.
+fn remove_unfinished(root: &Path) {
+    for path in UNFINISHED.map(|name| root.join(name)) {
+        let _ = std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path));
+    }
+}
+
+/// Returns the end of the log.
+async fn write_store(
+    place: &Place,
+    manifest: &Manifest,
+    (base, last): (Run, Run),
+    root: &Path,
+    until: Option<i64>,
+) -> Result<i64, Failure> {
+    let catalogues = catalogues(place, (base, last)).await?;
+    let mut store =
+        Restoring::begin(root, manifest.file_size, (base.first, last.end)).map_err(failed)?;
+    read_parts(place, manifest, (base, last), |from, bytes| {
+        store.write(from, bytes)
+    })
+    .await?;
+    let end = match until.filter(|until| *until < last.time) {
+        Some(until) => end_at(root, &store, until, (base, last))?,
+        None => last.end,
+    };
+    let catalogue =
+        catalogue_until(&catalogues[0], end, true) + &catalogue_until(&catalogues[1], end, false);
+    store.finish(end, &catalogue).map(|()| end).map_err(failed)
+}
+
+/// Checks the parts of the log, and passes them on in their order.
+async fn read_parts(
+    place: &Place,
+    manifest: &Manifest,
+    (base, last): (Run, Run),
+    mut take: impl FnMut(i64, &[u8]) -> Result<(), StoreError>,
+) -> Result<(), Failure> {
+    let parts = manifest
+        .parts
+        .iter()
+        .filter(|part| part.from >= base.first && part.to <= last.end);
+    let mut parts = stream::iter(parts)
+        .map(async |part| (part.from, place.get_sound(&part.name(), part.sum).await))
+        .buffered(AT_ONCE);
+    let (bar, mut next) = (bar(last.end - base.first), base.first);
+    while let Some((from, bytes)) = parts.next().await.filter(|(from, _)| *from == next) {
+        let bytes = bytes?;
+        take(from, &bytes).map_err(failed)?;
+        next += bytes.len() as i64;
+        bar.inc(bytes.len() as u64);
+    }
+    bar.finish_and_clear();
+    match next == last.end {
+        true => Ok(()),
+        false => Err(place.damaged(manifest::NAME, &format!("lists no part at offset {next}"))),
+    }
+}
+
+async fn catalogues(place: &Place, (base, last): (Run, Run)) -> Result<[String; 2], Failure> {
+    Ok([
+        catalogue(place, &base).await?,
+        catalogue(place, &last).await?,
+    ])
+}
+
+async fn catalogue(place: &Place, run: &Run) -> Result<String, Failure> {
+    let packed = place
+        .get_sound(&run.catalogue_name(), run.catalogue_sum)
+        .await?;
+    let plain = CompressionType::Zlib
+        .decompress(&packed, LARGEST_CATALOGUE)
+        .ok();
+    plain
+        .and_then(|plain| String::from_utf8(plain).ok())
+        .ok_or_else(|| place.damaged(&run.catalogue_name(), "cannot be unpacked"))
+}
+
+/// The offset of the first record that was stored after a time.
+fn end_at(
+    root: &Path,
+    store: &Restoring,
+    until: i64,
+    (base, last): (Run, Run),
+) -> Result<i64, Failure> {
+    let options = ReaderOptions {
+        commit_log_folders: vec![store.log_folder()],
+        ..ReaderOptions::default()
+    };
+    let (mut end, mut snapshot, bar) = (last.end, -1, bar(last.end - base.first));
+    let reader = StoreReader::open(root, &options).map_err(failed)?;
+    let scanned = reader.for_each_record(
+        |record| {
+            if record.store_timestamp() > until {
+                end = record.physical_offset();
+                return ControlFlow::Break(());
+            }
+            // Each record of the journal names the newest snapshot of the tables; see the store's README.
+            if let (JOURNAL_TOPIC, [1, _, rest @ ..]) = (record.topic(), record.body()) {
+                snapshot = rest
+                    .first_chunk()
+                    .map_or(-1, |offset| i64::from_be_bytes(*offset));
+            }
+            ControlFlow::Continue(())
+        },
+        &mut |progress| bar.set_position(progress.scanned),
+    );
+    bar.finish_and_clear();
+    scanned.map_err(failed)?;
+    match snapshot >= base.first {
+        true => Ok(end),
+        false => Err(Failure::Refused(format!(
+            "the backup does not have the topics and groups of {}: choose a later time, such as that of its run at {}",
+            text::time(until),
+            text::time(last.time)
+        ))),
+    }
+}
