@@ -62,6 +62,16 @@ pub const TOOLS_CONSUMER_GROUP: &str = "TOOLS_CONSUMER";
 pub const FILTERSRV_CONSUMER_GROUP: &str = "FILTERSRV_CONSUMER";
 /// Group that reads the transaction topics.
 pub const TRANS_CONSUMER_GROUP: &str = "CID_RMQ_SYS_TRANS";
+/// The groups that every broker has.
+pub const BUILT_IN_GROUPS: [&str; 7] = [
+    "TOOLS_CONSUMER",
+    "FILTERSRV_CONSUMER",
+    "SELF_TEST_C_GROUP",
+    "CID_ONS-HTTP-PROXY",
+    "CID_ONSAPI_PULL",
+    "CID_ONSAPI_PERMISSION",
+    "CID_ONSAPI_OWNER",
+];
 /// Default consumer group of clients.
 pub const DEFAULT_CONSUMER_GROUP: &str = "DEFAULT_CONSUMER";
 /// Default producer group of clients.

@@ -9,21 +9,8 @@ shift
 parts=("$@")
 [ ${#parts[@]} -gt 0 ] || parts=(java-slave java-master)
 cd "$(dirname "$0")/../.."
-bin=$PWD/${BIN:-target/debug}
-ls "$rocketmq"/lib/rocketmq-broker-*.jar >/dev/null || { echo "no lib/rocketmq-broker-*.jar in $rocketmq"; exit 2; }
-
-root=$(mktemp -d)
-file_size=1048576
-stop() { # PID_FILE [SIGNAL]
-  [ -f "$1" ] || return 0
-  local pid; pid=$(cat "$1")
-  kill "-${2:-TERM}" "$pid" 2>/dev/null || true
-  # Its end is no news of the shell's.
-  disown "$pid" 2>/dev/null || true
-  for _ in $(seq 600); do kill -0 "$pid" 2>/dev/null || break; sleep 0.05; done
-  rm -f "$1"
-}
-trap 'for file in "$root"/*/*.pid; do stop "$file"; done; wait 2>/dev/null || true; [ -n "${KEEP:-}" ] || rm -rf "$root"' EXIT
+# shellcheck source=tests/interop/brokers.sh
+. tests/interop/brokers.sh
 
 # The first of four ports that are free: for VIP clients, one between, for clients, for slaves.
 free_ports() {
@@ -42,37 +29,6 @@ while True:
         for s in sockets: s.close()
 PYTHON
 }
-
-# configure NAME KIND PORT ROLE...: writes the folder of a broker; KIND is java or ours.
-configure() {
-  local dir=$root/$part/$1 kind=$2 port=$3
-  shift 3
-  mkdir -p "$dir"
-  echo "$kind" >"$dir/kind"
-  printf '%s\n' brokerName=pair "namesrvAddr=$namesrv" "listenPort=$port" brokerIP1=127.0.0.1 brokerIP2=127.0.0.1 \
-    "storePathRootDir=$dir/store" "storePathCommitLog=$dir/store/commitlog" "mappedFileSizeCommitLog=$file_size" "$@" >"$dir/broker.conf"
-  [ "$kind" = java ] || printf '%s\n' bindAddress=127.0.0.1 diskSpaceWarningLevelRatio=100 diskSpaceCleanForciblyRatio=100 >>"$dir/broker.conf"
-}
-
-start() { # NAME
-  local dir=$root/$part/$1 port
-  port=$(sed -n 's/^listenPort=//p' "$dir/broker.conf")
-  if [ "$(cat "$dir/kind")" = java ]; then
-    java --add-opens java.base/java.nio=ALL-UNNAMED --add-opens java.base/sun.nio.ch=ALL-UNNAMED --add-opens java.base/jdk.internal.ref=ALL-UNNAMED -Xms256m -Xmx512m -XX:MaxDirectMemorySize=512m -Duser.home="$dir" -Drocketmq.home.dir="$rocketmq" \
-      -Drocketmq.broker.diskSpaceWarningLevelRatio=0.99 -cp "$rocketmq/conf:$rocketmq/lib/*" \
-      org.apache.rocketmq.broker.BrokerStartup -c "$dir/broker.conf" >>"$dir/log" 2>&1 </dev/null &
-  else
-    "$bin/mqbroker" -c "$dir/broker.conf" >>"$dir/log" 2>&1 </dev/null &
-  fi
-  echo $! >"$root/$part/$1.pid"
-  for _ in $(seq 600); do
-    (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null && return 0
-    sleep 0.1
-  done
-  echo "FAILED: $1 does not listen on $port"; tail -n 20 "$dir/log"; exit 1
-}
-
-end() { stop "$root/$part/$1.pid" "${2:-TERM}"; } # NAME [SIGNAL]
 
 send() { # MESSAGES, of 1 KiB each
   "$bin/minimq-bench" send --addr "127.0.0.1:$master" --topic Pair --connections 2 --in-flight 4 --warmup 0 \

@@ -111,3 +111,54 @@ fn a_broker_that_drops_the_new_settings_is_no_success() {
         old.local_addr()
     ));
 }
+
+#[test]
+fn an_import_brings_back_what_an_export_wrote_in_whatever_encoding_it_was_saved() {
+    let folder = tempfile::tempdir().unwrap();
+    let export = |lab: &Lab, name: &str| {
+        let line = format!(
+            "exportMetadata -c DefaultCluster -f {}/{name}",
+            folder.path().display()
+        );
+        let mut content = lab.json(&line)["content"].take();
+        content["exportTime"].take();
+        content
+    };
+    let old = Lab::start(&[], 2);
+    old.ok("updateTopic -c DefaultCluster -t Orders -r 3 -w 2 -a +message.type=FIFO");
+    old.ok(r#"updateSubGroup -c DefaultCluster -g Billing -o true -r 5 -p {"type":"EXPONENTIAL"}"#);
+    let exported = export(&old, "old");
+    assert_eq!(exported["topicConfigTable"]["Orders"]["readQueueNums"], 6);
+
+    let (new, file) = (Lab::start(&[], 2), folder.path().join("old/metadata.json"));
+    let text = format!(
+        "\u{FEFF}{}",
+        std::fs::read_to_string(&file)
+            .unwrap()
+            .replace('\n', "\r\n")
+    );
+    std::fs::write(
+        &file,
+        Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes)),
+    )
+    .unwrap();
+    let import = format!("importMetadata {} -c DefaultCluster", file.display());
+    new.ok(&format!("{import} --dry-run"));
+    assert_ne!(export(&new, "new"), exported);
+    assert!(new.ok(&import).contains("topics: 1, groups: 1"));
+    assert_eq!(export(&new, "new"), exported);
+
+    std::fs::write(
+        &file,
+        r#"{"topicConfigTable":{"a b":{"topicName":"a b"},"Kept":{},"Orders":{"readQueueNums":2}}}"#,
+    )
+    .unwrap();
+    let run = new.line(&import);
+    assert!(
+        run.status == 4
+            && run.err.contains("topic a b")
+            && run.err.contains("topic Orders: it has 3 queues"),
+        "{run:?}"
+    );
+    assert!(export(&new, "new")["topicConfigTable"]["Kept"].is_object());
+}

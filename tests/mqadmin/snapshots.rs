@@ -725,6 +725,7 @@ fn files(book: &mut Book, folder: &Path) {
         Kept::Loose,
         &[
             &format!("exportMetadata -c DefaultCluster -f {export}"),
+            &format!("importMetadata {export}/metadata.json -c DefaultCluster"),
             &format!("backup {backup} -b broker-a"),
             &format!("exportConfigs -c DefaultCluster -f {export}"),
             &format!("exportMetrics -c DefaultCluster -f {export}"),
@@ -732,6 +733,11 @@ fn files(book: &mut Book, folder: &Path) {
             &format!("configCheck {}", conf.display()),
         ],
     );
+    book.text(Kept::Loose, &format!("restore {backup} {export}/one"));
+    book.json(&["restore", &backup, &format!("{export}/two")]);
+    book.refused(&format!(
+        "importMetadata {export}/configs.json -c DefaultCluster"
+    ));
     book.refused(&format!("configCheck {}", wrong.display()));
     book.refused("exportConfigs -c DefaultCluster -f /proc/no-such-folder");
 }

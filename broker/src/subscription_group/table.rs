@@ -9,19 +9,8 @@ use minimq_protocol::body::{
 
 use crate::table::{Entries, Item, Table};
 
-/// Groups present from the start.
-const SYSTEM_GROUPS: [&str; 7] = [
-    "TOOLS_CONSUMER",
-    "FILTERSRV_CONSUMER",
-    "SELF_TEST_C_GROUP",
-    "CID_ONS-HTTP-PROXY",
-    "CID_ONSAPI_PULL",
-    "CID_ONSAPI_PERMISSION",
-    "CID_ONSAPI_OWNER",
-];
-
 pub(crate) fn system_groups() -> [SubscriptionGroupConfig; 7] {
-    SYSTEM_GROUPS.map(SubscriptionGroupConfig::new)
+    minimq_protocol::name::BUILT_IN_GROUPS.map(SubscriptionGroupConfig::new)
 }
 
 impl Item for SubscriptionGroupConfig {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{
-    Attributes, FullTopicTable, TopicConfig, TopicConfigWrapper, TopicList, TopicStatsTable,
-    attribute_changes,
+    Attributes, FullTopic, FullTopicTable, TopicConfig, TopicConfigWrapper, TopicList,
+    TopicStatsTable, attribute_changes,
 };
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
@@ -49,6 +49,39 @@ impl Admin {
         match added.find(|key| !kept.contains_key(*key)) {
             Some(key) => Err(dropped(addr, key)),
             None => Ok(kept),
+        }
+    }
+
+    /// As [`create_topic`](Self::create_topic), and adds the topic's attributes. Fails if the broker has dropped them.
+    #[doc(hidden)]
+    pub async fn create_full_topic(&self, addr: &str, topic: &FullTopic) -> Result<()> {
+        let attributes = topic.extras.attributes.iter().flatten();
+        let changes = Vec::from_iter(
+            attributes
+                .clone()
+                .map(|(key, value)| format!("+{key}={value}")),
+        )
+        .join(",");
+        self.send_topic(
+            addr,
+            topic,
+            Some(&*changes).filter(|changes| !changes.is_empty()),
+        )
+        .await?;
+        let Some((key, _)) = attributes.clone().next().filter(|_| self.plan.is_none()) else {
+            return Ok(());
+        };
+        // Brokers that keep attributes also know the request for one topic.
+        let request =
+            Command::request(request::GET_TOPIC_CONFIG).with_ext("topic", &topic.topic_name);
+        match self.call(addr, request).await {
+            Err(error)
+                if error.code()
+                    == Some(minimq_protocol::code::response::REQUEST_CODE_NOT_SUPPORTED) =>
+            {
+                Err(dropped(addr, key))
+            }
+            answer => answer.map(drop),
         }
     }
 

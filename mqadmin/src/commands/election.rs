@@ -115,7 +115,7 @@ async fn elect(cx: &Context) -> Outcome {
             "{old}, master before, has handed over and becomes its slave."
         )),
         Some(old) => Some(format!(
-            "{old}, master before, becomes its slave when it comes back."
+            "{old}, master before, becomes its slave when it comes back. If it is RocketMQ, do not start it as a master again."
         )),
     };
     Ok(report(&addr, &elected).lines(before))

@@ -21,6 +21,7 @@ pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod housekeeping;
 pub(crate) mod import;
+mod import_metadata;
 pub(crate) mod internals;
 pub(crate) mod listing;
 pub(crate) mod members;
@@ -123,6 +124,7 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static CommandSpec>)> {
                 probes::COMMANDS,
                 monitoring::COMMANDS,
                 exports::COMMANDS,
+                import_metadata::COMMANDS,
             ],
         ),
         family("Stores on disk", &[backup::COMMANDS, offline::COMMANDS]),

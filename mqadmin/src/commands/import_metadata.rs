@@ -1,0 +1,173 @@
+//! Creates the topics and groups of a file that `exportMetadata` has written, that of the stock tool too.
+
+use std::sync::Arc;
+
+use minimq_protocol::body::{FullGroup, FullGroupTable, FullTopic, FullTopicTable};
+use minimq_protocol::name;
+use serde_json::json;
+
+use crate::command::{CommandSpec, Outcome, optional, word};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::report::Report;
+
+/// So many failures are named.
+const TOLD: usize = 20;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "importMetadata",
+    about: "Create or change the topics and groups of a file that exportMetadata wrote",
+    example: "importMetadata ./export/metadata.json -c DefaultCluster",
+    options: &[
+        word(
+            "FILE",
+            "metadata.json, topic.json or subscriptionGroup.json",
+        ),
+        optional(
+            'c',
+            "clusterName",
+            "All masters of this cluster; they share the queues of the file",
+        ),
+        optional('b', "brokerAddr", "The broker, name or host:port"),
+    ],
+    danger: None,
+    run: |cx| Box::pin(import(cx)),
+}];
+
+/// The topics and groups of users.
+fn read(path: &str) -> Result<(Vec<FullTopic>, Vec<FullGroup>), Failure> {
+    let bytes =
+        std::fs::read(path).map_err(|error| Failure::io(format!("cannot read {path}"), error))?;
+    let text = minimq_common::user_text::decode(&bytes);
+    let wrong = |why: &dyn std::fmt::Display| {
+        Failure::Refused(format!("{path} is no file of exportMetadata: {why}"))
+    };
+    let topics = FullTopicTable::from_json(&text)
+        .map_err(|error| wrong(&error))?
+        .topic_config_table;
+    let groups = FullGroupTable::from_json(&text)
+        .map_err(|error| wrong(&error))?
+        .subscription_group_table;
+    if topics.is_empty() && groups.is_empty() {
+        return Err(wrong(
+            &"it has neither topics (topicConfigTable) nor groups (subscriptionGroupTable)",
+        ));
+    }
+    let is_built_in =
+        |group: &str| name::is_system_group(group) || name::BUILT_IN_GROUPS.contains(&group);
+    let topics = topics
+        .into_iter()
+        .filter(|(key, _)| !name::is_system_topic(key))
+        .map(|(key, mut topic)| {
+            Arc::make_mut(&mut topic.base).topic_name = key;
+            topic
+        });
+    let groups = groups
+        .into_iter()
+        .filter(|(key, _)| !is_built_in(key))
+        .map(|(key, mut group)| {
+            Arc::make_mut(&mut group.base).group_name = key;
+            // The tool of 5.x writes the default policy for every group. A broker of 4.x would seem to lose it.
+            let policy = &mut group.extras.group_retry_policy;
+            policy.take_if(|policy| {
+                policy.customized.is_none() && policy.kind.as_deref() != Some("EXPONENTIAL")
+            });
+            group
+        });
+    Ok((topics.collect(), groups.collect()))
+}
+
+/// An export of a cluster has added the queues of its masters up.
+fn share(queues: &mut i32, masters: usize) {
+    if *queues > 0 {
+        *queues = queues.unsigned_abs().div_ceil(masters as u32) as i32;
+    }
+}
+
+/// Refuses to take queues away from a topic, because consumers would no longer get their messages.
+async fn set_topic(
+    cx: &Context,
+    addr: &str,
+    topic: &FullTopic,
+    present: Option<&FullTopic>,
+) -> Result<(), String> {
+    if let Some(present) = present.filter(|present| present.read_queue_nums > topic.read_queue_nums)
+    {
+        return Err(format!(
+            "it has {} queues at {addr}, and would get {}: if you mean that, use updateTopic",
+            present.read_queue_nums, topic.read_queue_nums
+        ));
+    }
+    let set = cx.admin.create_full_topic(addr, topic).await;
+    set.map_err(|error| Failure::describe_error_at(addr, &error))
+}
+
+async fn import(cx: &Context) -> Outcome {
+    let (mut topics, mut groups) = read(cx.text("FILE")?)?;
+    let masters = cx.brokers().await?;
+    for topic in topics
+        .iter_mut()
+        .map(|topic| Arc::make_mut(&mut topic.base))
+    {
+        share(&mut topic.read_queue_nums, masters.len());
+        share(&mut topic.write_queue_nums, masters.len());
+    }
+    for group in &mut groups {
+        share(
+            &mut Arc::make_mut(&mut group.base).retry_queue_nums,
+            masters.len(),
+        );
+        // A request names the changes of attributes, each with its sign.
+        let attributes = group
+            .extras
+            .attributes
+            .take()
+            .filter(|attributes| !attributes.is_empty());
+        group.extras.attributes = attributes.map(|all| {
+            all.into_iter()
+                .map(|(key, value)| (format!("+{key}"), value))
+                .collect()
+        });
+    }
+    let (topics, groups) = (&topics, &groups);
+    let (done, mut missing) = cx
+        .each(&masters, |addr| async move {
+            let present = &cx.admin.full_topics(addr).await?.topic_config_table;
+            let set_topics = cx
+                .all(topics, |topic| {
+                    set_topic(cx, addr, topic, present.get(&topic.topic_name))
+                })
+                .await;
+            let set_group = async |group| {
+                cx.admin
+                    .create_full_group(addr, group)
+                    .await
+                    .map_err(|error| Failure::describe_error_at(addr, &error))
+            };
+            let set_groups = cx.all(groups, &set_group).await;
+            let names = topics
+                .iter()
+                .map(|one| ("topic", &one.topic_name))
+                .chain(groups.iter().map(|one| ("group", &one.group_name)));
+            let failures = names
+                .zip(set_topics.into_iter().chain(set_groups))
+                .filter_map(|((kind, name), result)| {
+                    Some(format!("{kind} {}: {}", name.escape_debug(), result.err()?))
+                });
+            Ok(Vec::from_iter(failures))
+        })
+        .await?;
+    let (brokers, failures): (Vec<_>, Vec<_>) = done.into_iter().unzip();
+    let failures = failures.concat();
+    let json = json!({ "topics": topics.len(), "groups": groups.len(), "brokers": brokers, "failed": failures.len() });
+    let (at, all) = (
+        brokers.join(", "),
+        format!("topics: {}, groups: {}", topics.len(), groups.len()),
+    );
+    let line = match failures.len() {
+        0 => format!("imported at {at}; {all}"),
+        count => format!("imported only in part at {at}; {all}, refusals: {count}"),
+    };
+    missing.extend(failures.into_iter().take(TOLD));
+    Ok(Report::new(json).line(line).missing(missing))
+}
