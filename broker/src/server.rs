@@ -42,11 +42,10 @@ impl Service for BrokerService {
     }
 
     fn take_frame(&self, session: &mut Session, frame: &Bytes) -> bool {
-        // Access control needs the fields of a command.
-        if self.broker.access.is_some() {
-            return false;
-        }
-        let send = UsualSend::read(frame);
+        let send = match &self.broker.access {
+            Some(control) => access::allowed_send(control, session.peer, frame),
+            None => UsualSend::read(frame),
+        };
         send.map(|send| session.sends.push_usual(send)).is_some()
     }
 

@@ -1,5 +1,6 @@
 //! The state of one connection: requests that are collected during a read, and data that is kept between reads.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use minimq_remoting::Connection;
@@ -26,6 +27,8 @@ pub struct Session {
     pub timer: stats::ReadTimer,
     /// Whether the client uses the VIP port, which does not serve pulls.
     pub vip: bool,
+    /// The client's address, for white lists.
+    pub(crate) peer: IpAddr,
 }
 
 impl Session {
@@ -38,6 +41,7 @@ impl Session {
             gets: stats::GetCache::default(),
             timer: stats::ReadTimer::default(),
             vip: connection.listener() == VIP_LISTENER,
+            peer: connection.peer().ip(),
         }
     }
 }

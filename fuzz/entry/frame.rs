@@ -1,7 +1,7 @@
 //! A stream of bytes as a connection reads it: frames are cut off until one is bad or not whole.
 
 use bytes::Bytes;
-use minimq_protocol::command::UsualSend;
+use minimq_protocol::command::{FieldTexts, UsualSend};
 use minimq_protocol::frame::{self, Check};
 use minimq_protocol::header::{PullMessageRequest, RegisterBrokerRequest, SendMessageRequest};
 
@@ -15,8 +15,9 @@ pub(crate) fn run(data: &[u8]) {
             Ok(Check::Whole { len }) => {
                 assert!((8..=MAX_FRAME_LEN).contains(&len) && len <= stream.len());
                 let whole = stream.split_to(len);
-                let usual = UsualSend::read(&whole);
-                let Ok(command) = frame::parse(whole) else {
+                let mut texts = FieldTexts::default();
+                let usual = UsualSend::read_with_texts(&whole, &mut texts);
+                let Ok(command) = frame::parse(whole.clone()) else {
                     assert!(usual.is_none());
                     return;
                 };
@@ -24,6 +25,9 @@ pub(crate) fn run(data: &[u8]) {
                     assert_eq!((usual.id, &usual.body), (command.id(), &command.body));
                     let header = SendMessageRequest::decode_v2(&command.ext);
                     assert_eq!(Ok(usual.header()), header);
+                    let mut fields = Vec::from_iter(command.ext.iter());
+                    fields.sort_unstable();
+                    assert_eq!(usual.ext_fields(&texts)[..], fields);
                 }
                 assert!(command.body.len() <= len - 8);
                 let _ = SendMessageRequest::decode_for(command.code, &command.ext);

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use minimq_protocol::code::request::{SEND_BATCH_MESSAGE, SEND_MESSAGE_V2};
-use minimq_protocol::command::UsualSend;
+use minimq_protocol::command::{FieldTexts, UsualSend};
 use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
 use minimq_protocol::{Command, Language, SerializeType, frame};
 use proptest::prelude::*;
@@ -26,7 +26,8 @@ fn frame_of(header: &[u8]) -> Bytes {
 
 /// Whether the fast path takes the frame. If it does, the result must be that of the general parser.
 fn is_usual(frame: &Bytes) -> bool {
-    let Some(send) = UsualSend::read(frame) else {
+    let mut texts = FieldTexts::default();
+    let Some(send) = UsualSend::read_with_texts(frame, &mut texts) else {
         return false;
     };
     let command = frame::parse(frame.clone()).unwrap();
@@ -37,6 +38,9 @@ fn is_usual(frame: &Bytes) -> bool {
     );
     let header = SendMessageRequest::decode_for(command.code, &command.ext);
     assert_eq!(Ok(send.header()), header);
+    let mut fields = Vec::from_iter(command.ext.iter());
+    fields.sort_unstable();
+    assert_eq!(send.ext_fields(&texts)[..], fields);
     true
 }
 
@@ -45,7 +49,10 @@ fn the_recorded_sends_of_the_java_client_take_the_fast_path() {
     let mut sends = 0;
     for golden in golden_frames() {
         let (usual, command) = (is_usual(&golden.bytes), golden.command());
-        let plain = |(key, value): (&str, &str)| key.len() == 1 && !value.starts_with('-');
+        let plain = |(key, value): (&str, &str)| {
+            let signs = ["AccessKey", "SecurityToken", "Signature"].contains(&key);
+            signs || key.len() == 1 && !value.starts_with('-')
+        };
         if matches!(command.code, SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE)
             && command.serialize == SerializeType::Json
             && command.language == Language::Java
@@ -72,7 +79,8 @@ fn other_forms_are_left_to_the_general_parser() {
         (r#""e":"3""#, r#""e":"-1""#),
         (r#""h":"7""#, r#""h":"2147483648""#),
         (r#""j":"0""#, r#""j":"""#),
-        (r#""n":"broker-a""#, r#""AccessKey":"me""#),
+        (r#""n":"broker-a""#, r#""AccessKeys":"me""#),
+        (r#""n":"broker-a""#, r#""AccessKey":"me","AccessKey":"you""#),
         (r#""opaque":12"#, r#""opaque":12,"remark":"x""#),
         ("409}", "409}x"),
     ] {
@@ -86,7 +94,7 @@ fn other_forms_are_left_to_the_general_parser() {
 
 /// What is put into a header to damage it.
 static PIECES: LazyLock<Vec<&[u8]>> = LazyLock::new(|| {
-    let texts = r#"" \ , : } { - 0 2 9 a i ä true \u0001 \ud800 \n "b":"other", "i":"", "m":"TRUE", 99999999999"#;
+    let texts = r#"" \ , : } { - 0 2 9 a i ä true \u0001 \ud800 \n "b":"other", "i":"", "AccessKey":"me", "Signature":"s", "m":"TRUE", 99999999999"#;
     let pieces = texts.split(' ').map(str::as_bytes);
     pieces.chain([&b""[..], b" ", b"\xFF"]).collect()
 });

@@ -3,9 +3,11 @@
 
 mod requests;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use minimq_common::acl::{
     AccessControl, AclError, AclFileError, AclSettings, BROKER_ADMIN_CODES, Need, Request,
     is_declared, needs_of,
@@ -14,6 +16,7 @@ use minimq_common::clock::Clock;
 use minimq_protocol::Command;
 use minimq_protocol::body::{BatchAckRequest, HeartbeatData};
 use minimq_protocol::code::request;
+use minimq_protocol::command::{FieldTexts, UsualSend};
 use minimq_protocol::header::{SDK_PEER, SdkCaller, sdk_peer};
 use minimq_remoting::Connection;
 
@@ -125,6 +128,24 @@ impl Broker {
             control.watch(WATCH, self.stopping.clone()).await;
         }
     }
+}
+
+/// Reads a send of the usual form, if it may be handled. Every other frame goes through [`check`], which tells why it is refused.
+pub fn allowed_send(control: &AccessControl, peer: IpAddr, frame: &Bytes) -> Option<UsualSend> {
+    let mut texts = FieldTexts::default();
+    let send = UsualSend::read_with_texts(frame, &mut texts)?;
+    let all = send.ext_fields(&texts);
+    let fields = || all.iter().copied();
+    let field = |name: &str| Some(fields().find(|(known, _)| *known == name)?.1);
+    let checked = Request {
+        code: send.code,
+        fields,
+        body: &send.body,
+        peer,
+    };
+    control.check(&checked, needs_of(send.code, field)?).ok()?;
+    drop(all);
+    Some(send)
 }
 
 /// Whether a request may be handled.

@@ -70,8 +70,11 @@ pub(crate) async fn append_collected(
     let config = broker.config.to_arc();
     let replying = Replying { config: &config };
     let mut refuse = |answers: &mut Answers<'_>, request: &SendRequest, refusal: &Refusal| {
-        if refusal.kind == Some(RefusalKind::NotMaster) && forwarded.is_open(broker) {
-            return forwarded.push(request.to_command());
+        if refusal.kind == Some(RefusalKind::NotMaster)
+            && forwarded.is_open(broker)
+            && let Some(command) = request.to_command()
+        {
+            return forwarded.push(command);
         }
         answers.answers_to(request.code());
         answers.answer(request.id(), replying.refusal(request.id(), refusal));

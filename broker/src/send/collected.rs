@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use minimq_protocol::command::UsualSend;
-use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2, sdk_peer};
+use minimq_protocol::header::{SendMessageRequest, sdk_peer};
 use minimq_protocol::{Command, HeaderError, RequestId};
 use minimq_store::{AppendMessage, AppendOutcome, Store};
 
@@ -92,24 +92,11 @@ impl SendRequest {
     }
 
     /// The request, to be passed on to another broker.
-    pub(super) fn to_command(&self) -> Command {
-        let send = match self {
-            Self::Usual(send) => send,
-            Self::Parsed(command) => return command.clone(),
-        };
-        let mut command = match send.code {
-            minimq_protocol::code::request::SEND_MESSAGE => {
-                Command::request_with(send.code, &send.header())
-            }
-            code => Command::request_with(code, &SendMessageRequestV2(send.header())),
-        };
-        (command.opaque, command.version) = (send.id.opaque, send.version);
-        if send.id.oneway {
-            command.mark_oneway();
+    pub(super) fn to_command(&self) -> Option<Command> {
+        match self {
+            Self::Usual(send) => send.to_command(),
+            Self::Parsed(command) => Some(command.clone()),
         }
-        command
-            .with_serialize(send.id.serialize)
-            .with_body(send.body.clone())
     }
 
     /// Header, body, and the sender's version.

@@ -5,7 +5,8 @@ use minimq_protocol::code::request;
 use minimq_protocol::header::{
     CreateAccessConfigRequest, DeleteAccessConfigRequest, DeleteSubscriptionGroupRequest,
     DeleteTopicRequest, GetBrokerAclConfigResponse, QueryMessageRequest,
-    RegisterFilterServerRequest, UpdateGlobalWhiteAddrsConfigRequest,
+    RegisterFilterServerRequest, SendMessageRequest, SendMessageRequestV2,
+    UpdateGlobalWhiteAddrsConfigRequest,
 };
 use minimq_testkit::wait::until_async;
 
@@ -76,6 +77,51 @@ async fn requests_without_fields_are_refused_unless_their_address_is_listed() {
 
     let broker = start("globalWhiteRemoteAddresses:\n  - 127.0.0.*\n").await;
     broker.send("T", &[], "x").await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_fast_path_takes_a_send_only_if_it_is_signed_and_permitted() {
+    let broker = start(ACCOUNTS).await;
+    let control = broker.broker.access.as_ref().unwrap();
+    let is_taken = |send: Command| {
+        minimq_broker::access::allowed_send(control, [127, 0, 0, 1].into(), &send.to_frame())
+            .is_some()
+    };
+    let send = |topic| {
+        let header = SendMessageRequest {
+            topic,
+            properties: Some("KEYS\u{1}k"),
+            ..SendMessageRequest::default()
+        };
+        Command::request_with(request::SEND_MESSAGE_V2, &SendMessageRequestV2(header))
+            .with_body("body")
+    };
+    assert!(is_taken(user(send("TPUB"))));
+    assert!(is_taken(user(
+        send("TPUB").with_ext("SecurityToken", "token")
+    )));
+    for refused in [
+        send("TPUB"),
+        user(send("TSUB")),
+        user(send("TPUB")).with_body("bodY"),
+        user(send("TPUB").with_ext("topic", "TSUB")),
+        signed(send("TPUB"), "plain-user", "admin-secret"),
+    ] {
+        assert!(!is_taken(refused.clone()), "{refused:?}");
+        assert_eq!(broker.call(refused).await.code, 1);
+    }
+    for (name, other) in [
+        ("b", "TBOTH"),
+        ("e", "1"),
+        ("i", "KEYS\u{1}K"),
+        ("n", "b0"),
+        ("SecurityToken", "token"),
+    ] {
+        let mut changed = user(send("TPUB"));
+        changed.ext.set(name, other);
+        assert!(!is_taken(changed), "{name}");
+    }
     broker.stop().await;
 }
 

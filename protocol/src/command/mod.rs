@@ -10,7 +10,7 @@ mod json_text;
 mod usual_send;
 mod write;
 
-pub use usual_send::UsualSend;
+pub use usual_send::{FieldTexts, UsualSend};
 pub use write::{EncodedFields, FieldName};
 
 use bytes::{Bytes, BytesMut};

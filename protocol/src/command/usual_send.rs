@@ -1,4 +1,4 @@
-//! [`UsualSend`]: a send request that is read straight from its frame, without a [`Command`](super::Command).
+//! [`UsualSend`]: a send request that is read straight from its frame, without a [`Command`].
 //!
 //! This is a fast path for the form that the Java client and the client crate write. Every other frame, valid or not,
 //! is left to [`crate::frame::parse`], which gives the same result for the frames that both accept. A JSON send
@@ -7,16 +7,41 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::json_text::{Unescape, UsualEnd, find_end, usual_int};
-use super::{FLAG_ONEWAY, FLAG_RESPONSE, RequestId, SerializeType};
+use super::{Command, FLAG_ONEWAY, FLAG_RESPONSE, RequestId, SerializeType};
+use crate::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
 use crate::code::request::{SEND_BATCH_MESSAGE, SEND_MESSAGE_V2};
 use crate::ext_fields::Arena;
 use crate::frame::PREFIX_LEN;
 use crate::header::{SendMessageRequest, short_number};
 
-/// The fields `a` to `h`, which every send must have. Bit 0 stands for `a`.
-const REQUIRED: u16 = 0xFF;
+/// The fields `a` to `h`, which every send must have, as bits by their place in [`NAMES`].
+const REQUIRED: u32 = 0xFF << LETTERS;
+
+/// The fields that a usual send may have, in the order in which they are signed.
+const NAMES: [&str; 17] = [
+    ACCESS_KEY,
+    SECURITY_TOKEN,
+    SIGNATURE,
+    "a",
+    "b",
+    "c",
+    "d",
+    "e",
+    "f",
+    "g",
+    "h",
+    "i",
+    "j",
+    "k",
+    "l",
+    "m",
+    "n",
+];
+/// Where the letters begin among them.
+const LETTERS: usize = 3;
 
 /// A request with the code 310 or 320 and a JSON header.
 #[derive(Debug)]
@@ -30,7 +55,13 @@ pub struct UsualSend {
     /// A slice of the frame.
     pub body: Bytes,
     fields: Fields,
+    frame: Bytes,
 }
+
+/// The values of a send's fields as its frame has them, by their place in [`NAMES`]. The properties are missing.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct FieldTexts<'f>([Option<&'f str>; NAMES.len()]);
 
 /// The fields of the header. The ranges are those of `texts`.
 #[derive(Debug, Default)]
@@ -48,6 +79,12 @@ struct Fields {
 impl UsualSend {
     /// Reads a frame that [`crate::frame::check`] has found complete. `None` if it is no send of the usual form.
     pub fn read(frame: &Bytes) -> Option<Self> {
+        Self::read_with_texts(frame, &mut FieldTexts::default())
+    }
+
+    /// As [`UsualSend::read`]. Fills `texts`, which must be empty, for [`UsualSend::ext_fields`].
+    #[doc(hidden)]
+    pub fn read_with_texts<'f>(frame: &'f Bytes, texts: &mut FieldTexts<'f>) -> Option<Self> {
         let (&[.., serialize, a, b, c], rest) = frame.split_first_chunk::<PREFIX_LEN>()?;
         let head = rest.get(..u32::from_be_bytes([0, a, b, c]) as usize)?;
         let rest = head.strip_prefix(b"{\"code\":")?;
@@ -59,7 +96,7 @@ impl UsualSend {
         }
         let rest = rest.get(len..)?.strip_prefix(b",\"extFields\":{")?;
         let mut fields = Fields::default();
-        let len = fields.read(simdutf8::basic::from_utf8(rest).ok()?)?;
+        let len = fields.read(simdutf8::basic::from_utf8(rest).ok()?, texts)?;
         let end = UsualEnd::read(rest.get(len..)?)?;
         (end.flag & FLAG_RESPONSE == 0).then(|| Self {
             id: RequestId {
@@ -71,7 +108,25 @@ impl UsualSend {
             version: end.version,
             body: frame.slice(PREFIX_LEN + head.len()..),
             fields,
+            frame: frame.clone(),
         })
+    }
+
+    /// Names and values of all its fields, sorted by name, as access control needs them.
+    #[doc(hidden)]
+    pub fn ext_fields<'s>(&'s self, texts: &FieldTexts<'s>) -> SmallVec<[(&'s str, &'s str); 20]> {
+        let mut texts = texts.0;
+        texts[LETTERS + usize::from(b'i' - b'a')] = self.header().properties;
+        let fields = NAMES.into_iter().zip(texts);
+        fields
+            .filter_map(|(name, text)| Some((name, text?)))
+            .collect()
+    }
+
+    /// The request as the general parser reads it. That parser accepts every usual send.
+    #[doc(hidden)]
+    pub fn to_command(&self) -> Option<Command> {
+        crate::frame::parse(self.frame.clone()).ok()
     }
 
     /// Its typed header.
@@ -92,25 +147,38 @@ impl UsualSend {
 
 impl Fields {
     /// Reads fields of the form `"a":"value"` and the brace after them. Returns the number of bytes read.
-    fn read(&mut self, text: &str) -> Option<usize> {
+    fn read<'f>(&mut self, text: &'f str, texts: &mut FieldTexts<'f>) -> Option<usize> {
         let bytes = text.as_bytes();
         let (mut at, mut seen) = (0, 0);
         loop {
-            let [b'"', letter @ b'a'..=b'n', b'"', b':', b'"', ..] = *bytes.get(at..)? else {
-                return None;
+            let (place, letter) = match *bytes.get(at..)? {
+                [b'"', letter @ b'a'..=b'n', b'"', b':', b'"', ..] => {
+                    (LETTERS + usize::from(letter - b'a'), Some(letter))
+                }
+                [b'"', ref rest @ ..] => {
+                    let is_next = |name: &&str| {
+                        let after = rest.strip_prefix(name.as_bytes());
+                        after.is_some_and(|after| after.starts_with(b"\":\""))
+                    };
+                    (NAMES[..LETTERS].iter().position(is_next)?, None)
+                }
+                _ => return None,
             };
-            let bit = 1 << (letter - b'a');
             // Repeated fields are left to the general parser, which limits their number.
-            if seen & bit != 0 {
+            if seen & 1 << place != 0 {
                 return None;
             }
-            seen |= bit;
-            let start = at + 5;
+            seen |= 1 << place;
+            let start = at + NAMES.get(place)?.len() + 4;
             let end = find_end(bytes, start, b'"')?;
-            at = if letter == b'i' {
+            at = if letter == Some(b'i') {
                 self.read_properties(text, start, end)?
             } else if bytes.get(end) == Some(&b'"') {
-                self.set(letter, text.get(start..end)?)?;
+                let value = text.get(start..end)?;
+                *texts.0.get_mut(place)? = Some(value);
+                if let Some(letter) = letter {
+                    self.set(letter, value)?;
+                }
                 end + 1
             } else {
                 return None;
