@@ -66,7 +66,7 @@ fn printed(output: &Output) -> BTreeMap<&str, &str> {
 fn every_key_is_known_and_keys_without_effect_cause_a_message() {
     let home = tempfile::tempdir().unwrap();
     let keys = keys();
-    assert_eq!(keys.len(), 190);
+    assert_eq!(keys.len(), 191);
     let file: String = keys
         .iter()
         .filter_map(|key| Some(format!("{}={}\n", key.name, key.default?)))

@@ -39,7 +39,7 @@ use crate::forward::Forwarding;
 use crate::ha::{Master, Role, Slaves};
 use crate::journal::{Journal, StoreLog};
 use crate::offset::{OffsetTable, Rewinds};
-use crate::pull::HeldPulls;
+use crate::pull::{HeldPulls, OldReads};
 use crate::queue_lock::QueueLocks;
 use crate::refusal::Refusal;
 use crate::registration::changes::Registration;
@@ -122,6 +122,9 @@ pub struct Broker {
     /// Pulls that wait.
     #[doc(hidden)]
     pub held: HeldPulls,
+    /// The budget for pulls of old messages.
+    #[doc(hidden)]
+    pub old_reads: OldReads,
     pub(crate) desks: crate::receive::Desks,
     /// Locks on queues.
     #[doc(hidden)]

@@ -37,7 +37,7 @@ use crate::health::Health;
 use crate::journal::{Journal, StoreLog, Tables};
 use crate::metrics::{self, Starting};
 use crate::offset::{NewQueues, Rewinds};
-use crate::pull::{ArrivalListener, HeldPulls};
+use crate::pull::{ArrivalListener, HeldPulls, OldReads};
 use crate::registration::Registration;
 use crate::saved::{Exports, take_files};
 use crate::server::BrokerService;
@@ -214,6 +214,7 @@ impl Broker {
             clients: ClientRegistry::default(),
             notices: Notices::default(),
             held: HeldPulls::default(),
+            old_reads: OldReads::default(),
             asker: Asker::default(),
             copies_waiting: CopiesWaiting,
             stats: Stats::new(&keys.broker.broker_cluster_name, &delay_levels, now_ms),

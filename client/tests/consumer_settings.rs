@@ -114,6 +114,21 @@ async fn a_group_does_not_start_while_its_offset_is_unknown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn pulls_are_large_unless_few_messages_may_be_held() {
+    for (held, asked) in [(None, "256"), (Some(200), "100"), (Some(1), "32")] {
+        let (fake, client) = start().await;
+        let mut consumer = reading(&client, "asking", TOPIC);
+        if let Some(held) = held {
+            consumer = consumer.max_held_messages(held);
+        }
+        let consumer = consumer.run(|_| async {}).await.unwrap();
+        let pull = fake.first("a pull", request::PULL_MESSAGE, |_| true).await;
+        assert_eq!(pull.ext.get("maxMsgNums"), Some(asked));
+        consumer.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn pulls_use_the_configured_size_and_waiting_time() {
     let (fake, client) = start().await;
     let consumer = reading(&client, "asking", TOPIC)

@@ -103,6 +103,8 @@ fn assert_same_body(ours: &Command, client_id: &str, frame: &str, stock_id: &str
 async fn filtered(client: &Client, filter: Filter) -> PushConsumer {
     reading(client, "CGfilter", "FilterF")
         .subscribe("FilterF", filter)
+        // As the stock client.
+        .pull_batch(32)
         .run(|_| async {})
         .await
         .unwrap()

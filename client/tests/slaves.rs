@@ -61,11 +61,12 @@ async fn a_master_sends_consumers_that_are_far_behind_to_its_slave() {
     cluster.topic("orders", 1).await;
     let mut slave = cluster.start_slave().await;
     let client = cluster.client().await;
-    send(&client, 100).await;
-    has_copied(&slave, 100).await;
+    // More than one pull brings.
+    send(&client, 300).await;
+    has_copied(&slave, 300).await;
     let seen = Seen::default();
     let consumer = counting(&client, "billing", "orders", Filter::all(), &seen).await;
-    WAIT.until_async("all are consumed", async || seen.len() == 100)
+    WAIT.until_async("all are consumed", async || seen.len() == 300)
         .await;
     assert!(given(&client, &slave).await > 0);
     consumer.shutdown().await;

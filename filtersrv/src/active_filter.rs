@@ -66,6 +66,8 @@ pub(crate) struct ActiveFilter {
     obstacles: Mutex<HashMap<i32, Obstacle>>,
     /// The number of consecutive quick batches.
     quick: AtomicU32,
+    /// How many messages its last batch had for each one that it kept.
+    read_per_kept: AtomicU32,
 }
 
 impl ActiveFilter {
@@ -80,6 +82,7 @@ impl ActiveFilter {
             back_off: Mutex::default(),
             obstacles: Mutex::default(),
             quick: AtomicU32::new(0),
+            read_per_kept: AtomicU32::new(1),
         }
     }
 
@@ -167,6 +170,17 @@ impl ActiveFilter {
             0
         };
         self.quick.store(row, Ordering::Relaxed);
+    }
+
+    /// Records that a batch has kept so many of the messages that it has decided.
+    pub(crate) fn kept(&self, kept: u64, decided: u64) {
+        let ratio = u32::try_from(decided / kept.max(1)).unwrap_or(u32::MAX);
+        self.read_per_kept.store(ratio.max(1), Ordering::Relaxed);
+    }
+
+    /// How many messages it probably needs to keep `count` of them.
+    pub(crate) fn needs_for(&self, count: u32) -> u32 {
+        count.saturating_mul(self.read_per_kept.load(Ordering::Relaxed))
     }
 
     /// Whether its last batches were all quick.

@@ -40,7 +40,7 @@ struct Times {
 pub(crate) enum End {
     /// Every message is decided.
     All,
-    /// The time was used up. The messages from this queue offset on are undecided.
+    /// The time was used up, or enough messages are kept. The messages from this queue offset on are undecided.
     Undecided(i64),
     /// The filter failed on the message at this queue offset and the policy is `fail`, or the filter does not start.
     Failed {
@@ -95,11 +95,12 @@ impl BatchRunner {
     }
 
     /// Passes the records in `body` through a filter. Waits first for the filter, then for a thread, so that batches
-    /// that wait for a slow filter do not occupy threads.
+    /// that wait for a slow filter do not occupy threads. The batch ends when it has kept `most` messages.
     pub(crate) async fn run(
         &self,
         filter: &Arc<ActiveFilter>,
         body: Bytes,
+        most: u64,
     ) -> Result<Batch, String> {
         // The broker applies the policy of a deployed filter.
         let policy = filter
@@ -108,7 +109,7 @@ impl BatchRunner {
             .map_or(self.policy, |_| ErrorPolicy::Fail);
         let mut slot = filter.slot().clone().lock_owned().await;
         if filter.is_quick() {
-            let batch = run(filter, &mut slot, &body, policy, AT_ONCE);
+            let batch = run(filter, &mut slot, (&body, most), policy, AT_ONCE);
             if batch.decided {
                 return Ok(batch);
             }
@@ -117,7 +118,7 @@ impl BatchRunner {
         let permit = self.threads.clone().acquire_owned().await;
         let (filter, times) = (filter.clone(), self.times);
         let work = move || {
-            let batch = run(&filter, &mut slot, &body, policy, times);
+            let batch = run(&filter, &mut slot, (&body, most), policy, times);
             drop((slot, permit));
             batch
         };
@@ -131,6 +132,8 @@ impl BatchRunner {
 struct Collected<'b> {
     body: &'b Bytes,
     kept: Vec<(usize, usize)>,
+    /// How many more messages may be kept.
+    room: u64,
     verdicts: String,
     counts: Counts,
 }
@@ -138,6 +141,7 @@ struct Collected<'b> {
 impl Collected<'_> {
     fn keep(&mut self, begin: usize, end: usize) {
         self.verdicts.push('1');
+        self.room -= 1;
         match self.kept.last_mut() {
             Some((_, last)) if *last == begin => *last = end,
             _ => self.kept.push((begin, end)),
@@ -163,7 +167,7 @@ impl Collected<'_> {
 fn run(
     filter: &ActiveFilter,
     slot: &mut Option<Instance>,
-    body: &Bytes,
+    (body, most): (&Bytes, u64),
     policy: ErrorPolicy,
     times: Times,
 ) -> Batch {
@@ -171,11 +175,13 @@ fn run(
     let mut collected = Collected {
         body,
         kept: Vec::new(),
+        room: most,
         verdicts: String::new(),
         counts: Counts::default(),
     };
     let end = run_all(filter, slot, &mut collected, policy, times);
     filter.took(begin.elapsed());
+    filter.kept(most - collected.room, collected.verdicts.len() as u64);
     // After a large body it may hold much memory.
     slot.take_if(|instance| instance.is_spent());
     let decided = collected.counts.received() > 0 || !matches!(end, End::Undecided(_));
@@ -234,6 +240,10 @@ fn run_all(
         let mut last = Instant::now();
         while let Some(Ok(view)) = &next {
             if collected.counts.received() > 0 && last.duration_since(begin) >= times.batch {
+                return End::Undecided(view.queue_offset());
+            }
+            if collected.room == 0 {
+                filter.was_in_time();
                 return End::Undecided(view.queue_offset());
             }
             let verdict = batch.run(view);

@@ -154,7 +154,10 @@ async fn judge(state: &State, command: &Command) -> Result<Command, String> {
     }
     let mut permit = state.flow.begin(&filter.key.group)?;
     permit.hold(command.body.len())?;
-    let batch = state.batches.run(&filter, command.body.clone()).await?;
+    let batch = state
+        .batches
+        .run(&filter, command.body.clone(), u64::MAX)
+        .await?;
     let failure = match batch.end {
         End::Failed {
             reason,

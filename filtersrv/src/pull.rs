@@ -24,6 +24,8 @@ const LONGEST_SUSPEND: Duration = Duration::from_secs(19);
 /// If no message matches, the server pulls up to this many batches, and for up to this time, before it answers.
 const LOOP_BATCHES: usize = 16;
 const LOOP_TIME: Duration = Duration::from_millis(500);
+/// A filter that keeps few messages makes the server pull more than the consumer asks for, up to this many.
+const LARGEST_PULL: u32 = 1024;
 /// How long to wait for the broker's answer, in addition to the time for which it may hold the pull.
 const ANSWER_TIME: Duration = Duration::from_secs(10);
 /// How long a pull without a filter waits for an upload.
@@ -36,7 +38,7 @@ struct Pull {
     connection: u64,
     queue_id: i32,
     offset: i64,
-    count: i32,
+    count: u32,
     suspend: Duration,
     /// The offset to commit for the group.
     commit: Option<i64>,
@@ -166,7 +168,7 @@ fn parse(command: &Command, connection: u64) -> Result<Pull, String> {
         connection,
         queue_id: header.queue_id,
         offset: header.queue_offset,
-        count: header.max_msg_nums,
+        count: header.max_msg_nums.unsigned_abs(),
         suspend: Duration::from_millis(suspend).min(LONGEST_SUSPEND),
         commit: has(pull_flag::COMMIT_OFFSET).then_some(header.commit_offset),
         sub_version: header.sub_version,
@@ -189,14 +191,14 @@ fn respond(responder: Responder, mut answer: Answer, permit: Permit) {
 
 async fn serve(state: &State, pull: Pull, mut permit: Permit) -> (Answer, Permit) {
     let answer = match ready(state, &pull).await {
-        Ok(()) => pull_on(state, &pull, &mut permit).await,
+        Ok(filter) => pull_on(state, &pull, &filter, &mut permit).await,
         Err(answer) => answer,
     };
     (answer, permit)
 }
 
-/// Whether to ask the broker: this server is registered, and the filter is not paused.
-async fn ready(state: &State, pull: &Pull) -> Result<(), Answer> {
+/// The filter, if the broker is to be asked: this server is registered, and the filter is not paused.
+async fn ready(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> {
     if state.stop.is_cancelled() {
         return Err(Answer::error(
             "the filter server is stopping; pull from another one".to_owned(),
@@ -210,7 +212,7 @@ async fn ready(state: &State, pull: &Pull) -> Result<(), Answer> {
     }
     let filter = filter_for(state, pull).await?;
     match filter.why_paused() {
-        None => Ok(()),
+        None => Ok(filter),
         Some(why) => Err(Answer::error(format!(
             "do Message Filter Exception, {} {why}",
             pull.key
@@ -260,7 +262,7 @@ fn why_none(choice: &Choice, key: &Key) -> String {
     }
 }
 
-async fn pull_on(state: &State, pull: &Pull, permit: &mut Permit) -> Answer {
+async fn pull_on(state: &State, pull: &Pull, filter: &ActiveFilter, permit: &mut Permit) -> Answer {
     let begin = Instant::now();
     let mut offsets = Offsets {
         begin: pull.offset,
@@ -278,7 +280,11 @@ async fn pull_on(state: &State, pull: &Pull, permit: &mut Permit) -> Answer {
         } else {
             pull.suspend.min(LOOP_TIME).saturating_sub(elapsed)
         };
-        let request = forward(state, pull, offsets.next, suspend, round == 0);
+        let count = filter
+            .needs_for(pull.count)
+            .min(LARGEST_PULL)
+            .max(pull.count);
+        let request = forward(state, pull, (offsets.next, count), suspend, round == 0);
         let broker = &state.config.connect_which_broker;
         let call = state.client.call(broker, request, suspend + ANSWER_TIME);
         let answered = tokio::select! {
@@ -356,7 +362,11 @@ async fn after_answer(
         Ok(filter) => filter,
         Err(answer) => return Step::Answer(offsets.or_progress(answer)),
     };
-    let batch = match state.batches.run(&filter, command.body.clone()).await {
+    let batch = match state
+        .batches
+        .run(&filter, command.body.clone(), pull.count.into())
+        .await
+    {
         Ok(batch) => batch,
         Err(reason) => {
             return Step::Answer(offsets.or_progress(failure(offsets, &pull.key, &reason)));
@@ -401,7 +411,13 @@ fn failure(offsets: &Offsets, key: &Key, reason: &str) -> Answer {
 }
 
 /// The pull request for the broker.
-fn forward(state: &State, pull: &Pull, offset: i64, suspend: Duration, first: bool) -> Command {
+fn forward(
+    state: &State,
+    pull: &Pull,
+    (offset, count): (i64, u32),
+    suspend: Duration,
+    first: bool,
+) -> Command {
     let own = state.config.pull_as_own_group;
     let commit = pull.commit.filter(|_| first && own);
     let header = PullMessageRequest {
@@ -413,7 +429,7 @@ fn forward(state: &State, pull: &Pull, offset: i64, suspend: Duration, first: bo
         topic: &pull.key.topic,
         queue_id: pull.queue_id,
         queue_offset: offset,
-        max_msg_nums: pull.count,
+        max_msg_nums: count as i32,
         sys_flag: pull_flag::build(commit.is_some(), !suspend.is_zero(), true, false, false),
         commit_offset: commit.unwrap_or(0),
         suspend_timeout_millis: suspend.as_millis() as i64,

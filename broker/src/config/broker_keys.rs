@@ -1,5 +1,5 @@
 //! Keys of the broker itself (`BrokerConfig` of RocketMQ 4.9.8), with RocketMQ's names and defaults.
-//! `enablePropertyFilter` is on here: SQL filters work unless they are switched off.
+//! `enablePropertyFilter` is on here: SQL filters work unless they are switched off. So is `coldDataFlowControlEnable` of 5.x.
 
 minimq_common::config! {
     /// The broker's own keys.
@@ -177,6 +177,9 @@ minimq_common::config! {
         enable_detail_stat: bool = true, "enableDetailStat", mutable;
         /// Drops the statistics of deleted topics and groups.
         auto_delete_unused_stats: bool = false, "autoDeleteUnusedStats", mutable;
+        /// While messages arrive, pulls of old messages (`accessMessageInMemoryMaxRatio`) get a limited share of the
+        /// processors. Switch it off if catching up matters more than the latency of sends.
+        cold_data_flow_control_enable: bool = true, "coldDataFlowControlEnable", mutable;
         /// Writes a log folder for each broker.
         isolate_log_enable: bool = false, "isolateLogEnable", ignored("give each broker its own logDir");
         /// Keys that no request may change, separated by `;`.

@@ -91,13 +91,13 @@ minimq_common::config! {
         /// Maximum number of bytes in the answer to a pull of new messages. Raise it if large messages keep batches
         /// small.
         max_transfer_bytes_on_message_in_memory: i64 = 262_144, "maxTransferBytesOnMessageInMemory", mutable, important;
-        /// Maximum number of new messages in the answer to a pull. Raise it if consumers ask for larger batches.
-        max_transfer_count_on_message_in_memory: i64 = 32, "maxTransferCountOnMessageInMemory", mutable, important;
+        /// Maximum number of new messages in the answer to a pull. A consumer may ask for fewer.
+        max_transfer_count_on_message_in_memory: i64 = 1024, "maxTransferCountOnMessageInMemory", mutable, important;
         /// Maximum number of bytes in the answer to a pull of old messages, which are read from disk. Raise it for
         /// consumers that must catch up.
-        max_transfer_bytes_on_message_in_disk: i64 = 65_536, "maxTransferBytesOnMessageInDisk", mutable, important;
-        /// Maximum number of old messages in the answer to a pull. Increase it for consumers that must catch up.
-        max_transfer_count_on_message_in_disk: i64 = 8, "maxTransferCountOnMessageInDisk", mutable, important;
+        max_transfer_bytes_on_message_in_disk: i64 = 262_144, "maxTransferBytesOnMessageInDisk", mutable, important;
+        /// Maximum number of old messages in the answer to a pull. A consumer may ask for fewer.
+        max_transfer_count_on_message_in_disk: i64 = 1024, "maxTransferCountOnMessageInDisk", mutable, important;
         /// Messages count as new for pulls while the newest part of the log that contains them is smaller than this
         /// percentage of the machine's memory. Lower it if other programs use much of the memory.
         access_message_in_memory_max_ratio: i32 = 40, "accessMessageInMemoryMaxRatio", mutable, important, range(0..=95);

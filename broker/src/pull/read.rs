@@ -168,12 +168,32 @@ impl Plan {
     }
 
     /// Reads on this thread, which may wait for the disk, and answers.
-    pub(super) fn read_and_respond(self, broker: &Arc<Broker>, responder: Responder) {
+    fn read_and_respond(self, broker: &Arc<Broker>, responder: Responder) {
         match self.read(broker, Blocking::Allowed) {
             Ok(got) => self.respond(broker, responder, got),
             Err(error) => {
                 let refusal = unreadable(&error);
                 responder.refuse(refusal.code, &refusal.remark);
+            }
+        }
+    }
+
+    /// Answers after a read that was not allowed to wait. If it needs the disk, another thread repeats it.
+    pub(super) fn respond_or_read_from_disk(
+        self,
+        broker: &Arc<Broker>,
+        responder: Responder,
+        got: Result<Got, ReadError>,
+    ) {
+        match got {
+            Ok(got) => self.respond(broker, responder, got),
+            Err(ReadError::WouldBlock) => {
+                let broker = broker.clone();
+                tokio::task::spawn_blocking(move || self.read_and_respond(&broker, responder));
+            }
+            Err(error) => {
+                let what = self.describe(responder.request());
+                responder.refuse(response::SYSTEM_ERROR, &format!("{what} failed: {error}"));
             }
         }
     }

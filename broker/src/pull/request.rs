@@ -64,6 +64,10 @@ pub fn pull(cx: &mut RequestContext<'_, '_>, command: Command) {
         config.broker.short_polling_time_mills
     };
     let timeout = Duration::from_millis(timeout.clamp(0, 600_000) as u64);
+    if plan.takes_turns(cx.broker, &config) {
+        tokio::spawn(plan.read_in_turn(cx.broker.clone(), cx.answers.later(id)));
+        return;
+    }
     match plan.read(cx.broker, Blocking::Refused) {
         Ok(got) if may_wait && plan.code_of(got.result.status) == response::PULL_NOT_FOUND => {
             let held = Held::new(plan, cx.answers.later(id).held(), Instant::now() + timeout);
@@ -78,10 +82,8 @@ pub fn pull(cx: &mut RequestContext<'_, '_>, command: Command) {
             cx.answers
                 .answer_head(id, code, remark, Some(&header), &got.records);
         }
-        Err(ReadError::WouldBlock) => {
-            let responder = cx.answers.later(id);
-            let broker = cx.broker.clone();
-            tokio::task::spawn_blocking(move || plan.read_and_respond(&broker, responder));
+        needs_disk @ Err(ReadError::WouldBlock) => {
+            plan.respond_or_read_from_disk(cx.broker, cx.answers.later(id), needs_disk)
         }
         Err(error) => cx.reply(id, Err(unreadable(&error))),
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use minimq_protocol::code::response;
 use minimq_protocol::name;
 use minimq_remoting::Connection;
-use minimq_store::{Blocking, DispatchListener, Dispatched, ReadError};
+use minimq_store::{Blocking, DispatchListener, Dispatched};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -64,17 +64,8 @@ impl Broker {
         if let Err(refusal) = plan.check_again(self, responder.connection().peer()) {
             return responder.refuse(refusal.code, &refusal.remark);
         }
-        match plan.read(self, Blocking::Refused) {
-            Ok(got) => plan.respond(self, responder, got),
-            Err(ReadError::WouldBlock) => {
-                let broker = self.clone();
-                tokio::task::spawn_blocking(move || plan.read_and_respond(&broker, responder));
-            }
-            Err(error) => {
-                let what = plan.describe(responder.request());
-                responder.refuse(response::SYSTEM_ERROR, &format!("{what} failed: {error}"));
-            }
-        }
+        let got = plan.read(self, Blocking::Refused);
+        plan.respond_or_read_from_disk(self, responder, got);
     }
 
     /// Answers pulls at their timeout. Ends when the broker stops.

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use minimq_protocol::hash::tags_code;
+use minimq_protocol::message::MessageView;
 use minimq_store::consume_queue::ExtUnit;
-use minimq_store::io::{Disk, Operation};
+use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::{
     AppendMessage, Appended, Blocking, DispatchListener, Dispatched, FlushDiskType, GetRequest,
     GetResult, GetStatus, MessageFilter, NoFilter, PhysicalOffset, QueueOffset, Store, StoreConfig,
@@ -37,7 +38,7 @@ fn get_with(
         .get(&request, filter, Blocking::Allowed, &mut records)
         .unwrap();
     let body = |record| {
-        let record = minimq_protocol::message::MessageView::parse(record).unwrap();
+        let record = MessageView::parse(record).unwrap();
         String::from_utf8(record.body().to_vec()).unwrap()
     };
     (result, records.into_iter().map(body).collect())
@@ -502,6 +503,79 @@ fn offsets_of_a_lost_queue_continue_even_without_messages_in_the_log() {
     );
 }
 
+/// A store whose first 4 MiB are not in memory, with `run` messages of 1 KiB in a row for each of 8 queues.
+fn mixed_queues(run: usize) -> (SimulatedDisk, Store) {
+    let (simulated, disk) = simulated();
+    let mut config = small_config("/s");
+    config.mapped_file_size_commit_log = 8 << 20;
+    config.mapped_file_size_consume_queue = 20_000;
+    config.message_index_enable = false;
+    config.hot_window_bytes = 1_024;
+    let store = open(&config, &disk);
+    for n in 0..5000 {
+        let body = format!("{n:01024}");
+        append(
+            &store,
+            message("t", (n / run % 8) as i32, body.as_bytes(), ""),
+        );
+    }
+    dispatched(&store);
+    WAIT.until("the records leave memory", || {
+        !store.log().is_hot(PhysicalOffset(4 << 20))
+    });
+    (simulated, store)
+}
+
+/// Gets up to 256 messages of queue 0.
+fn get_many(store: &Store, offset: i64) -> (GetResult, Vec<MessageView>) {
+    let request = GetRequest {
+        topic: "t",
+        queue_id: 0,
+        offset: QueueOffset(offset),
+        max_count: 256,
+        max_bytes: usize::MAX,
+    };
+    let mut records = Vec::new();
+    let result = store
+        .reader()
+        .get(&request, &mut NoFilter, Blocking::Allowed, &mut records);
+    let messages = records
+        .into_iter()
+        .map(|record| MessageView::parse(record).unwrap());
+    (result.unwrap(), messages.collect())
+}
+
+#[test]
+fn a_large_get_of_scattered_messages_ends_early_and_the_next_one_continues() {
+    let (_, store) = mixed_queues(1);
+    let (first, mut messages) = get_many(&store, 0);
+    assert!((64..128).contains(&first.count), "{first:?}");
+    messages.extend(get_many(&store, first.next_begin_offset.get()).1);
+    for (n, message) in messages.iter().enumerate() {
+        assert_eq!(message.body(), format!("{:01024}", n * 8).as_bytes());
+    }
+}
+
+#[test]
+fn records_in_a_row_are_read_by_themselves_and_scattered_ones_in_shared_blocks() {
+    for (run, is_shared) in [(32, false), (1, true)] {
+        let (disk, store) = mixed_queues(run);
+        let (result, messages) = get_many(&store, 0);
+        assert!(result.count > 64, "{result:?}");
+        let number = |n: usize| n / run * run * 8 + n % run;
+        for (n, message) in messages.iter().enumerate() {
+            assert_eq!(message.body(), format!("{:01024}", number(n)).as_bytes());
+        }
+        // Only a block that was kept can serve the first message of the next queue now.
+        disk.fail(Operation::Read, "commitlog", 5);
+        let place = (
+            PhysicalOffset((run * messages[0].size()) as i64),
+            messages[0].size(),
+        );
+        assert_eq!(store.reader().records(&[place]).is_ok(), is_shared, "{run}");
+    }
+}
+
 #[test]
 fn cold_messages_are_read_from_the_file_and_stay_valid_when_it_is_deleted() {
     let folder = tempfile::tempdir().unwrap();
@@ -547,7 +621,7 @@ fn cold_messages_are_read_from_the_file_and_stay_valid_when_it_is_deleted() {
         .unwrap()
         .expect("a file to delete");
     for (n, record) in records.into_iter().enumerate() {
-        let record = minimq_protocol::message::MessageView::parse(record).unwrap();
+        let record = MessageView::parse(record).unwrap();
         assert_eq!(record.body(), format!("{n:01000}").as_bytes());
     }
     let (result, bodies) = get(&store, 0);

@@ -96,8 +96,8 @@ async fn a_pull_respects_the_limits_of_count_and_bytes() {
     fill(&mut wire, &broker, "Huge", 1, &vec![b'x'; 600_000]).await;
     let pulled = wire.pull(&Pull::new("Huge", 0, 0)).await;
     assert_eq!((pulled.messages.len(), pulled.next), (1, 1));
-    fill(&mut wire, &broker, "Small", 50, b"m").await;
-    for (max_count, got) in [(1000, 32), (16, 16), (0, 1)] {
+    fill(&mut wire, &broker, "Small", 1100, b"m").await;
+    for (max_count, got) in [(2000, 1024), (16, 16), (0, 1)] {
         let pull = Pull {
             max_count,
             ..Pull::new("Small", 0, 0)

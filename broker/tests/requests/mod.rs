@@ -4,6 +4,7 @@ mod access;
 mod addresses;
 mod administration;
 mod answers;
+mod catching_up;
 mod copies;
 mod dead_letters;
 mod delays;

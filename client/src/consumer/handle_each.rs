@@ -26,7 +26,7 @@ pub(super) async fn work(engine: Arc<Engine>) {
         }
         drop(engine.permits.acquire().await);
         let most = (engine.permits.available_permits().max(1) * batch)
-            .min(engine.settings.pull_batch as usize);
+            .min(engine.settings.pull_batch() as usize);
         let mut messages = match engine.receive(most, engine.settings.pull_hold).await {
             Ok(messages) => messages.into_iter().peekable(),
             Err(error) => {

@@ -166,7 +166,7 @@ impl ConsumerMember for Member {
             ),
             ("consumerGroup", engine.group.clone()),
             ("messageModel", engine.settings.model().as_str().to_owned()),
-            ("pullBatchSize", engine.settings.pull_batch.to_string()),
+            ("pullBatchSize", engine.settings.pull_batch().to_string()),
             (
                 "allocateMessageQueueStrategy",
                 engine.settings.allocation.name(),

@@ -148,7 +148,7 @@ impl Engine {
             topic: &queue.queue.topic,
             queue_id: queue.queue.queue_id,
             queue_offset: offset,
-            max_msg_nums: self.settings.pull_batch,
+            max_msg_nums: self.settings.pull_batch(),
             sys_flag: pull::build(commit, true, send_expression, class_filter, false),
             commit_offset: if commit { committable } else { 0 },
             suspend_timeout_millis: i64::try_from(self.settings.pull_hold.as_millis())

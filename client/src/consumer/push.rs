@@ -51,9 +51,9 @@ macro_rules! shared_settings {
             self
         }
 
-        /// How many messages a pull requests: 32 by default.
+        /// How many messages a pull requests: 256 by default, and fewer with a low limit of held messages.
         pub fn pull_batch(mut self, messages: i32) -> Self {
-            self.settings.pull_batch = messages;
+            self.settings.pull_batch = Some(messages);
             self
         }
 

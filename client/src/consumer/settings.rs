@@ -63,7 +63,8 @@ pub(crate) struct Settings {
     pub(crate) allocation: Allocation,
     pub(crate) concurrency: usize,
     pub(crate) handler_batch: usize,
-    pub(crate) pull_batch: i32,
+    /// `None`: see [`Settings::pull_batch`].
+    pub(crate) pull_batch: Option<i32>,
     pub(crate) limits: Limits,
     pub(crate) pull_pause: Duration,
     pub(crate) handler_timeout: Duration,
@@ -88,7 +89,7 @@ impl Default for Settings {
             allocation: Allocation::Average,
             concurrency: 20,
             handler_batch: 1,
-            pull_batch: 32,
+            pull_batch: None,
             limits: Limits {
                 messages: 1000,
                 bytes: 100 << 20,
@@ -116,6 +117,12 @@ impl Settings {
         } else {
             MessageModel::Clustering
         }
+    }
+
+    /// How many messages a pull requests. Large pulls cost the broker less, but must not defeat a low limit of held messages.
+    pub(crate) fn pull_batch(&self) -> i32 {
+        let usual = (self.limits.messages / 2).clamp(32, 256);
+        self.pull_batch.unwrap_or(usual as i32)
     }
 
     pub(crate) fn check(&self) -> Result<()> {
@@ -155,7 +162,7 @@ impl Settings {
         within("handler batch size", self.handler_batch, 1024)?;
         within(
             "pull batch size",
-            usize::try_from(self.pull_batch).unwrap_or(0),
+            usize::try_from(self.pull_batch()).unwrap_or(0),
             1024,
         )?;
         within("messages held per queue", self.limits.messages, 1 << 20)?;

@@ -21,7 +21,8 @@ use crate::error::{Error, Result};
 const PATIENCE: Duration = Duration::from_secs(30);
 const AGAIN: Duration = Duration::from_millis(200);
 /// The longest time for which a broker hides a message.
-pub(super) const LONGEST: Duration = Duration::from_secs(12 * 3600);
+pub(super) const LONGEST: Duration =
+    Duration::from_millis(minimq_protocol::header::LONGEST_INVISIBLE_MS as u64);
 
 /// One delivery: queue, offset, and the time and the checksum that the broker gave.
 pub(super) type Place = (Arc<MessageQueue>, i64, i64, i32);

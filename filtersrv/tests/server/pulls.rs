@@ -75,7 +75,8 @@ fn endless() -> (FakeBroker, Arc<Mutex<Vec<Asked>>>) {
             pull.commit_offset,
         );
         log.lock().push(asked);
-        let count = i64::from(pull.max_msg_nums);
+        // The default limit of RocketMQ.
+        let count = i64::from(pull.max_msg_nums.min(32));
         Some(answer(
             0,
             pull.queue_offset + count,
@@ -168,6 +169,35 @@ async fn without_a_match_the_server_continues_to_pull() {
     let batches = asked.lock().len() as i64;
     assert!((1..=16).contains(&batches));
     assert_eq!(pulled.next(), 32 * batches);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_filter_that_keeps_few_gets_larger_pulls_and_the_consumer_no_more_than_it_asks_for() {
+    let sizes = Arc::new(Mutex::new(Vec::new()));
+    let log = sizes.clone();
+    let broker = FakeBroker::start(move |pull| {
+        let (offset, count) = (pull.queue_offset, i64::from(pull.max_msg_nums));
+        log.lock().push(count);
+        Some(answer(0, offset + count, records(offset, count)))
+    });
+    let server = filter_server(&broker.addr(), &[]).await;
+    // After its stretch without a match, the second filter finds more matches in an answer than the consumer wants.
+    let from_40_on = modulo(1_000_000, 39).replace("i64.eq", "i64.gt_s");
+    for (group, filter, first, step) in [("Few", modulo(10, 9), 9, 10), ("Late", from_40_on, 40, 1)]
+    {
+        let member = Member::new(server.local_addr(), group, "T");
+        member.uploaded(filter).await;
+        sizes.lock().clear();
+        let (mut offset, mut got) = (0, Vec::new());
+        while got.len() < 300 {
+            let pulled = member.pull(offset).await;
+            assert!(pulled.records.len() <= 32);
+            got.extend(pulled.sequence());
+            offset = pulled.next();
+        }
+        assert_eq!(got, Vec::from_iter((first..).step_by(step).take(got.len())));
+        assert!(sizes.lock().iter().any(|size| *size > 32), "{sizes:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

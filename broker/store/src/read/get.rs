@@ -13,6 +13,11 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 
 /// Maximum number of entries that one call reads, unless more messages are wanted.
 const MAX_SCANNED: usize = 800;
+/// A call that has [`USUAL_COUNT`] messages ends when they lie in more parts of the log than this. The consumers of queues that are
+/// mixed in the log then stay near each other, and find the blocks that the others have read.
+const MOST_SPANS: usize = 16;
+/// What RocketMQ's clients ask for.
+const USUAL_COUNT: usize = 32;
 
 /// What to get.
 #[derive(Debug, Clone, Copy)]
@@ -177,6 +182,7 @@ impl Reader {
             max_count: request.max_count,
             max_bytes: request.max_bytes,
             span: Span::default(),
+            spans: 0,
             removed_before: i64::MIN,
             last_seen: None,
             count: 0,
@@ -243,6 +249,8 @@ struct Scan<'a> {
     max_count: usize,
     max_bytes: usize,
     span: Span,
+    /// How often `span` has moved to another part of the log.
+    spans: usize,
     /// Records below this offset were found to be deleted; `i64::MIN` if the last record existed.
     removed_before: i64,
     /// Offset of the last entry read.
@@ -273,14 +281,9 @@ impl Scan<'_> {
             if !self.passes(&entry, filter)? {
                 continue;
             }
-            let len = entry.size as usize;
             let at = entry.physical_offset;
             let rest = bytes.get((number + 1) * ENTRY_LEN..).unwrap_or_default();
-            let next_end = entries(rest).next().and_then(|next| next.physical_end());
-            let Some(record) =
-                self.reader
-                    .record_of_entry(&mut self.span, at, len, next_end, self.blocking)?
-            else {
+            let Some(record) = self.record(&entry, rest)? else {
                 if at < self.reader.log.min_offset().get() {
                     self.removed_before = self.reader.log.next_file_start(PhysicalOffset(at)).get();
                 }
@@ -297,19 +300,46 @@ impl Scan<'_> {
         Ok(bytes.len() / ENTRY_LEN)
     }
 
-    /// Whether the message would exceed a limit. The first message never does.
-    fn is_full(&self, entry: &QueueEntry) -> bool {
-        if self.count == 0 {
-            return false;
-        }
+    /// The record of an entry, which the entries `rest` follow.
+    fn record(&mut self, entry: &QueueEntry, rest: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        let place = |entry: &QueueEntry| (entry.physical_offset, entry.size as usize);
+        let mut room = self.room(entry).saturating_sub(entry.size as usize);
+        let following = entries(rest)
+            .map(|next| place(&next))
+            .take_while(|(_, len)| {
+                let fits = *len <= room;
+                room = room.saturating_sub(*len);
+                fits
+            });
+        let (reader, before) = (self.reader, self.span.at);
+        let record = reader.record_of_entry(&mut self.span, place(entry), following, self.blocking);
+        self.spans += usize::from(self.span.at != before);
+        record
+    }
+
+    /// The limits of bytes and of messages for an answer with this message.
+    fn limits_for(&self, entry: &QueueEntry) -> (usize, usize) {
         let limits = &self.limits;
-        let in_memory = self.log_max - entry.physical_offset <= limits.memory_window;
-        let (bytes, count) = match in_memory {
+        match self.log_max - entry.physical_offset <= limits.memory_window {
             true => (limits.memory_bytes, limits.memory_count),
             false => (limits.disk_bytes, limits.disk_count),
-        };
-        self.count >= self.max_count.min(count)
-            || self.bytes.saturating_add(entry.size as usize) > bytes.min(self.max_bytes)
+        }
+    }
+
+    /// How many more bytes an answer with this message may have.
+    fn room(&self, entry: &QueueEntry) -> usize {
+        let (bytes, _) = self.limits_for(entry);
+        bytes.min(self.max_bytes).saturating_sub(self.bytes)
+    }
+
+    /// Whether the message would exceed a limit. The first message never does.
+    fn is_full(&self, entry: &QueueEntry) -> bool {
+        let (_, count) = self.limits_for(entry);
+        let is_scattered = self.count >= USUAL_COUNT && self.spans > MOST_SPANS;
+        self.count > 0
+            && (self.count >= self.max_count.min(count)
+                || entry.size as usize > self.room(entry)
+                || is_scattered)
     }
 
     fn passes(

@@ -26,6 +26,7 @@ use self::blocks::RecentBlocks;
 use self::pool::BufferPool;
 use crate::commit_log::CommitLog;
 use crate::config::{StoreConfig, StoreRole};
+use crate::consume_queue::entry::entries;
 use crate::consume_queue::{Blocking, ConsumeQueues, ReadError};
 use crate::damage::DamageList;
 use crate::error::StoreError;
@@ -34,6 +35,9 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 
 pub use get::{GetRequest, GetResult, GetStatus, MessageFilter, NoFilter};
 pub use query::QueryResult;
+
+/// A consumer is far behind if more messages than this follow its offset.
+const FAR: i64 = 1024;
 
 /// Reads from a store. Shared by all readers.
 #[derive(Debug)]
@@ -132,6 +136,25 @@ impl Reader {
         )
     }
 
+    /// Whether the message at `offset` is old, and many follow it in its queue. Never waits for the disk, and says no if it
+    /// would have to.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn is_far_behind(&self, topic: &str, queue_id: i32, offset: QueueOffset) -> bool {
+        let (limits, mut entry) = (self.limits(), Vec::new());
+        let Some(queue) = self.queues.get(topic, queue_id) else {
+            return false;
+        };
+        // Most consumers are near the end, and their pulls must not read the entry twice.
+        (queue.min_offset()..queue.max_offset() - FAR).contains(&offset.get())
+            && queue
+                .read(offset.get(), 1, &mut entry, Blocking::Refused)
+                .is_ok()
+            && entries(&entry).any(|entry| {
+                self.log.max_offset().get() - entry.physical_offset > limits.memory_window
+            })
+    }
+
     /// The offset of the message that was stored at `timestamp`, or of the nearest one.
     ///
     /// # Errors
@@ -212,10 +235,10 @@ impl Reader {
         places: &[(PhysicalOffset, usize)],
     ) -> Result<Vec<Option<Bytes>>, StoreError> {
         let mut span = blocks::Span::default();
-        let read = |(number, (at, len)): (usize, &(PhysicalOffset, usize))| {
-            let next = places.get(number + 1).filter(|(next, _)| next > at);
-            let next_end = next.map(|(next, len)| next.get() + *len as i64);
-            self.record_of_entry(&mut span, at.get(), *len, next_end, Blocking::Allowed)
+        let place = |(at, len): &(PhysicalOffset, usize)| (at.get(), *len);
+        let read = |(number, first)| {
+            let following = places.iter().skip(number + 1).map(place);
+            self.record_of_entry(&mut span, place(first), following, Blocking::Allowed)
         };
         let records = places.iter().enumerate().map(read);
         records

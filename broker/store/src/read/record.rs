@@ -19,6 +19,24 @@ use crate::prefetch::prefetch;
 /// Bytes to read where the length of a record is unknown: few records are longer.
 const USUAL_LEN: usize = 4096;
 
+/// Records that follow each other for this many bytes are worth a read of their own: one more system call costs as much as
+/// copying them.
+const LONG_RUN: usize = 16 * 1024;
+
+/// The offset of a record in the log, and its length.
+pub(super) type Place = (i64, usize);
+
+/// The length of a record and of those that follow it without a gap, as far as they fit into a buffer.
+fn run_len((at, mut run): Place, following: impl Iterator<Item = Place>) -> usize {
+    for (next, len) in following {
+        if next != at + run as i64 || run.saturating_add(len) > BUFFER_LEN {
+            break;
+        }
+        run += len;
+    }
+    run
+}
+
 /// The length in the head of a record, if `head` starts a record with the offset `at`.
 fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
     let int = |from: usize| {
@@ -63,13 +81,12 @@ impl Reader {
         Ok(Span { at, bytes })
     }
 
-    /// As [`Reader::span_at`], for the record of a queue whose next record ends at `next_end`. If both are in one block,
-    /// the whole block is read and kept.
+    /// As [`Reader::span_at`], for the record of a queue. Records that follow it without a gap are read with it. If they
+    /// are few, and the next one is in the same block, the whole block is read and kept instead.
     fn span_in_queue(
         &self,
-        at: i64,
-        len: usize,
-        next_end: Option<i64>,
+        (at, len): Place,
+        following: impl Iterator<Item = Place>,
         blocking: Blocking,
     ) -> Result<Span, ReadError> {
         if self.log.is_hot(PhysicalOffset(at)) {
@@ -78,32 +95,34 @@ impl Reader {
         if let Some(block) = self.blocks.find(at, len) {
             return Ok(block);
         }
+        let mut following = following.peekable();
         let start = at - at % BLOCK_LEN;
-        let in_block = |end: i64| end <= start + BLOCK_LEN;
-        if !in_block(at + len as i64) || !next_end.is_some_and(in_block) {
-            return self.span_at(at, len, blocking);
-        }
-        // Short files may begin in the middle of a block.
-        let file_start = self.log.next_file_start(PhysicalOffset(at)).get() - self.log.file_size();
-        match self.span_at(start.max(file_start), BUFFER_LEN, blocking) {
-            Ok(block) => {
-                self.blocks.keep(&block);
-                Ok(block)
-            }
-            Err(ReadError::WouldBlock) => Err(ReadError::WouldBlock),
-            // The disk has lost a part of the block, but perhaps not this record.
+        let in_block = |(at, len): &Place| *at >= start && *len as i64 <= start + BLOCK_LEN - at;
+        let shares_block = in_block(&(at, len)) && following.peek().is_some_and(in_block);
+        let run = run_len((at, len), following);
+        let read = if run >= LONG_RUN || !shares_block {
+            self.span_at(at, run, blocking)
+        } else {
+            // Short files may begin in the middle of a block.
+            let next_file = self.log.next_file_start(PhysicalOffset(at)).get();
+            let start = start.max(next_file - self.log.file_size());
+            let block = self.span_at(start, BUFFER_LEN, blocking);
+            block.inspect(|block| self.blocks.keep(block))
+        };
+        match read {
+            Ok(_) | Err(ReadError::WouldBlock) => read,
+            // The disk has lost a part of these bytes, but perhaps not this record.
             Err(_) => self.span_at(at, len, blocking),
         }
     }
 
-    /// Returns the record of `len` bytes at `at`, according to a queue entry; the next record of the
-    /// queue ends at `next_end`. `None` if there is none or it is damaged.
+    /// Returns the record at `place`, according to a queue entry; `None` if there is none or it is damaged. The caller will ask
+    /// for those at `following` next.
     pub(super) fn record_of_entry(
         &self,
         span: &mut Span,
-        at: i64,
-        len: usize,
-        next_end: Option<i64>,
+        (at, len): Place,
+        following: impl Iterator<Item = Place>,
         blocking: Blocking,
     ) -> Result<Option<Bytes>, ReadError> {
         if self.damage.contains(PhysicalOffset(at)) {
@@ -117,7 +136,7 @@ impl Reader {
             {
                 return Ok(None);
             }
-            *span = self.span_in_queue(at, len, next_end, blocking)?;
+            *span = self.span_in_queue((at, len), following, blocking)?;
         }
         let bytes = span.get(at, len).unwrap_or_default();
         prefetch(bytes.get(..USUAL_LEN).unwrap_or(&bytes));
