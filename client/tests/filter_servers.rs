@@ -162,6 +162,43 @@ async fn a_restarted_filter_server_gets_the_filter_again_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_broadcasts_never_gets_the_filter_of_another() {
+    let cluster = Cluster::start().await;
+    cluster.topic("each", 1).await;
+    // The second filter finds no room, so it stays out of use like one that is still being compiled.
+    let server = cluster.filter_server_with("maxFilters=1").await;
+    let member = async |name: &str, module: String| {
+        let client = cluster.client_builder();
+        let client = client.offset_dir(cluster.folder().join(name));
+        let client = client.build().await.unwrap();
+        let consumer = client
+            .pull_consumer("members")
+            .subscribe("each", Filter::wasm(module))
+            .broadcast(true)
+            .start_from(minimq_client::StartFrom::Beginning);
+        (consumer.start().await.unwrap(), client)
+    };
+    let (first, client) = member("even", EVEN.to_owned()).await;
+    let odd = EVEN.replace("(i32.const 1))))", "(i32.const 0))))");
+    let (second, _client) = member("odd", odd).await;
+    send(&client, "each", 1..3).await;
+    WAIT.until_async("the second member is refused", async || {
+        let got = second.poll(Duration::from_millis(20)).await.unwrap();
+        assert!(got.is_empty(), "{got:?}");
+        let failing = second.failing();
+        failing
+            .iter()
+            .any(|(_, why)| why.to_string().contains("maxFilters"))
+    })
+    .await;
+    let got = first.poll(Duration::from_secs(20)).await.unwrap();
+    assert_eq!(got[0].body(), "xx");
+    first.shutdown().await;
+    second.shutdown().await;
+    server.stop(Duration::ZERO).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn subscribing_with_an_invalid_module_returns_the_reason() {
     let cluster = Cluster::start().await;
     cluster.topic("broken", 1).await;

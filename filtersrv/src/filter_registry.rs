@@ -270,6 +270,12 @@ impl FilterRegistry {
         Choice::Filter(chosen)
     }
 
+    /// Whether this connection has no filter of its own in use for a topic and group.
+    pub(crate) fn lacks_upload(&self, connection: u64, key: &Key) -> bool {
+        let own = self.connections.get(&connection);
+        own.is_none_or(|own| !own.contains_key(key))
+    }
+
     /// Forgets which filters this connection uploaded.
     pub(crate) fn connection_closed(&mut self, connection: u64) {
         self.connections.remove(&connection);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{FOR_GROUP, PullMessageRequest, PullMessageResponse};
+use minimq_protocol::header::{FOR_GROUP, OWN_FILTER, PullMessageRequest, PullMessageResponse};
 use minimq_protocol::name::FILTERSRV_CONSUMER_GROUP;
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, SerializeType};
@@ -36,6 +36,8 @@ const UPLOAD_WAIT: Duration = Duration::from_secs(1);
 struct Pull {
     key: Key,
     connection: u64,
+    /// The consumer takes no filter that another connection has uploaded.
+    own_filter: bool,
     queue_id: i32,
     offset: i64,
     count: u32,
@@ -166,6 +168,7 @@ fn parse(command: &Command, connection: u64) -> Result<Pull, String> {
             group: header.consumer_group.into(),
         },
         connection,
+        own_filter: command.ext.get(OWN_FILTER) == Some("true"),
         queue_id: header.queue_id,
         offset: header.queue_offset,
         count: header.max_msg_nums.unsigned_abs(),
@@ -222,15 +225,20 @@ async fn ready(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> 
 
 /// The filter for this pull. Waits a moment for an upload if there is none.
 async fn filter_for(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> {
+    // In repository mode the whole group has one filter, which nobody uploads.
+    let wants_own = pull.own_filter && state.config.client_upload_filter_class_enable;
     let deadline = tokio::time::Instant::now() + UPLOAD_WAIT;
     loop {
         let uploaded = state.uploaded.notified();
         tokio::pin!(uploaded);
         uploaded.as_mut().enable();
-        let choice = state
-            .registry
-            .lock()
-            .choose(pull.connection, &pull.key, Instant::now());
+        let choice = {
+            let mut registry = state.registry.lock();
+            match wants_own && registry.lacks_upload(pull.connection, &pull.key) {
+                true => Choice::None(None),
+                false => registry.choose(pull.connection, &pull.key, Instant::now()),
+            }
+        };
         if let Choice::Filter(filter) = choice {
             return Ok(filter);
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::compression::CompressionError;
-use minimq_protocol::header::{PullMessageRequest, PullMessageResponse};
+use minimq_protocol::header::{OWN_FILTER, PullMessageRequest, PullMessageResponse};
 use minimq_protocol::message::split_records;
 use minimq_protocol::sys_flag::pull;
 use parking_lot::Mutex;
@@ -160,7 +160,12 @@ impl Engine {
             max_msg_bytes: None,
             bname: Some(&queue.queue.broker_name),
         };
-        Command::request_with(request::PULL_MESSAGE, &header)
+        let request = Command::request_with(request::PULL_MESSAGE, &header);
+        // Members that broadcast may have different filters. That of another member would drop this one's messages.
+        match class_filter && self.settings.broadcast {
+            true => request.with_ext(OWN_FILTER, "true"),
+            false => request,
+        }
     }
 
     /// Pulls from a filter server of this broker. If it does not answer, tries the next one at once.

@@ -179,9 +179,14 @@ impl Cluster {
 
     /// The same on this port.
     pub async fn filter_server_at(&self, port: u16) -> minimq_filtersrv::Running {
+        self.filter_server_with(&format!("listenPort={port}")).await
+    }
+
+    /// The same with this `key=value`.
+    pub async fn filter_server_with(&self, key: &str) -> minimq_filtersrv::Running {
         // In debug builds filters are slow.
         let keys = Keys::filter_server(&self.broker_addr())
-            .set("listenPort", port)
+            .with([key])
             .set("filterMessageTimeout", 10_000)
             .set("filterStartTimeout", 10_000)
             .set("filterBatchTimeout", 10_000);

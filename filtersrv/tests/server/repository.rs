@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::header::OWN_FILTER;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
@@ -110,6 +113,9 @@ async fn in_repository_mode_modules_are_fetched_by_name_and_uploads_are_ignored(
         })
         .await;
     assert_eq!(pulled.sequence(), [12, 15, 18]);
+    // A member that broadcasts asks for a filter of its own, which nobody has here.
+    let own = Command::request_with(request::PULL_MESSAGE, &good.pull_header(0, Duration::ZERO));
+    assert_eq!(good.call(own.with_ext(OWN_FILTER, "true")).await.code, 0);
     for (name, why) in [
         ("org.example.Changed", "but the module has"),
         ("org.example.Large", "longer than the 32768 bytes"),

@@ -3,6 +3,10 @@
 
 use super::header;
 
+/// An ext field of mini-MQ in a pull from a filter server: only a filter that was uploaded on the same connection may serve it.
+#[doc(hidden)]
+pub const OWN_FILTER: &str = "ownFilter";
+
 header! {
     /// Code 301, to the broker it filters for.
     pub struct RegisterFilterServerRequest<'a> {
