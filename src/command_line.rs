@@ -13,7 +13,7 @@ use minimq_common::shutdown::Shutdown;
 use minimq_common::{limits, ready};
 use minimq_mqadmin::Console;
 
-use crate::{Cluster, ClusterBuilder, Data, Ports, demo, filter_servers, proxy};
+use crate::{Cluster, ClusterBuilder, Data, Ports, demo, filter_servers, probe, proxy};
 
 /// The brokers' ports follow the name server's, so `--port` must leave room for them.
 const HIGHEST_PORT: i64 = u16::MAX as i64 - 10 * MOST_BROKERS;
@@ -91,6 +91,13 @@ enum Action {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         words: Vec<OsString>,
     },
+    /// Ask the servers of this machine whether they are ready. The exit status is 0 if at least one runs, and all that run are
+    /// ready. They need `metricsExporterType=PROM`.
+    Probe {
+        /// Their ports for metrics.
+        #[arg(default_values_t = [5557, 5558, 5559, 5560])]
+        ports: Vec<u16>,
+    },
     /// Run mqadmin, for example `minimq admin clusterList`.
     #[command(disable_help_flag = true)]
     Admin {
@@ -109,6 +116,9 @@ enum Demo {
 /// Runs `minimq` with the arguments of the process, and returns its exit status.
 #[must_use]
 pub fn run() -> ExitCode {
+    if let Some(status) = run_as_called() {
+        return status;
+    }
     let options = match Options::try_parse() {
         Ok(options) => options,
         Err(error) => {
@@ -126,6 +136,7 @@ pub fn run() -> ExitCode {
             let program = std::iter::once("mqbroker".into());
             return broker(program.chain(words));
         }
+        Some(Action::Probe { ports }) => probe::all_ready(&ports),
         Some(Action::Demo { what }) => show(what),
         None => start(&options).map(|()| true),
     };
@@ -136,6 +147,21 @@ pub fn run() -> ExitCode {
             ExitCode::from(1)
         }
     }
+}
+
+/// Release archives and the image hold only `minimq`, with a link for each other program: a third of the size of all six.
+fn run_as_called() -> Option<ExitCode> {
+    let called = PathBuf::from(std::env::args_os().next()?);
+    Some(match called.file_name()?.to_str()? {
+        "mqadmin" => minimq_mqadmin::run(std::env::args()),
+        "mqbroker" => broker(std::env::args_os()),
+        #[cfg(feature = "filters")]
+        "mqfiltersrv" => minimq_filtersrv::run(std::env::args_os()),
+        "mqnamesrv" => minimq_namesrv::run(std::env::args_os()),
+        #[cfg(feature = "proxy")]
+        "mqproxy" => minimq_proxy::run(std::env::args_os()),
+        _ => return None,
+    })
 }
 
 /// Runs `mqbroker`, and returns its exit status. The first argument is the name of the program.

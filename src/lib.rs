@@ -18,6 +18,7 @@ pub mod command_line;
 mod data;
 mod demo;
 mod filter_servers;
+mod probe;
 mod proxy;
 
 pub use cluster::{Cluster, ClusterBuilder, ClusterError, Ports, Role, RoleError};

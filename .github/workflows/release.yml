@@ -1,0 +1,56 @@
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  build:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Compare the tag with the version
+        run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - name: Install the tools
+        run: |
+          rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+          rustup toolchain install --profile minimal "$rust"
+          rustup default "$rust"
+          python3 -m venv "$RUNNER_TEMP/zig"
+          "$RUNNER_TEMP/zig/bin/pip" install -r packaging/archive/requirements.txt
+          echo "$RUNNER_TEMP/zig/bin" >>"$GITHUB_PATH"
+          sudo apt-get update
+          sudo apt-get install -y qemu-user-static
+      - name: Build the archives
+        run: packaging/archive/build --profile dist amd64 arm64
+      - name: Run the programs
+        run: |
+          for archive in target/archives/*.tar.gz; do tar -xf "$archive" -C "$RUNNER_TEMP"; done
+          cd "$RUNNER_TEMP"
+          sh minimq-*-amd64/bin/minimq demo
+          qemu-aarch64-static minimq-*-arm64/libexec/minimq demo
+      - uses: actions/upload-artifact@v4
+        with:
+          name: archives
+          path: target/archives
+
+  # A job of its own, so that the build scripts of dependencies never run where the repository can be written.
+  publish:
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: archives
+      - name: Make a draft of the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes ./*.tar.gz SHA256SUMS

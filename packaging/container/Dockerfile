@@ -1,0 +1,21 @@
+# In an unpacked release archive:  docker build -t minimq -f container/Dockerfile .
+FROM scratch
+COPY libexec/ /usr/local/bin/
+COPY LICENSE /
+# There is no mkdir here. A new volume gets the owner of this folder.
+COPY --chown=10001:10001 container/empty/ /data/
+
+ENV PATH=/usr/local/bin
+# Every role keeps its files below the home folder.
+ENV HOME=/data
+ENV TMPDIR=/data
+# The health check asks /readyz.
+ENV MINIMQ_METRICSEXPORTERTYPE=PROM
+USER 10001:10001
+WORKDIR /data
+VOLUME /data
+EXPOSE 8081 9876 10909 10911
+HEALTHCHECK --interval=5s --timeout=10s --start-period=60s CMD ["minimq", "probe"]
+
+# Clients on the host reach published ports at 127.0.0.1. The container's own address is often out of their reach.
+CMD ["minimq", "--host", "0.0.0.0", "--set", "brokerIP1=127.0.0.1", "--set", "metricsExporterType=PROM", "--no-console"]

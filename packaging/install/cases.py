@@ -1,0 +1,244 @@
+"""Starts an installation in each of the ways that docs/install.md describes. `check` runs this."""
+
+import argparse
+import os
+import re
+import shutil
+import socket
+import subprocess
+import time
+from functools import partial
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from engine import SMALL, Container, Engine, Env, Host, Process, run, stop, until
+
+INTEROP = Path(__file__).resolve().parents[2] / "tests/interop"
+LOCAL = "127.0.0.1:9876"
+
+
+class Pod:
+    """A pod of a StatefulSet or Deployment. Like a real one, it gets a new address at each start and keeps its volume."""
+
+    def __init__(self, engine: Engine, workload: Any, index: int) -> None:
+        self.engine, self.spec, self.index = engine, workload["spec"], index
+        self.name = f"{workload['metadata']['name']}-{index}"
+        self.containers = self.spec["template"]["spec"]["containers"]
+
+    def start(self) -> None:
+        self.host = Host()
+        if "serviceName" in self.spec:
+            self.engine.name(f"{self.name}.{self.spec['serviceName']}", self.host.ip)
+        self.processes = []
+        for spec in self.containers:
+            mounted = [mount["mountPath"] for mount in spec.get("volumeMounts", [])]
+            volume = self.name if mounted == list(self.engine.config["Volumes"]) else None
+            container = Container(self.engine, f"{self.name}-{spec['name']}", self.host, volume, self.env(spec))
+            self.processes.append(container.start(spec["command"]))
+
+    def env(self, container: Any) -> Env:
+        fields = {"status.podIP": self.host.ip, "metadata.labels['apps.kubernetes.io/pod-index']": str(self.index)}
+        env: Env = {}
+        for entry in container["env"]:
+            value = entry["value"] if "value" in entry else fields[entry["valueFrom"]["fieldRef"]["fieldPath"]]
+            env[entry["name"]] = re.sub(r"\$\((\w+)\)", lambda found: env[found[1]], value)
+        return env
+
+    def passes(self, probe: str) -> bool:
+        for container in self.containers:
+            if probe in container:
+                get = container[probe]["httpGet"]
+                port = next(port["containerPort"] for port in container["ports"] if port["name"] == get["port"])
+                connection = HTTPConnection(self.host.ip, port, timeout=container[probe]["timeoutSeconds"])
+                connection.request("GET", get["path"])
+                answer = connection.getresponse()
+                assert answer.status == 200, answer.read()
+        return True
+
+    def kill(self) -> None:
+        for process in self.processes:
+            process.kill()
+            process.wait()
+
+
+class Cases:
+    def __init__(self, engine: Engine, stock: bool) -> None:
+        self.engine, self.home, self.stock = engine, engine.home, stock
+
+    def admin(self, namesrv: str, words: str) -> str:
+        return run("sh", self.home / "bin/mqadmin", *words.split(), "-n", namesrv)
+
+    def send(self, namesrv: str, body: str) -> None:
+        until(f"{body} is sent", lambda: "SEND_OK" in self.admin(namesrv, f"sendMessage -t Orders -p {body}"))
+
+    def read(self, namesrv: str, *bodies: str) -> None:
+        until(f"{bodies} are read", lambda: set(bodies) <= set(re.findall(r"[\w-]+", self.admin(namesrv, "consumeMessage -t Orders"))))
+
+    def serves(self, namesrv: str, proxy: str | None = None) -> None:
+        self.send(namesrv, "first-order")
+        self.read(namesrv, "first-order")
+        if not self.stock:
+            return
+        java = INTEROP / "java/target/4.9.8"
+        client = ["java", f"-Duser.home={self.engine.folder}", "-cp", f"{java}/classes:{java}/lib/*", "minimq.interop.Interop"]
+        self.admin(namesrv, "updateTopic -c DefaultCluster -t Stock")
+        print("  Java 4.9.8:", run(*client, namesrv, "pair-send", "pair-receive", "topic=Stock").splitlines()[-1])
+        if proxy:
+            env = os.environ | {"BIN": str(self.home / "libexec"), "NAMESRV": namesrv, "ENDPOINT": proxy}
+            print("  5.x SDKs:", run(INTEROP / "sdks.sh", " normal$", env=env).splitlines()[-1])
+
+    def script(self, home: Path, name: str, *words: str) -> Process:
+        """Starts a server as RocketMQ's guides do, in `bin`."""
+        env = os.environ | {"HOME": str(self.engine.folder)} | (SMALL if name == "mqbroker" else {})
+        with (self.engine.folder / f"{name}.log").open("ab") as log:
+            return subprocess.Popen(["sh", name, *words], cwd=home / "bin", env=env, stdout=log, stderr=log)
+
+    def scripts(self) -> None:
+        """`sh mq…` start and stop the roles. mqshutdown spares other installations, and a process that has the id of an ended server."""
+        other = self.engine.folder / "another installation"
+        shutil.copytree(self.home / "bin", other / "bin")
+        (other / "libexec").symlink_to(self.home / "libexec")
+        foreign = self.script(other, "mqnamesrv", "--listen", "127.0.0.1:9877")
+        servers = {role: self.script(self.home, f"mq{role}", "-c", f"../conf/{role}.conf") for role in ("namesrv", "broker", "proxy", "filtersrv")}
+        self.admin(LOCAL, "clusterWait")
+        self.serves(LOCAL)
+        until("the filter server registers", lambda: "10.0.0.1:" in self.admin(LOCAL, "filterList"))
+        until("the proxy listens", lambda: socket.create_connection(("127.0.0.1", 8081)))
+        until("the other name server answers", lambda: self.admin("127.0.0.1:9877", "getNamesrvConfig"))
+
+        shutdown = self.home / "bin/mqshutdown"
+        run("sh", shutdown, "all", status=2)
+        (self.home / f"run/mqnamesrv.{foreign.pid}.1-earlier").touch()
+        for role, server in reversed(servers.items()):
+            assert f"Send shutdown request to mq{role}({server.pid}) OK" in run("sh", shutdown, role)
+            assert server.poll() == 0, role
+            assert run("sh", shutdown, role, status=255) == f"No mq{role} running.\n"
+        assert not list((self.home / "run").iterdir())
+        assert foreign.poll() is None
+        run("sh", other / "bin/mqshutdown", "namesrv")
+        assert foreign.poll() == 0
+
+    def demo(self) -> None:
+        run("sh", self.home / "bin/minimq", "demo")
+
+    def image(self) -> None:
+        """The image's own command serves clients on the host, and a new container finds the messages in the volume."""
+        config = self.engine.config
+        assert int(config["User"].split(":")[0]) != 0 and len(config["Volumes"]) == 1
+        health = config["Healthcheck"]["Test"][1:]
+        for is_new in (True, False):
+            host = Host()
+            container = Container(self.engine, "image", host, "image", {})
+            container.run(*health, status=1)
+            process = container.start(config["Cmd"])
+            until("the container is healthy", partial(container.run, *health))
+            ports = [host.publish(port) for port in (9876, 10911, 8081)]
+            if is_new:
+                self.serves(LOCAL, "127.0.0.1:8081")
+            self.read(LOCAL, "first-order")
+            stop(process)
+            for port in ports:
+                port.shutdown(socket.SHUT_RDWR)
+
+    def compose(self) -> None:
+        """Each service starts when those it depends on are healthy. Clients on the host reach only the published ports."""
+        services = yaml.safe_load((self.home / "container/compose.yaml").read_text())["services"]
+        hosts: dict[str, Host] = {}
+        processes, ports = [], []
+        for name, service in services.items():
+            assert set(service.get("depends_on", [])) <= set(hosts)
+            shared = service.get("network_mode", "").removeprefix("service:")
+            host = hosts[name] = hosts[shared] if shared else Host()
+            volume, path = service["volumes"][0].split(":")
+            assert path in self.engine.config["Volumes"]
+            container = Container(self.engine, f"compose-{name}", host, volume, service.get("environment", {}))
+            processes.append(container.start(service["command"]))
+            until(f"{name} is healthy", partial(container.run, *service["healthcheck"]["test"][1:]))
+            for address, outer, inner in (mapping.split(":") for mapping in service.get("ports", [])):
+                assert (address, outer) == ("127.0.0.1", inner)
+                ports.append(host.publish(int(outer)))
+        self.serves(LOCAL, "127.0.0.1:8081")
+        assert "127.0.0.1:10920" in self.admin(LOCAL, "filterList")
+        self.admin(LOCAL, "clusterDiagnose --check --stuck 1")
+        for process in reversed(processes):
+            stop(process)
+        for port in ports:
+            port.shutdown(socket.SHUT_RDWR)
+
+    def pods(self, file: str) -> list[Pod]:
+        documents = {document["kind"]: document for document in yaml.safe_load_all((self.home / "kubernetes" / file).read_text())}
+        service, workload = documents["Service"], documents.get("StatefulSet") or documents["Deployment"]
+        spec = workload["spec"]
+        assert service["spec"]["selector"] == documents["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"] == spec["selector"]["matchLabels"]
+        assert spec["selector"]["matchLabels"] == spec["template"]["metadata"]["labels"]
+        if workload["kind"] == "StatefulSet":
+            # Only then do all pods start, and have their names, before one is ready.
+            assert spec["podManagementPolicy"] == "Parallel" and spec["serviceName"] == service["metadata"]["name"]
+            assert service["spec"]["clusterIP"] == "None" and service["spec"]["publishNotReadyAddresses"]
+        return [Pod(self.engine, workload, index) for index in range(spec["replicas"])]
+
+    def kubernetes(self) -> None:
+        """The pods form a cluster in the worst order of start, and again at new addresses."""
+        name_servers, brokers, proxies = self.pods("namesrv.yaml"), self.pods("broker.yaml"), self.pods("proxy.yaml")
+        pods = [*proxies, *reversed(brokers), *reversed(name_servers)]
+        namesrv = ";".join(f"{pod.name}.minimq-namesrv:9876" for pod in name_servers)
+
+        def start(*new: Pod) -> None:
+            for pod in new:
+                pod.start()
+                until(f"{pod.name} lives", partial(pod.passes, "livenessProbe"))
+            for pod in pods:
+                until(f"{pod.name} is ready", partial(pod.passes, "readinessProbe"))
+            addresses = {pod.host.ip for pod in brokers}
+            until("all replicas are in sync", lambda: set(re.findall(r"(?m)^InSyncReplica.*'(.*):10911'", sync_state())) == addresses)
+
+        def sync_state() -> str:
+            return self.admin(namesrv, "getSyncStateSet")
+
+        start(*pods)
+        self.serves(namesrv, f"{proxies[0].host.ip}:8081")
+        if self.stock:
+            master = next(pod for pod in brokers if re.search(rf"#MasterAddr\s+{pod.host.ip}:", sync_state()))
+            master.kill()
+            self.send(namesrv, "after-failover")
+            start(master)
+            for pod in name_servers:
+                stop(*pod.processes)
+                start(pod)
+            for pod in pods:
+                pod.kill()
+            start(*pods)
+            self.send(namesrv, "after-restart")
+            self.read(namesrv, "first-order", "after-failover", "after-restart")
+        for pod in pods:
+            pod.kill()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser()
+    parser.add_argument("folder", type=Path, help="an empty folder")
+    parser.add_argument("home", type=Path, help="an unpacked archive")
+    parser.add_argument("--image", type=Path, help="its image, saved as docker-dir")
+    parser.add_argument("--stock", action="store_true", help="also stock clients and failovers")
+    parser.add_argument("cases", nargs="+")
+    options = parser.parse_intermixed_args()
+    assert os.getpid() == 1, "this must run in namespaces of its own: use `check`"
+    os.chdir(options.folder)
+    cases = Cases(Engine(options.folder, options.home, options.image), options.stock)
+    for name in options.cases:
+        start = time.monotonic()
+        try:
+            getattr(cases, name)()
+        except Exception:
+            for log in sorted(options.folder.glob("*.log")):
+                print(f"-- {log.name}", *log.read_text().splitlines()[-8:], sep="\n")
+            raise
+        for log in options.folder.glob("*.log"):
+            log.unlink()
+        print(f"ok {name} ({time.monotonic() - start:.0f} s)", flush=True)
+
+
+main()

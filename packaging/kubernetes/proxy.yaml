@@ -1,0 +1,70 @@
+# Two proxies for the gRPC SDKs of RocketMQ 5.x. See docs/install.md.
+apiVersion: v1
+kind: Service
+metadata:
+  name: minimq-proxy
+spec:
+  selector: { app: minimq-proxy }
+  ports:
+    - { name: grpc, port: 8081 }
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: minimq-proxy
+spec:
+  replicas: 2
+  selector:
+    matchLabels: { app: minimq-proxy }
+  template:
+    metadata:
+      labels: { app: minimq-proxy }
+    spec:
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app: minimq-proxy }
+      containers:
+        - name: proxy
+          image: minimq
+          imagePullPolicy: IfNotPresent
+          command: [mqproxy]
+          env:
+            - name: MINIMQ_NAMESRVADDR
+              value: minimq-namesrv-0.minimq-namesrv:9876;minimq-namesrv-1.minimq-namesrv:9876;minimq-namesrv-2.minimq-namesrv:9876
+            - { name: MINIMQ_METRICSPROMEXPORTERHOST, value: 0.0.0.0 }
+          ports:
+            - { name: grpc, containerPort: 8081 }
+            - { name: metrics, containerPort: 5560 }
+          livenessProbe:
+            httpGet: { path: /healthz, port: metrics }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: metrics }
+            timeoutSeconds: 5
+            periodSeconds: 5
+          resources:
+            requests: { cpu: 100m, memory: 128Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: minimq-proxy
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: minimq-proxy }

@@ -1,0 +1,37 @@
+//! `minimq probe`: the health check of a container, which has no other HTTP client.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+const LONGEST_ANSWER: u64 = 64 * 1024;
+
+/// Prints the answer of each server. Ports where none listens are left out, so one command fits every role.
+pub(crate) fn all_ready(ports: &[u16]) -> Result<bool, String> {
+    let mut ready = None;
+    for &port in ports {
+        let answer = match ask(port) {
+            Ok(answer) => answer,
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => continue,
+            Err(error) => return Err(format!("port {port}: {error}")),
+        };
+        let Some((head, body)) = answer.split_once("\r\n\r\n") else {
+            return Err(format!("port {port} does not answer in plain HTTP"));
+        };
+        println!("{port}: {}", body.trim());
+        *ready.get_or_insert(true) &= head.split(' ').nth(1) == Some("200");
+    }
+    ready.ok_or_else(|| {
+        format!("no server at the ports {ports:?}; servers need metricsExporterType=PROM")
+    })
+}
+
+fn ask(port: u16) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+    let mut answer = Vec::new();
+    stream.take(LONGEST_ANSWER).read_to_end(&mut answer)?;
+    Ok(String::from_utf8_lossy(&answer).into_owned())
+}
