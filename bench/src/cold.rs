@@ -18,9 +18,6 @@ use crate::peer::{Peer, Poller};
 use crate::pull::head_and_body;
 use crate::send;
 
-/// Messages of a pull at most.
-const MAX: u16 = 32;
-
 /// The result.
 #[derive(Debug)]
 pub struct Cold {
@@ -61,19 +58,20 @@ impl<'l> Reader<'l> {
 
     fn begin(&mut self) -> anyhow::Result<()> {
         for id in 0..i32::from(self.load.common.queues) {
-            put_pull(&self.requests, &self.topic, (id, 0), &mut self.peer.output);
+            let (place, out) = ((id, 0), &mut self.peer.output);
+            put_pull(&self.requests, &self.topic, place, self.load.max, out);
         }
         self.peer.flush()
     }
 
     fn go_on(&mut self) -> anyhow::Result<()> {
         let Self {
+            load,
             requests,
             topic,
             peer,
             read,
             ended,
-            ..
         } = self;
         let open = peer.read_frames(|frame, out| {
             let (answer, body) = head_and_body(frame)?;
@@ -93,7 +91,7 @@ impl<'l> Reader<'l> {
                 }
                 code => bail!("a pull was answered {code}: {}", answer.remark()),
             };
-            put_pull(requests, topic, (id, offset), out);
+            put_pull(requests, topic, (id, offset), load.max, out);
             Ok(())
         })?;
         if !open {
@@ -109,8 +107,14 @@ impl<'l> Reader<'l> {
     }
 }
 
-fn put_pull(requests: &Requests, topic: &str, (id, offset): (i32, i64), out: &mut Vec<u8>) {
-    let mut command = requests.pull(topic, id, offset, MAX, None);
+fn put_pull(
+    requests: &Requests,
+    topic: &str,
+    (id, offset): (i32, i64),
+    max: u16,
+    out: &mut Vec<u8>,
+) {
+    let mut command = requests.pull(topic, id, offset, max, None);
     command.opaque = FIRST_OPAQUE + id;
     out.extend_from_slice(&command.to_frame());
 }
@@ -199,14 +203,7 @@ fn read_until(load: &ColdOptions, topic: String, stop: &AtomicBool) -> anyhow::R
 }
 
 fn sending(common: &Common, topic: &str, rate: Option<u32>) -> SendOptions {
-    SendOptions {
-        common: Common {
-            topic: topic.to_owned(),
-            ..*common
-        },
-        in_flight: 256,
-        batch: 1,
-        topics: 1,
-        rate,
-    }
+    let mut load = SendOptions::plain(common, 256);
+    (load.common.topic, load.rate) = (topic.to_owned(), rate);
+    load
 }

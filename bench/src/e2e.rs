@@ -32,7 +32,7 @@ pub fn run(load: &E2eOptions) -> anyhow::Result<Report> {
             common.size
         );
     }
-    let mut senders = Senders::connect(&sending(common))?;
+    let mut senders = Senders::connect(&SendOptions::plain(common, 1024))?;
     let requests = Requests {
         serialize: common.headers.into(),
         queues: common.queues,
@@ -136,17 +136,4 @@ fn put_pull(requests: &Requests, common: &Common, id: i32, offset: i64, out: &mu
     let mut command = requests.pull(&common.topic, id, offset, MAX, Some(SUSPEND_MS));
     command.opaque = FIRST_OPAQUE + id;
     out.extend_from_slice(&command.to_frame());
-}
-
-fn sending(common: &Common) -> SendOptions {
-    SendOptions {
-        common: Common {
-            topic: common.topic.clone(),
-            ..*common
-        },
-        in_flight: 1024,
-        batch: 1,
-        topics: 1,
-        rate: None,
-    }
 }

@@ -1,4 +1,4 @@
-//! As much of the text protocol of NATS as a pull consumer of JetStream needs.
+//! As much of the text protocol of NATS as a producer and a pull consumer of JetStream need.
 
 use std::io::{BufRead, BufReader, BufWriter, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -7,7 +7,26 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
+use crate::measure::{Meter, Report};
+use crate::options::JetstreamOptions;
 use crate::receive::Member;
+
+/// Sends messages, 256 at a time, and consumes them in pulls of 256 without acknowledgements. Returns both reports.
+pub fn run(load: &JetstreamOptions) -> anyhow::Result<[Report; 2]> {
+    let mut sending = Meter::new(load.pid)?;
+    Nats::fill(load.addr, "Bench", load.messages)?;
+    sending.messages = load.messages;
+    let sending = sending.report("send")?;
+    let mut nats = Nats::consumer(load.addr, "Bench", "Bench", json!({ "ack_policy": "none" }))?;
+    let mut draining = Meter::new(load.pid)?;
+    while draining.messages < load.messages {
+        let most = (load.messages - draining.messages).min(256) as i32;
+        let got = nats.receive(most, Duration::from_secs(10), false)?;
+        ensure!(got > 0, "only {} messages have arrived", draining.messages);
+        draining.messages += got;
+    }
+    Ok([sending, draining.report("pull")?])
+}
 
 pub(crate) struct Nats {
     input: BufReader<TcpStream>,
@@ -112,8 +131,18 @@ impl Nats {
         group: &str,
         invisible: Duration,
     ) -> anyhow::Result<Self> {
+        let config = json!({ "ack_policy": "explicit", "ack_wait": invisible.as_nanos() as u64, "max_ack_pending": -1 });
+        Self::consumer(addr, stream, group, config)
+    }
+
+    fn consumer(
+        addr: SocketAddr,
+        stream: &str,
+        group: &str,
+        mut config: Value,
+    ) -> anyhow::Result<Self> {
         let mut nats = Self::connect(addr)?;
-        let config = json!({ "durable_name": group, "ack_policy": "explicit", "ack_wait": invisible.as_nanos() as u64, "max_ack_pending": -1 });
+        config["durable_name"] = group.into();
         nats.call(
             &format!("CONSUMER.DURABLE.CREATE.{stream}.{group}"),
             &json!({ "stream_name": stream, "config": config }),

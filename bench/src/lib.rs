@@ -1,8 +1,8 @@
 //! Load for brokers, and a reference server to compare them with.
 //!
 //! To read the code, begin with `options`. Continue with `echo` (the reference server, which appends its input to a
-//! file), the loads `send`, `pull`, `e2e` and `cold`, `suite` (runs all of them and prints a table),
-//! `filter` (filter server and broker together), `replication` (master and slave), `timers` and `measure` (the results of a
+//! file), the loads `send`, `pull`, `e2e` and `cold`, `suite` (runs all of them and prints a table), `pairs` (ratios of two loads),
+//! `filter` (filter server and broker together), `replication` (master and slave), `timers`, `receive`, `proxy` and `measure` (the results of a
 //! run). `frames` creates requests once and only changes their opaques, and `peer` is a socket of the single thread.
 //!
 //! The generator shares the machine with the server that it measures, so it must use little processor time: it has one
@@ -12,6 +12,8 @@
 #[doc(hidden)]
 pub mod cold;
 #[doc(hidden)]
+pub mod consume;
+#[doc(hidden)]
 pub mod e2e;
 #[doc(hidden)]
 pub mod echo;
@@ -19,13 +21,19 @@ pub mod echo;
 pub mod filter;
 #[doc(hidden)]
 pub mod frames;
-mod jetstream;
+mod grpc;
+#[doc(hidden)]
+pub mod jetstream;
 #[doc(hidden)]
 pub mod measure;
 #[doc(hidden)]
 pub mod options;
 #[doc(hidden)]
+pub mod pairs;
+#[doc(hidden)]
 pub mod peer;
+#[doc(hidden)]
+pub mod proxy;
 #[doc(hidden)]
 pub mod pull;
 #[doc(hidden)]

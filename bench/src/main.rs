@@ -28,6 +28,13 @@ fn run(options: Options) -> anyhow::Result<()> {
         Mode::Replication(load) => return replication::run(&load),
         Mode::Timers(load) => return minimq_bench::timers::run(&load),
         Mode::Receive(load) => return minimq_bench::receive::run(&load),
+        Mode::Proxy(load) => return minimq_bench::proxy::run(&load),
+        Mode::Pairs(pairs) => return minimq_bench::pairs::run(&pairs),
+        Mode::Jetstream(load) => {
+            let reports = minimq_bench::jetstream::run(&load)?.map(|report| report.to_json());
+            return tell(format_args!("{}", serde_json::json!(reports)));
+        }
+        Mode::Consume(load) => (minimq_bench::consume::run(&load)?, load.json),
         Mode::Send(load) => (send::run(&load)?, load.common.json),
         Mode::Pull(load) => (pull::run(&load)?, load.common.json),
         Mode::E2e(load) => (e2e::run(&load)?, load.common.json),

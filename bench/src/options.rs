@@ -32,6 +32,12 @@ pub enum Mode {
     Pull(PullOptions),
     /// Measures a broker and the reference server, and prints a table.
     Suite(SuiteOptions),
+    /// Measures loads in turn with those that they are compared with, and prints the ratios.
+    Pairs(PairsOptions),
+    /// Consumes a topic from its beginning with the client crate and its default settings. Gives up after 30 s without a message.
+    Consume(ConsumeOptions),
+    /// Sends messages to NATS JetStream and consumes them.
+    Jetstream(JetstreamOptions),
     /// Sends at a fixed rate and measures when the messages reach a consumer that waits for them.
     E2e(E2eOptions),
     /// Sends at a fixed rate while a consumer reads old messages.
@@ -44,6 +50,8 @@ pub enum Mode {
     Timers(TimersOptions),
     /// Measures receiving and acknowledging single messages, also beside RocketMQ 5 and NATS JetStream.
     Receive(ReceiveOptions),
+    /// Measures sends and receives through a proxy, also beside that of RocketMQ 5.
+    Proxy(ProxyOptions),
 }
 
 /// Options of `append-echo`.
@@ -82,7 +90,7 @@ impl From<Headers> for SerializeType {
 }
 
 /// Options of every load.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct Common {
     /// The broker, or append-echo.
     #[arg(long, default_value = "127.0.0.1:10911")]
@@ -141,6 +149,27 @@ pub struct SendOptions {
     /// option, the next request follows each answer.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub rate: Option<u32>,
+    /// Connects with TLS, and accepts any certificate.
+    #[arg(long)]
+    pub tls: bool,
+    /// Signs the requests. The account must be allowed to create topics.
+    #[arg(long, num_args = 2, value_names = ["ACCESS_KEY", "SECRET_KEY"])]
+    pub account: Vec<String>,
+}
+
+impl SendOptions {
+    /// Single messages to one topic, as many as are answered.
+    pub(crate) fn plain(common: &Common, in_flight: u32) -> Self {
+        Self {
+            common: common.clone(),
+            in_flight,
+            batch: 1,
+            topics: 1,
+            rate: None,
+            tls: false,
+            account: Vec::new(),
+        }
+    }
 }
 
 /// Options of `pull`.
@@ -155,6 +184,40 @@ pub struct PullOptions {
     /// Messages sent before; 0 to pull what is there.
     #[arg(long, default_value_t = 500_000)]
     pub prefill: u64,
+    /// They are sent in batches of so many.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=4096))]
+    pub batch: u32,
+}
+
+/// Options of `consume`.
+#[derive(Debug, Args)]
+pub struct ConsumeOptions {
+    /// The name server.
+    #[arg(long)]
+    pub namesrv: String,
+    /// Topic.
+    #[arg(long, default_value = "Bench")]
+    pub topic: String,
+    /// The broker's process.
+    #[arg(long)]
+    pub pid: Option<u32>,
+    /// Prints JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Options of `jetstream`. It prints JSON.
+#[derive(Debug, Args)]
+pub struct JetstreamOptions {
+    /// The NATS server. It must not have a stream `Bench` yet.
+    #[arg(long)]
+    pub addr: SocketAddr,
+    /// Its process.
+    #[arg(long)]
+    pub pid: Option<u32>,
+    /// Messages of 1 KiB.
+    #[arg(long, default_value_t = 400_000)]
+    pub messages: u64,
 }
 
 /// Options of `e2e`.
@@ -184,9 +247,35 @@ pub struct ColdOptions {
     /// pass.
     #[arg(long)]
     pub store: Option<PathBuf>,
+    /// Messages of a pull at most.
+    #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..))]
+    pub max: u16,
     /// Without the consumer, to compare with.
     #[arg(long)]
     pub alone: bool,
+}
+
+/// Options of `pairs`.
+#[derive(Debug, Args)]
+pub struct PairsOptions {
+    /// The program mqbroker.
+    #[arg(long)]
+    pub broker: PathBuf,
+    /// Where stores are made and removed again.
+    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    pub folder: PathBuf,
+    /// Runs the loads that read from the disk, instead of the others. They need a limit of 512 MiB of memory.
+    #[arg(long)]
+    pub disk: bool,
+    /// How often each pair is measured.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rounds: u32,
+    /// Length of each measured part, except drains.
+    #[arg(long, default_value = "2", value_parser = seconds)]
+    pub seconds: Duration,
+    /// Load before it that is not counted.
+    #[arg(long, default_value = "0.5", value_parser = seconds)]
+    pub warmup: Duration,
 }
 
 /// Options of `suite`.
@@ -339,6 +428,29 @@ pub struct ReceiveOptions {
     /// A NATS server with JetStream and an empty store that runs already, `name,address,pid`.
     #[arg(long, value_parser = other_server)]
     pub nats: Option<OtherServer>,
+}
+
+/// Options of `proxy`.
+#[derive(Debug, Clone, Args)]
+pub struct ProxyOptions {
+    /// The program mqbroker. mqnamesrv and mqproxy are taken from the same folder.
+    #[arg(long)]
+    pub broker: PathBuf,
+    /// Where stores are made and removed again.
+    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    pub folder: PathBuf,
+    /// How often each system sends and receives. One more round warms up.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rounds: u32,
+    /// Messages of 1 KiB in each round.
+    #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(8..))]
+    pub messages: u64,
+    /// Another proxy that runs already, `name,address,pid`.
+    #[arg(long, value_parser = other_server, requires = "also_broker")]
+    pub also_proxy: Option<OtherServer>,
+    /// Its only broker, which is called broker-a and has an empty store, `name,address,pid`.
+    #[arg(long, value_parser = other_server, requires = "also_proxy")]
+    pub also_broker: Option<OtherServer>,
 }
 
 /// A broker that runs already.

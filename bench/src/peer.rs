@@ -23,6 +23,7 @@ const READ_ROOM: usize = 256 * 1024;
 #[derive(Debug)]
 pub struct Peer {
     stream: TcpStream,
+    tls: Option<rustls::ClientConnection>,
     input: Vec<u8>,
     /// Number of received bytes in `input` that were not processed.
     filled: usize,
@@ -38,6 +39,7 @@ impl Peer {
         stream.set_nonblocking(true)?;
         Ok(Self {
             stream,
+            tls: None,
             input: vec![0; READ_ROOM],
             filled: 0,
             output: Vec::new(),
@@ -47,9 +49,16 @@ impl Peer {
 
     /// Connects.
     pub fn connect(addr: SocketAddr) -> anyhow::Result<Self> {
-        let stream =
-            TcpStream::connect(addr).with_context(|| format!("cannot connect to {addr}"))?;
-        Self::new(stream)
+        Self::new(blocking(addr)?)
+    }
+
+    /// Connects with TLS. Accepts any certificate.
+    pub(crate) fn connect_with_tls(addr: SocketAddr) -> anyhow::Result<Self> {
+        let (tls, stream) = shake_hands(addr)?.into_parts();
+        Ok(Self {
+            tls: Some(tls),
+            ..Self::new(stream)?
+        })
     }
 
     /// Reads the available data and calls `on_frame` for each whole frame, with the output for its answer. Returns false if
@@ -70,7 +79,11 @@ impl Peer {
             let Some(room) = self.input.get_mut(self.filled..) else {
                 bail!("more was read than there is room for");
             };
-            let (wanted, read) = match self.stream.read(room) {
+            let read = match &mut self.tls {
+                Some(tls) => rustls::Stream::new(tls, &mut self.stream).read(room),
+                None => self.stream.read(room),
+            };
+            let (wanted, read) = match read {
                 Ok(0) => return Ok(false),
                 Ok(read) => (room.len(), read),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(true),
@@ -87,7 +100,7 @@ impl Peer {
                 self.input.resize(need + READ_ROOM, 0);
             }
             // If the buffer was not filled, there is no more data. More data causes another event.
-            if read < wanted {
+            if read < wanted && self.tls.is_none() {
                 return Ok(true);
             }
         }
@@ -112,7 +125,11 @@ impl Peer {
             .get(self.written..)
             .filter(|rest| !rest.is_empty())
         {
-            match self.stream.write(rest) {
+            let written = match &mut self.tls {
+                Some(tls) => rustls::Stream::new(tls, &mut self.stream).write(rest),
+                None => self.stream.write(rest),
+            };
+            match written {
                 Ok(written) => self.written += written,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -121,7 +138,15 @@ impl Peer {
         }
         self.output.clear();
         self.written = 0;
-        Ok(())
+        let Some(tls) = &mut self.tls else {
+            return Ok(());
+        };
+        match rustls::Stream::new(tls, &mut self.stream).flush() {
+            Err(error) if error.kind() != ErrorKind::WouldBlock => {
+                Err(error).context("cannot write")
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -143,15 +168,22 @@ impl<'f> Iterator for Frames<'f> {
 }
 
 /// A connection whose calls block.
-pub(crate) struct Caller(std::io::BufReader<TcpStream>);
+pub(crate) struct Caller<S = TcpStream>(std::io::BufReader<S>);
 
 impl Caller {
     pub(crate) fn connect(addr: SocketAddr) -> anyhow::Result<Self> {
-        let stream =
-            TcpStream::connect(addr).with_context(|| format!("cannot connect to {addr}"))?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(Duration::from_secs(30)))?;
-        Ok(Self(std::io::BufReader::new(stream)))
+        Ok(Self(std::io::BufReader::new(blocking(addr)?)))
+    }
+}
+
+impl<S: Read + Write> Caller<S> {
+    /// As `call`, but an answer with a code other than 0 is an error.
+    fn prepare(&mut self, command: &Command) -> anyhow::Result<Command> {
+        let answer = self.call(command)?;
+        if answer.code != response::SUCCESS {
+            bail!("code {}: {}", answer.code, answer.remark());
+        }
+        Ok(answer)
     }
 
     pub(crate) fn call(&mut self, command: &Command) -> anyhow::Result<Command> {
@@ -183,11 +215,30 @@ impl Caller {
 /// Sends one request on a new connection and returns the answer. Used for preparation; refuses answers with a code
 /// other than 0.
 pub fn call_once(addr: SocketAddr, command: &Command) -> anyhow::Result<Command> {
-    let answer = Caller::connect(addr)?.call(command)?;
-    if answer.code != response::SUCCESS {
-        bail!("code {}: {}", answer.code, answer.remark());
-    }
-    Ok(answer)
+    Caller::connect(addr)?.prepare(command)
+}
+
+/// As [`call_once`], with TLS.
+pub(crate) fn call_once_with_tls(addr: SocketAddr, command: &Command) -> anyhow::Result<Command> {
+    Caller(std::io::BufReader::new(shake_hands(addr)?)).prepare(command)
+}
+
+fn blocking(addr: SocketAddr) -> anyhow::Result<TcpStream> {
+    let stream = TcpStream::connect(addr).with_context(|| format!("cannot connect to {addr}"))?;
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(Duration::from_secs(30)))?;
+    Ok(stream)
+}
+
+/// Accepts any certificate.
+fn shake_hands(
+    addr: SocketAddr,
+) -> anyhow::Result<rustls::StreamOwned<rustls::ClientConnection, TcpStream>> {
+    let mut stream = blocking(addr)?;
+    let config = minimq_remoting::ClientTls::default().to_rustls()?;
+    let mut tls = rustls::ClientConnection::new(config, addr.ip().into())?;
+    tls.complete_io(&mut stream).context("no TLS handshake")?;
+    Ok(rustls::StreamOwned::new(tls, stream))
 }
 
 /// Waits for events of sockets. Each change in either direction causes one event.

@@ -10,7 +10,7 @@ use minimq_protocol::{Command, frame};
 
 use crate::frames::{FIRST_OPAQUE, Requests, count_records};
 use crate::measure::{Meter, Report};
-use crate::options::{Common, PullOptions, SendOptions};
+use crate::options::{PullOptions, SendOptions};
 use crate::peer::{Peer, Poller};
 use crate::send;
 
@@ -39,7 +39,11 @@ fn put_pull(
 pub fn run(load: &PullOptions) -> anyhow::Result<Report> {
     let common = &load.common;
     if load.prefill > 0 {
-        send::fill(&filling(common), load.prefill)?;
+        let filling = SendOptions {
+            batch: load.batch,
+            ..SendOptions::plain(common, 64_u32.div_ceil(load.batch))
+        };
+        send::fill(&filling, load.prefill)?;
     }
     let requests = Requests {
         serialize: common.headers.into(),
@@ -125,18 +129,4 @@ pub(crate) fn head_and_body(frame: &[u8]) -> anyhow::Result<(Command, &[u8])> {
         *length = (header_len as u32 + 4).to_be_bytes();
     }
     Ok((frame::parse(Bytes::from(own))?, body))
-}
-
-/// The sends that fill the queues.
-fn filling(common: &Common) -> SendOptions {
-    SendOptions {
-        common: Common {
-            topic: common.topic.clone(),
-            ..*common
-        },
-        in_flight: 64,
-        batch: 1,
-        topics: 1,
-        rate: None,
-    }
 }

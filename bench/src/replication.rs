@@ -18,11 +18,12 @@ use crate::peer::call_once;
 use crate::suite::{Folder, Server, cells, spread};
 use crate::{send, tell};
 
-/// Name, `brokerRole`, and whether there is a slave.
-const SETUPS: [(&str, &str, bool); 3] = [
-    ("ASYNC_MASTER alone", "ASYNC_MASTER", false),
-    ("ASYNC_MASTER, one slave", "ASYNC_MASTER", true),
-    ("SYNC_MASTER, one slave", "SYNC_MASTER", true),
+/// Name, `brokerRole`, and the number of slaves.
+const SETUPS: [(&str, &str, usize); 4] = [
+    ("ASYNC_MASTER alone", "ASYNC_MASTER", 0),
+    ("ASYNC_MASTER, one slave", "ASYNC_MASTER", 1),
+    ("SYNC_MASTER, one slave", "SYNC_MASTER", 1),
+    ("SYNC_MASTER, two slaves", "SYNC_MASTER", 2),
 ];
 /// How long a slave may take to have all.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -36,25 +37,35 @@ fn master(options: &ReplicationOptions, role: &str) -> anyhow::Result<Server> {
     Server::broker(&options.broker, folder, &[&port, &role])
 }
 
-fn slave(options: &ReplicationOptions) -> anyhow::Result<Server> {
-    let folder = Folder(options.folder.join("slave"));
+fn slave(options: &ReplicationOptions, id: usize) -> anyhow::Result<Server> {
+    let folder = Folder(options.folder.join(format!("slave-{id}")));
     let master = format!("haMasterAddress=127.0.0.1:{}", options.port + 1);
-    let settings = ["brokerRole=SLAVE", "brokerId=1", &master];
+    let settings = ["brokerRole=SLAVE", &format!("brokerId={id}"), &master];
     Server::broker(&options.broker, folder, &settings)
 }
 
-/// Waits until the master has a slave that lacks nothing; gives where its log ends.
-fn copied(master: SocketAddr) -> anyhow::Result<i64> {
+fn status(master: SocketAddr) -> anyhow::Result<HaRuntimeInfo> {
+    let answer = call_once(master, &Command::request(request::GET_BROKER_HA_STATUS))?;
+    Ok(HaRuntimeInfo::from_json(&answer.body)?)
+}
+
+/// Where the log of a master ends.
+pub(crate) fn log_end(master: SocketAddr) -> anyhow::Result<u64> {
+    Ok(status(master)?.master_commit_log_max_offset.try_into()?)
+}
+
+/// Waits until the master has so many slaves that lack nothing.
+fn copied(master: SocketAddr, slaves: usize) -> anyhow::Result<()> {
     let begun = Instant::now();
     loop {
-        let answer = call_once(master, &Command::request(request::GET_BROKER_HA_STATUS))?;
-        let status = HaRuntimeInfo::from_json(&answer.body)?;
-        if status
-            .ha_connection_info
-            .iter()
-            .any(|slave| slave.diff == 0)
+        let status = status(master)?;
+        let connected = status.ha_connection_info.iter();
+        if connected
+            .filter(|slave| slave.diff == 0 && slave.in_sync)
+            .count()
+            == slaves
         {
-            return Ok(status.master_commit_log_max_offset);
+            return Ok(());
         }
         if begun.elapsed() > PATIENCE {
             bail!("the slave does not have all after {PATIENCE:?}: {status:?}");
@@ -94,27 +105,32 @@ fn catch_up(options: &ReplicationOptions) -> anyhow::Result<(f64, f64)> {
         options.messages,
     )?;
     let begun = Instant::now();
-    let slave = slave(options)?;
-    let end = copied(master.addr)? as f64;
-    let copying = begun.elapsed();
+    let slave = slave(options, 1)?;
+    copied(master.addr, 1)?;
+    let (copying, end) = (begun.elapsed(), log_end(master.addr)?);
     // The slave's files stay, so that the copy needs new memory too. On a virtual machine, memory that was just freed is
     // several times faster.
     rustix::fs::syncfs(File::open(slave.folder())?)?;
     let to = Folder(options.folder.join("copy"));
     to.create()?;
     let begun = Instant::now();
-    copy_files(&master.folder().join("commitlog"), &to.0, end as u64)?;
-    let rate = |time: Duration| end / time.as_secs_f64();
+    copy_files(&master.folder().join("commitlog"), &to.0, end)?;
+    let rate = |time: Duration| end as f64 / time.as_secs_f64();
     Ok((rate(copying), rate(begun.elapsed())))
+}
+
+/// The names of a folder's files. Those of a log are then in the order of their offsets.
+pub(crate) fn sorted_names(folder: &Path) -> std::io::Result<Vec<std::ffi::OsString>> {
+    let names = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name()));
+    let mut names = names.collect::<std::io::Result<Vec<_>>>()?;
+    names.sort();
+    Ok(names)
 }
 
 /// Copies the first `left` bytes of the files of a folder.
 fn copy_files(from: &Path, to: &Path, mut left: u64) -> anyhow::Result<()> {
-    let names = std::fs::read_dir(from)?.map(|entry| Ok(entry?.file_name()));
-    let mut names = names.collect::<std::io::Result<Vec<_>>>()?;
-    names.sort();
     let mut piece = vec![0; PIECE];
-    for name in names {
+    for name in sorted_names(from)? {
         let mut source = File::open(from.join(&name))?.take(left);
         let mut copy = File::create(to.join(&name))?;
         loop {
@@ -140,12 +156,11 @@ pub fn run(options: &ReplicationOptions) -> anyhow::Result<()> {
     let mut rates = Vec::new();
     for _ in 0..options.rounds {
         let mut reports = Vec::new();
-        for (_, role, is_copied) in SETUPS {
+        for (_, role, slaves) in SETUPS {
             let master = master(options, role)?;
-            let _slave = is_copied.then(|| slave(options)).transpose()?;
-            if is_copied {
-                copied(master.addr)?;
-            }
+            let started = (1..=slaves).map(|id| slave(options, id));
+            let _slaves = started.collect::<anyhow::Result<Vec<_>>>()?;
+            copied(master.addr, slaves)?;
             reports.push(send_to(options, master.addr, master.pid())?);
         }
         for also in &options.also {

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use minimq_protocol::code::response;
+use minimq_remoting::{Credentials, RequestSigner};
 
 use crate::frames::{FIRST_OPAQUE, Requests, Template, glance};
 use crate::measure::{Meter, Report};
 use crate::options::{Common, SendOptions};
-use crate::peer::{Peer, Poller, call_once};
+use crate::peer::{Peer, Poller, call_once, call_once_with_tls};
 
 /// The run ends with an error if there is no answer for this time.
 const SILENCE: Duration = Duration::from_secs(30);
@@ -49,23 +50,37 @@ impl Senders {
             (_, Some(ms)) => format!("\u{2}TIMER_DELIVER_MS\u{1}{ms}"),
             (None, None) => String::new(),
         };
+        let signed = |mut command| {
+            if let [access_key, secret_key] = &load.account[..] {
+                Credentials::new(access_key, secret_key).sign(&mut command);
+            }
+            command
+        };
+        let prepare = if load.tls {
+            call_once_with_tls
+        } else {
+            call_once
+        };
         let mut templates = Vec::new();
         for number in 0..load.topics {
             let topic = match load.topics {
                 1 => common.topic.clone(),
                 _ => format!("{}{number}", common.topic),
             };
-            call_once(common.addr, &requests.create_topic(&topic))
+            prepare(common.addr, &signed(requests.create_topic(&topic)))
                 .with_context(|| format!("cannot create topic {topic}"))?;
             for queue in 0..i32::from(common.queues) {
                 let command = requests.send_with(&topic, queue, load.batch, &timer)?;
-                templates.push(Template::new(command)?);
+                templates.push(Template::new(signed(command))?);
             }
         }
         let senders = (0..common.connections)
             .map(|_| {
                 Ok(Sender {
-                    peer: Peer::connect(common.addr)?,
+                    peer: match load.tls {
+                        true => Peer::connect_with_tls(common.addr)?,
+                        false => Peer::connect(common.addr)?,
+                    },
                     began: vec![Instant::now(); load.in_flight as usize],
                     free: (0..load.in_flight).rev().collect(),
                 })

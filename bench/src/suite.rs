@@ -131,7 +131,9 @@ impl Server {
         let output = process.stdout.take().context("no output")?;
         let mut lines = BufReader::new(output).lines();
         let addr = loop {
-            let line = lines.next().context("the server ended")??;
+            let line = lines
+                .next()
+                .with_context(|| format!("{command:?} has ended: run it to see why"))??;
             // The only address in its first lines.
             let mut words = line.split(|c: char| c.is_whitespace() || "[],;".contains(c));
             if let Some(addr) = words.find_map(|word| word.parse().ok()) {
@@ -232,22 +234,27 @@ fn load(
         (true, true) => line.replace("--seconds 60", &format!("--prefill 0 --seconds {seconds}")),
         _ => line,
     };
-    let parsed = Options::try_parse_from(line.split(' ')).with_context(|| line.clone())?;
-    let report = match parsed.mode {
-        Mode::Send(load) => send::run(&load),
-        Mode::Pull(load) => pull::run(&load),
-        Mode::E2e(load) => e2e::run(&load),
+    Ok(run_line(&line, store)?.0)
+}
+
+/// Runs a command line of this program, and fails if a request fails. Also returns how many old messages `cold` has read.
+pub(crate) fn run_line(line: &str, store: Option<&Path>) -> anyhow::Result<(Report, u64)> {
+    let parsed = Options::try_parse_from(line.split(' ')).with_context(|| line.to_owned())?;
+    let (report, read) = match parsed.mode {
+        Mode::Send(load) => send::run(&load).map(|report| (report, 0)),
+        Mode::Pull(load) => pull::run(&load).map(|report| (report, 0)),
+        Mode::E2e(load) => e2e::run(&load).map(|report| (report, 0)),
         Mode::Cold(mut load) => {
-            load.store = store.map(Path::to_owned);
-            cold::run(&load).map(|done| done.report)
+            load.store = store.map(Path::to_owned).or(load.store);
+            cold::run(&load).map(|done| (done.report, done.read))
         }
         _ => bail!("{line}: no load"),
     }
-    .with_context(|| line.clone())?;
+    .with_context(|| line.to_owned())?;
     if report.failures > 0 {
         bail!("{line}: {report}");
     }
-    Ok(report)
+    Ok((report, read))
 }
 
 /// The middle of some numbers and their range.

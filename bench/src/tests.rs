@@ -55,6 +55,7 @@ async fn every_mode_loads_a_broker() {
                 "send --connections 3 --in-flight 4 --size 100",
                 "send --batch 8 --size 50 --topics 3 --topic Many",
                 "send --rate 200",
+                "send --tls --account BenchAccount bench-secret --size 20000",
                 "e2e --rate 200 --queues 2 --topic Timed --delay-ms 20",
                 "e2e --rate 200 --queues 2 --topic Waiting",
             ] {
@@ -71,9 +72,29 @@ async fn every_mode_loads_a_broker() {
             );
             is_sound(&line, &run(&line));
         }
-        let line = format!("pull --prefill 500 --queues 4 --addr {addr} --topic Filled --size 200");
+        let line = format!(
+            "pull --prefill 500 --queues 4 --addr {addr} --topic Filled --size 200 --batch 4"
+        );
         is_sound(&line, &run(&line));
     });
+    loading.await.unwrap();
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn signed_sends_load_a_broker_that_enforces_tls_and_accounts() {
+    let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
+    let accounts = folder.path().join("plain_acl.yml");
+    std::fs::write(&accounts, crate::pairs::ACCOUNTS).unwrap();
+    let keys = Keys::broker(&folder.path().join("store"))
+        .with(["tls.server.mode=enforcing", "aclEnable=true"])
+        .set("aclFile", accounts.display());
+    let mut broker = LocalBroker::start(keys).await;
+    let line = format!(
+        "send --tls --account BenchAccount bench-secret --addr {}",
+        broker.addr()
+    );
+    let loading = tokio::task::spawn_blocking(move || is_sound(&line, &run(&line)));
     loading.await.unwrap();
     broker.stop().await;
 }
@@ -107,4 +128,55 @@ fn the_yardstick_takes_the_same_loads() {
         stop.store(true, Ordering::Relaxed);
         serving.join().unwrap().unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_client_crate_consumes_all_that_was_sent() {
+    let folder = tempfile::tempdir().unwrap();
+    let name_server = minimq_testkit::name_server(&Keys::name_server(folder.path()));
+    let keys =
+        Keys::broker(&folder.path().join("store")).set("namesrvAddr", name_server.local_addr());
+    let mut broker = LocalBroker::start(keys).await;
+    let line = format!("pull --prefill 2000 --size 100 --addr {}", broker.addr());
+    let load = crate::options::ConsumeOptions {
+        namesrv: name_server.local_addr().to_string(),
+        topic: "Bench".into(),
+        pid: None,
+        json: false,
+    };
+    let loading = tokio::task::spawn_blocking(move || {
+        run(&line);
+        let mut consumed = None;
+        minimq_testkit::wait::until("the topic has a route", || {
+            consumed = crate::consume::run(&load).ok();
+            consumed.is_some()
+        });
+        assert!(consumed.unwrap().messages >= 2000);
+    });
+    loading.await.unwrap();
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_load_of_a_proxy_receives_what_it_has_sent() {
+    let folder = tempfile::tempdir().unwrap();
+    let name_server = minimq_testkit::name_server(&Keys::name_server(folder.path()));
+    let named = |keys: Keys| keys.set("namesrvAddr", name_server.local_addr());
+    let mut broker = LocalBroker::start(
+        named(Keys::broker(&folder.path().join("store"))).set("brokerName", "broker-a"),
+    )
+    .await;
+    let proxy = minimq_proxy::Proxy::start(&named(Keys::proxy()).config()).unwrap();
+    let system = crate::proxy::System {
+        name: String::new(),
+        proxy: proxy.local_addr(),
+        broker: broker.addr(),
+        pids: [std::process::id(); 2],
+    };
+    let loading =
+        tokio::task::spawn_blocking(move || system.prepare().and_then(|()| system.round(800)));
+    let [sends, _, receives, _] = loading.await.unwrap().unwrap();
+    assert!(sends > 0.0 && receives > 0.0);
+    proxy.stop().await;
+    broker.stop().await;
 }

@@ -52,6 +52,14 @@ impl Connector {
     }
 }
 
+impl ClientTls {
+    /// For a client that has no runtime.
+    #[doc(hidden)]
+    pub fn to_rustls(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        configure(self)
+    }
+}
+
 fn configure(settings: &ClientTls) -> Result<Arc<ClientConfig>, TlsError> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()

@@ -1,0 +1,19 @@
+<!-- The jars of Kafka's broker and of its load generators, for compare.py. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>minimq</groupId>
+  <artifactId>kafka-jars</artifactId>
+  <version>1</version>
+  <dependencies>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka_2.13</artifactId>
+      <version>4.2.0</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka-tools</artifactId>
+      <version>4.2.0</version>
+    </dependency>
+  </dependencies>
+</project>

@@ -1,0 +1,46 @@
+//! Consumes a topic from its beginning as a service does: with the client crate and its default settings.
+
+use std::time::{Duration, SystemTime};
+
+use anyhow::ensure;
+use minimq_client::{Client, Filter, StartFrom};
+
+use crate::measure::{Meter, Report};
+use crate::options::ConsumeOptions;
+
+/// The run ends with an error if no message arrives for this time.
+const SILENCE: Duration = Duration::from_secs(30);
+
+/// Runs the load, in a new group. The time counts from the first message on.
+pub fn run(load: &ConsumeOptions) -> anyhow::Result<Report> {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_all().build()?.block_on(async {
+        let client = Client::connect(load.namesrv.clone()).await?;
+        let queues = client.admin().topic_stats(&load.topic).await?.offset_table;
+        let stored = queues.values().map(|one| one.max_offset - one.min_offset);
+        let stored = stored.sum::<i64>().unsigned_abs();
+        let group = format!("Bench{}", SystemTime::UNIX_EPOCH.elapsed()?.as_micros());
+        let consumer = client
+            .pull_consumer(group)
+            .subscribe(&load.topic, Filter::all())
+            .start_from(StartFrom::Beginning)
+            .start()
+            .await?;
+        let mut meter = Meter::new(load.pid)?;
+        while meter.messages < stored {
+            let (before, got) = (meter.messages, consumer.poll(SILENCE).await?.len());
+            ensure!(
+                got > 0,
+                "only {before} of {stored} messages have arrived; refused pulls: {:?}",
+                consumer.failing()
+            );
+            if before == 0 {
+                meter.restart()?;
+            }
+            meter.messages += got as u64;
+        }
+        let report = meter.report("consume");
+        consumer.shutdown().await;
+        report
+    })
+}

@@ -1,0 +1,203 @@
+//! A gRPC client that costs little processor time. It knows just enough HTTP/2 (RFC 9113) for requests that fit into one frame, and
+//! reads no header of a response.
+
+use std::collections::HashMap;
+use std::io::{BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use bytes::{Buf, Bytes};
+use minimq_proxy::wire::SERVICE;
+
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const PING: u8 = 6;
+const GOAWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
+/// The flags END_STREAM and ACK have the same bit.
+const END_OR_ACK: u8 = 1;
+const END_HEADERS: u8 = 4;
+/// How many bytes the server may send unasked.
+const WINDOW: u32 = 1 << 30;
+
+pub(crate) struct Channel {
+    socket: BufReader<TcpStream>,
+    output: Vec<u8>,
+    /// The headers that all calls have, in HPACK (RFC 7541): their texts for the first call, then their indexes.
+    headers: (Vec<u8>, Vec<u8>),
+    next_stream: u32,
+    /// What may still be sent, and what has come since the server's window was last opened.
+    credit: i64,
+    received: u32,
+    responses: HashMap<u32, Vec<u8>>,
+}
+
+/// A header that the server adds to its table (`0x40`), or does not (0).
+fn literal(out: &mut Vec<u8>, kind: u8, (name, value): (&str, &str)) {
+    out.push(kind);
+    for text in [name, value] {
+        assert!(
+            text.len() < 127,
+            "a longer text needs more than one byte for its length"
+        );
+        out.push(text.len() as u8);
+        out.extend_from_slice(text.as_bytes());
+    }
+}
+
+impl Channel {
+    pub(crate) fn connect(addr: SocketAddr, client_id: &str) -> anyhow::Result<Self> {
+        let socket = TcpStream::connect(addr)?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(Duration::from_secs(60)))?;
+        let shared = [
+            (":method", "POST"),
+            (":scheme", "http"),
+            (":authority", "proxy"),
+            ("content-type", "application/grpc"),
+            ("te", "trailers"),
+            ("grpc-timeout", "30M"),
+            ("x-mq-client-id", client_id),
+            ("x-mq-language", "JAVA"),
+            ("x-mq-client-version", "5.2.2"),
+            ("x-mq-protocol", "v2"),
+            ("x-mq-date-time", "20260101T000000Z"),
+        ];
+        let mut texts = Vec::new();
+        shared
+            .into_iter()
+            .for_each(|header| literal(&mut texts, 0x40, header));
+        let mut channel = Self {
+            socket: BufReader::with_capacity(1 << 18, socket),
+            output: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
+            // The newest entry of the table has the index 62.
+            headers: (
+                texts,
+                (0..shared.len() as u8)
+                    .rev()
+                    .map(|at| 0x80 | (62 + at))
+                    .collect(),
+            ),
+            next_stream: 1,
+            credit: 65_535,
+            received: 0,
+            responses: HashMap::new(),
+        };
+        channel.frame(SETTINGS, 0, 0, &[&[0, 4], &WINDOW.to_be_bytes()]);
+        channel.frame(WINDOW_UPDATE, 0, 0, &[&WINDOW.to_be_bytes()]);
+        Ok(channel)
+    }
+
+    fn frame(&mut self, kind: u8, flags: u8, stream: u32, parts: &[&[u8]]) {
+        let len = parts.iter().map(|part| part.len() as u32).sum::<u32>();
+        self.output.extend_from_slice(&len.to_be_bytes()[1..]);
+        self.output.extend_from_slice(&[kind, flags]);
+        self.output.extend_from_slice(&stream.to_be_bytes());
+        parts
+            .iter()
+            .for_each(|part| self.output.extend_from_slice(part));
+    }
+
+    /// Whether the server's window has room for another request.
+    pub(crate) fn has_room(&self) -> bool {
+        self.credit >= 1 << 14
+    }
+
+    /// Begins a call, and returns its stream. Only Telemetry stays open.
+    pub(crate) fn call(&mut self, method: &str, request: &[u8]) -> u32 {
+        let stream = self.next_stream;
+        self.next_stream += 2;
+        let mut headers = Vec::with_capacity(256);
+        literal(&mut headers, 0, (":path", &format!("{SERVICE}{method}")));
+        headers.extend_from_slice(if stream == 1 {
+            &self.headers.0
+        } else {
+            &self.headers.1
+        });
+        literal(
+            &mut headers,
+            0,
+            ("x-mq-request-id", &format!("{stream:036}")),
+        );
+        self.frame(HEADERS, END_HEADERS, stream, &[&headers]);
+        let flags = if method == "Telemetry" { 0 } else { END_OR_ACK };
+        self.frame(
+            DATA,
+            flags,
+            stream,
+            &[&[0], &(request.len() as u32).to_be_bytes(), request],
+        );
+        self.credit -= 5 + request.len() as i64;
+        stream
+    }
+
+    /// Whether a stream has begun to answer.
+    pub(crate) fn has_answered(&self, stream: u32) -> bool {
+        self.responses.contains_key(&stream)
+    }
+
+    /// Reads one frame. If that ends a call, returns its stream and its messages. Requests go out when nothing is left to read.
+    pub(crate) fn read(&mut self) -> anyhow::Result<Option<(u32, Vec<Bytes>)>> {
+        if self.socket.buffer().is_empty() && !self.output.is_empty() {
+            self.socket.get_mut().write_all(&self.output)?;
+            self.output.clear();
+        }
+        let mut head = [0; 9];
+        self.socket.read_exact(&mut head)?;
+        let [a, b, c, kind, flags, stream @ ..] = head;
+        let (len, stream) = (u32::from_be_bytes([0, a, b, c]), u32::from_be_bytes(stream));
+        let mut other = Vec::new();
+        let payload = if kind == DATA {
+            self.responses.entry(stream).or_default()
+        } else {
+            &mut other
+        };
+        let start = payload.len();
+        payload.resize(start + len as usize, 0);
+        self.socket.read_exact(&mut payload[start..])?;
+        match kind {
+            DATA => self.received += len,
+            SETTINGS if flags & END_OR_ACK == 0 => self.frame(SETTINGS, END_OR_ACK, 0, &[]),
+            PING if flags & END_OR_ACK == 0 => self.frame(PING, END_OR_ACK, 0, &[&other]),
+            WINDOW_UPDATE if stream == 0 => self.credit += i64::from((&other[..]).try_get_u32()?),
+            RST_STREAM | GOAWAY => bail!(
+                "the server has ended a call or the connection: {}",
+                other.escape_ascii()
+            ),
+            HEADERS if flags & END_OR_ACK != 0 => {
+                return messages(self.responses.remove(&stream).unwrap_or_default().into())
+                    .map(|all| Some((stream, all)));
+            }
+            _ => {}
+        }
+        if self.received > WINDOW / 2 {
+            let received = std::mem::take(&mut self.received);
+            self.frame(WINDOW_UPDATE, 0, 0, &[&received.to_be_bytes()]);
+        }
+        Ok(None)
+    }
+
+    /// Makes a call while no other one is open, and returns its messages.
+    pub(crate) fn ask(&mut self, method: &str, request: &[u8]) -> anyhow::Result<Vec<Bytes>> {
+        self.call(method, request);
+        loop {
+            if let Some((_, messages)) = self.read()? {
+                return Ok(messages);
+            }
+        }
+    }
+}
+
+fn messages(mut response: Bytes) -> anyhow::Result<Vec<Bytes>> {
+    ensure!(!response.is_empty(), "a call has ended without a response");
+    let mut all = Vec::new();
+    while response.try_get_u8().is_ok() {
+        let len = response.try_get_u32()? as usize;
+        ensure!(len <= response.len(), "a response is cut");
+        all.push(response.split_to(len));
+    }
+    Ok(all)
+}
