@@ -1,4 +1,4 @@
-//! Fills a file system of 64 MiB. Messages are refused with path and reason, no acknowledged one is lost, the process
+//! Fills a small file system. Messages are refused with path and reason, no acknowledged one is lost, the process
 //! gets no signal, and messages are accepted again when there is space.
 //!
 //! As root, this uses real file systems: tmpfs, and ext4 and btrfs in a file if their tools are installed. Otherwise it
@@ -42,12 +42,24 @@ impl Mount {
         Self::new(&["-t", "tmpfs", "-o", "size=64m", "tmpfs"])
     }
 
+    fn ext4(image: &Path) -> Option<Self> {
+        Self::image(image, 64 * MIB, &["mkfs.ext4", "-q", "-F"], "loop")
+    }
+
+    /// The test deletes four log files and needs a fifth, and the room that btrfs leaves for them varies by several files.
+    /// btrfs frees the blocks of a deleted file when it commits, by default only every 30 s.
+    fn btrfs(image: &Path) -> Option<Self> {
+        Self::image(
+            image,
+            128 * MIB,
+            &["mkfs.btrfs", "-q", "--mixed"],
+            "loop,commit=1",
+        )
+    }
+
     /// Creates a file system with the command `make` in the file `image`, which must outlive the mount.
-    fn image(image: &Path, make: &[&str]) -> Option<Self> {
-        std::fs::File::create(image)
-            .unwrap()
-            .set_len(64 * MIB)
-            .unwrap();
+    fn image(image: &Path, size: u64, make: &[&str], options: &str) -> Option<Self> {
+        std::fs::File::create(image).unwrap().set_len(size).unwrap();
         let made = Command::new(make[0])
             .args(&make[1..])
             .arg(image)
@@ -56,7 +68,7 @@ impl Mount {
         if !made.status.success() {
             return None;
         }
-        Self::new(&["-o", "loop", image.to_str()?])
+        Self::new(&["-o", options, image.to_str()?])
     }
 }
 
@@ -126,7 +138,7 @@ enum OpensFull {
     No,
 }
 
-/// `root` is on the file system of 64 MiB. `ballast` fills its free space or frees it again.
+/// `root` is on a file system of 64 MiB or more. `ballast` fills its free space or frees it again.
 fn fill_it(
     disk: &Arc<dyn Disk>,
     root: &Path,
@@ -143,7 +155,7 @@ fn fill_it(
         other => panic!("{other:?}"),
     };
     assert!(refusal.path.starts_with(root), "{refusal}");
-    assert!(stored.len() > 3000, "{} messages in 64 MiB", stored.len());
+    assert!(stored.len() > 3000, "only {} messages", stored.len());
     if store.log_store().flush().is_err() {
         return Err(store.log_store().gate().failure().unwrap());
     }
@@ -226,12 +238,12 @@ fn a_store_on_a_full_file_system_refuses_messages_and_loses_none() {
     .unwrap();
 }
 
-fn fill_image(make: &[&str], opens: OpensFull) -> Synced {
+fn fill_image(make: fn(&Path) -> Option<Mount>, opens: OpensFull) -> Synced {
     let folder = tempfile::tempdir().unwrap();
-    match Mount::image(&folder.path().join("image"), make) {
+    match make(&folder.path().join("image")) {
         Some(mount) => fill_mount(&mount, opens),
         None => {
-            println!("not root, or no {}: not tried", make[0]);
+            println!("not root, or no mkfs for this file system: not tried");
             Ok(())
         }
     }
@@ -239,7 +251,7 @@ fn fill_image(make: &[&str], opens: OpensFull) -> Synced {
 
 #[test]
 fn a_store_on_a_full_ext4_refuses_messages_and_loses_none() {
-    fill_image(&["mkfs.ext4", "-q", "-F"], OpensFull::Yes).unwrap();
+    fill_image(Mount::ext4, OpensFull::Yes).unwrap();
 }
 
 /// The simulated disk cannot show this, because only a real mapping is synced by range.
@@ -247,7 +259,7 @@ fn a_store_on_a_full_ext4_refuses_messages_and_loses_none() {
 fn a_flush_brings_all_messages_to_the_device() {
     let folder = tempfile::tempdir().unwrap();
     let image = folder.path().join("image");
-    let Some(mount) = Mount::image(&image, &["mkfs.ext4", "-q", "-F"]) else {
+    let Some(mount) = Mount::ext4(&image) else {
         return println!("not root, or no mkfs.ext4: not tried");
     };
     let store = Store::open(&config(&mount.0.path().join("store")), |_| {}).unwrap();
@@ -272,7 +284,7 @@ fn a_store_on_a_full_btrfs_refuses_messages_and_loses_none() {
     // Now and then a full btrfs accepts a write and fails its sync. The store must stop then, so the rest of the test needs a
     // new file system.
     for _ in 0..5 {
-        let Err(failure) = fill_image(&["mkfs.btrfs", "-q", "--mixed"], OpensFull::No) else {
+        let Err(failure) = fill_image(Mount::btrfs, OpensFull::No) else {
             return;
         };
         assert!(
