@@ -70,8 +70,9 @@ impl Broker {
             .or_else(|| self.journal.trouble())
     }
 
-    /// Spares an idle broker the thread for a tick. Also moves the limit of retention.
-    fn is_journal_idle(&self) -> bool {
+    /// Whether the next tick has nothing to do, which spares an idle broker a thread. Also moves the limit of retention.
+    #[doc(hidden)]
+    pub fn is_journal_idle(&self) -> bool {
         let Some(state) = self.journal.state.try_lock() else {
             return false;
         };

@@ -75,8 +75,14 @@ pub(crate) fn end(broker: &Harness) -> i64 {
     broker.broker.store.log().max_offset().get()
 }
 
+/// Also waits for the records that the master's journal would write at its next tick, so that the log keeps its length afterwards.
 pub(crate) async fn has_all(slave: &Harness, master: &Harness) {
-    until_async("the slave has all", async || end(slave) == end(master)).await;
+    until_async("the slave has all", async || {
+        // The slave is read first, because it may ask for a snapshot when it connects.
+        let copied = end(slave);
+        master.broker.is_journal_idle() && copied == end(master)
+    })
+    .await;
     assert!(bytes(slave) == bytes(master), "the logs differ");
 }
 

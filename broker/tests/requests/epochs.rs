@@ -78,6 +78,7 @@ async fn a_master_gets_acknowledged_messages_back_from_its_slave_after_a_power_c
     for _ in 0..8 {
         master.send("T", &[], &"x".repeat(20_000)).await;
     }
+    has_all(&slave, &master).await;
     let acknowledged = end(&master);
 
     let log_store = master.broker.store.log_store();
