@@ -25,7 +25,13 @@ async fn produce(
     const IN_FLIGHT: usize = 16;
     let mut wire = Wire::connect(addr).await;
     let mut under_way = std::collections::HashMap::new();
-    let mut sent = 0;
+    // Answers that wait for a flush may overtake each other. The ledger checks the order of the sends, so it gets them in that order.
+    let mut answered = std::collections::BTreeMap::new();
+    let record = |(queue, offset, body): (i32, i64, String)| {
+        let queue = ("T".to_owned(), queue);
+        ledger.lock().acknowledged(&name, &queue, offset, &body);
+    };
+    let (mut sent, mut recorded) = (0, 0);
     loop {
         while sent < count && under_way.len() < IN_FLIGHT {
             let queue = sent as i32 % QUEUES;
@@ -34,21 +40,22 @@ async fn produce(
             let opaque = wire
                 .write(&Send::new("T", queue, body.as_bytes()).command())
                 .await;
-            under_way.insert(opaque, (queue, body));
+            under_way.insert(opaque, (sent, queue, body));
             sent += 1;
         }
         if under_way.is_empty() {
             return;
         }
         let Some(answer) = wire.next().await else {
-            return;
+            return answered.into_values().for_each(record);
         };
-        let (queue, body) = under_way.remove(&answer.opaque).expect("asked for");
+        let (place, queue, body) = under_way.remove(&answer.opaque).expect("asked for");
         ok(&answer);
-        let offset = number(&answer, "queueOffset");
-        ledger
-            .lock()
-            .acknowledged(&name, &("T".to_owned(), queue), offset, &body);
+        answered.insert(place, (queue, number(&answer, "queueOffset"), body));
+        while let Some(next) = answered.remove(&recorded) {
+            record(next);
+            recorded += 1;
+        }
     }
 }
 
