@@ -7,8 +7,19 @@ use std::time::Duration;
 
 use minimq::{Cluster, Data};
 use minimq_client::{Client, Filter, Message, SendStatus, StartFrom};
+use minimq_common::clock::Clock;
+use minimq_protocol::body::DeployedFilters;
+use minimq_protocol::code::request;
+use minimq_protocol::header::{PopMessageRequest, PullMessageRequest};
+use minimq_protocol::message::split_records;
+use minimq_protocol::{Command as Request, sys_flag};
 use minimq_testkit::wait::Within;
+use minimq_testkit::{Keys, LocalBroker};
+use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::broker_process::Wire;
+use crate::filtersrv::harness::filter_server;
 
 const WAIT: Within = Within::seconds(40);
 
@@ -20,7 +31,7 @@ fn kept(ending: &str) -> Vec<PathBuf> {
     files.retain(|path| {
         let name = path.file_name().unwrap().to_string_lossy();
         let release = name.strip_suffix(ending);
-        release.is_some_and(|release| !release.ends_with("-elected"))
+        release.is_some_and(|release| !release.contains('-'))
     });
     assert!(!files.is_empty(), "no release has a file {ending}");
     files
@@ -200,5 +211,107 @@ async fn an_elected_set_of_a_release_opens_on_other_ports_and_elects_a_master() 
         .await;
         client.shutdown().await;
         cluster.stop().await;
+    }
+}
+
+/// The bodies in the answer to a request.
+fn bodies(wire: &mut Wire, request: &Request) -> Vec<String> {
+    let records = split_records(wire.call(request).body).map(Result::unwrap);
+    records
+        .map(|record| String::from_utf8_lossy(record.body()).into_owned())
+        .collect()
+}
+
+fn pull(consumer_group: &str, topic: &str) -> Request {
+    let header = PullMessageRequest {
+        consumer_group,
+        topic,
+        max_msg_nums: 32,
+        sys_flag: sys_flag::pull::SUBSCRIPTION,
+        subscription: Some("*"),
+        ..PullMessageRequest::default()
+    };
+    Request::request_with(request::PULL_MESSAGE, &header)
+}
+
+/// Checks a store that has what `record` left open, at the time of the recording and after it.
+async fn goes_on_with_its_work(store: &Path, notes: &Value) {
+    let (clock, time) = Clock::manual(notes["time"].as_i64().unwrap());
+    let mut broker = LocalBroker::new(Keys::broker(store).set("brokerName", "broker-a"));
+    broker.environment.clock = clock;
+    broker.open().await;
+    broker.settle().await;
+    let address = broker.addr().to_string();
+    let wire = &mut Wire::connect(&address).unwrap();
+
+    let filters = wire.call(&Request::request(request::GET_DEPLOYED_FILTERS));
+    assert_eq!(
+        DeployedFilters::from_json(&filters.body)
+            .unwrap()
+            .versions
+            .len(),
+        2
+    );
+    let judge = filter_server(&address, &[]);
+    assert_eq!(bodies(wire, &pull("hunters", "Offers")), ["for 5"]);
+    assert_eq!(bodies(wire, &pull("others", "Offers")).len(), 3);
+    drop(judge);
+
+    // Jobs 0 to 3 were received for an hour, and job 1 is acknowledged.
+    let receive = PopMessageRequest {
+        consumer_group: "workers",
+        topic: "Jobs",
+        max_msg_nums: 32,
+        invisible_time: 12 * 3_600_000,
+        ..PopMessageRequest::default()
+    };
+    let receive = Request::request_with(request::POP_MESSAGE, &receive);
+    assert_eq!(bodies(wire, &receive), ["job 4"]);
+    assert_eq!(bodies(wire, &pull("others", "Paid")), ["committed"]);
+    for (code, note) in [
+        (request::ACK_MESSAGE, "receipt"),
+        (request::END_TRANSACTION, "committed"),
+        (request::END_TRANSACTION, "open"),
+    ] {
+        let mut request = Request::request(code);
+        for (field, value) in notes[note].as_object().unwrap() {
+            request.ext.push(field, value.to_string().trim_matches('"'));
+        }
+        let answer = wire.call(&request);
+        assert_eq!(answer.code, 0, "{note}: {}", answer.remark());
+    }
+    broker.settle().await;
+    assert_eq!(bodies(wire, &pull("others", "Paid")), ["committed", "open"]);
+
+    let timed = [
+        "delivered",
+        "in an hour",
+        "level of two hours",
+        "in 300 days",
+    ];
+    assert_eq!(bodies(wire, &pull("others", "Timed")), timed[..1]);
+    for (hours, count) in [(1, 2), (1, 3), (300 * 24, 4)] {
+        time.advance(Duration::from_secs(hours * 3600));
+        broker.settle().await;
+        assert_eq!(bodies(wire, &pull("others", "Timed")), timed[..count]);
+        if count == 2 {
+            assert_eq!(bodies(wire, &receive), ["job 2", "job 3"]);
+        }
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_busy_store_of_a_release_and_its_backup_keep_timers_receipts_transactions_and_filters() {
+    for file in kept("-busy.tar.gz") {
+        let folder = unpack(&file);
+        let at = |name: &str| folder.path().join(name);
+        let notes = serde_json::from_slice(&std::fs::read(at("notes.json")).unwrap()).unwrap();
+        goes_on_with_its_work(&at("data/broker-a"), &notes).await;
+
+        let [backup, store] = ["backup", "restored"].map(|name| at(name).display().to_string());
+        let restored = run("mqadmin restore", &[&backup, &store]);
+        assert!(restored.status.success(), "{restored:?}");
+        goes_on_with_its_work(&at("restored"), &notes).await;
     }
 }

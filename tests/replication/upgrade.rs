@@ -1,7 +1,8 @@
-//! Brokers of the last release are replaced by today's. `MINIMQ_RELEASED_BROKER` is the path of its `mqbroker`; `.ci/run full`
-//! builds that.
+//! Brokers of a release are replaced by today's. `MINIMQ_RELEASED_BROKER` is the path of its `mqbroker`; `.ci/run full` builds that.
 
 use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
 
 use minimq_client::Client;
 use minimq_testkit::{Keys, Program, name_server};
@@ -9,6 +10,7 @@ use minimq_testkit::{Keys, Program, name_server};
 use super::WAIT;
 use super::elections::{in_sync, master_of, name_servers};
 use super::load::{Heard, Load, QUEUES, check};
+use super::receiving::Receivers;
 use super::work::{Work, send_request};
 use crate::broker_process::Wire;
 
@@ -25,65 +27,125 @@ fn start(program: &str, store: &Path, name_servers: &str, settings: &[&str]) -> 
     Program::start(keys.with(settings).command(program))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the broker of the last release"]
-async fn an_elected_set_is_upgraded_under_load_in_either_order() {
-    // Broker 0 is the first master.
-    for order in [[2, 1, 0], [0, 1, 2]] {
-        let folder = tempfile::tempdir().unwrap();
-        let (_servers, addresses) = name_servers(folder.path());
-        let member = |program: &str, id: usize| {
-            let settings = [
-                "brokerRole=SYNC_MASTER",
-                "minInSyncReplicas=2",
-                "enableControllerMode=true",
-                &format!("brokerId={id}"),
-            ];
-            start(
-                program,
-                &folder.path().join(format!("b{id}")),
-                &addresses,
-                &settings,
-            )
-        };
-        let mut brokers = [0, 1, 2].map(|id| member(&released(), id));
-        let client = Client::connect(&addresses).await.unwrap();
-        in_sync(&client, &addresses, 3).await;
-        let producer = client
-            .producer("P")
-            .new_topic_queues(QUEUES)
-            .build()
+/// Whether the release keeps its tables in the log. Timers and receiving came with that.
+fn has_journal() -> bool {
+    let keys = Command::new(released()).arg("-p").output().unwrap().stdout;
+    String::from_utf8_lossy(&keys).contains("timerWheelEnable")
+}
+
+/// Makes a member master, and waits until it takes messages.
+async fn elect(client: &Client, name_servers: &str, broker: &Program, load: &Load) {
+    if master_of(load) != broker.address {
+        let (admin, any) = (client.admin(), name_servers.split(';').next().unwrap());
+        let leader = admin.leading_name_server(any).await.unwrap().unwrap();
+        let sets = admin
+            .in_sync_sets(&leader, &[])
+            .await
+            .unwrap()
+            .replicas_info_table;
+        let mut members = sets["b0"].in_sync_replicas.iter();
+        let member = members
+            .find(|member| member.broker_address == broker.address)
+            .unwrap();
+        admin
+            .elect_member(&leader, "b0", Some(member.broker_id), false)
             .await
             .unwrap();
-        let load = Load::start(&producer);
-        // A master of the release forgets its latest changes when it hands over to another one of the release.
-        let work = (order[0] != 0).then(|| Work::start(&addresses));
-        for id in order {
-            master_of(&load);
-            brokers[id].stop();
-            master_of(&load);
-            brokers[id] = member(TODAY, id);
-            WAIT.until("its copy", || brokers[id].log().contains("has caught up"));
-            in_sync(&client, &addresses, 3).await;
+    }
+    load.goes_on(broker);
+    in_sync(client, name_servers, 3).await;
+}
+
+/// Upgrades the members of an elected set in this order. Member 0 is the first master. With `takes_turns`, a broker of the release
+/// becomes master after each upgraded one, and so has to go on with all that this one wrote.
+async fn upgrade(order: [usize; 3], takes_turns: bool) {
+    println!("order {order:?}, taking turns: {takes_turns}");
+    let folder = tempfile::tempdir().unwrap();
+    let (_servers, addresses) = name_servers(folder.path());
+    let member = |program: &str, id: usize| {
+        let settings = [
+            "brokerRole=SYNC_MASTER",
+            "minInSyncReplicas=2",
+            "enableControllerMode=true",
+            &format!("brokerId={id}"),
+        ];
+        start(
+            program,
+            &folder.path().join(format!("b{id}")),
+            &addresses,
+            &settings,
+        )
+    };
+    let mut brokers = [0, 1, 2].map(|id| member(&released(), id));
+    let client = Client::connect(&addresses).await.unwrap();
+    in_sync(&client, &addresses, 3).await;
+    let producer = client
+        .producer("P")
+        .new_topic_queues(QUEUES)
+        .build()
+        .await
+        .unwrap();
+    // Slowly enough for the receivers.
+    let load = Load::slowly(&producer, 0, Duration::from_millis(2));
+    let has_journal = has_journal();
+    // A master without a journal forgets its latest changes when it hands over to another one of its release.
+    let work = (has_journal || order[2] == 0).then(|| Work::start(&addresses));
+    let receivers = if has_journal {
+        Some(Receivers::start(&addresses).await)
+    } else {
+        None
+    };
+    let has_sound_journal = |broker: &Program| !broker.log().contains("of a later release");
+    for (step, id) in order.into_iter().enumerate() {
+        master_of(&load);
+        receivers.iter().for_each(Receivers::go_on);
+        brokers[id].stop();
+        assert!(has_sound_journal(&brokers[id]), "{}", brokers[id].log());
+        master_of(&load);
+        brokers[id] = member(TODAY, id);
+        WAIT.until("its copy", || brokers[id].log().contains("has caught up"));
+        in_sync(&client, &addresses, 3).await;
+        if takes_turns && step < 2 {
+            elect(&client, &addresses, &brokers[id], &load).await;
+            elect(&client, &addresses, &brokers[order[2]], &load).await;
         }
-        let master = master_of(&load);
-        if let Some(work) = work {
-            println!("{} messages arrived twice", work.check().await);
-        }
-        let sent = load.end().await;
-        check(
-            brokers
-                .iter()
-                .find(|broker| broker.address == master)
-                .unwrap(),
-            sent.copied.iter(),
-        );
-        client.shutdown().await;
+    }
+    let master = master_of(&load);
+    if let Some(work) = work {
+        let twice = work.check().await;
+        assert!(twice == 0 || !has_journal, "{twice} messages arrived twice");
+    }
+    let sent = load.end().await;
+    if let Some(receivers) = receivers {
+        receivers.check(&client, &sent).await;
+    }
+    let master = brokers
+        .iter()
+        .find(|broker| broker.address == master)
+        .unwrap();
+    check(master, sent.copied.iter());
+    client.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the broker of a release"]
+async fn an_elected_set_is_upgraded_under_load_with_its_master_first_second_or_last() {
+    for order in [[0, 1, 2], [1, 0, 2], [2, 1, 0]] {
+        upgrade(order, false).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the broker of the last release"]
+#[ignore = "needs the broker of a release with a journal"]
+async fn masters_of_both_releases_take_turns_during_an_upgrade() {
+    assert!(has_journal());
+    for order in [[0, 2, 1], [1, 2, 0], [2, 0, 1]] {
+        upgrade(order, true).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the broker of a release"]
 async fn a_store_of_the_release_opens_after_a_kill_with_delayed_messages_waiting() {
     let folder = tempfile::tempdir().unwrap();
     let server = name_server(&Keys::name_server(folder.path()));
