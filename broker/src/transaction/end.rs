@@ -1,23 +1,26 @@
 //! A producer ends its transactions: code 37 (`EndTransactionProcessor` of RocketMQ 4.9.8). The message of a commit and its op
-//! message are appended together. The first end of a transaction counts; later ones change nothing.
+//! message are appended together. The first end of a transaction counts. A later one changes nothing, and is refused if it
+//! contradicts the first. The journal only knows that a transaction has ended, so the op message of a rollback has a key in the index.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     EndTransactionRequest, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK, sdk_peer,
 };
 use minimq_protocol::message::MessageView;
-use minimq_protocol::properties::name as property;
+use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::sys_flag::message as message_flag;
 use minimq_protocol::{Command, name};
 use minimq_remoting::Answers;
-use minimq_store::{AppendMessage, Blocking, PhysicalOffset, ReadError};
+use minimq_store::{AppendMessage, Blocking, PhysicalOffset, ReadError, Store};
 
 use crate::broker::Broker;
 use crate::config::BrokerConfig;
-use crate::durable::may_block;
+use crate::durable::{Durability, may_block};
 use crate::journal::{Origin, first_half};
 use crate::request::{Done, Refusal, success, success_default_remark};
 use crate::send::{append_refusal, copy_of, with_properties};
@@ -25,6 +28,11 @@ use crate::stats::{Ending, MessageType};
 
 use super::half;
 use super::state::Ends;
+
+/// How long a repeated end waits until the index has the first one.
+const INDEX_WAIT: Duration = Duration::from_secs(2);
+/// The most records that are looked at for one key. Other keys may have the same hash.
+const MOST_RECORDS: usize = 1024;
 
 /// A half message that is to be ended.
 struct End {
@@ -35,6 +43,12 @@ struct End {
     /// The topic under which it will be stored: its own topic, or that of delayed messages.
     topic: String,
     queue_id: i32,
+}
+
+/// When the end of a transaction was stored.
+enum Stored {
+    Now,
+    Before,
 }
 
 /// Whether a request commits or rolls back.
@@ -52,20 +66,32 @@ pub fn end_collected(broker: &Arc<Broker>, ends: &mut Ends, answers: &mut Answer
     let (durability, config) = (broker.begin_change(), broker.config.to_arc());
     for command in std::mem::take(&mut ends.commands) {
         let id = command.id();
-        let stored = match plan(broker, &config, &command) {
-            Ok(Some(end)) => end.store(broker, &config).map(|at| (at, end.commit)),
+        let end = match plan(broker, &config, &command) {
+            Ok(Some(end)) => end,
             // Not decided: there is nothing to do and nothing to answer.
             Ok(None) => continue,
-            Err(refusal) => Err(refusal),
+            Err(refusal) => {
+                answers.answer(id, refusal.to_answer(id));
+                continue;
+            }
         };
-        match stored {
-            Ok((end, commit)) => {
-                let answer = if commit {
-                    success(&command)
-                } else {
-                    success_default_remark(&command)
-                };
-                Done::when(durability.clone(), end, answer).send(broker, id, answers);
+        let answer = if end.commit {
+            success(&command)
+        } else {
+            success_default_remark(&command)
+        };
+        match end.store(broker, &config) {
+            Ok(Stored::Now) => {
+                Done::when(durability.clone(), broker.log_end(), answer).send(broker, id, answers)
+            }
+            Ok(Stored::Before) => {
+                let (responder, broker, durability) =
+                    (answers.later(id), broker.clone(), durability.clone());
+                tokio::spawn(async move {
+                    let checked = end.check_repeated(broker, durability).await;
+                    responder
+                        .respond(checked.map_or_else(|refusal| refusal.to_answer(id), |()| answer));
+                });
             }
             Err(refusal) => answers.answer(id, refusal.to_answer(id)),
         }
@@ -96,8 +122,7 @@ fn plan(broker: &Broker, config: &BrokerConfig, command: &Command) -> Result<Opt
     if half.physical_offset() != header.commit_log_offset {
         return Err(Refusal::error("The commit log offset wrong"));
     }
-    // After a failover, another message may be at that offset.
-    if sdk_peer(command).is_some() && half.unique_key() != Some(header.msg_id) {
+    if !is_named(&half, header.msg_id, sdk_peer(command).is_some()) {
         return Err(Refusal::error(
             "The transaction id is that of another message",
         ));
@@ -113,6 +138,64 @@ fn plan(broker: &Broker, config: &BrokerConfig, command: &Command) -> Result<Opt
         end.plan_commit(broker)?;
     }
     Ok(Some(end))
+}
+
+/// Whether a request with this id means this half message. After a failover that lost messages, another one may have the offsets that
+/// the producer knows. Clients of the remoting protocol may send messages without an id, or name them by their place in the log.
+fn is_named(half: &MessageView, id: &str, is_sdk: bool) -> bool {
+    match half.unique_key() {
+        Some(key) if key == id => true,
+        _ if is_sdk => false,
+        Some(_) => {
+            id.is_empty()
+                || id
+                    .parse::<OffsetId>()
+                    .is_ok_and(|id| id == half.message_id())
+        }
+        None => true,
+    }
+}
+
+fn rollback_key(first: i64) -> String {
+    format!("rollback-{first}")
+}
+
+/// The properties of the op message that rolls back the transaction which began with the half message `first`.
+pub(super) fn rollback_properties(first: i64) -> PropertiesBuf {
+    let mut properties = half::op_properties();
+    properties.push(property::KEYS, &rollback_key(first));
+    properties
+}
+
+/// Whether the log has a rollback below `log_end` for the transaction that began with the half message `first`.
+fn is_rolled_back(store: &Store, first: i64, log_end: i64) -> Result<bool, Refusal> {
+    let unknown = |why: &str| {
+        Refusal::error(format!(
+            "The transaction has ended before, but it is not known how: {why}"
+        ))
+    };
+    let indexer = store
+        .indexer()
+        .ok_or_else(|| unknown("that needs messageIndexEnable=true"))?;
+    if !indexer.wait_for(PhysicalOffset(log_end), INDEX_WAIT) {
+        return Err(unknown("the index lacks the newest messages, so try again"));
+    }
+    let (topic, key) = (name::TRANS_OP_HALF_TOPIC, rollback_key(first));
+    let found = store
+        .reader()
+        .query_unlimited(topic, &key, MOST_RECORDS, 0, i64::MAX)?
+        .records;
+    let is_complete = found.len() < MOST_RECORDS;
+    let mut records = found
+        .into_iter()
+        .filter_map(|record| MessageView::parse(record).ok());
+    if records.any(|op| Origin::of(&op) == Some(Origin::Ends(first))) {
+        Ok(true)
+    } else if is_complete {
+        Ok(false)
+    } else {
+        Err(unknown("too many keys in the index have the same hash"))
+    }
 }
 
 /// Reads the half message at an offset of the log. Refuses other messages.
@@ -168,13 +251,45 @@ impl End {
         }
     }
 
-    /// Ends the transaction unless it has ended. Returns how far the log must be durable for that to last.
-    fn store(&self, broker: &Broker, config: &BrokerConfig) -> Result<i64, Refusal> {
-        let (first, body, properties) = (
-            first_half(&self.half),
-            self.half.queue_offset().to_string(),
-            half::op_properties(),
+    /// For a transaction that has ended before: refuses this end if the first one was the opposite.
+    async fn check_repeated(
+        self,
+        broker: Arc<Broker>,
+        durability: Durability,
+    ) -> Result<(), Refusal> {
+        let (first, log_end) = (first_half(&self.half), broker.log_end());
+        durability.wait(&broker, log_end).await?;
+        let _permit = broker.admin_permits.acquire().await;
+        let store = broker.store.clone();
+        let searched =
+            tokio::task::spawn_blocking(move || is_rolled_back(&store, first, log_end)).await;
+        let is_rolled_back = searched.map_err(|error| Refusal::error(error.to_string()))??;
+        let why = match (self.commit, is_rolled_back) {
+            (true, false) | (false, true) => return Ok(()),
+            (true, true) => {
+                "The transaction was rolled back before, perhaps by the answer to a check, so its message is not delivered: send it again"
+            }
+            (false, false) => {
+                "The transaction was committed before, perhaps by the answer to a check, so its message is delivered"
+            }
+        };
+        // Stock clients do not read the answer.
+        tracing::warn!(
+            topic = self.half.properties().get(property::REAL_TOPIC),
+            key = self.half.unique_key(),
+            "the end of a transaction is refused. {why}"
         );
+        Err(Refusal::new(response::ILLEGAL_OPERATION, why))
+    }
+
+    /// Ends the transaction unless it has ended.
+    fn store(&self, broker: &Broker, config: &BrokerConfig) -> Result<Stored, Refusal> {
+        let (first, body) = (first_half(&self.half), self.half.queue_offset().to_string());
+        let properties = if self.commit {
+            half::op_properties()
+        } else {
+            rollback_properties(first)
+        };
         let op = AppendMessage {
             prepared_transaction_offset: Origin::Ends(first).mark(),
             joins_previous: self.commit,
@@ -189,28 +304,29 @@ impl End {
         let records = [self.message(), op];
         let records = &records[usize::from(!self.commit)..];
         let mut writer = broker.copier()?;
-        if !broker.journal.tables().ended.contains(first) {
-            let outcomes = broker.append_copies(&mut writer, records)?;
-            if let Some(Err(error)) = outcomes.first() {
-                return Err(append_refusal(broker, config, error));
-            }
-            if self.commit {
-                broker.stats.stored_by_broker_as(
-                    MessageType::Transaction,
-                    &records[..1],
-                    &outcomes[..1],
-                );
-            }
-            half::ended(
-                broker,
-                &self.half,
-                if self.commit {
-                    Ending::Commit
-                } else {
-                    Ending::Rollback
-                },
+        if broker.journal.tables().ended.contains(first) {
+            return Ok(Stored::Before);
+        }
+        let outcomes = broker.append_copies(&mut writer, records)?;
+        if let Some(Err(error)) = outcomes.first() {
+            return Err(append_refusal(broker, config, error));
+        }
+        if self.commit {
+            broker.stats.stored_by_broker_as(
+                MessageType::Transaction,
+                &records[..1],
+                &outcomes[..1],
             );
         }
-        Ok(broker.log_end())
+        half::ended(
+            broker,
+            &self.half,
+            if self.commit {
+                Ending::Commit
+            } else {
+                Ending::Rollback
+            },
+        );
+        Ok(Stored::Now)
     }
 }

@@ -135,13 +135,6 @@ async fn ending_a_transaction_needs_group_queue_offset_and_log_offset_of_the_hal
     );
     assert_eq!(connection.calls(), 1, "only the undecided one waits");
     drop(unknown);
-    assert_eq!(
-        broker
-            .call(end(&sent, GROUP, TRANSACTION_ROLLBACK))
-            .await
-            .code,
-        0
-    );
 
     let plain = broker.send(TX, &[("PGROUP", GROUP)], "no half").await;
     let header: SendMessageResponse<'_> = plain.header().unwrap();
@@ -395,5 +388,73 @@ async fn half_messages_survive_a_restart_and_the_deletion_of_another_topic() {
         0
     );
     assert_eq!(arrived(&broker, TX, 0).await.body(), b"half body");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_end_succeeds_and_the_opposite_one_is_refused_also_after_a_crash() {
+    let mut broker = start(&[]).await;
+    let (committed, rolled_back) = (half(&broker, &[]).await, half(&broker, &[]).await);
+    for _ in 0..2 {
+        for (sent, how, code, remark) in [
+            (&committed, TRANSACTION_COMMIT, 0, ""),
+            (&rolled_back, TRANSACTION_ROLLBACK, 0, ""),
+            (
+                &committed,
+                TRANSACTION_ROLLBACK,
+                response::ILLEGAL_OPERATION,
+                "was committed",
+            ),
+            (
+                &rolled_back,
+                TRANSACTION_COMMIT,
+                response::ILLEGAL_OPERATION,
+                "was rolled back",
+            ),
+        ] {
+            let answer = broker.call(end(sent, GROUP, how)).await;
+            assert_eq!(answer.code, code, "{}", answer.remark());
+            assert!(answer.remark().contains(remark), "{}", answer.remark());
+        }
+        broker.broker.settle().await;
+        assert_eq!(max(&broker, TX), 1);
+        broker = broker.cut_at(i64::MAX, &[]).await;
+    }
+    let broker = broker.restart_as(&["messageIndexEnable=false"]).await;
+    let unknown = broker
+        .call(end(&rolled_back, GROUP, TRANSACTION_COMMIT))
+        .await;
+    assert!(
+        unknown.code != 0 && unknown.remark().contains("messageIndexEnable"),
+        "{}",
+        unknown.remark()
+    );
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_end_of_a_lost_half_message_does_not_hit_the_one_in_its_place() {
+    let broker = start(&[]).await;
+    broker.broker.settle().await;
+    let lost = half(&broker, &[]).await;
+    let broker = broker.cut_at(lost.physical, &[]).await;
+    let properties = [("TRAN_MSG", "true"), ("PGROUP", GROUP), ("UNIQ_KEY", "U2")];
+    let other = Half::of(&broker.send(TX, &properties, "other").await);
+    assert_eq!(
+        (other.queue_offset, other.physical),
+        (lost.queue_offset, lost.physical)
+    );
+    for how in [TRANSACTION_COMMIT, TRANSACTION_ROLLBACK] {
+        let answer = broker.call(end(&lost, GROUP, how)).await;
+        assert!(
+            answer.code != 0 && answer.remark().contains("another message"),
+            "{}",
+            answer.remark()
+        );
+    }
+    let mut commit = end(&other, GROUP, TRANSACTION_COMMIT);
+    commit.ext.set("msgId", "U2");
+    assert_eq!(broker.call(commit).await.code, 0);
+    assert_eq!(arrived(&broker, TX, 0).await.body(), b"other");
     broker.stop().await;
 }
