@@ -299,7 +299,7 @@ fn run(
     folder: &Path,
     told: oneshot::Sender<Result<Addresses, ClusterError>>,
     orders: mpsc::UnboundedReceiver<Order>,
-) {
+) -> Result<(), String> {
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("minimq")
@@ -308,20 +308,23 @@ fn run(
         Ok(runtime) => runtime,
         Err(error) => {
             let _ = told.send(Err(ClusterError::Threads(error)));
-            return;
+            return Ok(());
         }
     };
     runtime.block_on(async {
         match builder.start_roles(folder).await {
-            Err(error) => _ = told.send(Err(error)),
+            Err(error) => {
+                let _ = told.send(Err(error));
+                Ok(())
+            }
             Ok(mut roles) => {
                 if told.send(Ok(roles.addresses())).is_ok() {
                     builder.keep(folder, &mut roles, orders).await;
                 }
-                roles.stop().await;
+                roles.stop().await
             }
         }
-    });
+    })
 }
 
 /// A running cluster. Dropping it stops the cluster and removes its temporary folder.
@@ -331,7 +334,7 @@ pub struct Cluster {
     folder: DataFolder,
     /// The cluster stops when this is dropped.
     orders: Option<mpsc::UnboundedSender<Order>>,
-    thread: Option<JoinHandle<()>>,
+    thread: Option<JoinHandle<Result<(), String>>>,
 }
 
 impl Cluster {
@@ -397,11 +400,21 @@ impl Cluster {
     }
 
     /// Stops the cluster cleanly: finishes the requests in flight and flushes everything to disk.
-    pub async fn stop(mut self) {
+    pub async fn stop(self) {
+        // A failure is logged.
+        let _ = self.stop_checked().await;
+    }
+
+    /// As [`Cluster::stop`], but fails if the stop was not clean.
+    pub(crate) async fn stop_checked(mut self) -> Result<(), String> {
         self.orders = None;
-        if let Some(thread) = self.thread.take() {
-            // The thread ends by itself now; waiting for it must not block this runtime.
-            let _ = tokio::task::spawn_blocking(move || thread.join()).await;
+        let Some(thread) = self.thread.take() else {
+            return Ok(());
+        };
+        // The thread ends by itself now; waiting for it must not block this runtime.
+        match tokio::task::spawn_blocking(move || thread.join()).await {
+            Ok(Ok(stopped)) => stopped,
+            _ => Err("the cluster did not stop cleanly: its thread panicked".to_owned()),
         }
     }
 }

@@ -277,8 +277,7 @@ fn start(options: &Options) -> Result<(), String> {
         shutdown.requested().await;
         println!("stopping");
         drop(console);
-        cluster.stop().await;
-        Ok(())
+        cluster.stop_checked().await
     })
 }
 

@@ -376,13 +376,15 @@ impl Running {
         broker.slaves.finish(broker.log_end()).await;
         broker.tasks.close();
         broker.tasks.wait().await;
+        let root = broker.config.get().store.store_path_root_dir.clone();
         let closed = tokio::task::spawn_blocking(move || {
             let _ = broker.tend_journal();
             broker.export_all();
             broker.store.on_dispatch(None);
             broker.store.close()
         });
-        closed.await.unwrap_or(Ok(()))
+        let panicked = |error| StoreError::io(root, "close", std::io::Error::other(error));
+        closed.await.map_err(panicked)?
     }
 }
 

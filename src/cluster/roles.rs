@@ -135,7 +135,8 @@ impl Roles {
         }
     }
 
-    pub(super) async fn stop(self) {
+    /// Stops all roles. Fails if a broker's store did not close cleanly.
+    pub(super) async fn stop(self) -> Result<(), String> {
         if let Some(proxy) = self.proxy.and_then(Slot::into_running) {
             proxy.stop().await;
         }
@@ -150,14 +151,17 @@ impl Roles {
             // Slaves stop first, because a remaining slave would be elected master.
             std::mem::swap(&mut first, &mut last);
         }
+        let mut stopped = Ok(());
         for broker in first.into_iter().chain(last) {
             if let Err(error) = broker.stop().await {
                 tracing::error!(%error, "a broker did not close cleanly");
+                stopped = Err(format!("the store did not close cleanly: {error}"));
             }
         }
         for name_server in self.name_servers.into_iter().filter_map(Slot::into_running) {
             name_server.stop(DRAIN).await;
         }
+        stopped
     }
 }
 
@@ -193,7 +197,7 @@ impl ClusterBuilder {
         // All masters first: they have the same ports as without slaves.
         for index in 0..self.brokers * self.replicas {
             if let Err(error) = self.add_broker(folder, index, &mut roles).await {
-                roles.stop().await;
+                let _ = roles.stop().await;
                 return Err(error);
             }
         }

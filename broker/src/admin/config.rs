@@ -83,6 +83,14 @@ pub fn update(broker: &Arc<Broker>, request: &Command) -> Handled {
         ));
     }
     check_changes(broker, &wanted).map_err(Refusal::error)?;
+    // Name servers take topics only from a master, and only with a new version. The journal has to be able to record one.
+    let sets_permission = !broker.config.get().is_slave()
+        && wanted
+            .entries()
+            .any(|entry| entry.key.trim() == "brokerPermission");
+    if sets_permission {
+        broker.register_topics_anew()?;
+    }
     let update = broker.config.update(&wanted).map_err(|error| {
         tracing::warn!(%error, "a change of settings was refused");
         match &error {
@@ -108,13 +116,15 @@ pub fn update(broker: &Arc<Broker>, request: &Command) -> Handled {
         broker.registration.changed();
     }
     if update.changed("brokerPermission") {
-        // Name servers take topics only from a master.
-        broker.register_topics_anew().or_else(|refusal| {
-            if broker.config.get().is_slave() {
-                Ok(())
-            } else {
-                Err(refusal)
-            }
+        broker.registration.changed();
+    }
+    if sets_permission {
+        broker.register_topics_anew().map_err(|refusal| Refusal {
+            remark: format!(
+                "the settings are changed, but the name servers keep the old brokerPermission until this request is repeated: {}",
+                refusal.remark
+            ).into(),
+            ..refusal
         })?;
     }
     Ok(success(request))

@@ -107,9 +107,18 @@ fn register(
     if is_slave || data.consumer_data_set.is_empty() || filters.is_empty() && versions() == before {
         return Ok(success(request).into());
     }
-    let mut writer = broker.journal.writer()?;
-    writer.write(filters)?;
+    let written = broker.journal.writer().and_then(|mut writer| {
+        writer.write(filters)?;
+        Ok(writer.end())
+    });
+    let end = match written {
+        Ok(end) => end,
+        // The member is registered and consumes. Another master learns its filters from its next heartbeat.
+        Err(refusal) => {
+            tracing::warn!(client = %member.client_id, "a heartbeat is not in the journal: {}", refusal.remark);
+            return Ok(success(request).into());
+        }
+    };
     // When a consumer has started, tools may ask the name servers for the retry topic of its group.
-    Ok(Done::when(durability, writer.end(), success(request))
-        .and_registered(versions().0 != before.0))
+    Ok(Done::when(durability, end, success(request)).and_registered(versions().0 != before.0))
 }

@@ -347,7 +347,9 @@ impl Broker {
                 .store(self.log_end(), Ordering::Relaxed);
             self.complete_copied_tables();
         }
-        self.lead_journal()
+        self.lead_journal()?;
+        self.adopt_commits_of_slave();
+        Ok(())
     }
 
     /// Lets the journal of a master accept changes. One that has to get its log back from a slave does that first.

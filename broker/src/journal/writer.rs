@@ -81,7 +81,14 @@ impl<L: Log> Writer<'_, L> {
         if changes.peek().is_some() {
             self.begin()?;
         }
-        self.pack(Kind::Changes, changes, true).map(drop)
+        let before = self.end();
+        let mut written = self.pack(Kind::Changes, changes, true).map(drop);
+        if let Err(Refusal { remark, .. }) = &mut written
+            && self.end() > before
+        {
+            *remark = format!("only a part of the request is done, so repeat it: {remark}").into();
+        }
+        written
     }
 
     /// Makes the journal the source of the tables, before it gets its first change.

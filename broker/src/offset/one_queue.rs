@@ -13,7 +13,7 @@ use crate::receive::Step;
 use crate::request::{Done, Refusal, success};
 
 use super::dead_letters::{Copy, copy};
-use super::reset::{check_known, tell};
+use super::reset::{check_known, check_versions, tell};
 
 /// The error of a dead letter that this request makes.
 const WHY: &str = "it blocked its queue, and an operator moved it here";
@@ -26,6 +26,9 @@ pub(crate) fn move_queue_offset(broker: &Arc<Broker>, request: &Command) -> Resu
     drop(broker.journal_writer()?);
     let _turn = broker.remedy_turn.lock();
     check(broker, &header)?;
+    broker.check_commit(group, topic, queue_id)?;
+    let members = broker.clients.members_of(group);
+    check_versions(&members)?;
     if header.dead_letter {
         let place = (topic, queue_id, header.from);
         copy(broker, group, place, Copy::DeadLetter { why: WHY })?;
@@ -48,9 +51,8 @@ pub(crate) fn move_queue_offset(broker: &Arc<Broker>, request: &Command) -> Resu
             steps.into_iter().map(|step| (queue_id, step)).collect(),
         )?
     } else {
-        broker.commit_offset(group, topic, queue_id, header.to)?;
         let mut writer = broker.journal_writer()?;
-        writer.write_gathered()?;
+        broker.write_offset(&mut writer, (group, topic, queue_id), header.to)?;
         writer.end()
     };
     let queue = MessageQueue::new(topic, &broker.identity.name, queue_id);
@@ -64,7 +66,7 @@ pub(crate) fn move_queue_offset(broker: &Arc<Broker>, request: &Command) -> Resu
         offset: None,
     };
     let body = ResetOffsetBody { offset_table }.to_wire();
-    tell(&broker.clients.members_of(group), &notice, &body)?;
+    tell(&members, &notice, &body);
     let (from, to) = (header.from, header.to);
     tracing::info!(group, topic, queue_id, from, to, "offset moved on request");
     Ok(Done::when(durability, end, success(request)))

@@ -24,7 +24,6 @@ pub fn update(cx: &mut RequestContext<'_, '_>, request: &Command) {
     cx.reply_when_done(request.id(), done);
 }
 
-/// A slave keeps the offset too, for consumers that read from it while the master is away. But it cannot make it durable.
 fn commit(broker: &Broker, request: &Command, connection: u64) -> Result<Done, Refusal> {
     let header: UpdateConsumerOffsetRequest<'_> = request.header()?;
     let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
@@ -42,18 +41,17 @@ fn commit(broker: &Broker, request: &Command, connection: u64) -> Result<Done, R
             topic,
             queue_id,
         };
-        broker.commit_offset(
-            group,
-            topic,
-            queue_id,
-            broker.rewinds.checked(reader, offset),
-        )?;
+        let offset = broker.rewinds.checked(reader, offset);
+        if broker.config.get().is_slave() {
+            broker.commit_on_slave(group, topic, queue_id, offset);
+        } else {
+            broker.commit_offset(group, topic, queue_id, offset)?;
+        }
         return Ok(success(request).into());
     }
     let durability = broker.begin_change();
-    broker.commit_offset(group, topic, queue_id, offset)?;
     let mut writer = broker.journal_writer()?;
-    writer.write_gathered()?;
+    broker.write_offset(&mut writer, (group, topic, queue_id), offset)?;
     Ok(Done::when(durability, writer.end(), success(request)))
 }
 
@@ -75,8 +73,7 @@ pub fn query(cx: &mut RequestContext<'_, '_>, request: Command) {
                 header.queue_id,
             );
             cx.broker
-                .offsets
-                .get(header.consumer_group, header.topic, header.queue_id)
+                .committed(header.consumer_group, header.topic, header.queue_id)
                 .filter(|offset| *offset >= 0)
         });
     match stored {
@@ -186,6 +183,8 @@ pub fn clone_group(broker: &Arc<Broker>, request: &Command) -> Result<Done, Refu
         Some(topic) => vec![topic.to_owned()],
         None => broker.offsets.topics_of(header.src_group),
     };
+    let mut changes = Vec::new();
+    let mut count = broker.offsets.len();
     for topic in topics {
         if !broker.topics.contains(&topic) {
             continue;
@@ -196,7 +195,9 @@ pub fn clone_group(broker: &Arc<Broker>, request: &Command) -> Result<Done, Refu
         }
         let queues = broker.offsets.queues(header.src_group, &topic);
         if let Some(last) = queues.keys().next_back() {
-            broker.check_new_offset(header.dest_group, &topic, *last)?;
+            count = count.saturating_sub(broker.offsets.queues(header.dest_group, &topic).len());
+            count += queues.len();
+            broker.check_offset_beside(count - 1, (header.dest_group, &topic, *last))?;
             let offsets = offset_changes(
                 &header.dest_group.into(),
                 &topic,
@@ -207,8 +208,10 @@ pub fn clone_group(broker: &Arc<Broker>, request: &Command) -> Result<Done, Refu
                 group: header.dest_group.to_owned(),
                 topic: Some(topic),
             };
-            writer.write([earlier].into_iter().chain(offsets))?;
+            changes.push(earlier);
+            changes.extend(offsets);
         }
     }
+    writer.write(changes)?;
     Ok(Done::when(durability, writer.end(), success(request)))
 }

@@ -38,16 +38,17 @@ pub(super) fn check_known(broker: &Broker, group: &str) -> Result<(), Refusal> {
     }
 }
 
+/// Refuses members that cannot be told new offsets.
+pub(super) fn check_versions(members: &[Member]) -> Result<(), Refusal> {
+    match members.iter().find(|member| member.version < SINCE_VERSION) {
+        Some(member) => Err(too_old(member.version)),
+        None => Ok(()),
+    }
+}
+
 /// Sends new offsets to the members (code 220).
-pub(super) fn tell(
-    members: &[Member],
-    header: &ResetOffsetRequest<'_>,
-    offsets: &[u8],
-) -> Result<(), Refusal> {
+pub(super) fn tell(members: &[Member], header: &ResetOffsetRequest<'_>, offsets: &[u8]) {
     for member in members {
-        if member.version < SINCE_VERSION {
-            return Err(too_old(member.version));
-        }
         let notice = Command::request_with(request::RESET_CONSUMER_CLIENT_OFFSET, header)
             .with_body(offsets.to_vec())
             .with_serialize(member.connection.peer_serialize());
@@ -55,7 +56,6 @@ pub(super) fn tell(
             tracing::warn!(client = %member.client_id, %error, "the reset did not reach a consumer");
         }
     }
-    Ok(())
 }
 
 /// Code 222.
@@ -70,6 +70,7 @@ pub fn reset(broker: &Arc<Broker>, command: &Command) -> Result<Done, Refusal> {
     })?;
     check_known(broker, group)?;
     let members = broker.clients.members_of(group);
+    check_versions(&members)?;
     let reader = broker.store.reader();
     let mut table = BTreeMap::new();
     for queue_id in 0..topic.read_queue_nums.min(MAX_QUEUES) {
@@ -116,7 +117,7 @@ pub fn reset(broker: &Arc<Broker>, command: &Command) -> Result<Done, Refusal> {
     } else {
         body.to_wire()
     };
-    tell(&members, &header, &bytes)?;
+    tell(&members, &header, &bytes);
     tracing::info!(
         group,
         topic = name,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use minimq_protocol::body::ConsumerOffsetWrapper;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 /// Between topic and group in the keys of `consumerOffset.json`.
 const SEPARATOR: char = '@';
@@ -23,12 +23,20 @@ pub struct OffsetTable {
     changes: AtomicI64,
     /// When a refused offset was last logged, ms since 1970.
     told_ms: AtomicI64,
+    on_slave: Mutex<OnSlave>,
+}
+
+/// Commits to a slave whose master is away. They are no part of the table, and count only until the master writes again.
+#[derive(Debug, Default)]
+struct OnSlave {
+    log_end: i64,
+    offsets: Offsets,
 }
 
 #[derive(Debug, Default)]
 struct Content {
     all: Offsets,
-    /// Commits that are in no journal record yet. A slave keeps them, and writes them if it becomes master.
+    /// Commits that are in no journal record yet.
     unwritten: Offsets,
 }
 
@@ -44,11 +52,19 @@ impl Offsets {
         self.groups.get_mut(group)?.get_mut(topic)
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.count
+    }
+
+    pub(super) fn offset(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
+        self.get(group, topic)?.get(&queue_id).copied()
+    }
+
     fn get(&self, group: &str, topic: &str) -> Option<&Queues> {
         self.groups.get(group)?.get(topic)
     }
 
-    fn set(&mut self, group: &str, topic: &str, queue_id: i32, offset: i64) {
+    pub(super) fn set(&mut self, group: &str, topic: &str, queue_id: i32, offset: i64) {
         let before = match self.queues(group, topic) {
             Some(queues) => queues.insert(queue_id, offset),
             None => {
@@ -99,6 +115,19 @@ impl Offsets {
     }
 }
 
+pub(super) fn warn_if_back((group, topic, queue_id): (&str, &str, i32), before: i64, offset: i64) {
+    if before > offset {
+        tracing::warn!(
+            group,
+            topic,
+            queue_id,
+            before,
+            offset,
+            "an offset went back"
+        );
+    }
+}
+
 impl OffsetTable {
     /// The content of `consumerOffset.json`, or of the answer to code 43.
     pub(crate) fn of(table: ConsumerOffsetWrapper) -> Self {
@@ -138,12 +167,7 @@ impl OffsetTable {
 
     /// A group's offset of a queue.
     pub fn get(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
-        self.content
-            .read()
-            .all
-            .get(group, topic)?
-            .get(&queue_id)
-            .copied()
+        self.content.read().all.offset(group, topic, queue_id)
     }
 
     /// Sets a group's offset in a queue, forwards or backwards.
@@ -168,16 +192,7 @@ impl OffsetTable {
             content.unwritten.set(group, topic, queue_id, offset);
             self.changes.fetch_add(1, Ordering::Relaxed);
         }
-        if before > offset {
-            tracing::warn!(
-                group,
-                topic,
-                queue_id,
-                before,
-                offset,
-                "an offset went back"
-            );
-        }
+        warn_if_back((group, topic, queue_id), before, offset);
         true
     }
 
@@ -229,6 +244,16 @@ impl OffsetTable {
     /// Exchanges the content with that of a table that nobody else uses.
     pub(crate) fn swap(&self, other: &Self) {
         self.change(|content| std::mem::swap(content, &mut other.content.write()));
+    }
+
+    /// Calls `work` with the commits that a slave has got since its log ends at `log_end`.
+    pub(super) fn on_slave<R>(&self, log_end: i64, work: impl FnOnce(&mut Offsets) -> R) -> R {
+        let mut kept = self.on_slave.lock();
+        if kept.log_end != log_end {
+            let offsets = Offsets::default();
+            *kept = OnSlave { log_end, offsets };
+        }
+        work(&mut kept.offsets)
     }
 
     /// Whether a refused offset should be logged now. If so, later ones are not logged for a while.

@@ -43,18 +43,18 @@ fn locked(broker: &Broker, request: &Command) -> Result<Done, Refusal> {
     let (durability, body) = (broker.begin_change().even_alone(), read_body(request)?);
     let (group, client) = (&body.consumer_group, &body.client_id);
     let (mut writer, at_ms) = (broker.journal.writer()?, broker.clock.now_ms());
-    let granted = broker.locks.renew(group, client, body.mq_set, at_ms);
-    let mut new = granted.iter().filter(|(_, is_new)| *is_new).peekable();
+    let new = broker.locks.free_for(group, client, &body.mq_set, at_ms);
     // An elected master that has lost its slaves must not even renew: another one may be granting the same queues.
-    if new.peek().is_some() || broker.role.is_elected() {
+    if !new.is_empty() || broker.role.is_elected() {
         broker.refuse_changes()?;
     }
-    writer.write(new.map(|(queue, _)| Change::Lock {
+    writer.write(new.into_iter().map(|queue| Change::Lock {
         group: group.clone(),
-        queue: queue.clone(),
+        queue,
         holder: Some(client.clone()),
         at_ms,
     }))?;
+    let granted = broker.locks.renew(group, client, body.mq_set, at_ms);
     let answer = LockBatchResponseBody {
         lock_ok_mq_set: granted.into_iter().map(|(queue, _)| queue).collect(),
     };

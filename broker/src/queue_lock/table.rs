@@ -30,6 +30,23 @@ pub struct QueueLocks {
 }
 
 impl QueueLocks {
+    /// Those of the queues that the client does not hold, and may lock.
+    pub(super) fn free_for(
+        &self,
+        group: &str,
+        client_id: &str,
+        queues: &[MessageQueue],
+        now_ms: i64,
+    ) -> Vec<MessageQueue> {
+        let groups = self.groups.lock();
+        let locks = groups.get(group);
+        let is_free = |queue: &&MessageQueue| {
+            let lock = locks.and_then(|locks| locks.get(*queue));
+            lock.is_none_or(|lock| lock.client_id != client_id && lock.is_expired(now_ms))
+        };
+        queues.iter().filter(is_free).cloned().collect()
+    }
+
     /// Renews the locks that the client holds. Returns the queues that it may have, each with whether it has to be locked first.
     pub(crate) fn renew(
         &self,

@@ -1,5 +1,6 @@
 //! Requests to change, list, delete and show groups: codes 200, 201, 207, and 225 and 352 of RocketMQ 5.x.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use minimq_protocol::body::{
@@ -48,14 +49,40 @@ fn set_all(
         .iter_mut()
         .try_for_each(check)
         .map_err(Refusal::error)?;
-    let (mut writer, mut changes_topic) = (broker.journal_writer()?, false);
-    for group in groups {
-        broker.set_group(&mut writer, group.clone())?;
-        tracing::info!(group = %group.group_name, "consumer group set");
-        if let Some(topic) = with_more_queues(broker, &group) {
-            broker.set_topic(&mut writer, broker.topics.keeping_extras(topic))?;
-            changes_topic = true;
-        }
+    let mut writer = broker.journal_writer()?;
+    let names: HashSet<&str> = groups.iter().map(|group| &*group.group_name).collect();
+    broker.check_room_for_groups(
+        names
+            .iter()
+            .filter(|name| !broker.groups.contains(name))
+            .count(),
+    )?;
+    let now_ms = broker.clock.now_ms();
+    let (mut groups_version, mut topics_version) =
+        (broker.groups.version(), broker.topics.version());
+    let mut topics: Vec<TopicConfig> = groups
+        .iter()
+        .filter_map(|group| with_more_queues(broker, group))
+        .collect();
+    // If a list names a group twice, its retry topic keeps the higher number of queues.
+    topics.sort_by_key(|topic| (topic.read_queue_nums, topic.write_queue_nums));
+    let changes_topic = !topics.is_empty();
+    let group_changes = groups.iter().map(|group| {
+        groups_version = groups_version.next(now_ms);
+        Change::Group(groups_version, group.clone())
+    });
+    let topic_changes = topics.into_iter().map(|topic| {
+        topics_version = topics_version.next(now_ms);
+        Change::Topic(topics_version, broker.topics.keeping_extras(topic))
+    });
+    // A long list takes several records, and the first ones may be written.
+    let written = writer.write(group_changes.chain(topic_changes));
+    if changes_topic {
+        broker.registration.changed();
+    }
+    written?;
+    for group in names {
+        tracing::info!(group, "consumer group set");
     }
     Ok(Done::when(durability, writer.end(), success(request)).and_registered(changes_topic))
 }

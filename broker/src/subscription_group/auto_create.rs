@@ -31,7 +31,7 @@ impl Broker {
         if let Some(known) = self.groups.get(group) {
             return Some(known);
         }
-        match self.set_group(&mut writer, (*made).clone().into()) {
+        match self.add_group(&mut writer, (*made).clone().into()) {
             Ok(()) => tracing::info!(group, "consumer group created"),
             Err(refusal) if refusal.kind.is_none() => return None,
             Err(_) => {}
@@ -39,16 +39,27 @@ impl Broker {
         Some(made)
     }
 
-    /// Creates or changes a group.
-    pub(super) fn set_group(
+    /// Refuses so many more groups if they would be over the limit.
+    pub(super) fn check_room_for_groups(&self, added: usize) -> Result<(), Refusal> {
+        let (count, limit) = (self.groups.len(), self.config.get().max_groups);
+        if added == 0 || count + added <= limit {
+            return Ok(());
+        }
+        Err(Refusal::error(if count >= limit {
+            too_many(limit)
+        } else {
+            format!(
+                "the broker has {count} groups, and {added} more would be over {limit} (maxGroups)"
+            )
+        }))
+    }
+
+    fn add_group(
         &self,
         writer: &mut Writer<'_, StoreLog>,
         group: FullGroup,
     ) -> Result<(), Refusal> {
-        let limit = self.config.get().max_groups;
-        if self.groups.len() >= limit && !self.groups.contains(&group.group_name) {
-            return Err(Refusal::error(too_many(limit)));
-        }
+        self.check_room_for_groups(1)?;
         writer.write([Change::Group(
             self.groups.version().next(self.clock.now_ms()),
             group,

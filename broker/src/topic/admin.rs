@@ -105,9 +105,36 @@ fn set_all(
         // The name servers say which topics are ordered.
         Arc::make_mut(&mut topic.base).order = false;
     }
-    for topic in topics {
-        let new = !broker.topics.contains(&topic.topic_name);
-        broker.set_topic(&mut writer, topic.clone())?;
+    let is_new: Vec<bool> = topics
+        .iter()
+        .map(|topic| !broker.topics.contains(&topic.topic_name))
+        .collect();
+    let added = is_new.iter().filter(|is_new| **is_new).count();
+    let (count, limit) = (broker.topics.len(), broker.config.get().max_topics);
+    if added > 0 && count + added > limit {
+        return Err(Refusal::error(if count >= limit {
+            format!("the broker has {limit} topics, no more are allowed (maxTopics)")
+        } else {
+            format!(
+                "the broker has {count} topics, and {added} more would be over {limit} (maxTopics)"
+            )
+        }));
+    }
+    let (mut version, now_ms) = (broker.topics.version(), broker.clock.now_ms());
+    let changes = topics.iter().map(|topic| {
+        version = version.next(now_ms);
+        Change::Topic(version, topic.clone())
+    });
+    // A long list takes several records, and the first ones may be written.
+    writer
+        .write(changes)
+        .inspect_err(|_| broker.registration.changed())?;
+    match &*topics {
+        [] => {}
+        [topic] => broker.registration.topic_changed(&topic.base),
+        _ => broker.registration.changed(),
+    }
+    for (topic, new) in topics.iter().zip(is_new) {
         tracing::info!(
             topic = topic.topic_name.as_str(),
             read = topic.read_queue_nums,

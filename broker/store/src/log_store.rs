@@ -10,6 +10,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -52,6 +53,8 @@ pub struct LogStore {
     next_file_timeout: Duration,
     preallocator_threads: Mutex<Vec<JoinHandle<()>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
+    /// Whether a thread of the store has ended with a panic.
+    has_panicked: AtomicBool,
     lock: Mutex<Option<Box<dyn Any + Send + Sync>>>,
 }
 
@@ -449,14 +452,14 @@ impl LogStore {
         self.appender.close();
         self.preallocator.stop();
         let threads = std::mem::take(&mut *self.preallocator_threads.lock());
-        threads.into_iter().for_each(join);
+        threads.into_iter().for_each(|thread| self.join(thread));
         self.preallocator.remove_spare()
     }
 
     /// Flushes the log, stops the threads and marks the stop as clean.
     ///
     /// # Errors
-    /// If something could not be synced. Then the `abort` file stays, and the next start recovers as after a crash.
+    /// If something could not be synced, or a thread has panicked. Then the `abort` file stays, and the next start recovers as after a crash.
     pub fn close(&self) -> Result<(), StoreError> {
         let stopped = self.stop_appends();
         let flushed = self.flush();
@@ -465,6 +468,10 @@ impl LogStore {
         flushed?;
         self.checkpoint.write()?;
         stopped?;
+        if self.has_panicked.load(Ordering::Acquire) {
+            let cause = std::io::Error::other("a thread of the store panicked");
+            return Err(StoreError::io(&self.root, "close", cause));
+        }
         let abort = self.root.join("abort");
         self.disk
             .remove_file(&abort)
@@ -481,13 +488,17 @@ impl LogStore {
         self.flusher.stop();
         let preallocator = std::mem::take(&mut *self.preallocator_threads.lock());
         let others = std::mem::take(&mut *self.threads.lock());
-        preallocator.into_iter().chain(others).for_each(join);
+        for thread in preallocator.into_iter().chain(others) {
+            self.join(thread);
+        }
     }
-}
 
-fn join(thread: JoinHandle<()>) {
-    if thread.join().is_err() {
-        tracing::error!("a thread of the store panicked");
+    /// Waits for the end of a thread. After its panic no stop is clean, because its work may be half done.
+    pub(crate) fn join(&self, thread: JoinHandle<()>) {
+        if thread.join().is_err() {
+            tracing::error!("a thread of the store panicked");
+            self.has_panicked.store(true, Ordering::Release);
+        }
     }
 }
 

@@ -517,9 +517,7 @@ impl Store {
             indexer.stop();
         }
         for thread in std::mem::take(&mut *self.threads.lock()) {
-            if thread.join().is_err() {
-                tracing::error!("a thread of the store panicked");
-            }
+            self.log_store.join(thread);
         }
     }
 }

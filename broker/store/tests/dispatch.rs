@@ -768,3 +768,27 @@ fn an_entry_that_was_made_again_counts_as_on_disk_only_after_a_flush() {
     assert_eq!(messages_of(&store, "t", 0, &mut codes).len(), 2);
     assert_eq!(codes.0, ["a", "b"].map(|tag| Some(tags_code(Some(tag)))));
 }
+
+#[test]
+fn after_a_thread_has_panicked_no_stop_is_clean() {
+    struct Panics(std::sync::mpsc::Sender<()>);
+
+    impl DispatchListener for Panics {
+        fn is_waiting(&self) -> bool {
+            self.0.send(()).unwrap();
+            panic!("a fault on the dispatch thread");
+        }
+
+        fn dispatched(&self, _message: &Dispatched<'_>) {}
+    }
+
+    let (_, disk) = simulated();
+    let store = open(&small_config("/s"), &disk);
+    let (dies, has_died) = std::sync::mpsc::channel();
+    store.on_dispatch(Some(Arc::new(Panics(dies))));
+    append(&store, message("t", 0, b"x", ""));
+    has_died.recv().unwrap();
+    let error = store.close().unwrap_err().to_string();
+    assert!(error.contains("panicked"), "{error}");
+    assert!(disk.exists(Path::new("/s/abort")));
+}

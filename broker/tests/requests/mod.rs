@@ -19,6 +19,7 @@ mod positions;
 mod promotion;
 mod queries;
 mod receiving;
+mod refusals;
 mod registration;
 mod replica_status;
 mod request_reply;

@@ -221,10 +221,22 @@ impl ConsumeQueues {
         self.catalogue.lock().deleted().get(topic) >= Some(&below)
     }
 
-    /// As [`ConsumeQueues::delete_topics`], also for a topic whose messages have no queue yet.
+    /// As [`ConsumeQueues::delete_topics`], for a deletion whose record ends at `below` and is on disk. A start applies that record
+    /// again, so a full disk that has no room for the list of queues does not stop the deletion.
     pub(crate) fn delete_below(&self, topic: &str, below: i64) -> Result<(), StoreError> {
         self.catalogue.lock().set_deleted_by_record(topic, below);
-        self.delete_topics(&[(topic, below)]).map(drop)
+        let queues = self.of_topic(topic);
+        if queues.is_empty() {
+            return Ok(());
+        }
+        // This spares a start the search of the whole log for queues that seem lost.
+        let _ = self.write_catalogue();
+        queues.iter().try_for_each(|q| self.delete(q, below))?;
+        self.leave_out_topic(topic);
+        if let Err(error) = self.write_catalogue() {
+            tracing::warn!(topic, %error, "the list of queues gets the deletion at a later flush");
+        }
+        self.sync_folders()
     }
 
     /// The known deletions, if the checkpoint matches them.
