@@ -16,6 +16,8 @@ use crate::request::{Done, Handled, Refusal, success};
 use crate::table::Item;
 use crate::topic::MAX_QUEUES;
 
+use super::auto_create::check_new_name;
+
 /// Most bytes of the JSON of a group. A list may have larger ones than the journal reads back.
 const MAX_GROUP_LEN: usize = 32 * 1024;
 
@@ -51,12 +53,16 @@ fn set_all(
         .map_err(Refusal::error)?;
     let mut writer = broker.journal_writer()?;
     let names: HashSet<&str> = groups.iter().map(|group| &*group.group_name).collect();
-    broker.check_room_for_groups(
-        names
-            .iter()
-            .filter(|name| !broker.groups.contains(name))
-            .count(),
-    )?;
+    let added: Vec<&str> = names
+        .iter()
+        .copied()
+        .filter(|name| !broker.groups.contains(name))
+        .collect();
+    added
+        .iter()
+        .try_for_each(|name| check_new_name(name))
+        .map_err(Refusal::error)?;
+    broker.check_room_for_groups(added.len())?;
     let now_ms = broker.clock.now_ms();
     let (mut groups_version, mut topics_version) =
         (broker.groups.version(), broker.topics.version());

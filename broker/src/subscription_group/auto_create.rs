@@ -17,7 +17,7 @@ impl Broker {
         if let Some(known) = self.groups.get(group) {
             return Some(known);
         }
-        if group.is_empty() || !self.makes_groups(group) {
+        if group.is_empty() || !self.makes_groups(group) || check_new_name(group).is_err() {
             return None;
         }
         let made = Arc::new(SubscriptionGroupConfig::new(group));
@@ -71,8 +71,11 @@ impl Broker {
     }
 
     /// The refusal for a group that [`Broker::group_or_create`] does not give: with the remark `missing`, unless the
-    /// limit of groups is the reason.
+    /// name or the limit of groups is the reason.
     pub(crate) fn no_group(&self, group: &str, missing: String) -> Refusal {
+        if let Err(why) = check_new_name(group) {
+            return Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, why);
+        }
         let limit = self.config.get().max_groups;
         let remark = if self.makes_groups(group) && self.groups.len() >= limit {
             too_many(limit)
@@ -86,4 +89,19 @@ impl Broker {
 /// Why there is no other group.
 fn too_many(limit: usize) -> String {
     format!("the broker has {limit} groups, no more are allowed (maxGroups)")
+}
+
+/// Refuses the name of a new group that could have no retries. Groups that the broker has already keep their names.
+pub(super) fn check_new_name(group: &str) -> Result<(), String> {
+    let (len, most) = (group.len(), name::MAX_TOPIC_LEN - name::RETRY_PREFIX.len());
+    if len > most {
+        return Err(format!(
+            "the name of a group has at most {most} bytes, not {len}, because it is part of the name of its retry topic: use a shorter one"
+        ));
+    }
+    // Records cannot have these in their topic or in the value of a property.
+    if group.contains(['\0', '\u{1}', '\u{2}']) {
+        return Err("the name of a group must not have the bytes 0, 1 or 2".to_owned());
+    }
+    Ok(())
 }
