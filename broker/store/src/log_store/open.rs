@@ -282,7 +282,7 @@ fn start(
         report: scanned.report,
         next_file_timeout: Duration::from_millis(config.next_file_timeout_ms),
         preallocator_threads: Mutex::new(preallocator_threads),
-            has_panicked: false.into(),
+        has_panicked: false.into(),
         threads: Mutex::new(threads),
         lock: Mutex::new(Some(lock)),
     })
