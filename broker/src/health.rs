@@ -33,8 +33,11 @@ impl Broker {
         if self.stopping.is_cancelled() {
             return Some(Trouble::new("the broker is stopping"));
         }
-        if let Some(trouble) = self.why_no_messages() {
-            return Some(trouble);
+        match (self.why_no_messages(), self.why_behind()) {
+            (Some(trouble), _) if !trouble.is_waiting => return Some(trouble),
+            (_, Some(behind)) => return Some(Trouble::new(behind)),
+            (Some(waiting), None) => return Some(waiting),
+            (None, None) => {}
         }
         self.health.has_worked.store(true, Ordering::Relaxed);
         let rival = self.health.rival.lock().as_deref().map(rival_text);

@@ -20,7 +20,7 @@ spec:
   replicas: 3
   # After a stop of all, the one with the newest messages may be the last.
   podManagementPolicy: Parallel
-  # In an update, this is a replica's time to catch up before the next one stops.
+  # A replica is ready when it has caught up. In an update, this is its time to join the in-sync set before the next one stops.
   minReadySeconds: 30
   selector:
     matchLabels: { app: minimq-broker }

@@ -15,6 +15,12 @@ const CONFIRMED: Duration = Duration::from_secs(2);
 
 /// Code 31041.
 pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
+    // The backup would claim to be of this moment.
+    if let Some(behind) = broker.why_behind() {
+        return Err(Refusal::error(format!(
+            "{behind}. Try again later, or back up the master"
+        )));
+    }
     // A master writes its first snapshot only with its first change.
     if !broker.journal.has_snapshot() && !broker.config.get().is_slave() {
         broker.journal_writer()?.begin()?;

@@ -340,6 +340,7 @@ impl<'b> LogCopy<'b> {
             let (got, expected) = (at, self.at);
             return Err(CopyError::WrongOffset { got, expected });
         }
+        self.note_backlog(at, bytes.len() as i64);
         if bytes.is_empty() {
             self.heartbeats += 1;
             // The master may have sent the first heartbeat before it got the slave's request.
@@ -360,6 +361,16 @@ impl<'b> LogCopy<'b> {
         self.at += bytes.len() as i64;
         self.partial.extend_from_slice(&bytes);
         Ok(())
+    }
+
+    /// No frame says where the master's log ends now. But a chunk is short only at the end of that log or of a file, and a slave
+    /// that is in sync has all that is confirmed.
+    fn note_backlog(&self, at: i64, len: i64) {
+        if let Protocol::Frames { confirmed, .. } = self.protocol {
+            let ends_file = len > 0 && (at + len) % self.broker.store.log().file_size() == 0;
+            let has_more = (len == CHUNK_LEN || ends_file) && confirmed > at + len;
+            self.broker.master.progress.master_has_more(has_more);
+        }
     }
 
     /// Appends the whole records among the received bytes.

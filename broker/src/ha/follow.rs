@@ -109,6 +109,7 @@ impl Broker {
             last_lookup: None,
             failing: (Instant::now(), false),
             begun: Instant::now(),
+            has_connected: false,
         };
         follower.run().await
     }
@@ -160,6 +161,8 @@ struct Follower<'b> {
     /// Since when copying fails with the present error, and whether that was logged.
     failing: (Instant, bool),
     begun: Instant,
+    /// Whether the present attempt has got as far as the master's log.
+    has_connected: bool,
 }
 
 impl Follower<'_> {
@@ -167,6 +170,10 @@ impl Follower<'_> {
         loop {
             let master = self.broker.master_places().await;
             let Err(ended) = self.follow(&master).await;
+            // A connection that breaks does not show that the master is away, and a slave that is behind must not seem ready until the next one.
+            if !std::mem::take(&mut self.has_connected) {
+                self.broker.master.progress.master_is_away();
+            }
             let compared_all = self.compared >= self.broker.store.log().max_offset().get();
             let ended = match ended {
                 // The master has deleted what lies before.
@@ -288,7 +295,8 @@ impl Follower<'_> {
                 (CopyStart::by_range(own, theirs, self.compared), theirs.end)
             }
         };
-        self.broker.master.progress.master_ends_at(master_end);
+        self.broker.master.progress.connected(master_end);
+        self.has_connected = true;
         let start = start?;
         tracing::info!(
             "copying the master at {}: its log ends at {master_end}, this slave's at {}",

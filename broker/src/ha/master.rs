@@ -91,6 +91,7 @@ impl Master {
         self.places.send_replace(None);
         self.connection.send_replace(None);
         self.has_journal.send_replace(None);
+        self.progress.master_is_away();
     }
 
     pub(super) fn writes_journal(&self) -> bool {

@@ -79,9 +79,29 @@ struct CopyState {
     /// When it last sent an acknowledgement, ms.
     acknowledged_ms: i64,
     flow: Flow,
+    /// Where the master's log ended when the slave connected. `None`: the master is away.
+    end_at_connect: Option<i64>,
+    /// Since when the master has had more to send after each chunk.
+    backlog_since: Option<Instant>,
 }
 
 impl Progress {
+    pub(super) fn connected(&self, master_end: i64) {
+        let mut state = self.0.lock();
+        state.master_end = master_end;
+        state.end_at_connect = Some(master_end);
+        state.backlog_since = None;
+    }
+
+    pub(super) fn master_is_away(&self) {
+        self.0.lock().end_at_connect = None;
+    }
+
+    pub(super) fn master_has_more(&self, has_more: bool) {
+        let mut state = self.0.lock();
+        state.backlog_since = has_more.then(|| state.backlog_since.unwrap_or_else(Instant::now));
+    }
+
     pub(super) fn master_ends_at(&self, end: i64) {
         self.0.lock().master_end = end;
     }
@@ -98,6 +118,28 @@ impl Progress {
 }
 
 impl Broker {
+    /// Why this slave cannot stand in for its living master yet, if it cannot.
+    pub(crate) fn why_behind(&self) -> Option<String> {
+        let config = self.config.get();
+        let state = *self.master.progress.0.lock();
+        let end_at_connect = state.end_at_connect.filter(|_| config.is_slave())?;
+        let end = self.store.log().max_offset().get();
+        let missing = state.master_end - end;
+        if end < end_at_connect || missing > config.store.ha_slave_fallbehind_max {
+            return Some(format!(
+                "this slave is behind its master: it has yet to copy {missing} bytes of the log"
+            ));
+        }
+        let limit = Duration::from_millis(config.store.ha_max_time_slave_not_catchup);
+        let backlog = state.backlog_since?.elapsed();
+        (backlog > limit).then(|| {
+            format!(
+                "this slave is behind its master: it has not reached the end of the log for {} s. Check its network and disk",
+                backlog.as_secs()
+            )
+        })
+    }
+
     /// A master's view of its slaves, or a slave's view of its own copy.
     pub(crate) fn replication(&self) -> HaRuntimeInfo {
         let end = self.store.log().max_offset().get();

@@ -1,12 +1,14 @@
 //! What masters and slaves report to operators, and what happens if the port for slaves is in use.
 
+use minimq_common::monitoring::Monitored;
 use minimq_protocol::Command;
 use minimq_protocol::body::HaRuntimeInfo;
 use minimq_protocol::code::{request, response};
 use minimq_testkit::ports;
 use minimq_testkit::wait::until_async;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 
 use super::copies::{NameServer, SLAVE, end, has_all};
 use super::support::{Harness, send_request};
@@ -73,6 +75,75 @@ async fn master_and_slave_report_the_progress_of_the_copy() {
     })
     .await;
     slave.stop().await;
+}
+
+/// Relays connections to a master's port for slaves, and passes on only as many bytes of the master in all as `allowed` says.
+async fn relay(listener: TcpListener, master: String, mut allowed: watch::Receiver<usize>) {
+    let (mut passed, mut buffer) = (0, [0; 4096]);
+    loop {
+        let (mut slave, _) = listener.accept().await.unwrap();
+        let Ok(mut master) = TcpStream::connect(&master).await else {
+            continue;
+        };
+        let ((mut from_slave, mut to_slave), (mut from_master, mut to_master)) =
+            (slave.split(), master.split());
+        let down = async {
+            while allowed.wait_for(|allowed| *allowed > passed).await.is_ok() {
+                let Ok(read @ 1..) = from_master.read(&mut buffer).await else {
+                    return;
+                };
+                passed += read;
+                let _ = to_slave.write_all(&buffer[..read]).await;
+            }
+        };
+        tokio::select! {
+            () = down => {}
+            _ = tokio::io::copy(&mut from_slave, &mut to_master) => {}
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_that_is_behind_its_living_master_is_not_ready() {
+    let (_server, name_server) = NameServer::default().start();
+    let master = Harness::start(&[&name_server, "mappedFileSizeCommitLog=8388608"]).await;
+    let body = "x".repeat(2 << 20);
+    master.send("T", &[], &body).await;
+    let (allow, allowed) = watch::channel(1 << 20);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let through_relay = format!("haMasterAddress={}", listener.local_addr().unwrap());
+    let target = master.broker.identity.ha_address.clone();
+    let relay = tokio::spawn(relay(listener, target, allowed));
+    let slave = Harness::start(&[
+        SLAVE[0],
+        SLAVE[1],
+        &name_server,
+        &through_relay,
+        "mappedFileSizeCommitLog=8388608",
+        "haMaxTimeSlaveNotCatchup=100",
+    ])
+    .await;
+    let readiness = || Monitored::ready(&*slave.broker);
+    let says = async |words: &str| {
+        let is_said = async || readiness().is_err_and(|why| why.contains(words));
+        until_async(words, is_said).await;
+    };
+    says("has yet to copy").await;
+    let refusal = slave.call(Command::request(request::BEGIN_BACKUP)).await;
+    assert!(refusal.remark().contains("is behind"), "{refusal:?}");
+    allow.send_replace(3 << 20);
+    until_async("it has caught up", async || readiness().is_ok()).await;
+
+    // It falls behind on the same connection.
+    master.send("T", &[], &body).await;
+    says("has not reached the end of the log").await;
+
+    // Without a master it is ready, or one that is started after it would never be.
+    relay.abort();
+    until_async("it waits for its master", async || readiness().is_ok()).await;
+    assert!(Monitored::trouble(&*slave.broker).is_some());
+    slave.stop().await;
+    master.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
