@@ -3,14 +3,14 @@
 //!
 //! Each table has a lock of its own, and no table calls another. Only these locks are held together, outermost first:
 //!
-//! * the journal, then any other;
+//! * the turn for remedies, then recent dead letters (`offset/recent_letters.rs`), then the journal, then any other;
 //! * the store's dispatch, then held pulls (`pull/wake.rs`), then the store's table of queues;
 //! * the store's dispatch, then registered filters (`filter/registered.rs`);
 //! * client registry or registered filters, then compiled selectors (`filter/pull_filter.rs`);
 //! * messages in flight (`receive/table.rs`), then offsets;
 //! * a file of `config/`, then the table that is written to it.
 //!
-//! An append may dispatch, so the journal's is the only lock that is held during one. No lock is held over an `await`, except
+//! An append may dispatch, so only the first three are held during one. No lock is held over an `await`, except
 //! the one for changes of the role (`ha/transition.rs`).
 
 use std::net::SocketAddr;
@@ -101,6 +101,7 @@ pub struct Broker {
     pub(crate) new_queues: crate::offset::NewQueues,
     /// Held while dead letters are handled or one queue is moved, so that two operators do not copy the same message.
     pub(crate) remedy_turn: Mutex<()>,
+    pub(crate) recent_letters: crate::offset::RecentLetters,
     pub(crate) health: crate::health::Health,
     /// Whether requests are passed on to a new master.
     pub(crate) forwarding: Forwarding,
@@ -175,6 +176,7 @@ pub struct Broker {
     /// Limits the number of administration requests that run at the same time.
     #[doc(hidden)]
     pub admin_permits: Arc<Semaphore>,
+    pub(crate) peer_turns: crate::request::PeerTurns,
     /// Notified when settings have changed, so that intervals start again.
     #[doc(hidden)]
     pub settings_changed: Notify,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use minimq_protocol::code::response;
 use minimq_protocol::{Command, Header, NoHeader, RequestId};
 use minimq_remoting::{Answers, Connection};
+use tokio::sync::Semaphore;
 
 use crate::broker::Broker;
 use crate::durable::Durability;
@@ -26,6 +27,24 @@ pub struct RequestContext<'r, 'a> {
 pub type Handled = Result<Command, Refusal>;
 
 type SlowWork = Box<dyn FnOnce(&Arc<Broker>, &Command) -> Result<Done, Refusal> + Send>;
+
+/// Whom the work of a request waits for.
+#[derive(Clone, Copy)]
+pub(crate) enum Peer {
+    Consumers,
+    FilterServers,
+    Slaves,
+}
+
+/// Turns for the work that waits for each kind of [`Peer`]. One that is silent holds up only the requests that need it.
+pub(crate) struct PeerTurns([Arc<Semaphore>; 3]);
+
+impl PeerTurns {
+    /// With so many turns for each kind.
+    pub(crate) fn new(count: usize) -> Self {
+        Self(std::array::from_fn(|_| Arc::new(Semaphore::new(count))))
+    }
+}
 
 /// An answer, and what it still waits for.
 pub struct Done {
@@ -120,25 +139,40 @@ impl RequestContext<'_, '_> {
     }
 
     /// Runs `work` on the blocking pool, within the limit for administration requests, and answers when it is done. For
-    /// requests that read files, search tables or wait.
+    /// requests that read files or search tables. The work must not wait for another server.
     pub fn slow<A: Into<Done>>(
         &mut self,
         request: Command,
         work: impl FnOnce(&Arc<Broker>, &Command) -> Result<A, Refusal> + Send + 'static,
     ) {
         self.slow_boxed(
+            self.broker.admin_permits.clone(),
+            request,
+            Box::new(|broker, request| work(broker, request).map(A::into)),
+        );
+    }
+
+    /// As [`RequestContext::slow`], for work that waits for a peer.
+    pub(crate) fn slow_with<A: Into<Done>>(
+        &mut self,
+        peer: Peer,
+        request: Command,
+        work: impl FnOnce(&Arc<Broker>, &Command) -> Result<A, Refusal> + Send + 'static,
+    ) {
+        self.slow_boxed(
+            self.broker.peer_turns.0[peer as usize].clone(),
             request,
             Box::new(|broker, request| work(broker, request).map(A::into)),
         );
     }
 
     /// Not generic: the compiler would otherwise make the code of two tasks for each of some fifty handlers.
-    fn slow_boxed(&mut self, request: Command, work: SlowWork) {
+    fn slow_boxed(&mut self, turns: Arc<Semaphore>, request: Command, work: SlowWork) {
         let responder = self.answers.later(request.id());
         let broker = self.broker.clone();
         let id = request.id();
         tokio::spawn(async move {
-            let Ok(permit) = broker.admin_permits.clone().acquire_owned().await else {
+            let Ok(permit) = turns.acquire_owned().await else {
                 return;
             };
             // The request keeps the read buffer alive, so it is dropped with the work.

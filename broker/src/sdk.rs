@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use minimq_protocol::code::response;
 use minimq_protocol::header::{DescribeForSdkRequest, DescribeForSdkResponse};
 use minimq_protocol::{Command, name};
 
@@ -46,10 +45,10 @@ pub(crate) fn describe(broker: &Arc<Broker>, request: &Command) -> Result<Done, 
     let pauses;
     if let Some(group) = header.consumer_group {
         let made = broker.group_or_create(group).ok_or_else(|| {
-            Refusal::new(
-                response::SUBSCRIPTION_GROUP_NOT_EXIST,
-                format!("group {group} does not exist: create it with `mqadmin updateSubGroup -g {group}`"),
-            )
+            let missing = format!(
+                "group {group} does not exist: create it with `mqadmin updateSubGroup -g {group}`"
+            );
+            broker.no_group(group, missing)
         })?;
         let settings = broker
             .groups

@@ -10,7 +10,7 @@ use minimq_protocol::command::UsualSend;
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 
 use crate::broker::Broker;
-use crate::request::RequestContext;
+use crate::request::{Peer, RequestContext};
 use crate::{
     access, admin, client_registry, deployed, filter_server_registry, ha, offset, pull, query,
     queue_lock, receive, sdk, send, stats, subscription_group, timer, topic, transaction,
@@ -143,7 +143,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::BATCH_ACK_MESSAGE => receive::acknowledge_batch(cx, &command),
         request::CHANGE_MESSAGE_INVISIBLETIME => receive::change_invisible_time(cx, &command),
         request::DESCRIBE_FOR_SDK => cx.slow(command, sdk::describe),
-        request::QUERY_ASSIGNMENT => cx.slow(command, receive::query_assignment),
+        request::QUERY_ASSIGNMENT => receive::query_assignment(cx, command),
         request::SET_MESSAGE_REQUEST_MODE => cx.slow(command, receive::set_mode),
         request::GET_RECEIVED_QUEUES => cx.slow(command, receive::received_queues),
         request::QUERY_CONSUMER_OFFSET => offset::query(cx, command),
@@ -153,7 +153,9 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::SEARCH_OFFSET_BY_TIMESTAMP => cx.slow(command, offset::search),
         request::GET_EARLIEST_MSG_STORETIME => cx.slow(command, offset::earliest_store_time),
         request::INVOKE_BROKER_TO_RESET_OFFSET => cx.slow(command, offset::reset),
-        request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => cx.slow(command, offset::consumer_status),
+        request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => {
+            cx.slow_with(Peer::Consumers, command, offset::consumer_status)
+        }
         request::GET_DEAD_LETTERS => cx.slow(command, offset::dead_letters),
         request::HANDLE_DEAD_LETTERS => cx.slow(command, offset::handle_dead_letters),
         request::MOVE_QUEUE_OFFSET => cx.slow(command, offset::move_queue_offset),
@@ -173,7 +175,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::LOCK_BATCH_MQ => queue_lock::lock(cx, &command),
         request::UNLOCK_BATCH_MQ => queue_lock::unlock(cx, &command),
         request::CONSUMER_SEND_MSG_BACK => cx.slow(command, send::send_back),
-        request::RECALL_MESSAGE => cx.slow(command, timer::recall),
+        request::RECALL_MESSAGE => cx.slow_with(Peer::Slaves, command, timer::recall),
         request::GET_WAITING_MESSAGES => cx.slow(command, timer::list),
         request::UPDATE_AND_CREATE_TOPIC => cx.slow(command, topic::update_and_create),
         request::UPDATE_AND_CREATE_TOPIC_LIST => cx.slow(command, topic::update_and_create_list),
@@ -219,16 +221,16 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::GET_BROKER_HA_STATUS => cx.slow(command, ha::status),
         request::GET_DAMAGED_RECORDS => cx.slow(command, admin::damaged_records),
         request::GET_MIXED_SUBSCRIPTIONS => cx.slow(command, admin::mixed_subscriptions),
-        request::BEGIN_BACKUP => cx.slow(command, admin::backup::begin),
+        request::BEGIN_BACKUP => cx.slow_with(Peer::Slaves, command, admin::backup::begin),
         request::READ_LOG => cx.slow(command, admin::backup::read_log),
         request::GET_HELD_PULLS => cx.slow(command, admin::held_pulls),
         request::GET_QUEUE_LOCKS => cx.slow(command, admin::queue_locks),
         request::ELECT_MASTER => ha::elect_master(cx, command),
         request::HAND_OVER => ha::hand_over(cx, command),
         request::REGISTER_FILTER_SERVER => filter_server_registry::register(cx, &command),
-        request::DEPLOY_FILTER => cx.slow(command, deployed::deploy),
+        request::DEPLOY_FILTER => cx.slow_with(Peer::FilterServers, command, deployed::deploy),
         request::DELETE_FILTER => cx.slow(command, deployed::delete),
-        request::ATTACH_FILTER => cx.slow(command, deployed::attach),
+        request::ATTACH_FILTER => cx.slow_with(Peer::FilterServers, command, deployed::attach),
         request::DETACH_FILTER => cx.slow(command, deployed::detach),
         request::GET_DEPLOYED_FILTERS => cx.slow(command, deployed::list),
         request::GET_FILTER_MODULE => cx.slow(command, deployed::module),

@@ -5,6 +5,8 @@
 
 use std::borrow::Cow;
 
+use sha2::{Digest, Sha256};
+
 /// Prefix of a group's retry topic.
 pub const RETRY_PREFIX: &str = "%RETRY%";
 /// Prefix of a group's dead-letter topic.
@@ -247,13 +249,22 @@ pub fn is_system_group(group: &str) -> bool {
 /// The topic from which failed messages of a group are delivered again.
 #[must_use]
 pub fn retry_topic(group: &str) -> String {
-    format!("{RETRY_PREFIX}{group}")
+    topic_of_group(RETRY_PREFIX, group)
 }
 
 /// The topic for messages that a group has failed to consume too often.
 #[must_use]
 pub fn dlq_topic(group: &str) -> String {
-    format!("{DLQ_PREFIX}{group}")
+    topic_of_group(DLQ_PREFIX, group)
+}
+
+/// Brokers refuse a new group whose name does not fit, but a store may have one. The end of its name is replaced by a hash.
+fn topic_of_group(prefix: &str, group: &str) -> String {
+    if prefix.len() + group.len() <= MAX_TOPIC_LEN {
+        return format!("{prefix}{group}");
+    }
+    let start = &group[..group.floor_char_boundary(100)];
+    format!("{prefix}{start}_{:.16x}", Sha256::digest(group))
 }
 
 /// The topic of replies in a cluster.

@@ -37,11 +37,18 @@ pub(super) fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i6
     .flatten()
 }
 
-/// Topics a group consumes: those it has offsets for, and those its members subscribe now.
+/// Topics a group consumes: those it has offsets for, those its members subscribe now, and its retry topic if messages wait there.
 fn topics_of(broker: &Broker, group: &str) -> BTreeSet<String> {
     let mut topics = BTreeSet::from_iter(broker.offsets.topics_of(group));
     topics.extend(broker.clients.topics_of(group));
+    topics.extend(broker.unfinished_retry_topic(group));
     topics
+}
+
+/// Whether the members of a group subscribe other topics now. Those that receive need not name the retry topic.
+fn has_left(broker: &Broker, group: &str, topic: &str) -> bool {
+    broker.clients.subscribes(group, topic) == Some(false)
+        && broker.unfinished_retry_topic(group).as_deref() != Some(topic)
 }
 
 /// A group's place in the first `queues` queues of a topic.
@@ -94,7 +101,7 @@ pub fn consume_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
             tracing::debug!(group, topic, "consume stats: the topic is not known");
             continue;
         };
-        if broker.clients.subscribes(group, &topic) == Some(false) {
+        if has_left(broker, group, &topic) {
             continue;
         }
         let queues = settings.read_queue_nums.min(MAX_QUEUES);
@@ -135,7 +142,7 @@ pub fn stats_of_all_groups(broker: &Arc<Broker>, request: &Command) -> Handled {
             let Some(settings) = broker.topics.get(&topic) else {
                 continue;
             };
-            let other = broker.clients.subscribes(&group, &topic) == Some(false);
+            let other = has_left(broker, &group, &topic);
             if (header.is_order && !settings.order) || other {
                 continue;
             }

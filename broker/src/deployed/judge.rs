@@ -29,12 +29,31 @@ const LOAD_TIME: Duration = Duration::from_secs(12);
 /// After this time, the messages that are judged so far are enough.
 const ENOUGH: Duration = Duration::from_millis(500);
 
+/// Why a message is not judged.
+pub(crate) enum NoVerdict {
+    /// No filter server answers. Asking about other messages would take as long.
+    NoServer(Refusal),
+    Refused(Refusal),
+}
+
+impl From<Refusal> for NoVerdict {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl From<NoVerdict> for Refusal {
+    fn from((NoVerdict::NoServer(refusal) | NoVerdict::Refused(refusal)): NoVerdict) -> Self {
+        refusal
+    }
+}
+
 /// Returns for the first messages whether the group gets them: for at least one, and usually for all.
 pub(crate) async fn sift(
     broker: &Arc<Broker>,
     group: &str,
     messages: &[MessageView],
-) -> Result<Vec<bool>, Refusal> {
+) -> Result<Vec<bool>, NoVerdict> {
     let (begun, mut verdicts) = (Instant::now(), Vec::with_capacity(messages.len()));
     while verdicts.len() < messages.len() && (verdicts.is_empty() || begun.elapsed() < ENOUGH) {
         match sift_some(broker, group, &messages[verdicts.len()..], &mut verdicts).await {
@@ -60,7 +79,7 @@ async fn sift_some(
     group: &str,
     messages: &[MessageView],
     verdicts: &mut Vec<bool>,
-) -> Result<(), Refusal> {
+) -> Result<(), NoVerdict> {
     let topic = topic_of(&messages[0]);
     let messages = &messages[..messages
         .iter()
@@ -82,13 +101,14 @@ async fn sift_some(
     if now.is_none_or(|now| now.attachment.id != attached.attachment.id) {
         return Ok(());
     }
-    let answer = answer.map_err(|why| refusal(&why))?;
-    let header: JudgeMessagesResponse<'_> = answer.header()?;
+    let answer = answer.map_err(|why| NoVerdict::NoServer(refusal(&why)))?;
+    if answer.code != response::SUCCESS {
+        return Err(refusal(answer.remark()).into());
+    }
+    let header: JudgeMessagesResponse<'_> = answer.header().map_err(Refusal::from)?;
     let (judged, kept) = (header.verdicts.len(), header.verdicts.matches('1').count());
     if !(1..=messages.len()).contains(&(judged + usize::from(header.failure.is_some()))) {
-        return Err(refusal(
-            "the filter server's answer does not fit the messages",
-        ));
+        return Err(refusal("the filter server's answer does not fit the messages").into());
     }
     verdicts.extend(header.verdicts.bytes().map(|verdict| verdict == b'1'));
     let failure = header.failure.map(|why| {
@@ -125,14 +145,15 @@ async fn sift_some(
             if let Err(not) = buried {
                 let why = format!("{why}; it did not become a dead letter: {}", not.remark);
                 note(&mut attached.figures.lock().failures, &why, now_ms());
-                return Err(refusal(&why));
+                return Err(refusal(&why).into());
             }
             verdicts.push(false);
         }
         _ => {
             return Err(refusal(&format!(
                 "{why}. Attach another version, or this one with --on-error"
-            )));
+            ))
+            .into());
         }
     }
     Ok(())
@@ -195,12 +216,11 @@ async fn ask(
     while begun.elapsed() < WAIT && !broker.stopping.is_cancelled() {
         if let Some(server) = broker.filter_servers.judge(turn) {
             match ask_at(&server, attached, &request).await {
-                Ok(answer) if answer.code == response::SUCCESS => return Ok(answer),
                 // Attachments that followed each other quickly have displaced this one.
                 Ok(answer) if answer.code == response::QUERY_NOT_FOUND => {
                     why = "the filter server has not kept it".to_owned()
                 }
-                Ok(answer) => return Err(answer.remark().to_owned()),
+                Ok(answer) => return Ok(answer),
                 Err(error) => {
                     broker.filter_servers.has_failed(&server);
                     why = format!("the filter server does not answer: {error}");
@@ -217,17 +237,20 @@ async fn ask_at(
     attached: &Attached,
     request: &Command,
 ) -> Result<Command, CallError> {
-    let mut turn = None;
-    loop {
-        let answer = server.call(request.clone(), JUDGE_TIME).await?;
-        if answer.code != response::QUERY_NOT_FOUND {
-            return Ok(answer);
-        }
-        if turn.is_some() {
-            break;
-        }
-        // Whoever had the turn before may have loaded it.
-        turn = Some(attached.loading.lock().await);
+    let answer = server.call(request.clone(), JUDGE_TIME).await?;
+    if answer.code != response::QUERY_NOT_FOUND {
+        return Ok(answer);
+    }
+    let loading = attached.loading_at(server.id());
+    let Ok(turn) = loading.try_lock() else {
+        // Another request loads it. Those that wait for that do not also wait for each other.
+        drop(loading.lock().await);
+        return server.call(request.clone(), JUDGE_TIME).await;
+    };
+    // Whoever had the turn before may have loaded it.
+    let answer = server.call(request.clone(), JUDGE_TIME).await?;
+    if answer.code != response::QUERY_NOT_FOUND {
+        return Ok(answer);
     }
     let loaded = load(server, Some(&attached.attachment), &attached.module).await?;
     drop(turn);

@@ -5,6 +5,6 @@ mod judge;
 mod requests;
 mod table;
 
-pub(crate) use judge::sift;
+pub(crate) use judge::{NoVerdict, sift};
 pub(crate) use requests::{attach, delete, deploy, detach, list, module};
 pub(crate) use table::{Deployed, module_changes};

@@ -1,8 +1,8 @@
 //! The modules and attachments of deployed filters. Only the journal changes them.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use minimq_protocol::body::{
@@ -22,8 +22,22 @@ pub(crate) struct Attached {
     pub(super) module: Bytes,
     /// Its field `attachment` stays empty.
     pub(super) figures: Mutex<AttachedFilter>,
-    /// Held while a filter server gets the module, so that the pulls of many queues send it once.
-    pub(super) loading: tokio::sync::Mutex<()>,
+    /// By the connection of a filter server.
+    loading: Mutex<BTreeMap<u64, Weak<tokio::sync::Mutex<()>>>>,
+}
+
+impl Attached {
+    /// The lock that is held while a filter server gets the module, so that the pulls of many queues send it once.
+    pub(super) fn loading_at(&self, connection: u64) -> Arc<tokio::sync::Mutex<()>> {
+        let mut all = self.loading.lock();
+        all.retain(|_, lock| lock.strong_count() > 0);
+        let lock = all
+            .get(&connection)
+            .and_then(Weak::upgrade)
+            .unwrap_or_default();
+        all.insert(connection, Arc::downgrade(&lock));
+        lock
+    }
 }
 
 /// Adds a note. One with the same text makes room for it.

@@ -68,7 +68,7 @@ impl Progress {
 }
 
 /// All pairs of topic and consumer group: those with offsets, unless the group was deleted or has other subscriptions
-/// now, and those with subscriptions.
+/// now, those with subscriptions, and retry topics in which messages wait.
 fn pairs(broker: &Broker) -> BTreeSet<(String, String)> {
     let offsets = broker.offsets.to_wrapper().offset_table;
     let mut pairs: BTreeSet<(String, String)> = offsets
@@ -84,6 +84,18 @@ fn pairs(broker: &Broker) -> BTreeSet<(String, String)> {
     for group in broker.clients.consumer_groups() {
         let topics = broker.clients.topics_of(&group).into_iter();
         pairs.extend(topics.map(|topic| (topic, group.clone())));
+    }
+    for group in broker
+        .groups
+        .to_wrapper()
+        .subscription_group_table
+        .into_keys()
+    {
+        pairs.extend(
+            broker
+                .unfinished_retry_topic(&group)
+                .map(|topic| (topic, group)),
+        );
     }
     pairs
 }

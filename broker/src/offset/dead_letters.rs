@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use minimq_protocol::body::ConsumeType;
+use minimq_protocol::body::{ConsumeType, MessageModel};
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
     ConsumerSendMsgBackRequest, GetDeadLettersRequest, HandleDeadLettersRequest,
@@ -146,6 +146,13 @@ impl<'b> Letters<'b> {
     }
 }
 
+/// Whether a group's letter at this queue offset is kept and not handled.
+pub(super) fn is_open(broker: &Broker, group: &str, offset: i64) -> Result<bool, Refusal> {
+    Ok(!Letters::of(broker, group)?
+        .open(&(offset..offset + 1))
+        .is_empty())
+}
+
 impl Broker {
     /// Where in the log a message of a queue is.
     pub(super) fn log_offset(
@@ -190,11 +197,11 @@ pub(crate) fn copy(
     kind: Copy<'_>,
 ) -> Result<Done, Refusal> {
     // Code 36 drops the messages of such a group, and answers with success.
-    if broker
+    let has_no_queues = broker
         .groups
         .get(group)
-        .is_some_and(|settings| settings.retry_queue_nums <= 0)
-    {
+        .is_some_and(|settings| settings.retry_queue_nums <= 0);
+    if has_no_queues && !matches!(kind, Copy::Exhausted { .. }) {
         return Err(Refusal::error(format!(
             "group {group} has no retry queues, so the message would be lost: give it one with `mqadmin updateSubGroup --patch -q 1`"
         )));
@@ -236,6 +243,33 @@ pub(crate) fn dead_letters(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(ranges_text(&open)))
 }
 
+/// Refuses a replay that the running members of a group would not get.
+fn check_members(broker: &Broker, group: &str) -> Result<(), Refusal> {
+    let Some(running) = broker.clients.group(group) else {
+        return Ok(());
+    };
+    // The simple consumers of the SDKs are of the type that pulls, but they receive. Their addresses are not the proxy's.
+    let receives = || {
+        let mut members = running.members.iter();
+        members.any(|member| member.address != member.connection.peer())
+            || running
+                .subscriptions
+                .keys()
+                .any(|topic| broker.receives(group, topic))
+    };
+    let way = if running.model == Some(MessageModel::Broadcasting) {
+        "each get all messages"
+    } else if running.consume_type == Some(ConsumeType::ConsumeActively) && !receives() {
+        "pull by themselves"
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::error(format!(
+        "the members of group {group} {way}, and do not read its retry topic: let one read {} instead",
+        name::dlq_topic(group)
+    )))
+}
+
 /// Code 31006. The copies come before the record that they were made, so a crash or a failover repeats letters and loses none.
 pub(crate) fn handle_dead_letters(
     broker: &Arc<Broker>,
@@ -257,19 +291,24 @@ pub(crate) fn handle_dead_letters(
                 "one request sends at most {MOST_REPLAYED} dead letters again, not {count}"
             )));
         }
-        let running = broker.clients.group(header.group);
-        if running.is_some_and(|group| group.consume_type == Some(ConsumeType::ConsumeActively)) {
-            return Err(Refusal::error(format!(
-                "the members of group {} pull by themselves, and do not read its retry topic: let one read {} instead",
-                header.group, letters.topic
-            )));
-        }
+        check_members(broker, header.group)?;
         let mut sent = Vec::new();
         for offset in open.iter().cloned().flatten() {
             let place = (&*letters.topic, 0, offset);
             if let Err(refusal) = copy(broker, header.group, place, Copy::ToGroup) {
+                let done = sent.len();
                 letters.add(sent)?;
-                return Err(refusal);
+                if done == 0 {
+                    return Err(refusal);
+                }
+                let remark = format!(
+                    "{done} of {count} dead letters were sent again, and then: {}",
+                    refusal.remark
+                );
+                return Err(Refusal {
+                    remark: remark.into(),
+                    ..refusal
+                });
             }
             sent.push(offset..offset + 1);
         }

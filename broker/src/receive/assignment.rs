@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use minimq_protocol::body::{
     Assignment, Assignments, MessageModel, MessageQueue, QueryAssignmentRequest, SetModeRequest,
     TopicRouteData,
@@ -14,7 +15,7 @@ use minimq_protocol::{Command, name, perm};
 use crate::broker::Broker;
 use crate::config::RequestMode;
 use crate::journal::Change;
-use crate::request::{Done, Handled, Refusal, success};
+use crate::request::{Done, Handled, Refusal, RequestContext, success};
 use crate::topic::MAX_QUEUES;
 
 const ROUTE_TIME: Duration = Duration::from_secs(1);
@@ -75,20 +76,28 @@ pub(crate) fn set_mode(broker: &Arc<Broker>, request: &Command) -> Result<Done, 
     Ok(Done::when(durability, writer.end(), success(request)))
 }
 
-/// The readable queues of all brokers, sorted.
-fn queues_of(broker: &Broker, topic: &str) -> Option<Vec<MessageQueue>> {
-    let route = broker.name_servers().into_iter().find_map(|addr| {
+/// The route of the name server that tells it first.
+async fn route_of(broker: &Broker, topic: &str) -> Option<TopicRouteData> {
+    let ask = async |addr: String| {
         let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", topic);
-        let answer = tokio::runtime::Handle::current()
-            .block_on(broker.client.call(&addr, request, ROUTE_TIME));
-        TopicRouteData::from_json(
-            &answer
-                .ok()
-                .filter(|answer| answer.code == response::SUCCESS)?
-                .body,
-        )
-        .ok()
-    })?;
+        let answer = broker.client.call(&addr, request, ROUTE_TIME).await.ok();
+        let answer = answer.filter(|answer| answer.code == response::SUCCESS)?;
+        TopicRouteData::from_json(&answer.body).ok()
+    };
+    let mut answers = FuturesUnordered::new();
+    for addr in broker.name_servers() {
+        answers.push(ask(addr));
+    }
+    while let Some(answer) = answers.next().await {
+        if answer.is_some() {
+            return answer;
+        }
+    }
+    None
+}
+
+/// The readable queues of all brokers, sorted.
+fn queues_of(route: &TopicRouteData, topic: &str) -> Vec<MessageQueue> {
     let readable = route
         .queue_datas
         .iter()
@@ -97,7 +106,7 @@ fn queues_of(broker: &Broker, topic: &str) -> Option<Vec<MessageQueue>> {
         (0..data.read_queue_nums.min(MAX_QUEUES))
             .map(|id| MessageQueue::new(topic, &data.broker_name, id))
     });
-    Some(Vec::from_iter(BTreeSet::from_iter(queues)))
+    Vec::from_iter(BTreeSet::from_iter(queues))
 }
 
 /// The places among `queues` of the member at this place among `members`, as the Java client shares them.
@@ -113,9 +122,10 @@ fn part(queues: usize, members: usize, member: usize, in_circle: bool) -> Vec<us
 fn assigned(
     broker: &Broker,
     asked: &QueryAssignmentRequest,
+    route: &TopicRouteData,
     share: Option<i32>,
 ) -> Option<Vec<MessageQueue>> {
-    let mut queues = queues_of(broker, &asked.topic).filter(|queues| !queues.is_empty())?;
+    let mut queues = Some(queues_of(route, &asked.topic)).filter(|queues| !queues.is_empty())?;
     if asked.message_model == Some(MessageModel::Broadcasting) {
         return Some(queues);
     }
@@ -145,8 +155,17 @@ fn assigned(
     Some(places.into_iter().map(|at| queues[at].clone()).collect())
 }
 
-/// Code 400.
-pub(crate) fn query_assignment(broker: &Arc<Broker>, request: &Command) -> Handled {
+/// Code 400. It waits for name servers, so it has a task of its own and takes no turn.
+pub(crate) fn query_assignment(cx: &mut RequestContext<'_, '_>, request: Command) {
+    let (broker, id) = (cx.broker.clone(), request.id());
+    let responder = cx.answers.later(id);
+    tokio::spawn(async move {
+        let handled = assignments(&broker, &request).await;
+        responder.respond(handled.unwrap_or_else(|refusal| refusal.to_answer(id)));
+    });
+}
+
+async fn assignments(broker: &Broker, request: &Command) -> Handled {
     let asked = QueryAssignmentRequest::from_json(&request.body)
         .map_err(|error| Refusal::error(error.to_string()))?;
     let is_shared = asked.message_model != Some(MessageModel::Broadcasting);
@@ -163,8 +182,9 @@ pub(crate) fn query_assignment(broker: &Arc<Broker>, request: &Command) -> Handl
         message_queue,
         mode: share.map_or("PULL", |_| "POP").to_owned(),
     };
-    let assignments =
-        assigned(broker, &asked, share).map(|queues| queues.into_iter().map(assignment).collect());
+    let route = route_of(broker, &asked.topic).await;
+    let queues = route.and_then(|route| assigned(broker, &asked, &route, share));
+    let assignments = queues.map(|queues| queues.into_iter().map(assignment).collect());
     Ok(success(request).with_body(Assignments { assignments }.to_wire()))
 }
 

@@ -1,5 +1,5 @@
 //! One task for each group and topic does its requests in turn, so that no message is handed out twice. It ends when it is idle.
-//! Acknowledgements that arrive while it works go into one record.
+//! Acknowledgements that arrive while it works go into one record. While it waits for a filter server, it does them at once.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -10,10 +10,11 @@ use bytes::Bytes;
 use minimq_protocol::body::FullGroup;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{POLLING_FULL, POLLING_TIMEOUT, PopMessageResponse};
+use minimq_protocol::name;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_remoting::{Connection, Responder};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::broker::Broker;
@@ -22,8 +23,9 @@ use crate::stats::GetCache;
 
 use super::queue::{Queue, Step, Steps};
 use super::requests::checksum;
-use super::settle::{Handle, Settled, Settlement};
-use super::table::{Lane, step_changes};
+use super::retries::{FIRST_RETRY_QUEUE, is_retry_queue, parked_ms};
+use super::settle::Settling;
+use super::table::step_changes;
 use super::take::{Took, Wish};
 
 /// How often a desk looks for what nobody tells it: closed connections, new queues, a change of the role or of the clock.
@@ -37,11 +39,7 @@ const GRACE: Duration = Duration::from_secs(1);
 
 pub(crate) enum Order {
     Receive(Waiter),
-    Settle(
-        Vec<Handle>,
-        Settlement,
-        oneshot::Sender<Result<Settled, Refusal>>,
-    ),
+    Settle(Settling),
     /// The member with this connection has left the group.
     Leave(u64),
 }
@@ -81,6 +79,19 @@ struct Tray {
     wake: Notify,
 }
 
+impl Tray {
+    fn take_settlings(&self) -> Vec<Settling> {
+        let (mut orders, mut settlings) = (self.orders.lock(), Vec::new());
+        for order in std::mem::take(&mut *orders) {
+            match order {
+                Order::Settle(settling) => settlings.push(settling),
+                other => orders.push(other),
+            }
+        }
+        settlings
+    }
+}
+
 /// By topic and group.
 type Trays = HashMap<Arc<str>, HashMap<Arc<str>, Arc<Tray>>>;
 
@@ -103,11 +114,12 @@ impl Desks {
     /// A topic has new messages.
     pub(crate) fn arrived(&self, topic: &str) {
         let trays = self.trays.lock();
-        trays
-            .get(topic)
-            .into_iter()
-            .flat_map(HashMap::values)
-            .for_each(|tray| tray.wake.notify_one());
+        let own = trays.get(topic).into_iter().flat_map(HashMap::values);
+        own.for_each(|tray| tray.wake.notify_one());
+        if let Some(group) = name::group_of_retry_topic(topic) {
+            let of_group = trays.values().filter_map(|groups| groups.get(group));
+            of_group.for_each(|tray| tray.wake.notify_one());
+        }
     }
 
     pub(crate) fn member_left(&self, group: &str, connection: u64) {
@@ -140,6 +152,8 @@ impl Broker {
         drop(trays);
         let desk = Desk {
             broker: self.clone(),
+            retry_topic: name::retry_topic(&group).into(),
+            parked_ms: parked_ms(&topic),
             group,
             topic,
             tray,
@@ -189,6 +203,9 @@ pub(super) struct Desk {
     pub(super) broker: Arc<Broker>,
     pub(super) group: Arc<str>,
     pub(super) topic: Arc<str>,
+    pub(super) retry_topic: Arc<str>,
+    /// The due time of the retries that are parked for this desk.
+    pub(super) parked_ms: i64,
     tray: Arc<Tray>,
     waiters: VecDeque<Waiter>,
     pub(super) holders: HashMap<u32, Holder>,
@@ -219,29 +236,100 @@ impl Desk {
         }
     }
 
-    pub(super) fn look<R>(&self, look: impl FnOnce(&Lane) -> R) -> R {
-        self.broker.received().look(&self.group, &self.topic, look)
+    /// The topic and queue id in the store of a queue of this desk.
+    pub(super) fn stored_as(&self, id: i32) -> (&Arc<str>, i32) {
+        match is_retry_queue(id) {
+            true => (&self.retry_topic, id - FIRST_RETRY_QUEUE),
+            false => (&self.topic, id),
+        }
+    }
+
+    /// Calls `look` with a queue of this desk, if the group receives from it.
+    pub(super) fn queue<R>(&self, id: i32, look: impl FnOnce(&Queue) -> R) -> Option<R> {
+        let (topic, id) = self.stored_as(id);
+        self.broker.received_queue((&self.group, topic), id, look)
+    }
+
+    /// Calls `visit` with each queue of this desk from which the group receives.
+    fn each_queue(&self, mut visit: impl FnMut(i32, &Queue)) {
+        let (broker, group) = (&self.broker, &*self.group);
+        let retries =
+            (self.topic != self.retry_topic).then_some((&self.retry_topic, FIRST_RETRY_QUEUE));
+        for (topic, first) in [(&self.topic, 0)].into_iter().chain(retries) {
+            broker.received().look(group, topic, |lane| {
+                for (id, queue) in &lane.queues {
+                    if broker.offsets.get(group, topic, *id) == Some(queue.lowest()) {
+                        visit(first + id, queue);
+                    }
+                }
+            });
+        }
+    }
+
+    pub(super) fn version_of(&self, topic: &str) -> u64 {
+        self.broker
+            .received()
+            .look(&self.group, topic, |lane| lane.version)
+    }
+
+    /// Differs after every change of a queue of this desk.
+    pub(super) fn version(&self) -> [u64; 2] {
+        [&self.topic, &self.retry_topic].map(|topic| self.version_of(topic))
     }
 
     pub(super) fn settings(&self) -> FullGroup {
         self.broker.groups.entry(&self.group).unwrap_or_default()
     }
 
-    /// Writes steps that were planned for this version of the lane, and returns the end of the journal. `None`, and nothing is written,
-    /// if the group was reset or the topic deleted meanwhile.
-    pub(super) fn write(&self, version: u64, steps: Steps) -> Result<Option<i64>, Refusal> {
+    /// Writes steps, and returns the end of the journal. `None`, and nothing is written, if what they were planned for no longer
+    /// `holds`, or a topic was deleted meanwhile.
+    pub(super) fn write(
+        &self,
+        steps: Steps,
+        holds: impl FnOnce() -> bool,
+    ) -> Result<Option<i64>, Refusal> {
+        let (retries, own): (Vec<_>, Vec<_>) =
+            steps.0.into_iter().partition(|(id, _)| is_retry_queue(*id));
+        let lanes = [(&self.topic, own), (&self.retry_topic, retries)];
         let mut writer = self.broker.journal_writer()?;
-        if self.look(|lane| lane.version) != version
-            || !self.broker.topics.contains(&self.topic) && !steps.0.is_empty()
-        {
+        let is_deleted = |(topic, steps): &(&Arc<str>, Vec<_>)| {
+            !steps.is_empty() && !self.broker.topics.contains(topic)
+        };
+        if !holds() || lanes.iter().any(is_deleted) {
             return Ok(None);
         }
-        writer.write(step_changes(
-            (&self.group, &self.topic),
-            steps.0.into_iter(),
-            writer.most_queues(),
-        ))?;
+        let most = writer.most_queues();
+        writer.write(lanes.into_iter().flat_map(|(topic, steps)| {
+            let steps = steps
+                .into_iter()
+                .map(|(id, step)| (self.stored_as(id).1, step));
+            step_changes((&self.group, topic), steps, most)
+        }))?;
         Ok(Some(writer.end()))
+    }
+
+    /// Waits for another server, and meanwhile acknowledges and puts off messages, which needs no other server.
+    pub(super) async fn settle_during<R>(&self, call: impl Future<Output = R>) -> R {
+        let (mut call, mut was_woken) = (std::pin::pin!(call), false);
+        let result = loop {
+            tokio::select! {
+                biased;
+                result = &mut call => break result,
+                () = self.tray.wake.notified() => was_woken = true,
+            }
+            self.settle(self.tray.take_settlings());
+        };
+        // The other reasons for a wake-up are still to be looked at.
+        if was_woken {
+            self.tray.wake.notify_one();
+        }
+        result
+    }
+
+    pub(super) fn refuse_all(&mut self, refusal: &Refusal) {
+        for waiter in std::mem::take(&mut self.waiters) {
+            self.refuse(waiter, refusal.clone());
+        }
     }
 
     async fn run(mut self) {
@@ -254,9 +342,7 @@ impl Desk {
             for order in orders {
                 match order {
                     Order::Receive(waiter) => self.admit(waiter),
-                    Order::Settle(handles, settlement, answer) => {
-                        settlements.push((handles, settlement, answer))
-                    }
+                    Order::Settle(settling) => settlements.push(settling),
                     Order::Leave(connection) => {
                         self.dismiss(|waiter| waiter.responder.connection().id() == connection);
                         self.release(holder_of(connection));
@@ -287,13 +373,11 @@ impl Desk {
                 tokio::task::yield_now().await;
                 continue;
             }
-            let due_ms = self.look(|lane| {
-                lane.queues
-                    .values()
-                    .filter_map(|queue| queue.next_due_ms(now_ms))
-                    .min()
+            let mut due_ms = None;
+            self.each_queue(|_, queue| {
+                due_ms = due_ms.into_iter().chain(queue.next_due_ms(now_ms)).min();
             });
-            let due = due_ms.map(|due_ms| {
+            let due = due_ms.map(|due_ms: i64| {
                 Duration::from_millis((due_ms - self.broker.clock.now_ms()).max(0) as u64)
             });
             let due = due
@@ -434,29 +518,19 @@ impl Desk {
             return;
         }
         let (due_ms, mut steps) = (self.broker.clock.now_ms() + RELEASE_MS, Steps::default());
-        let version = self.look(|lane| {
-            for (id, queue) in &lane.queues {
-                let is_current =
-                    self.broker.offsets.get(&self.group, &self.topic, *id) == Some(queue.lowest());
-                for (start, run) in queue
-                    .runs()
-                    .filter(|(_, run)| is_current && run.holder == holder)
-                {
-                    let offsets = start..start + i64::from(run.len);
-                    steps.push(
-                        *id,
-                        Step::Delay {
-                            offsets,
-                            due_ms,
-                            attempts: run.attempts,
-                            holder: 0,
-                        },
-                    );
-                }
+        let version = self.version();
+        self.each_queue(|id, queue| {
+            for (start, run) in queue.runs().filter(|(_, run)| run.holder == holder) {
+                let step = Step::Delay {
+                    offsets: start..start + i64::from(run.len),
+                    due_ms,
+                    attempts: run.attempts,
+                    holder: 0,
+                };
+                steps.push(id, step);
             }
-            lane.version
         });
-        let _ = self.write(version, steps);
+        let _ = self.write(steps, || self.version() == version);
     }
 
     /// A request is repeated, so its answer was lost. Its messages are due at once, and that delivery does not count.
@@ -465,13 +539,9 @@ impl Desk {
         let Some((_, pop_ms, messages)) = at.and_then(|at| self.attempts.remove(at)) else {
             return;
         };
-        let (version, mut steps) = (self.look(|lane| lane.version), Steps::default());
+        let (version, mut steps) = (self.version(), Steps::default());
         for (id, offset) in messages {
-            let run = self
-                .broker
-                .received_queue((&self.group, &self.topic), id, |queue| {
-                    queue.pending_at(offset)
-                });
+            let run = self.queue(id, |queue| queue.pending_at(offset));
             if let Some(run) = run.flatten().filter(|run| run.taken_ms == pop_ms) {
                 let attempts = run.attempts.saturating_sub(1);
                 steps.push(
@@ -485,7 +555,7 @@ impl Desk {
                 );
             }
         }
-        let _ = self.write(version, steps);
+        let _ = self.write(steps, || self.version() == version);
     }
 }
 

@@ -1,5 +1,5 @@
 //! Groups that receive and acknowledge single messages (POP of RocketMQ 5.x). A message that is not acknowledged in time comes again
-//! from its original record: there are no retry topics and no timers in the log.
+//! from its original record: it is not copied, and has no timer in the log.
 //!
 //! | module | what |
 //! |---|---|
@@ -8,6 +8,7 @@
 //! | `requests` | codes 200050, 200051, 200053 and 200151 |
 //! | `desk` | one task for each group and topic, which does these requests in turn |
 //! | `take`, `settle` | its two kinds of work: handing out, and acknowledging or putting off |
+//! | `retries` | how they also get what waits in the group's retry topic |
 //! | `assignment` | codes 400 and 401, by which stock consumers learn whether they pull or receive |
 //! | `admin` | figures (code 31008), and resets |
 
@@ -16,6 +17,7 @@ mod assignment;
 mod desk;
 mod queue;
 mod requests;
+mod retries;
 mod settle;
 mod table;
 mod take;

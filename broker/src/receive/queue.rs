@@ -90,7 +90,14 @@ impl Queue {
 
     /// The runs that may be handed out, those that have waited longest first.
     pub(crate) fn due(&self, now_ms: i64) -> impl Iterator<Item = (i64, Run)> {
-        let due = self.due.range(..(now_ms, i64::MIN));
+        self.due_within(i64::MIN..now_ms)
+    }
+
+    /// Those of them that became due within these times.
+    pub(crate) fn due_within(&self, times: Range<i64>) -> impl Iterator<Item = (i64, Run)> {
+        let due = self
+            .due
+            .range((times.start, i64::MIN)..(times.end, i64::MIN));
         due.map(|(_, start)| (*start, self.runs[start]))
     }
 
@@ -106,6 +113,11 @@ impl Queue {
             .range((key, i64::MIN)..=(key, i64::MAX))
             .next()
             .is_some()
+    }
+
+    /// The run that begins at this offset.
+    pub(crate) fn run_from(&self, start: i64) -> Option<Run> {
+        self.runs.get(&start).copied()
     }
 
     pub(crate) fn pending_at(&self, offset: i64) -> Option<Run> {

@@ -165,7 +165,7 @@ fn order(
     settlement: Settlement,
 ) -> Outcome {
     let (answer, outcome) = oneshot::channel();
-    broker.order(group, topic, Order::Settle(handles, settlement, answer));
+    broker.order(group, topic, Order::Settle((handles, settlement, answer)));
     outcome
 }
 

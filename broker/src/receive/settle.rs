@@ -64,24 +64,21 @@ impl Settled {
     }
 }
 
-type Orders = Vec<(
+/// An order to settle messages, and where its answer goes.
+pub(crate) type Settling = (
     Vec<Handle>,
     Settlement,
     oneshot::Sender<Result<Settled, Refusal>>,
-)>;
+);
 
 impl Desk {
     /// Does these orders with one write.
-    pub(super) fn settle(&mut self, orders: Orders) {
+    pub(super) fn settle(&self, orders: Vec<Settling>) {
         if orders.is_empty() {
             return;
         }
         let (end, outcomes) = loop {
-            let (version, mut steps, mut gone) = (
-                self.look(|lane| lane.version),
-                Steps::default(),
-                HashSet::new(),
-            );
+            let (version, mut steps, mut gone) = (self.version(), Steps::default(), HashSet::new());
             // A slave must not tell from its tables that a handle is stale.
             if let Err(refusal) = self.broker.journal_writer().map(drop) {
                 break (Err(refusal), vec![Ok(Settled::default()); orders.len()]);
@@ -98,7 +95,7 @@ impl Desk {
                 )
             };
             let outcomes = Vec::from_iter(orders.iter().map(&mut plan));
-            if let Some(end) = self.write(version, steps).transpose() {
+            if let Some(end) = self.write(steps, || self.version() == version).transpose() {
                 break (end, outcomes);
             }
         };
@@ -118,14 +115,12 @@ impl Desk {
         let mut settled = Settled::default();
         for same in handles.chunk_by(|a, b| a.queue_id == b.queue_id) {
             let id = same[0].queue_id;
-            let claims = self
-                .broker
-                .received_queue((&self.group, &self.topic), id, |queue| {
-                    Vec::from_iter(
-                        same.iter()
-                            .map(|handle| queue.claim(handle.offset, handle.pop_ms)),
-                    )
-                });
+            let claims = self.queue(id, |queue| {
+                Vec::from_iter(
+                    same.iter()
+                        .map(|handle| queue.claim(handle.offset, handle.pop_ms)),
+                )
+            });
             for (handle, claim) in same
                 .iter()
                 .zip(claims.unwrap_or_else(|| vec![Claim::Unknown; same.len()]))
@@ -192,7 +187,7 @@ impl Desk {
         })
     }
 
-    /// Appends a dead letter, and returns the step that ends its message. So a crash in between repeats it, and loses nothing.
+    /// Appends a dead letter, and returns the step that ends its message. If that step is lost, the next call finds the letter.
     pub(super) fn bury(
         &self,
         queue_id: i32,
@@ -204,14 +199,8 @@ impl Desk {
             why,
             attempts: run.attempts.max(1) as i32,
         };
-        may_block(|| {
-            copy(
-                &self.broker,
-                &self.group,
-                (&self.topic, queue_id, offset),
-                kind,
-            )
-        })?;
+        let (topic, queue_id) = self.stored_as(queue_id);
+        may_block(|| copy(&self.broker, &self.group, (topic, queue_id, offset), kind))?;
         Ok(Step::End(offset..offset + 1))
     }
 

@@ -14,7 +14,7 @@ use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_remoting::Connection;
 use minimq_store::{Blocking, GetRequest, GetStatus, QueueOffset, ReadError};
 
-use crate::deployed::sift;
+use crate::deployed::{NoVerdict, sift};
 use crate::durable::may_block;
 use crate::filter::PullFilter;
 use crate::filter::stored_bits::Wanted;
@@ -23,7 +23,8 @@ use crate::request::Refusal;
 use crate::topic::MAX_QUEUES;
 
 use super::desk::{Desk, holder_of};
-use super::queue::{Run, Step, Steps};
+use super::queue::{Queue, Run, Step, Steps};
+use super::retries::{FIRST_RETRY_QUEUE, is_retry_queue, origin_of, parked_ms};
 
 /// An answer is full with so many bytes.
 const MOST_BYTES: usize = 1 << 20;
@@ -79,6 +80,9 @@ struct Search<'w> {
     /// How many more messages may be pending.
     room: i64,
     most_attempts: i64,
+    /// The cursors, by queue id, and the due runs, by queue id and offset, for which the steps are planned.
+    cursors: Vec<(i32, i64)>,
+    due: Vec<(i32, i64, Run)>,
     /// The message groups of the present queue that this search has made pending.
     keys: HashSet<u32>,
     begun: Instant,
@@ -92,14 +96,30 @@ impl Search<'_> {
         }
     }
 
-    fn hand_out(&mut self, message: MessageView, failures: u32, key: u32) {
-        self.took
-            .places
-            .push((message.queue_id(), message.queue_offset()));
+    fn hand_out(
+        &mut self,
+        (topic, id): (&str, i32),
+        message: MessageView,
+        failures: u32,
+        key: u32,
+    ) {
+        self.took.places.push((id, message.queue_offset()));
         self.taken.push((failures.saturating_add(1), key));
         self.bytes += message.size();
-        self.took.records.push(as_delivered(message, failures));
+        self.took
+            .records
+            .push(as_delivered((topic, id), message, failures));
     }
+}
+
+/// What becomes of a message that was read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Kept,
+    /// By the group's deployed filter.
+    Dropped,
+    /// It is a retry of another topic, and gets this due time.
+    Parked(i64),
 }
 
 impl Desk {
@@ -124,8 +144,16 @@ impl Desk {
                 format!("queueId is {id}, topic {} has {count} queues", self.topic),
             ));
         }
-        self.begin_queues(count, wish.from_beginning)?;
-        let (settings, version) = (self.settings(), self.look(|lane| lane.version));
+        self.begin_queues(self.queues_to_begin(count), wish.from_beginning)?;
+        let mut ids = match wish.queue_id {
+            Some(id) => vec![id],
+            None => (0..count).collect(),
+        };
+        // A full table of offsets must not keep the group from its other messages.
+        let retries = self.retry_queues();
+        let mut failure = retries.as_ref().err().cloned();
+        ids.extend(retries.unwrap_or_default());
+        let settings = self.settings();
         let is_in_order = wish.in_order || settings.extras.consume_message_orderly == Some(true);
         if topic.extras.message_type() == Some("FIFO") {
             self.note_order(is_in_order);
@@ -141,16 +169,19 @@ impl Desk {
             bytes: 0,
             room: config.max_in_flight_per_group - broker.received().pending(&self.group),
             most_attempts: i64::from(wish.retries.unwrap_or(settings.retry_max_times)) + 1,
+            cursors: Vec::new(),
+            due: Vec::new(),
             keys: HashSet::new(),
             begun: Instant::now(),
         };
         // By chance, so that no queue starves, and neither do new messages or those that come again.
-        let (first, mut failure) = (fastrand::i32(..).rem_euclid(count), None);
-        let all = (first..count).chain(0..first);
-        for id in all.filter(|id| wish.queue_id.is_none_or(|wanted| wanted == *id)) {
+        let (first, mut outage) = (fastrand::usize(..ids.len()), None);
+        ids.rotate_left(first);
+        'queues: for id in ids {
             if search.wanted() == 0 {
                 break;
             }
+            self.correct_cursor(id)?;
             search.keys.clear();
             let is_due_first = fastrand::bool();
             for is_due in [is_due_first, !is_due_first] {
@@ -158,7 +189,14 @@ impl Desk {
                     true => self.find_due(&mut search, id).await,
                     false => self.find_new(&mut search, id).await,
                 };
-                failure = failure.or(found.err());
+                match found {
+                    Ok(()) => {}
+                    Err(NoVerdict::Refused(refusal)) => failure = failure.or(Some(refusal)),
+                    Err(NoVerdict::NoServer(refusal)) => {
+                        outage = Some(refusal);
+                        break 'queues;
+                    }
+                }
             }
         }
         let Search {
@@ -166,6 +204,8 @@ impl Desk {
             mut steps,
             taken,
             room,
+            cursors,
+            due,
             ..
         } = search;
         took.pop_ms = broker.clock.now_ms();
@@ -191,13 +231,27 @@ impl Desk {
             _ => (*id, i64::MAX),
         });
         if !steps.0.is_empty() {
-            let Some(end) = self.write(version, steps)? else {
+            // Acknowledgements, resets and the group's other desks may have changed the queues during the search.
+            let holds = || {
+                let has_cursor =
+                    |&(id, cursor): &(i32, i64)| self.queue(id, Queue::cursor) == Some(cursor);
+                let has_run = |&(id, start, run): &(i32, i64, Run)| {
+                    self.queue(id, |queue| queue.run_from(start)) == Some(Some(run))
+                };
+                cursors.iter().all(has_cursor) && due.iter().all(has_run)
+            };
+            let Some(end) = self.write(steps, holds)? else {
                 return Ok(Took {
                     has_more: true,
                     ..Took::default()
                 });
             };
             took.end = end;
+        }
+        if let Some(refusal) = outage.filter(|_| took.records.is_empty()) {
+            // Otherwise each of them would wait as long again, one after the other.
+            self.refuse_all(&refusal);
+            return Err(refusal);
         }
         if took.records.is_empty() && !took.has_more {
             let limit = config.max_in_flight_per_group;
@@ -252,10 +306,10 @@ impl Desk {
         }
     }
 
-    /// Begins the queues from which the group does not receive yet, at its ordinary offset if it has one.
-    fn begin_queues(&self, count: i32, from_beginning: bool) -> Result<(), Refusal> {
+    /// Those of the topic's queues from which the group does not receive yet, and the version of their lane.
+    fn queues_to_begin(&self, count: i32) -> (Vec<i32>, u64) {
         let (broker, group, topic) = (&self.broker, &*self.group, &*self.topic);
-        let (version, new) = self.look(|lane| {
+        broker.received().look(group, topic, |lane| {
             let is_new = |offsets: &crate::offset::Queues, id: &i32| {
                 lane.queues
                     .get(id)
@@ -264,30 +318,95 @@ impl Desk {
             let new = broker.offsets.look(group, topic, |offsets| {
                 Vec::from_iter((0..count).filter(|id| is_new(offsets, id)))
             });
-            (lane.version, new.unwrap_or_else(|| (0..count).collect()))
-        });
-        let (reader, mut steps) = (broker.store.reader(), Steps::default());
-        for id in new {
-            let offset = match broker
-                .offsets
-                .get(group, topic, id)
-                .filter(|offset| *offset >= 0)
-            {
-                Some(offset) => offset.min(reader.max_offset(topic, id).get().max(0)),
-                None => {
-                    broker.check_new_offset(group, topic, id)?;
+            (new.unwrap_or_else(|| (0..count).collect()), lane.version)
+        })
+    }
+
+    /// The queues of the retry topic that may have messages for this desk. Begins them if necessary.
+    fn retry_queues(&self) -> Result<Vec<i32>, Refusal> {
+        let (broker, group, topic) = (&self.broker, &*self.group, &*self.retry_topic);
+        if *self.topic == *topic {
+            return Ok(Vec::new());
+        }
+        let unfinished = broker.unfinished_retry_queues(group, topic);
+        if unfinished.is_empty() || !broker.hands_out_retries(group, topic) {
+            return Ok(Vec::new());
+        }
+        let ids = Vec::from_iter(unfinished.iter().map(|id| FIRST_RETRY_QUEUE + id));
+        let version = self.version_of(topic);
+        let new = ids.iter().filter(|id| self.queue(**id, |_| ()).is_none());
+        self.begin_queues((new.copied().collect(), version), true)?;
+        Ok(ids)
+    }
+
+    /// Begins queues of one lane, unless it has another version by now. They begin at the group's ordinary offset if it has one.
+    fn begin_queues(
+        &self,
+        (ids, version): (Vec<i32>, u64),
+        from_beginning: bool,
+    ) -> Result<(), Refusal> {
+        let Some((topic, _)) = ids.first().map(|id| self.stored_as(*id)) else {
+            return Ok(());
+        };
+        let (broker, group, mut steps) = (&self.broker, &*self.group, Steps::default());
+        for id in ids {
+            let (_, queue_id) = self.stored_as(id);
+            let offset = match broker.offsets.get(group, topic, queue_id) {
+                Some(offset @ 0..) => self.corrected(id, offset).unwrap_or(offset),
+                _ => {
+                    broker.check_new_offset(group, topic, queue_id)?;
                     match from_beginning {
-                        true => reader.min_offset(topic, id).get().max(0),
-                        false => may_block(|| broker.begin(group, topic, id)),
+                        true => self.kept(id).start,
+                        false => may_block(|| broker.begin(group, topic, queue_id)),
                     }
                 }
             };
             steps.push(id, Step::Begin(offset));
         }
-        match steps.0.is_empty() {
-            true => Ok(()),
-            false => self.write(version, steps).map(drop),
+        self.write(steps, || self.version_of(topic) == version)
+            .map(drop)
+    }
+
+    /// The offsets that can be read.
+    fn kept(&self, id: i32) -> Range<i64> {
+        let (reader, (topic, id)) = (self.broker.store.reader(), self.stored_as(id));
+        reader.min_offset(topic, id).get().max(0)..reader.max_offset(topic, id).get()
+    }
+
+    /// What counts in the place of an offset beyond the end of a queue. Nothing tells which of its messages the group has had, so
+    /// it gets them all. `None`: the offset is right.
+    fn corrected(&self, id: i32, offset: i64) -> Option<i64> {
+        let (store, (topic, queue)) = (&self.broker.store, self.stored_as(id));
+        if offset <= store.reader().max_offset(topic, queue).get() {
+            return None;
         }
+        // A new master may not show the last messages yet.
+        let end = store.log_store().next_queue_offset(topic, queue).get();
+        if offset <= end {
+            return None;
+        }
+        let (group, topic, first) = (&*self.group, &**topic, self.kept(id).start.min(end));
+        tracing::warn!(
+            group,
+            topic,
+            queue,
+            offset,
+            end,
+            first,
+            "a group is beyond the end of a queue, and begins again at its first message"
+        );
+        Some(first)
+    }
+
+    /// Lets a queue begin again if the cursor is beyond its end. What is in flight then belongs to messages that are gone.
+    fn correct_cursor(&self, id: i32) -> Result<(), Refusal> {
+        let cursor = self.queue(id, Queue::cursor);
+        let Some(first) = cursor.and_then(|cursor| self.corrected(id, cursor)) else {
+            return Ok(());
+        };
+        let steps = Steps(vec![(id, Step::Begin(first))]);
+        self.write(steps, || self.queue(id, Queue::cursor) == cursor)
+            .map(drop)
     }
 
     /// Messages from an offset on, and the offset after those that were looked at or are gone.
@@ -298,8 +417,9 @@ impl Desk {
         max_count: usize,
         filter: &PullFilter,
     ) -> Result<(Vec<MessageView>, i64), Refusal> {
+        let (topic, queue_id) = self.stored_as(queue_id);
         let request = GetRequest {
-            topic: &self.topic,
+            topic,
             queue_id,
             offset: QueueOffset(offset),
             max_count,
@@ -320,8 +440,7 @@ impl Desk {
         };
         let unreadable = |error: &dyn std::fmt::Display| {
             Refusal::error(format!(
-                "queue {queue_id} of {} cannot be read: {error}",
-                self.topic
+                "queue {queue_id} of {topic} cannot be read: {error}"
             ))
         };
         let result = result.map_err(|error| unreadable(&error))?;
@@ -343,29 +462,75 @@ impl Desk {
         Ok((messages.map_err(|error| unreadable(&error))?, next))
     }
 
-    /// The first messages, each with the verdict of the group's deployed filter.
-    async fn judged(
-        &self,
-        messages: Vec<MessageView>,
-    ) -> Result<Vec<(MessageView, bool)>, Refusal> {
-        let verdicts = match self.broker.deployed.concerns(&self.group) && !messages.is_empty() {
-            true => sift(&self.broker, &self.group, &messages).await?,
-            false => vec![true; messages.len()],
-        };
-        Ok(messages.into_iter().zip(verdicts).collect())
+    /// The due time that parks a message of this queue. `None`: it is for this desk.
+    fn parking(&self, id: i32, message: &MessageView) -> Option<i64> {
+        let origin = is_retry_queue(id).then(|| origin_of(message))??;
+        (*origin != *self.topic).then(|| parked_ms(origin))
     }
 
-    async fn find_due(&self, search: &mut Search<'_>, id: i32) -> Result<(), Refusal> {
-        let (now_ms, most) = (self.broker.clock.now_ms(), search.wanted());
-        let due = self.look(|lane| {
-            Vec::from_iter(
-                lane.queues
-                    .get(&id)
-                    .into_iter()
-                    .flat_map(|queue| queue.due(now_ms))
-                    .take(most),
-            )
+    /// The first messages, each with its verdict.
+    async fn judged(
+        &self,
+        id: i32,
+        messages: Vec<MessageView>,
+    ) -> Result<Vec<(MessageView, Verdict)>, NoVerdict> {
+        let mut kept = vec![true; messages.len()];
+        if self.broker.deployed.concerns(&self.group) {
+            let own = messages
+                .iter()
+                .filter(|message| self.parking(id, message).is_none());
+            let own = Vec::from_iter(own.cloned());
+            kept = self
+                .settle_during(sift(&self.broker, &self.group, &own))
+                .await?;
+        }
+        let mut kept = kept.into_iter();
+        let judged = messages.into_iter().map_while(|message| {
+            let verdict = match self.parking(id, &message) {
+                Some(due_ms) => Verdict::Parked(due_ms),
+                None if kept.next()? => Verdict::Kept,
+                None => Verdict::Dropped,
+            };
+            Some((message, verdict))
         });
+        Ok(judged.collect())
+    }
+
+    fn note_lost(&self, id: i32, offset: i64) {
+        let before = self.broker.desks.lost.fetch_add(1, Ordering::Relaxed);
+        if before.is_multiple_of(1000) {
+            let (topic, queue) = self.stored_as(id);
+            let (group, topic) = (&*self.group, &**topic);
+            tracing::error!(
+                group,
+                topic,
+                queue,
+                offset,
+                "a message that was not acknowledged is deleted or damaged"
+            );
+        }
+    }
+
+    async fn find_due(&self, search: &mut Search<'_>, id: i32) -> Result<(), NoVerdict> {
+        let (now_ms, most) = (self.broker.clock.now_ms(), search.wanted());
+        let first_kept = is_retry_queue(id).then(|| self.kept(id).start);
+        let due = self.queue(id, |queue| {
+            let Some(first_kept) = first_kept else {
+                return Vec::from_iter(queue.due(now_ms).take(most));
+            };
+            // No other desk may ever look at a parked message that retention has deleted.
+            let deleted = queue.runs().take_while(|(start, _)| *start < first_kept);
+            let deleted = deleted.filter(|(_, run)| run.due_ms < 0 && run.due_ms != self.parked_ms);
+            let parked = queue.due_within(self.parked_ms..self.parked_ms + 1);
+            let all = deleted
+                .chain(parked)
+                .chain(queue.due_within(0..now_ms.max(0)));
+            all.take(most).collect()
+        });
+        let due = due.unwrap_or_default();
+        search
+            .due
+            .extend(due.iter().map(|&(start, run)| (id, start, run)));
         let (steps_before, is_cut) = (search.steps.0.len(), due.len() == most);
         for (start, run) in due {
             let offsets = start..start + i64::from(run.len);
@@ -386,11 +551,11 @@ impl Desk {
                 self.take_again(search, id, offsets, run).await?;
             }
         }
-        // What has ended may have held back another message, or hidden the rest of its run.
-        let has_ended = search.steps.0[steps_before..]
+        // What has ended or is parked may have held back another message, or hidden the rest of its run.
+        let has_left = search.steps.0[steps_before..]
             .iter()
-            .any(|(_, step)| matches!(step, Step::End(_)));
-        search.took.has_more |= has_ended || is_cut && search.steps.0.len() > steps_before;
+            .any(|(_, step)| matches!(step, Step::End(_) | Step::Delay { due_ms: ..0, .. }));
+        search.took.has_more |= has_left || is_cut && search.steps.0.len() > steps_before;
         Ok(())
     }
 
@@ -400,7 +565,7 @@ impl Desk {
         id: i32,
         offsets: Range<i64>,
         run: Run,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), NoVerdict> {
         let count = search.wanted().min(run.len as usize);
         let (mut messages, next) = self.read(id, offsets.start, count, &PullFilter::All)?;
         messages.retain(|message| offsets.contains(&message.queue_offset()));
@@ -409,98 +574,100 @@ impl Desk {
             (offsets.start..next.min(offsets.end)).filter(|offset| !found.contains(offset))
         {
             search.steps.push(id, Step::End(offset..offset + 1));
-            if self
-                .broker
-                .desks
-                .lost
-                .fetch_add(1, Ordering::Relaxed)
-                .is_multiple_of(1000)
-            {
-                let (group, topic) = (&*self.group, &*self.topic);
-                tracing::error!(
-                    group,
-                    topic,
-                    queue = id,
-                    offset,
-                    "a message that was not acknowledged is deleted or damaged"
-                );
-            }
+            self.note_lost(id, offset);
         }
         if i64::from(run.attempts) >= search.most_attempts.max(1) {
             let why = format!("it was not acknowledged in {} attempts", run.attempts);
-            for offset in found {
+            // The consumer of another topic may still renew its message.
+            for message in messages.extract_if(.., |one| self.parking(id, one).is_none()) {
+                let offset = message.queue_offset();
                 let step = self
                     .bury(id, offset, run, &why)
                     .unwrap_or_else(|refusal| self.bury_later(offset, run, &refusal));
                 search.steps.push(id, step);
             }
-            return Ok(());
         }
-        for (message, is_kept) in self.judged(messages).await? {
-            let offset = message.queue_offset();
+        for (message, verdict) in self.judged(id, messages).await? {
+            let offsets = message.queue_offset()..message.queue_offset() + 1;
             let failures = run.attempts.max(message.reconsume_times().max(0) as u32);
-            match is_kept {
-                true => search.hand_out(message, failures, run.key),
-                false => search.steps.push(id, Step::End(offset..offset + 1)),
+            match verdict {
+                Verdict::Kept => search.hand_out((&self.topic, id), message, failures, run.key),
+                Verdict::Dropped => search.steps.push(id, Step::End(offsets)),
+                Verdict::Parked(due_ms) => {
+                    let Run {
+                        attempts, holder, ..
+                    } = run;
+                    search.steps.push(
+                        id,
+                        Step::Delay {
+                            offsets,
+                            due_ms,
+                            attempts,
+                            holder,
+                        },
+                    );
+                }
             }
         }
         Ok(())
     }
 
-    async fn find_new(&self, search: &mut Search<'_>, id: i32) -> Result<(), Refusal> {
-        let Some((mut cursor, mut untried)) = self.look(|lane| {
-            lane.queues
-                .get(&id)
-                .map(|queue| (queue.cursor(), queue.untried()))
-        }) else {
+    async fn find_new(&self, search: &mut Search<'_>, id: i32) -> Result<(), NoVerdict> {
+        let Some((mut cursor, mut untried)) =
+            self.queue(id, |queue| (queue.cursor(), queue.untried()))
+        else {
             return Ok(());
         };
-        let (end, is_in_order) = (
-            self.broker.store.reader().max_offset(&self.topic, id).get(),
-            search.took.is_in_order,
-        );
-        while cursor < end
-            && search.wanted() > 0
-            && search.room > 0
-            && (!is_in_order || untried < LOOK_AHEAD)
-        {
+        let (topic, queue_id) = self.stored_as(id);
+        let end = self.broker.store.reader().max_offset(topic, queue_id).get();
+        search
+            .cursors
+            .extend((cursor < end).then_some((id, cursor)));
+        let (is_in_order, wish) = (search.took.is_in_order, search.wish);
+        let mut most_untried = if is_in_order { LOOK_AHEAD } else { i64::MAX };
+        let mut filter = &*wish.filter;
+        if is_retry_queue(id) {
+            // Parked messages must leave room for others.
+            most_untried =
+                most_untried.min(self.broker.config.get().max_in_flight_per_group / 2 + 1);
+            // The group has had these messages before. As for a group that pulls, tags and SQL do not apply again.
+            filter = &PullFilter::All;
+        }
+        while cursor < end && search.wanted() > 0 && search.room > 0 && untried < most_untried {
             // With order, most of the messages that are read may have to wait.
             let count = if is_in_order { 32 } else { search.wanted() };
-            let (messages, mut next) = self.read(
-                id,
-                cursor,
-                count.min(search.room as usize),
-                &search.wish.filter,
-            )?;
+            let (messages, mut next) =
+                self.read(id, cursor, count.min(search.room as usize), filter)?;
             let offsets = Vec::from_iter(messages.iter().map(MessageView::queue_offset));
-            let judged = self.judged(messages).await?;
+            let judged = self.judged(id, messages).await?;
             next = offsets.get(judged.len()).copied().unwrap_or(next);
-            for (message, _) in judged.into_iter().filter(|(_, is_kept)| *is_kept) {
+            for (message, verdict) in judged {
                 let key = if is_in_order { key_of(&message) } else { 0 };
-                let is_behind = |lane: &super::table::Lane| {
-                    lane.queues
-                        .get(&id)
-                        .is_some_and(|queue| queue.holds_back(key))
+                let mut is_behind = || {
+                    !search.keys.insert(key)
+                        || search.wanted() == 0
+                        || self.queue(id, |queue| queue.holds_back(key)) == Some(true)
+                };
+                let waits_until = match verdict {
+                    Verdict::Dropped => continue,
+                    Verdict::Parked(due_ms) => Some(due_ms),
+                    Verdict::Kept => (is_in_order && is_behind()).then_some(0),
                 };
                 search.room -= 1;
-                if is_in_order
-                    && (!search.keys.insert(key) || search.wanted() == 0 || self.look(is_behind))
-                {
+                if let Some(due_ms) = waits_until {
                     untried += 1;
-                    search.steps.push(
-                        id,
-                        Step::Take(
-                            message.queue_offset(),
-                            Run {
-                                len: 1,
-                                key,
-                                ..Run::default()
-                            },
-                        ),
-                    );
+                    let run = Run {
+                        len: 1,
+                        key,
+                        due_ms,
+                        ..Run::default()
+                    };
+                    search
+                        .steps
+                        .push(id, Step::Take(message.queue_offset(), run));
                 } else {
                     let failures = message.reconsume_times().max(0) as u32;
-                    search.hand_out(message, failures, key);
+                    search.hand_out((&self.topic, id), message, failures, key);
                 }
             }
             if next == cursor {
@@ -520,27 +687,31 @@ impl Desk {
     }
 }
 
-/// Stands for the message group. Messages without one keep the order of their queue.
+/// Stands for the message group, and in a retry topic also for the first topic. Messages without one keep the order of their queue.
 fn key_of(message: &MessageView) -> u32 {
-    let group = message
-        .properties()
-        .get(property::SHARDING_KEY)
-        .unwrap_or_default();
-    crc32fast::hash(group.as_bytes()).max(1)
+    let group = message.properties().get(property::SHARDING_KEY);
+    let mut hash = crc32fast::Hasher::new();
+    if let Some(origin) = origin_of(message) {
+        hash.update(origin.as_bytes());
+        hash.update(b"@");
+    }
+    hash.update(group.unwrap_or_default().as_bytes());
+    hash.finalize().max(1)
 }
 
-/// The record with its number of failed deliveries, and without an old receipt handle.
-fn as_delivered(message: MessageView, failures: u32) -> Bytes {
+/// The record with the topic and queue id of its desk and its number of failed deliveries, and without an old receipt handle.
+fn as_delivered((topic, queue_id): (&str, i32), message: MessageView, failures: u32) -> Bytes {
     let (reconsume_times, stored) = (failures as i32, message.properties());
     let has_handle = memchr::memmem::find(stored.as_bytes(), HANDLE_PROPERTY.as_bytes()).is_some();
-    if reconsume_times == message.reconsume_times() && !has_handle {
+    if reconsume_times == message.reconsume_times() && queue_id == message.queue_id() && !has_handle
+    {
         return message.into_raw();
     }
     let mut properties = PropertiesBuf::new();
     properties.extend(stored, |name| name != HANDLE_PROPERTY);
     let record = RecordFields {
-        topic: message.topic(),
-        queue_id: message.queue_id(),
+        topic,
+        queue_id,
         flag: message.flag(),
         queue_offset: message.queue_offset(),
         physical_offset: message.physical_offset(),

@@ -64,20 +64,15 @@ pub(crate) fn send_again(
             broker.identity.store_host.ip()
         )));
     }
-    if settings.retry_queue_nums <= 0 {
+    // The message waits until its letter is stored, and that needs no retry topic.
+    let is_exhausted = matches!(attempts, Attempts::Exhausted(_));
+    if settings.retry_queue_nums <= 0 && !is_exhausted {
         tracing::warn!(
             group,
             offset = header.offset,
             "message dropped: the group has no retry queues"
         );
         return Ok(success(request).into());
-    }
-    let retry_topic = name::retry_topic(group);
-    let flag = retry_topic_flag(header.unit_mode);
-    let topic =
-        broker.topic_or_create(&retry_topic, settings.retry_queue_nums, READ_WRITE, flag)?;
-    if !perm::is_writable(topic.perm) {
-        return Err(forbidden(format!("topic[{retry_topic}]")));
     }
     let missing = |why: &str| {
         Refusal::error(format!(
@@ -99,13 +94,6 @@ pub(crate) fn send_again(
         0 => message.reconsume_times().saturating_add(3),
         level => level,
     };
-    let (target, queue_id) = if dead {
-        let topic = name::dlq_topic(group);
-        broker.topic_or_create(&topic, 1, READ_WRITE, 0)?;
-        (topic, 0)
-    } else {
-        (retry_topic, broker.any_queue(&topic))
-    };
     // After any answer but 0, clients send the message to the retry topic themselves. A copy here would be a second one.
     if durability.lacks_slave(broker) {
         return Err(Refusal::unavailable(
@@ -113,6 +101,27 @@ pub(crate) fn send_again(
             "No slave is in sync (brokerRole=SYNC_MASTER)",
         ));
     }
+    let retry_topic = name::retry_topic(group);
+    let flag = retry_topic_flag(header.unit_mode);
+    let topic =
+        broker.topic_or_create(&retry_topic, settings.retry_queue_nums, READ_WRITE, flag)?;
+    if !perm::is_writable(topic.perm) && !is_exhausted {
+        return Err(forbidden(format!("topic[{retry_topic}]")));
+    }
+    let (target, queue_id) = if dead {
+        let topic = name::dlq_topic(group);
+        broker.topic_or_create(&topic, 1, READ_WRITE, 0)?;
+        (topic, 0)
+    } else if name::group_of_retry_topic(&retry_topic) != Some(group)
+        && matches!(attempts, Attempts::OneMore)
+        && broker.clients.subscribes(group, &retry_topic) != Some(true)
+    {
+        return Err(Refusal::error(format!(
+            "the name of group {group} is too long for the retry topic that its members read: use a shorter one"
+        )));
+    } else {
+        (retry_topic, broker.any_queue(&topic))
+    };
     let copy = Copy {
         message: &message,
         target: &target,
@@ -124,24 +133,37 @@ pub(crate) fn send_again(
     if let Some(text) = request.ext.get(LAST_ERROR) {
         properties = with_error(properties, text);
     }
-    let stored = append_one(
-        &broker.store,
-        Author::Producer,
-        copy.to_append(broker, &properties),
-    )
-    .map_err(|error| {
-        let Refusal { remark, kind, .. } = append_refusal(broker, &config, &error);
-        Refusal {
-            kind,
-            ..Refusal::error(format!("the message was not stored again: {remark}"))
+    let append = || {
+        let stored = append_one(
+            &broker.store,
+            Author::Producer,
+            copy.to_append(broker, &properties),
+        );
+        stored.map_err(|error| {
+            let Refusal { remark, kind, .. } = append_refusal(broker, &config, &error);
+            Refusal {
+                kind,
+                ..Refusal::error(format!("the message was not stored again: {remark}"))
+            }
+        })
+    };
+    let topic = copy.first_topic();
+    let end = if dead {
+        let burial = broker.bury_once(
+            group,
+            &message,
+            Properties::new(properties.as_str()),
+            append,
+        )?;
+        if burial.is_new {
+            broker.stats.became_dead_letter(topic, group);
         }
-    })?;
-    let topic = first_topic(message.properties(), message.topic());
+        burial.end
+    } else {
+        append()?.end().get()
+    };
     broker.stats.sent_back(topic, group);
-    if dead {
-        broker.stats.became_dead_letter(topic, group);
-    }
-    Ok(Done::when(durability, stored.end().get(), success(request)))
+    Ok(Done::when(durability, end, success(request)))
 }
 
 /// The copy of a message that is delivered again.
@@ -155,6 +177,16 @@ struct Copy<'c> {
 }
 
 impl Copy<'_> {
+    /// The topic for which the group gets the copy.
+    fn first_topic(&self) -> &str {
+        let topic = self.message.topic();
+        match self.attempts {
+            // It may be another group's dead letter, or a forwarded retry, and then names a topic that this group does not receive.
+            Attempts::Exhausted(_) if !topic.starts_with(name::RETRY_PREFIX) => topic,
+            _ => first_topic(self.message.properties(), topic),
+        }
+    }
+
     fn properties(&self, broker: &Broker) -> PropertiesBuf {
         let old: Properties<'_> = self.message.properties();
         let level = broker
@@ -164,10 +196,7 @@ impl Copy<'_> {
         let offset_id = self.message.message_id().to_string();
         let queue_id = self.queue_id.to_string();
         let mut added = vec![
-            (
-                property::RETRY_TOPIC,
-                first_topic(old, self.message.topic()),
-            ),
+            (property::RETRY_TOPIC, self.first_topic()),
             (
                 property::ORIGIN_MESSAGE_ID,
                 old.get(property::ORIGIN_MESSAGE_ID).unwrap_or(&offset_id),
@@ -175,7 +204,7 @@ impl Copy<'_> {
             (property::DELAY, &level),
         ];
         if matches!(self.attempts, Attempts::Exhausted(_)) {
-            added.push(("DLQ_ORIGIN_TOPIC", first_topic(old, self.message.topic())));
+            added.push(("DLQ_ORIGIN_TOPIC", self.first_topic()));
             added.push((
                 "DLQ_ORIGIN_MESSAGE_ID",
                 self.message.unique_key().unwrap_or(&offset_id),

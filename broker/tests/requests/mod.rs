@@ -25,6 +25,7 @@ mod replica_status;
 mod request_reply;
 mod retries;
 mod right_fields;
+mod silent_peers;
 mod slaves;
 mod sql;
 mod sql_bits;

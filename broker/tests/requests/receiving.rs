@@ -10,8 +10,8 @@ use minimq_protocol::message::MessageView;
 use minimq_testkit::wait::until_async;
 
 use super::copies::end;
-use super::journal::{commit, delete_topic, done};
-use super::support::{Harness, new_client, records};
+use super::journal::{commit, delete_topic, done, send_back, set_group};
+use super::support::{Harness, consumer, new_client, records};
 use super::timers::{RETENTION, Time, clean, fill};
 
 /// Asks for up to 32 messages from the beginning, hides them for 1 s and does not wait, unless `fields` say otherwise.
@@ -70,7 +70,7 @@ pub(super) fn batch(
     Command::request(request::BATCH_ACK_MESSAGE).with_body(body.to_wire())
 }
 
-/// A delivery to group G of a message in queue 0 of T.
+/// A delivery to group G.
 struct Got {
     message: MessageView,
     handle: String,
@@ -78,11 +78,23 @@ struct Got {
 
 impl Got {
     fn ack(&self) -> Command {
-        ack("G", self.message.queue_offset(), &self.handle)
+        self.about(ack("G", self.message.queue_offset(), &self.handle))
     }
 
     fn change(&self, ms: i64) -> Command {
-        change("G", self.message.queue_offset(), &self.handle, ms)
+        self.about(change("G", self.message.queue_offset(), &self.handle, ms))
+    }
+
+    fn reject(&self) -> Command {
+        self.change(0).with_ext("outcome", "reject")
+    }
+
+    fn about(&self, mut request: Command) -> Command {
+        request.ext.set("topic", self.message.topic());
+        request
+            .ext
+            .set("queueId", &self.message.queue_id().to_string());
+        request
     }
 }
 
@@ -574,5 +586,295 @@ async fn long_and_similar_names_keep_their_own_retries() {
             assert_eq!(texts(&got(&answer)), [format!("{topic}{attempt}")]);
         }
     }
+    scene.broker.stop().await;
+}
+
+const RETRY: &str = "%RETRY%G";
+
+impl Scene {
+    async fn of(&self, topic: &str, fields: &[(&str, &str)]) -> Vec<Got> {
+        got(&self.broker.call(pop("G", topic, fields)).await)
+    }
+
+    /// Moves the clock until the retry topic has had so many messages.
+    async fn retries_arrive(&self, count: i64) {
+        until_async("the retries", async || {
+            let broker = &self.broker.broker;
+            self.time.manual.set_ms(broker.clock.now_ms() + 1000);
+            broker.settle().await;
+            broker.store.reader().max_offset(RETRY, 0).get() == count
+        })
+        .await;
+    }
+
+    /// G pulls these messages of a new topic, and gives them back.
+    async fn give_back(&self, topic: &str, bodies: &[&str]) {
+        self.broker.create_topic(topic, 1).await;
+        for body in bodies {
+            self.broker.send(topic, &[], body).await;
+        }
+        self.broker.broker.settle().await;
+        for message in self.broker.messages(topic, 0).await {
+            self.done(send_back(message.physical_offset())).await;
+        }
+        self.done(commit("G", topic, bodies.len() as i64)).await;
+    }
+
+    async fn replay(&self, offsets: &str) {
+        let request = Command::request(request::HANDLE_DEAD_LETTERS).with_ext("group", "G");
+        self.done(
+            request
+                .with_ext("offsets", offsets)
+                .with_ext("replay", "true"),
+        )
+        .await;
+    }
+
+    async fn lag(&self) -> i64 {
+        let request = Command::request(request::GET_CONSUME_STATS).with_ext("consumerGroup", "G");
+        let progress = ConsumeProgress::from_json(&self.broker.call(request).await.body).unwrap();
+        let queues = progress.offset_table.values();
+        queues
+            .map(|queue| queue.broker_offset - queue.consumer_offset)
+            .sum()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retries_from_pulling_reach_the_requests_for_their_topics_and_count_as_lag() {
+    let mut scene = Scene::with(&[], &[]).await;
+    scene.give_back("A", &["a", "b"]).await;
+    scene.give_back("B", &["c", "d"]).await;
+    scene.retries_arrive(4).await;
+    scene
+        .broker
+        .register_consumer("G", "B", ("TAG", "x"), 1)
+        .await;
+    assert_eq!(scene.lag().await, 4);
+
+    let of_b = scene.of("B", &[("exp", "x"), ("expType", "TAG")]).await;
+    assert_eq!(texts(&of_b), ["c1", "d1"]);
+    assert_eq!(of_b[0].message.topic(), "B");
+    scene.done(of_b[0].ack()).await;
+    assert_eq!(scene.lag().await, 3);
+    scene.broker = scene.broker.restart().await;
+    assert_eq!(texts(&scene.of("T", &[]).await), NONE);
+    let of_a = scene.of("A", &[]).await;
+    assert_eq!(texts(&of_a), ["a1", "b1"]);
+    scene.done(of_a[0].ack()).await;
+
+    // Both come again, each for its own topic.
+    scene
+        .time
+        .manual
+        .set_ms(scene.broker.broker.clock.now_ms() + 1001);
+    assert_eq!(texts(&scene.of("T", &[]).await), NONE);
+    let again = scene.of("B", &[]).await;
+    assert_eq!(texts(&again), ["d2"]);
+    scene.done(again[0].ack()).await;
+    assert_eq!(texts(&scene.of("A", &[]).await), ["b2"]);
+    // A group that pulls again begins with what it has not acknowledged.
+    assert_eq!(scene.broker.broker.offsets.get("G", RETRY, 0), Some(1));
+    scene.done(commit("G", RETRY, 4)).await;
+    scene
+        .time
+        .manual
+        .set_ms(scene.broker.broker.clock.now_ms() + 1001);
+    assert_eq!(
+        (texts(&scene.of("A", &[]).await), scene.lag().await),
+        (vec![], 0)
+    );
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_order_the_retries_of_one_topic_do_not_hold_up_those_of_another() {
+    let scene = Scene::with(&[], &[]).await;
+    scene.group(r#""consumeMessageOrderly":true"#).await;
+    scene.give_back("A", &["a"]).await;
+    scene.give_back("B", &["b", "c"]).await;
+    scene.retries_arrive(3).await;
+    for (topic, wanted) in [("B", "b1"), ("B", "c1"), ("A", "a1")] {
+        let next = scene.of(topic, &[]).await;
+        assert_eq!(texts(&next), [wanted]);
+        scene.done(next[0].ack()).await;
+    }
+    assert_eq!(scene.lag().await, 0);
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_that_read_the_retry_topic_themselves_get_a_retry_once() {
+    let scene = Scene::with(&[], &[]).await;
+    scene.give_back("A", &["a"]).await;
+    scene.retries_arrive(1).await;
+    assert_eq!(texts(&scene.of("T", &[]).await), NONE);
+    assert_eq!(
+        scene
+            .broker
+            .heartbeat(&consumer("G", RETRY, ("TAG", "*"), 1))
+            .await
+            .code,
+        0
+    );
+    assert_eq!(texts(&scene.of("A", &[]).await), NONE);
+    assert_eq!(texts(&scene.of(RETRY, &[]).await), ["a1"]);
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_of_a_topic_that_nobody_asks_for_counts_until_it_expires() {
+    let scene = Scene::with(&RETENTION, &[]).await;
+    scene.give_back("A", &["a"]).await;
+    scene.retries_arrive(1).await;
+    assert_eq!(
+        (texts(&scene.of("T", &[]).await), scene.lag().await),
+        (vec![], 1)
+    );
+    let written = end(&scene.broker);
+    fill(&scene.broker).await;
+    scene.time.manual.set_ms(scene.time.start + 4 * 86_400_000);
+    clean(&scene.broker, written).await;
+    assert_eq!(
+        (texts(&scene.of("T", &[]).await), scene.lag().await),
+        (vec![], 0)
+    );
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replayed_letter_comes_again_and_may_become_a_new_one() {
+    let scene = Scene::with(&[], &["a"]).await;
+    scene.done(scene.at(0, &[]).await[0].reject()).await;
+    for round in 1..=2 {
+        assert_eq!(scene.dead_letters().await.len(), round);
+        scene.replay("0..9").await;
+        scene.retries_arrive(round as i64).await;
+        let again = scene.of("T", &[]).await;
+        assert_eq!(texts(&again), [format!("a{round}")]);
+        scene.done(again[0].reject()).await;
+    }
+    assert_eq!(
+        (scene.dead_letters().await.len(), scene.lag().await),
+        (3, 0)
+    );
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_letter_is_stored_once_also_if_a_crash_loses_the_end_of_its_message() {
+    let settings = ["brokerName=broker-a", super::copies::FILES];
+    let Scene { broker, time } = Scene::with(&settings[1..], &["a", "b"]).await;
+    let first = got(&broker.call(pop("G", "T", &[])).await);
+    done(&broker, first[0].reject()).await;
+    broker.broker.settle().await;
+    let letter = broker.messages("%DLQ%G", 0).await.remove(0);
+    let broker = broker
+        .cut_at(letter.physical_offset() + letter.size() as i64, &settings)
+        .await;
+    let scene = Scene { broker, time };
+    assert_eq!(scene.offset(), Some(0));
+    scene.done(first[0].reject()).await;
+    assert_eq!(
+        (scene.dead_letters().await.len(), scene.offset()),
+        (1, Some(1))
+    );
+
+    // A consumer that pulls repeats its request.
+    let mut back = send_back(first[1].message.physical_offset());
+    back.ext.set("delayLevel", "-1");
+    for _ in 0..3 {
+        scene.done(back.clone()).await;
+    }
+    assert_eq!(scene.dead_letters().await.len(), 2);
+    // A handled letter is in no list, so a new failure needs a new one.
+    scene.replay("1..2").await;
+    scene.done(back).await;
+    assert_eq!(scene.dead_letters().await.len(), 3);
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_without_retry_queues_has_dead_letters() {
+    let scene = Scene::with(&[], &["a"]).await;
+    scene.group(r#""retryQueueNums":0"#).await;
+    scene.done(scene.at(0, &[]).await[0].reject()).await;
+    assert_eq!(
+        (scene.dead_letters().await.len(), scene.offset()),
+        (1, Some(1))
+    );
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_group_that_is_accepted_has_dead_letters_and_gets_them_again() {
+    let mut scene = Scene::with(&[], &["a"]).await;
+    let (refused, stored) = ("r".repeat(121), "s".repeat(200));
+    for request in [set_group(&refused), pop(&refused, "T", &[])] {
+        let answer = scene.broker.call(request).await;
+        assert!(
+            answer.code != 0 && answer.remark().contains("at most 120"),
+            "{}",
+            answer.remark()
+        );
+    }
+    scene.broker.stop().await;
+
+    // A store may have a longer name.
+    let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
+    let config = folder.path().join("store/config");
+    std::fs::create_dir_all(&config).unwrap();
+    let table =
+        format!(r#"{{"subscriptionGroupTable":{{"{stored}":{{"groupName":"{stored}"}}}}}}"#);
+    std::fs::write(config.join("subscriptionGroup.json"), table).unwrap();
+    scene.broker = scene.time.broker_in(folder, &["brokerName=broker-a"]).await;
+    scene.broker.create_topic("T", 1).await;
+    scene.send("a").await;
+    for group in ["g".repeat(120), "a.b/c d".to_owned(), stored] {
+        let first = got(&scene.broker.call(pop(&group, "T", &[])).await);
+        scene
+            .done(change(&group, 0, &first[0].handle, 0).with_ext("outcome", "reject"))
+            .await;
+        scene.broker.broker.settle().await;
+        let replay = Command::request(request::HANDLE_DEAD_LETTERS).with_ext("group", &group);
+        scene
+            .done(
+                replay
+                    .with_ext("offsets", "0..1")
+                    .with_ext("replay", "true"),
+            )
+            .await;
+        let again = until_async("the letter", async || {
+            scene
+                .time
+                .manual
+                .set_ms(scene.broker.broker.clock.now_ms() + 1000);
+            scene.broker.broker.settle().await;
+            got(&scene.broker.call(pop(&group, "T", &[])).await).pop()
+        });
+        assert_eq!(texts(&[again.await]), ["a1"], "{group}");
+    }
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_beyond_the_end_of_a_queue_skips_nothing() {
+    let scene = Scene::with(&[], &["a", "b", "c"]).await;
+    scene.done(commit("G", "T", i64::MAX)).await;
+    assert_eq!(texts(&scene.at(0, &[]).await), ["a0", "b0", "c0"]);
+
+    // The queue begins again under the messages in flight, as in a store whose queues were cleaned by an earlier release.
+    let store = &scene.broker.broker.store;
+    store
+        .delete_topic_below("T", store.log().max_offset())
+        .unwrap();
+    scene.send("d").await;
+    let new = scene.at(0, &[]).await;
+    assert_eq!(texts(&new), ["d0"]);
+    scene.done(new[0].ack()).await;
+    assert_eq!(
+        (texts(&scene.at(9000, &[]).await), scene.lag().await),
+        (vec![], 0)
+    );
     scene.broker.stop().await;
 }
