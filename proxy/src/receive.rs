@@ -11,6 +11,7 @@ use minimq_protocol::header::{
     PopMessageResponse, ReceiptHandle,
 };
 use minimq_protocol::message::split_records;
+use minimq_protocol::properties::name as property;
 use minimq_protocol::subscription::{TYPE_TAG, TagExpression};
 use minimq_protocol::{Command, Language, MessageView, name};
 use tokio::sync::OwnedSemaphorePermit;
@@ -275,9 +276,10 @@ async fn take(
     let records: std::result::Result<Vec<_>, _> = split_records(answer.body.clone()).collect();
     let records = records.map_err(|error| damaged(&error))?;
     let is_wanted = |record: &MessageView| {
-        wish.tags
-            .as_ref()
-            .is_none_or(|tags| tags.takes_all() || tags.matches(record.tags()))
+        let matches = |tags: &TagExpression| tags.takes_all() || tags.matches(record.tags());
+        // The group gets its retries and its replayed dead letters whatever it subscribes now.
+        wish.tags.as_ref().is_none_or(matches)
+            || record.properties().get(property::RETRY_TOPIC) == Some(record.topic())
     };
     let (records, others): (Vec<_>, Vec<_>) = records.into_iter().partition(is_wanted);
     let taken = Taken {

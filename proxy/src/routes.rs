@@ -95,8 +95,8 @@ impl Route {
 struct Topic {
     /// The last route, and when a fetch last began.
     known: Mutex<Option<(Arc<Route>, Instant)>>,
-    /// Locked during a fetch. When the last one ended.
-    fetching: tokio::sync::Mutex<Option<Instant>>,
+    /// Locked during a fetch. When the last one ended, and why it failed.
+    fetching: tokio::sync::Mutex<Option<(Instant, Option<Refusal>)>>,
 }
 
 pub(crate) struct Routes {
@@ -152,19 +152,26 @@ impl Routes {
             .entry(name.to_owned())
             .or_default()
             .clone();
+        let begun = Instant::now();
         let mut ended = topic.fetching.lock().await;
         let last = topic.known.lock().as_ref().map(|(route, _)| route.clone());
         if let Some(last) = last
             .clone()
-            .filter(|_| ended.is_some_and(|ended| ended.elapsed() < SHARED))
+            .filter(|_| ended.as_ref().is_some_and(|(at, _)| at.elapsed() < SHARED))
         {
             return Ok(last);
+        }
+        // Calls that have waited for silent name servers together do not wait again, one after the other.
+        if let Some((at, Some(refusal))) = &*ended
+            && *at > begun
+        {
+            return last.ok_or_else(|| refusal.clone());
         }
         let fetched = self
             .ask_for_route(name, last.as_deref())
             .await
             .map(Arc::new);
-        *ended = Some(Instant::now());
+        *ended = Some((Instant::now(), fetched.as_ref().err().cloned()));
         let route = fetched.or_else(|refusal| last.ok_or(refusal))?;
         *topic.known.lock() = (!route.brokers.is_empty()).then(|| (route.clone(), Instant::now()));
         Ok(route)

@@ -111,3 +111,22 @@ async fn known_topics_need_no_name_server() {
     sdk.send(message("T", "x")).await;
     sdk.receive(&wish("G", "T"), 2).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_wait_for_a_silent_name_server_together() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let keys = Keys::proxy().set("namesrvAddr", silent.local_addr().unwrap().to_string());
+    let proxy = Proxy::start(&keys.config()).unwrap();
+    // One after the other, they would need 30 s.
+    let sdk = Sdk::connect(&proxy.local_addr().to_string(), "first")
+        .await
+        .with("grpc-timeout", "15S");
+    let mut calls = tokio::task::JoinSet::new();
+    for _ in 0..30 {
+        let sdk = sdk.clone();
+        calls.spawn(async move { sdk.route("T").await });
+    }
+    for answer in calls.join_all().await {
+        is(&answer.status, INTERNAL_SERVER_ERROR, "no name server");
+    }
+}

@@ -10,7 +10,9 @@ use prost::Message as _;
 use super::sdk::*;
 use super::{WAIT, cluster, start};
 use crate::broker_process::Wire;
+use crate::metrics::{metrics, values};
 use crate::mqadmin::deployed::DIVISIBLE;
+use crate::mqadmin::service::dead_letters;
 
 fn filtered(group: &str, kind: i32, expression: &str) -> ReceiveMessageRequest {
     let filter_expression = Some(FilterExpression {
@@ -414,4 +416,45 @@ async fn tools_show_sdk_clients_with_language_and_version_while_they_live() {
             .contains("shop@1")
             && !lab.line("consumerConnection -g G").out.contains("first")
     });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_consumers_of_both_kinds_get_replayed_dead_letters() {
+    let (lab, sdk) = start(
+        cluster()
+            .set("messageDelayLevel", "1s")
+            .set("metricsExporterType", "PROM"),
+    )
+    .await;
+    sdk.send(message("T", "x")).await;
+    for (group, first, later) in [
+        (
+            "Simple",
+            wish("Simple", "T"),
+            filtered("Simple", 1, "other"),
+        ),
+        ("Push", push_wish("Push", "T"), push_wish("Push", "T")),
+    ] {
+        let sdk = sdk.with("x-mq-client-id", group);
+        let got = sdk.receive(&first, 1).await.remove(0);
+        is_ok(&sdk.forward(group, &got).await);
+        dead_letters(&lab, group, 1);
+        lab.ok(&format!("deadLetterReplay -g {group} --all"));
+        let has_lag =
+            |lag: i64| lab.json(&format!("consumerProgress -g {group}"))["diffTotal"] == lag;
+        WAIT.until("the lag", || has_lag(1));
+        let labels = [("consumer_group", group), ("is_retry", "true")];
+        let text = metrics(&lab.cluster.metrics()[1]).await;
+        assert_eq!(
+            values(&text, "rocketmq_consumer_lag_messages", &labels),
+            [1.0]
+        );
+        let again = sdk.receive(&later, 1).await.remove(0);
+        assert_eq!(
+            (&again.topic, &system(&again).message_id, attempt(&again)),
+            (&got.topic, &system(&got).message_id, 2)
+        );
+        is_ok(&sdk.ack(group, &again).await);
+        assert!(has_lag(0));
+    }
 }
