@@ -12,7 +12,7 @@ use super::deployed::DIVISIBLE;
 use super::support::{Lab, Run, WAIT, bare, finish, runtime, tool};
 use crate::broker_process::{Wire, broker_command, produce, pull_all, start_broker};
 
-fn start(builder: ClusterBuilder, data: &Path) -> Lab {
+pub(super) fn start(builder: ClusterBuilder, data: &Path) -> Lab {
     // `minimq` takes a folder that it has not made only with this file.
     std::fs::create_dir_all(data).unwrap();
     std::fs::write(data.join("minimq-data"), "1\n").unwrap();
@@ -24,7 +24,7 @@ fn start(builder: ClusterBuilder, data: &Path) -> Lab {
     }
 }
 
-fn plain() -> ClusterBuilder {
+pub(super) fn plain() -> ClusterBuilder {
     Cluster::builder().filter_servers(0)
 }
 
@@ -35,7 +35,7 @@ fn json(line: &str) -> Value {
 }
 
 #[track_caller]
-fn is_refused(run: Run, words: &str) {
+pub(super) fn is_refused(run: Run, words: &str) {
     assert!(run.status != 0 && run.err.contains(words), "{run:?}");
 }
 
@@ -53,7 +53,7 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// The bodies of a topic by their offsets in its only queue.
-fn bodies(lab: &Lab, topic: &str) -> Vec<(i64, String)> {
+pub(super) fn bodies(lab: &Lab, topic: &str) -> Vec<(i64, String)> {
     let out = lab.ok(&format!(
         "consume {topic} --each json --begin beginning --end now"
     ));
@@ -76,6 +76,31 @@ fn noise(len: usize) -> String {
     (0..len)
         .map(|_| char::from(b'A' + random.below(58) as u8))
         .collect()
+}
+
+/// Sends so many messages, each of which needs a file of the log.
+pub(super) fn fill(lab: &Lab, topic: &str, count: usize) {
+    let body = noise(50_000);
+    for _ in 0..count {
+        lab.send(topic, &body, "");
+    }
+}
+
+pub(super) fn crc32(bytes: &[u8]) -> u32 {
+    let mut sum = flate2::Crc::new();
+    sum.update(bytes);
+    sum.sum()
+}
+
+/// Changes the lines of a manifest, and gives it the checksum that fits them.
+fn edit_manifest(backup: &Path, edit: impl FnOnce(&mut Vec<String>)) {
+    let text = std::fs::read_to_string(backup.join("manifest")).unwrap();
+    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
+    lines.pop();
+    edit(&mut lines);
+    let text = lines.join("\n") + "\n";
+    let sum = crc32(text.as_bytes());
+    std::fs::write(backup.join("manifest"), format!("{text}sum {sum}\n")).unwrap();
 }
 
 fn numbered(all: &[(i64, &str)]) -> Vec<(i64, String)> {
@@ -201,7 +226,7 @@ fn a_backup_goes_to_s3() {
                 .args(["-o", "json"]),
         )
     };
-    survives_the_loss_of_its_store("s3://backups/prod/b0", |line| {
+    survives_the_loss_of_its_store("s3://backups/Köln~1/a+b=50%", |line| {
         let run = run(line, "secret");
         serde_json::from_str(&run.out).unwrap_or_else(|_| panic!("{line}: {run:?}"))
     });
@@ -213,6 +238,10 @@ fn a_backup_goes_to_s3() {
     is_refused(
         run(&format!("restore s3://backups/other {store}"), "secret"),
         "is no backup",
+    );
+    is_refused(
+        run(&format!("restore s3://missing/b0 {store}"), "secret"),
+        "the bucket missing does not exist",
     );
 }
 
@@ -468,6 +497,124 @@ fn wrong_places_other_brokers_and_damaged_backups_are_refused_and_nothing_change
         "has not finished",
     );
     json(&format!("restore {} {}", path("backup"), path("new")));
+}
+
+#[test]
+fn a_run_copies_what_earlier_runs_have_left_out() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup");
+    let lab = start(plain(), &folder.path().join("old"));
+    lab.topic("T", 1);
+    fill(&lab, "T", 6);
+    let take = format!("backup {} -b broker-a", backup.display());
+    lab.ok(&take);
+    // So it is after runs at a member that had deleted these files of the log.
+    for from in [0, 3 * 65_536] {
+        let name = format!("log/{from:020}-{:020}", from + 65_536);
+        std::fs::remove_file(backup.join(name)).unwrap();
+        edit_manifest(&backup, |lines| {
+            lines.retain(|line| !line.starts_with(&format!("part {from} ")));
+        });
+    }
+    let new = folder.path().join("new");
+    let restore = format!("restore {} {}/broker-a", backup.display(), new.display());
+    is_refused(bare(&restore), "no part at offset 0. Run `backup` again");
+
+    // The part before a gap must be of this log too.
+    let sound = std::fs::read(backup.join("manifest")).unwrap();
+    edit_manifest(&backup, |lines| {
+        lines[4] = "part 131072 196608 1".to_owned()
+    });
+    is_refused(lab.line(&take), "log differs");
+    std::fs::write(backup.join("manifest"), sound).unwrap();
+
+    lab.send("T", "newest", "");
+    lab.ok(&take);
+    json(&restore);
+    let restored = bodies(&start(plain(), &new), "T");
+    assert_eq!((restored.len(), restored), (7, bodies(&lab, "T")));
+}
+
+#[test]
+fn a_folder_takes_one_run_at_a_time_and_keeps_the_parts_of_one_that_broke_off() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup");
+    let lab = start(plain(), &folder.path().join("old"));
+    lab.topic("T", 1);
+    fill(&lab, "T", 18);
+    let take = format!("backup {} -b broker-a", backup.display());
+    std::fs::create_dir(&backup).unwrap();
+    // The run ends when it has stored all parts.
+    std::fs::write(backup.join("queues"), "").unwrap();
+    is_refused(lab.line(&take), "cannot write");
+    std::fs::remove_file(backup.join("queues")).unwrap();
+    assert!(backup.join("progress").exists());
+
+    let other_run = std::fs::File::create(backup.join("lock")).unwrap();
+    other_run.lock().unwrap();
+    let before = files(&backup);
+    is_refused(lab.line(&take), "another run is writing");
+    assert_eq!(files(&backup), before);
+    // Its file stays, as when it is killed.
+    other_run.unlock().unwrap();
+
+    let run = lab.json(&take);
+    assert!(run["copied"].as_i64().unwrap() < 65_536, "{run}");
+    assert!(!backup.join("progress").exists() && !backup.join("lock").exists());
+    let new = folder.path().join("new");
+    json(&format!(
+        "restore {} {}/broker-a",
+        backup.display(),
+        new.display()
+    ));
+    assert_eq!(bodies(&start(plain(), &new), "T"), bodies(&lab, "T"));
+}
+
+#[test]
+fn restore_refuses_lengths_and_offsets_that_do_not_fit_though_their_checksums_do() {
+    let folder = tempfile::tempdir().unwrap();
+    let (backup, new) = (folder.path().join("backup"), folder.path().join("new"));
+    let lab = start(plain(), &folder.path().join("old"));
+    lab.topic("T", 1);
+    fill(&lab, "T", 2);
+    lab.ok(&format!("backup {} -b broker-a", backup.display()));
+    let sound = files(&backup);
+    let is_damaged = |words: &str| {
+        let run = bare(&format!("restore {} {}", backup.display(), new.display()));
+        assert!(
+            run.status == 3 && run.err.contains(words),
+            "{words}: {run:?}"
+        );
+        assert!(files(&new).is_empty());
+        for (file, bytes) in &sound {
+            std::fs::write(file, bytes).unwrap();
+        }
+    };
+    let part = backup.join(format!("log/{:020}-{:020}", 0, 65_536));
+    for length in [0, 65_535, 65_537] {
+        let bytes = vec![b'x'; length];
+        std::fs::write(&part, &bytes).unwrap();
+        edit_manifest(&backup, |lines| {
+            lines[3] = format!("part 0 65536 {}", crc32(&bytes))
+        });
+        is_damaged(&format!("{} has {length} bytes", part.display()));
+    }
+    // No memory would hold such a file. It takes no space on the disk.
+    for file in sound.keys() {
+        let longer = std::fs::File::create(file).unwrap();
+        longer.set_len(1 << 40).unwrap();
+        is_damaged(&format!("{} has {} bytes", file.display(), 1_i64 << 40));
+    }
+    for size in [0, -1, 65_535, i64::MAX] {
+        edit_manifest(&backup, |lines| lines[2] = format!("file-size {size}"));
+        is_damaged("that no log has");
+    }
+    for range in ["0 0", "65536 1", "1 999999", "0 9223372036854775807"] {
+        edit_manifest(&backup, |lines| lines.push(format!("run {range} 1 1")));
+        is_damaged("that no log has");
+    }
+    edit_manifest(&backup, |lines| lines.swap(3, 4));
+    is_damaged("that no log has");
 }
 
 #[test]

@@ -3,6 +3,8 @@
 mod access;
 mod attributes;
 mod backup;
+#[cfg(feature = "s3")]
+mod backup_s3;
 mod brokers;
 mod dead_letters;
 pub(crate) mod deployed;

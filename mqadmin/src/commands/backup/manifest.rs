@@ -1,14 +1,31 @@
 //! The list of what a backup holds. It is written last and replaced as a whole, so a run that breaks off changes nothing.
 
 use std::fmt::Write as _;
+use std::ops::{Range, RangeInclusive};
 
+use minimq_protocol::CompressionType;
 use minimq_protocol::header::LONGEST_LOG_READ;
 
-use super::place::Place;
+use super::place::{ANY_LENGTH, Found, Place, Stored};
 use crate::failure::Failure;
 
 pub(super) const NAME: &str = "manifest";
+/// A manifest without runs: the parts that an unfinished run has stored.
+pub(super) const PROGRESS: &str = "progress";
 const FORMAT: &str = "mini-MQ backup 1";
+/// The lengths that a store allows for the files of its log.
+const FILE_SIZES: RangeInclusive<i64> = 512..=i32::MAX as i64;
+/// No log gets so far, and sums of lower offsets cannot overflow.
+const HIGHEST_OFFSET: i64 = 1 << 61;
+const LARGEST_CATALOGUE: usize = 1 << 30;
+
+/// Whether a store can have this range of a log.
+pub(super) fn is_log(file_size: i64, log: Range<i64>) -> bool {
+    FILE_SIZES.contains(&file_size)
+        && (0..log.end).contains(&log.start)
+        && log.start % file_size == 0
+        && log.end <= HIGHEST_OFFSET
+}
 
 /// A range of the log within one of its files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,8 +36,25 @@ pub(super) struct Part {
 }
 
 impl Part {
+    pub(super) fn of(from: i64, bytes: &[u8]) -> Self {
+        Self {
+            from,
+            to: from + bytes.len() as i64,
+            sum: crc32fast::hash(bytes),
+        }
+    }
+
+    pub(super) fn length(&self) -> u64 {
+        (self.to - self.from) as u64
+    }
+
     pub(super) fn name(&self) -> String {
-        format!("log/{:020}-{:020}", self.from, self.to)
+        Self::name_of(self.from..self.to)
+    }
+
+    /// Names sort as their ranges do.
+    pub(super) fn name_of(range: Range<i64>) -> String {
+        format!("log/{:020}-{:020}", range.start, range.end)
     }
 }
 
@@ -38,6 +72,18 @@ impl Run {
     pub(super) fn catalogue_name(&self) -> String {
         format!("queues/{:020}-{}", self.first, self.catalogue_sum)
     }
+
+    pub(super) async fn catalogue(&self, place: &Place) -> Result<String, Failure> {
+        let name = self.catalogue_name();
+        let packed = place
+            .get_sound(&name, ANY_LENGTH, self.catalogue_sum)
+            .await?;
+        let plain = CompressionType::Zlib.decompress(&packed, LARGEST_CATALOGUE);
+        plain
+            .ok()
+            .and_then(|plain| String::from_utf8(plain).ok())
+            .ok_or_else(|| place.damaged(&name, "cannot be unpacked"))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,12 +96,56 @@ pub(super) struct Manifest {
 }
 
 impl Manifest {
+    pub(super) fn empty(broker: &str, file_size: i64) -> Self {
+        Self {
+            broker: broker.to_owned(),
+            file_size,
+            parts: Vec::new(),
+            runs: Vec::new(),
+        }
+    }
+
     /// `None` if the place has no backup.
     pub(super) async fn read(place: &Place) -> Result<Option<Self>, Failure> {
-        let Some(bytes) = place.get(NAME).await? else {
+        let stored = place.get(NAME, ANY_LENGTH).await?;
+        stored.map(|stored| Self::of(place, &stored)).transpose()
+    }
+
+    /// The list only saves time, so one that is damaged counts as none.
+    pub(super) async fn read_progress(place: &Place) -> Result<Option<Self>, Failure> {
+        let Found::File(stored) = place.find(PROGRESS, ANY_LENGTH).await? else {
             return Ok(None);
         };
-        let text = minimq_common::user_text::read(&bytes).unwrap_or_default();
+        let list = str::from_utf8(&stored.bytes).ok().and_then(Self::parse);
+        Ok(list.filter(Self::is_possible))
+    }
+
+    /// Stores this manifest, unless the place no longer has `before`.
+    pub(super) async fn replace(
+        &self,
+        place: &Place,
+        before: Option<&Self>,
+    ) -> Result<(), Failure> {
+        let text = self.text();
+        if !ANY_LENGTH.contains(&(text.len() as u64)) {
+            return Err(Failure::Refused(format!(
+                "the manifest of {place} is full. The backup is unchanged; begin a new one in another place"
+            )));
+        }
+        let stored = place.get(NAME, ANY_LENGTH).await?;
+        let present = stored.as_ref().map(|stored| Self::of(place, stored));
+        if present.transpose()?.as_ref() == before
+            && place.put_if(NAME, text.into(), stored.as_ref()).await?
+        {
+            return Ok(());
+        }
+        Err(Failure::Refused(format!(
+            "another run has written to {place} meanwhile. The backup has that run, and not this one: run the command again"
+        )))
+    }
+
+    fn of(place: &Place, stored: &Stored) -> Result<Self, Failure> {
+        let text = minimq_common::user_text::read(&stored.bytes).unwrap_or_default();
         if text
             .lines()
             .next()
@@ -65,9 +155,49 @@ impl Manifest {
                 "{place} is a backup of a later release: use the mqadmin of that release"
             )));
         }
-        Self::parse(&text)
-            .map(Some)
-            .ok_or_else(|| place.damaged(NAME, "does not match its checksum"))
+        match Self::parse(&text) {
+            None => Err(place.damaged(NAME, "does not match its checksum")),
+            Some(manifest) if manifest.runs.is_empty() || !manifest.is_possible() => {
+                Err(place.damaged(NAME, "has offsets or lengths that no log has"))
+            }
+            Some(manifest) => Ok(manifest),
+        }
+    }
+
+    /// Whether runs can have written these numbers. All other methods rely on that.
+    pub(super) fn is_possible(&self) -> bool {
+        let size = self.file_size;
+        let fits = |part: &Part| {
+            (1..=LONGEST_LOG_READ.min(size - part.from % size)).contains(&(part.to - part.from))
+        };
+        FILE_SIZES.contains(&size)
+            && self.parts.iter().all(fits)
+            && self.parts.is_sorted_by(|one, next| one.to <= next.from)
+            && self
+                .runs
+                .iter()
+                .all(|run| run.time >= 0 && is_log(size, run.first..run.end))
+            && self.runs.is_sorted_by_key(|run| run.end)
+    }
+
+    /// The parts that lie in a range of the log.
+    pub(super) fn parts_in(&self, log: Range<i64>) -> &[Part] {
+        let rest = &self.parts[self.parts.partition_point(|part| part.from < log.start)..];
+        &rest[..rest.partition_point(|part| part.to <= log.end)]
+    }
+
+    /// What these parts leave out of that range.
+    pub(super) fn gaps(&self, log: Range<i64>) -> Vec<Range<i64>> {
+        let parts = self.parts_in(log.clone());
+        let starts = std::iter::once(log.start).chain(parts.iter().map(|part| part.to));
+        let ends = parts.iter().map(|part| part.from).chain([log.end]);
+        let between = starts.zip(ends).map(|(start, end)| start..end);
+        between.filter(|gap| !gap.is_empty()).collect()
+    }
+
+    pub(super) fn add(&mut self, parts: &[Part]) {
+        self.parts.extend(parts);
+        self.parts.sort_by_key(|part| part.from);
     }
 
     pub(super) fn text(&self) -> String {
@@ -92,17 +222,9 @@ impl Manifest {
 
     fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines().skip(1);
-        let mut manifest = Self {
-            broker: lines.next()?.strip_prefix("broker ")?.to_owned(),
-            file_size: lines
-                .next()?
-                .strip_prefix("file-size ")?
-                .parse()
-                .ok()
-                .filter(|size| *size > 0)?,
-            parts: Vec::new(),
-            runs: Vec::new(),
-        };
+        let broker = lines.next()?.strip_prefix("broker ")?;
+        let file_size = lines.next()?.strip_prefix("file-size ")?.parse().ok()?;
+        let mut manifest = Self::empty(broker, file_size);
         for (kind, numbers) in lines.filter_map(|line| line.split_once(' ')) {
             let numbers: Vec<i64> = numbers
                 .split(' ')
@@ -123,14 +245,9 @@ impl Manifest {
                 _ => {}
             }
         }
-        let size = manifest.file_size;
-        let fits = |part: &Part| {
-            (1..=LONGEST_LOG_READ.min(size - part.from % size)).contains(&(part.to - part.from))
-        };
         // Written again, it has the same lines only if each was understood and the checksum holds.
         let is_whole = manifest.text().lines().eq(text.trim_end().lines());
-        (is_whole && !manifest.runs.is_empty() && manifest.parts.iter().all(fits))
-            .then_some(manifest)
+        is_whole.then_some(manifest)
     }
 }
 

@@ -1,8 +1,11 @@
 //! Backs a running broker up, and makes a store of the backup. `docs/backup.md` describes its files.
 
+mod folder;
 mod manifest;
 mod place;
 mod restore;
+#[cfg(feature = "s3")]
+mod s3;
 mod take;
 
 use indicatif::ProgressBar;

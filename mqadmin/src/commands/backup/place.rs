@@ -1,15 +1,31 @@
 //! Where a backup is: in a folder, or in S3. A file appears there whole or not at all.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::{DirBuilder, File};
-use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::io;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
 
 use bytes::Bytes;
 
+use super::folder::{self, Lock};
+#[cfg(feature = "s3")]
+use super::s3;
 use crate::failure::Failure;
+
+/// What a file may have whose length the manifest does not tell. A manifest of that length lists 20 TiB.
+pub(super) const ANY_LENGTH: RangeInclusive<u64> = 0..=256 << 20;
+
+/// What runs make in a folder.
+const ENTRIES: [&str; 7] = [
+    "log",
+    "queues",
+    "manifest",
+    "manifest.tmp",
+    "progress",
+    "progress.tmp",
+    folder::LOCK,
+];
 
 pub(super) struct Place {
     given: String,
@@ -22,6 +38,21 @@ enum Kind {
     S3(s3::Prefix),
 }
 
+/// What a place has under a name.
+pub(super) enum Found {
+    Nothing,
+    /// A file of a length that was not asked for. It was not read.
+    OtherLength(u64),
+    File(Stored),
+}
+
+pub(super) struct Stored {
+    pub(super) bytes: Bytes,
+    /// The ETag of these bytes.
+    #[cfg(feature = "s3")]
+    pub(super) tag: Option<String>,
+}
+
 impl fmt::Display for Place {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.given)
@@ -29,13 +60,12 @@ impl fmt::Display for Place {
 }
 
 impl Place {
-    pub(super) fn of(given: &str) -> Result<Self, Failure> {
+    #[cfg_attr(not(feature = "s3"), allow(clippy::unused_async))]
+    pub(super) async fn open(given: &str) -> Result<Self, Failure> {
         let kind = match given.split_once("://") {
             None => Kind::Folder(given.into()),
             #[cfg(feature = "s3")]
-            Some(("s3", rest)) => Kind::S3(
-                s3::Prefix::of(rest).map_err(|why| Failure::Usage(format!("{given}: {why}")))?,
-            ),
+            Some(("s3", rest)) => Kind::S3(s3::Prefix::open(rest).await?),
             #[cfg(not(feature = "s3"))]
             Some(("s3", _)) => {
                 return Err(Failure::Usage(
@@ -54,14 +84,20 @@ impl Place {
         })
     }
 
+    fn folder(&self) -> Option<&PathBuf> {
+        match &self.kind {
+            Kind::Folder(folder) => Some(folder),
+            #[cfg(feature = "s3")]
+            Kind::S3(_) => None,
+        }
+    }
+
     /// Refuses a folder with files that no backup has made.
     pub(super) fn check_unused(&self) -> Result<(), Failure> {
-        let folder = match &self.kind {
-            Kind::Folder(folder) => folder,
-            #[cfg(feature = "s3")]
-            Kind::S3(_) => return Ok(()),
+        let Some(folder) = self.folder() else {
+            return Ok(());
         };
-        match other_entry(folder, &["log", "queues", "manifest.tmp"])? {
+        match folder::other_entry(folder, &ENTRIES)? {
             Some(name) => Err(Failure::Refused(format!(
                 "{self} has no backup, but other files such as {name}: choose an empty folder"
             ))),
@@ -69,59 +105,131 @@ impl Place {
         }
     }
 
-    /// `None` if there is no such file.
-    pub(super) async fn get(&self, name: &str) -> Result<Option<Bytes>, Failure> {
-        let read = match &self.kind {
-            Kind::Folder(folder) => {
-                let path = folder.join(name);
-                blocking(move || std::fs::read(path).map(Bytes::from)).await
-            }
-            #[cfg(feature = "s3")]
-            Kind::S3(prefix) => prefix.get(name).await,
+    /// Makes [`Self::put_if`] atomic in a folder. In S3 it is so without a lock.
+    pub(super) fn lock(&self) -> Result<Option<Lock>, Failure> {
+        let Some(folder) = self.folder() else {
+            return Ok(None);
         };
-        match read {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => read
-                .map(Some)
-                .map_err(|error| Failure::io(format!("cannot read {self}/{name}"), error)),
+        folder::create(&folder.join("log")).map_err(|error| self.failed("write", "log/", error))?;
+        match Lock::take(folder).map_err(|error| self.failed("lock", folder::LOCK, error))? {
+            None => Err(Failure::Refused(format!(
+                "another run is writing to {self}: try again when it has ended"
+            ))),
+            lock => Ok(lock),
         }
     }
 
+    /// Reads a file if it has one of these lengths.
+    pub(super) async fn find(
+        &self,
+        name: &str,
+        lengths: RangeInclusive<u64>,
+    ) -> Result<Found, Failure> {
+        let found = match &self.kind {
+            Kind::Folder(folder) => {
+                let path = folder.join(name);
+                blocking(move || folder::read(&path, lengths)).await
+            }
+            #[cfg(feature = "s3")]
+            Kind::S3(prefix) => prefix.read(name, lengths).await,
+        };
+        found.map_err(|error| self.failed("read", name, error))
+    }
+
+    /// As [`Self::find`], for a file that is damaged if it has another length.
+    pub(super) async fn get(
+        &self,
+        name: &str,
+        lengths: RangeInclusive<u64>,
+    ) -> Result<Option<Stored>, Failure> {
+        match self.find(name, lengths.clone()).await? {
+            Found::Nothing => Ok(None),
+            Found::File(stored) => Ok(Some(stored)),
+            Found::OtherLength(length) => {
+                let nearest = length.clamp(*lengths.start(), *lengths.end());
+                let than = if length > nearest { "more" } else { "fewer" };
+                Err(self.damaged(name, &format!("has {length} bytes, {than} than {nearest}")))
+            }
+        }
+    }
+
+    /// A file that the manifest lists with this checksum.
+    pub(super) async fn get_sound(
+        &self,
+        name: &str,
+        lengths: RangeInclusive<u64>,
+        sum: u32,
+    ) -> Result<Bytes, Failure> {
+        match self.get(name, lengths).await? {
+            None => Err(self.damaged(name, "is missing")),
+            Some(stored) if crc32fast::hash(&stored.bytes) != sum => {
+                Err(self.damaged(name, "does not match its checksum"))
+            }
+            Some(stored) => Ok(stored.bytes),
+        }
+    }
+
+    /// Whether there is a file of this name and content.
+    pub(super) async fn has(&self, name: &str, bytes: &[u8]) -> Result<bool, Failure> {
+        let length = bytes.len() as u64;
+        let found = self.find(name, length..=length).await?;
+        Ok(matches!(found, Found::File(stored) if stored.bytes == bytes))
+    }
+
     /// The length of each file in one of its folders, by its whole name.
-    pub(super) async fn lengths(&self, inner: &str) -> Result<HashMap<String, u64>, Failure> {
+    pub(super) async fn lengths(&self, inner: &str) -> Result<BTreeMap<String, u64>, Failure> {
         let listed = match &self.kind {
-            Kind::Folder(folder) => std::fs::read_dir(folder.join(inner)).map(|entries| {
-                let length = |entry: std::fs::DirEntry| {
-                    Some((
-                        entry.file_name().into_string().ok()?,
-                        entry.metadata().ok()?.len(),
-                    ))
-                };
-                entries.flatten().filter_map(length).collect()
-            }),
+            Kind::Folder(folder) => folder::lengths(&folder.join(inner)),
             #[cfg(feature = "s3")]
             Kind::S3(prefix) => prefix.lengths(inner).await,
         };
-        let listed: Vec<(String, u64)> = match listed {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            listed => {
-                listed.map_err(|error| Failure::io(format!("cannot list {self}/{inner}"), error))?
-            }
-        };
         Ok(listed
+            .map_err(|error| self.failed("list", inner, error))?
             .into_iter()
             .map(|(name, length)| (format!("{inner}/{name}"), length))
             .collect())
     }
 
-    /// A file that the manifest lists with this checksum.
-    pub(super) async fn get_sound(&self, name: &str, sum: u32) -> Result<Bytes, Failure> {
-        match self.get(name).await? {
-            None => Err(self.damaged(name, "is missing")),
-            Some(bytes) if crc32fast::hash(&bytes) != sum => {
-                Err(self.damaged(name, "does not match its checksum"))
+    /// Returns when the file is durable.
+    pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
+        let written = match &self.kind {
+            Kind::Folder(folder) => {
+                let path = folder.join(name);
+                blocking(move || folder::write(&path, &bytes)).await
             }
-            Some(bytes) => Ok(bytes),
+            #[cfg(feature = "s3")]
+            Kind::S3(prefix) => prefix.write(name, bytes).await,
+        };
+        written.map_err(|error| self.failed("write", name, error))
+    }
+
+    /// Writes a file unless another run has written it since it was read as `before`, or was missing. Returns whether the file has
+    /// these bytes now.
+    pub(super) async fn put_if(
+        &self,
+        name: &str,
+        bytes: Bytes,
+        before: Option<&Stored>,
+    ) -> Result<bool, Failure> {
+        let is_written = match &self.kind {
+            Kind::Folder(folder) if before.is_none() && folder.join(name).exists() => false,
+            Kind::Folder(_) => self.put(name, bytes.clone()).await.map(|()| true)?,
+            #[cfg(feature = "s3")]
+            Kind::S3(prefix) => prefix
+                .write_if(name, bytes.clone(), before)
+                .await
+                .map_err(|error| self.failed("write", name, error))?,
+        };
+        // If the answer to a write is lost, its repetition finds the condition broken.
+        Ok(is_written || self.has(name, &bytes).await?)
+    }
+
+    /// Removes a file. In S3 it is emptied, so that a run needs no permission to delete.
+    pub(super) async fn discard(&self, name: &str) -> Result<(), Failure> {
+        match self.folder() {
+            Some(folder) => std::fs::remove_file(folder.join(name))
+                .map_err(|error| self.failed("remove", name, error)),
+            None => self.put(name, Bytes::new()).await,
         }
     }
 
@@ -131,132 +239,13 @@ impl Place {
         ))
     }
 
-    /// Returns when the file is durable.
-    pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
-        let written = match &self.kind {
-            Kind::Folder(folder) => {
-                let path = folder.join(name);
-                blocking(move || write_whole(&path, &bytes)).await
-            }
-            #[cfg(feature = "s3")]
-            Kind::S3(prefix) => prefix.put(name, bytes).await,
-        };
-        written.map_err(|error| Failure::io(format!("cannot write {self}/{name}"), error))
+    fn failed(&self, verb: &str, name: &str, error: io::Error) -> Failure {
+        Failure::io(format!("cannot {verb} {self}/{name}"), error)
     }
-}
-
-/// The name of an entry of a folder beside those that are expected. A missing folder has none.
-pub(super) fn other_entry(folder: &Path, expected: &[&str]) -> Result<Option<String>, Failure> {
-    let entries = match std::fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        entries => entries
-            .map_err(|error| Failure::io(format!("cannot read {}", folder.display()), error))?,
-    };
-    let mut names = entries
-        .flatten()
-        .map(|entry| entry.file_name().to_string_lossy().into_owned());
-    // The root of a new file system has that folder.
-    Ok(names.find(|name| name != "lost+found" && !expected.contains(&&**name)))
 }
 
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await?
-}
-
-fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let (folder, unfinished) = (
-        path.parent().unwrap_or(Path::new(".")),
-        path.with_extension("tmp"),
-    );
-    // Only their owner may read the messages.
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(folder)?;
-    let written = File::create(&unfinished).and_then(|mut file| {
-        file.write_all(bytes)?;
-        file.sync_data()?;
-        std::fs::rename(&unfinished, path)
-    });
-    written.inspect_err(|_| _ = std::fs::remove_file(&unfinished))?;
-    File::open(folder)?.sync_all()
-}
-
-#[cfg(feature = "s3")]
-mod s3 {
-    use std::io;
-    use std::time::Duration;
-
-    use bytes::Bytes;
-    use futures_util::TryStreamExt;
-    use object_store::aws::{AmazonS3, AmazonS3Builder};
-    use object_store::path::Path;
-    use object_store::{ObjectStore, ObjectStoreExt, RetryConfig};
-
-    pub(super) struct Prefix {
-        bucket: AmazonS3,
-        path: String,
-    }
-
-    impl Prefix {
-        /// Of `BUCKET/PATH`, with the settings of the variables `AWS_…`.
-        pub(super) fn of(text: &str) -> Result<Self, String> {
-            let (bucket, path) = text.split_once('/').unwrap_or((text, ""));
-            if bucket.is_empty() {
-                return Err("it names no bucket".to_owned());
-            }
-            // The HTTP client has no ciphers of its own. If this fails, it has them already.
-            let _ = rustls::crypto::ring::default_provider().install_default();
-            let retry = RetryConfig {
-                max_retries: 5,
-                retry_timeout: Duration::from_secs(60),
-                ..Default::default()
-            };
-            let builder = AmazonS3Builder::from_env()
-                .with_bucket_name(bucket)
-                .with_retry(retry);
-            Ok(Self {
-                bucket: builder.build().map_err(|error| error.to_string())?,
-                path: path.to_owned(),
-            })
-        }
-
-        fn object(&self, name: &str) -> Path {
-            Path::from(format!("{}/{name}", self.path))
-        }
-
-        pub(super) async fn get(&self, name: &str) -> io::Result<Bytes> {
-            match self.bucket.get(&self.object(name)).await {
-                Err(object_store::Error::NotFound { .. }) => Err(io::ErrorKind::NotFound.into()),
-                found => found.map_err(advised)?.bytes().await.map_err(advised),
-            }
-        }
-
-        pub(super) async fn lengths(&self, inner: &str) -> io::Result<Vec<(String, u64)>> {
-            let objects = self.bucket.list(Some(&self.object(inner)));
-            let lengths = objects.map_ok(|object| {
-                (
-                    object.location.filename().unwrap_or_default().to_owned(),
-                    object.size,
-                )
-            });
-            lengths.try_collect().await.map_err(advised)
-        }
-
-        pub(super) async fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
-            self.bucket
-                .put(&self.object(name), bytes.into())
-                .await
-                .map(drop)
-                .map_err(advised)
-        }
-    }
-
-    fn advised(error: object_store::Error) -> io::Error {
-        io::Error::other(format!(
-            "{error}. Check the bucket, and AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT; an endpoint without TLS needs AWS_ALLOW_HTTP=true"
-        ))
-    }
 }

@@ -4,15 +4,15 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use futures_util::{StreamExt, stream};
-use minimq_protocol::CompressionType;
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::StoreError;
 use minimq_store::backup::{Restoring, UNFINISHED_LOG, catalogue_until};
 use minimq_store::verify::{ReaderOptions, StoreReader};
 use serde_json::json;
 
-use super::manifest::{self, Manifest, Run};
-use super::place::{Place, other_entry};
+use super::folder::other_entry;
+use super::manifest::{self, Manifest, Part, Run};
+use super::place::Place;
 use super::{AT_ONCE, bar};
 use crate::command::Outcome;
 use crate::context::Context;
@@ -30,7 +30,6 @@ const UNFINISHED: [&str; 7] = [
     "queues.tmp",
     UNFINISHED_LOG,
 ];
-const LARGEST_CATALOGUE: usize = 1 << 30;
 
 fn failed(error: StoreError) -> Failure {
     Failure::Refused(error.to_string())
@@ -50,7 +49,7 @@ fn runs_for(runs: &[Run], until: Option<i64>) -> (Run, Run) {
 
 pub(super) async fn restore(cx: &Context) -> Outcome {
     let (place, root, until) = (
-        Place::of(cx.text("BACKUP")?)?,
+        Place::open(cx.text("BACKUP")?).await?,
         Path::new(cx.text("DIR")?),
         cx.time("until")?,
     );
@@ -69,6 +68,14 @@ pub(super) async fn restore(cx: &Context) -> Outcome {
         ))
     })?;
     let (base, last) = runs_for(&manifest.runs, until);
+    if let Some(gap) = manifest.gaps(base.first..last.end).first() {
+        return Err(Failure::Refused(format!(
+            "the backup is damaged: {place}/{} lists no part at offset {}. Run `backup` again, which copies what is missing, or \
+             choose an earlier time with --until",
+            manifest::NAME,
+            gap.start
+        )));
+    }
     let mut end = last.end;
     if cx.dry_run {
         catalogues(&place, (base, last)).await?;
@@ -130,44 +137,28 @@ async fn read_parts(
     (base, last): (Run, Run),
     mut take: impl FnMut(i64, &[u8]) -> Result<(), StoreError>,
 ) -> Result<(), Failure> {
-    let parts = manifest
-        .parts
-        .iter()
-        .filter(|part| part.from >= base.first && part.to <= last.end);
-    let mut parts = stream::iter(parts)
-        .map(async |part| (part.from, place.get_sound(&part.name(), part.sum).await))
+    let read = async |part: &Part| {
+        let lengths = part.length()..=part.length();
+        (
+            part.from,
+            place.get_sound(&part.name(), lengths, part.sum).await,
+        )
+    };
+    let mut parts = stream::iter(manifest.parts_in(base.first..last.end))
+        .map(read)
         .buffered(AT_ONCE);
-    let (bar, mut next) = (bar(last.end - base.first), base.first);
-    while let Some((from, bytes)) = parts.next().await.filter(|(from, _)| *from == next) {
+    let bar = bar(last.end - base.first);
+    while let Some((from, bytes)) = parts.next().await {
         let bytes = bytes?;
         take(from, &bytes).map_err(failed)?;
-        next += bytes.len() as i64;
         bar.inc(bytes.len() as u64);
     }
     bar.finish_and_clear();
-    match next == last.end {
-        true => Ok(()),
-        false => Err(place.damaged(manifest::NAME, &format!("lists no part at offset {next}"))),
-    }
+    Ok(())
 }
 
 async fn catalogues(place: &Place, (base, last): (Run, Run)) -> Result<[String; 2], Failure> {
-    Ok([
-        catalogue(place, &base).await?,
-        catalogue(place, &last).await?,
-    ])
-}
-
-async fn catalogue(place: &Place, run: &Run) -> Result<String, Failure> {
-    let packed = place
-        .get_sound(&run.catalogue_name(), run.catalogue_sum)
-        .await?;
-    let plain = CompressionType::Zlib
-        .decompress(&packed, LARGEST_CATALOGUE)
-        .ok();
-    plain
-        .and_then(|plain| String::from_utf8(plain).ok())
-        .ok_or_else(|| place.damaged(&run.catalogue_name(), "cannot be unpacked"))
+    Ok([base.catalogue(place).await?, last.catalogue(place).await?])
 }
 
 /// The offset of the first record that was stored after a time.

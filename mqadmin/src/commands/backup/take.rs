@@ -1,6 +1,12 @@
 //! The command `backup`.
+//!
+//! A run never changes a file of the log that is there, and counts only when it has replaced the manifest that it began with. So
+//! neither a run that breaks off nor two runs at once can damage a backup.
 
-use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::{Buf, Bytes};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
@@ -18,6 +24,11 @@ use crate::text;
 
 /// The length of a part. Longer ones are no faster.
 const PART: i64 = LONGEST_LOG_READ / 2;
+/// A run notes its progress after this many parts. The list grows, so a long run notes it after each 256th of what it has copied.
+const NOTED_AFTER: usize = 16;
+
+/// The lengths of the files in `log`, by their names.
+type Listing = BTreeMap<String, u64>;
 
 async fn ask(cx: &Context, addr: &str, request: Command) -> Result<Command, Failure> {
     cx.admin
@@ -31,158 +42,300 @@ async fn ask(cx: &Context, addr: &str, request: Command) -> Result<Command, Fail
         })
 }
 
-async fn read_log(
-    cx: &Context,
-    addr: &str,
-    (from, to): (i64, i64),
-) -> Result<(Part, Bytes), Failure> {
-    let header = ReadLogRequest {
-        offset: from,
-        length: to - from,
-    };
-    let bytes = ask(cx, addr, Command::request_with(request::READ_LOG, &header))
-        .await?
-        .body;
-    match bytes.len() as i64 == to - from {
-        true => Ok((
-            Part {
-                from,
-                to,
-                sum: crc32fast::hash(&bytes),
-            },
-            bytes,
-        )),
-        false => Err(Failure::Refused(format!(
-            "{addr} has sent {} bytes of its log in place of {}",
-            bytes.len(),
-            to - from
-        ))),
+fn is_listed(listing: &Listing, part: &Part) -> bool {
+    listing.get(&part.name()) == Some(&part.length())
+}
+
+/// A run under way.
+struct Copier<'a> {
+    cx: &'a Context,
+    addr: &'a str,
+    /// What the broker has told about its log.
+    now: BeginBackupResponse<'a>,
+    place: &'a Place,
+    /// What the place had when the run began.
+    listing: Listing,
+}
+
+impl Copier<'_> {
+    fn log(&self) -> Range<i64> {
+        self.now.first..self.now.end
+    }
+
+    fn empty_manifest(&self) -> Manifest {
+        Manifest::empty(self.now.broker_name, self.now.file_size)
+    }
+
+    async fn read_log(&self, range: Range<i64>) -> Result<Bytes, Failure> {
+        let (offset, length) = (range.start, range.end - range.start);
+        let request = Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length });
+        let bytes = ask(self.cx, self.addr, request).await?.body;
+        if bytes.len() as i64 != length {
+            return Err(Failure::Refused(format!(
+                "{} has sent {} bytes of its log in place of {length}",
+                self.addr,
+                bytes.len()
+            )));
+        }
+        Ok(bytes)
+    }
+
+    /// Why the parts of a manifest are not of the broker's log, if they are not. New parts would not fit them.
+    async fn misfit(&self, manifest: &Manifest) -> Result<Option<String>, Failure> {
+        let now = &self.now;
+        if manifest.broker != now.broker_name {
+            return Ok(Some(format!(
+                "it is one of {}, not of {}",
+                manifest.broker, now.broker_name
+            )));
+        }
+        if manifest.file_size != now.file_size {
+            return Ok(Some(
+                "the files of the log have another size now".to_owned(),
+            ));
+        }
+        if let Some(last) = manifest.parts.last().filter(|last| last.to > now.end) {
+            return Ok(Some(format!(
+                "it goes up to offset {}, and the broker's log only to {}. The broker may be a slave that lags, or may have lost messages",
+                last.to, now.end
+            )));
+        }
+        // Logs that part never meet again, so the ends before the gaps tell. One part may be too short for that, or only padding.
+        let parts = manifest.parts_in(self.log());
+        let stretches = parts.chunk_by(|one, next| one.to == next.from);
+        for part in stretches.flat_map(|stretch| stretch.iter().rev().take(2)) {
+            if Part::of(part.from, &self.read_log(part.from..part.to).await?) != *part {
+                return Ok(Some(
+                    "the broker's log differs from it, as it does after a restore or the loss of messages".to_owned(),
+                ));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The parts that a run has noted before it broke off, as far as they fill gaps of the manifest.
+    async fn resumed(&self, manifest: &Manifest, noted: Manifest) -> Result<Vec<Part>, Failure> {
+        let gaps = manifest.gaps(self.log());
+        let in_gaps = gaps.into_iter().flat_map(|gap| noted.parts_in(gap));
+        let parts = in_gaps.filter(|part| is_listed(&self.listing, part));
+        let parts: Vec<Part> = parts.copied().collect();
+        if parts.is_empty() || self.misfit(&noted).await?.is_some() {
+            return Ok(Vec::new());
+        }
+        Ok(parts)
+    }
+
+    /// The ranges of the parts that a manifest lacks.
+    fn missing(&self, manifest: &Manifest) -> Vec<Range<i64>> {
+        let mut ranges = Vec::new();
+        for gap in manifest.gaps(self.log()) {
+            let mut from = gap.start;
+            while from < gap.end {
+                let file_end = from - from % self.now.file_size + self.now.file_size;
+                let limit = (from + PART).min(file_end).min(gap.end);
+                // The last part of a run that broke off is shorter, and can still be used.
+                let names = Part::name_of(from..from + 1)..=Part::name_of(from..limit);
+                let mut stored = self.listing.range(names).rev();
+                let to = stored.find_map(|(name, length)| {
+                    let to = from.checked_add_unsigned(*length)?;
+                    (*name == Part::name_of(from..to)).then_some(to)
+                });
+                let to = to.unwrap_or(limit);
+                ranges.push(from..to);
+                from = to;
+            }
+        }
+        ranges
+    }
+
+    /// Copies a range of the log. Returns its parts, and how many bytes the place did not have.
+    async fn copy(&self, range: Range<i64>) -> Result<(Vec<Part>, i64), Failure> {
+        let mut rest = self.read_log(range.clone()).await?;
+        let (mut parts, mut new) = (Vec::new(), 0);
+        let mut length = rest.len();
+        while !rest.is_empty() {
+            let bytes = rest.slice(..length);
+            let part = Part::of(range.end - rest.len() as i64, &bytes);
+            let name = part.name();
+            let was_there = self.listing.contains_key(&name);
+            let is_stored = if was_there {
+                self.place.has(&name, &bytes).await?
+            } else {
+                self.place.put_if(&name, bytes, None).await?
+            };
+            if is_stored {
+                parts.push(part);
+                new += if was_there { 0 } else { length as i64 };
+                rest.advance(length);
+                length = rest.len();
+            } else if length > 1 {
+                // That file is of another log, and another run may be about to list it. A shorter part has another name.
+                length /= 2;
+            } else {
+                return Err(self.place.damaged(&name, "differs from the broker's log"));
+            }
+        }
+        Ok((parts, new))
+    }
+
+    /// Copies these ranges and adds their parts to `progress`. Returns how many bytes the place did not have.
+    async fn copy_all(
+        &self,
+        ranges: Vec<Range<i64>>,
+        progress: &mut Progress,
+    ) -> Result<i64, Failure> {
+        let bar = bar(ranges.iter().map(|range| range.end - range.start).sum());
+        let mut copies = stream::iter(ranges)
+            .map(|range| self.copy(range))
+            .buffered(AT_ONCE);
+        let copied = async {
+            let (mut copied, mut unnoted) = (0, 0);
+            while let Some((parts, new)) = copies.try_next().await? {
+                bar.inc(parts.iter().map(Part::length).sum());
+                copied += new;
+                unnoted += parts.len();
+                progress.list.add(&parts);
+                if unnoted >= NOTED_AFTER.max(progress.list.parts.len() / 256) {
+                    let text = progress.list.text().into();
+                    self.place.put(manifest::PROGRESS, text).await?;
+                    (progress.is_noted, unnoted) = (true, 0);
+                }
+            }
+            Ok(copied)
+        };
+        let copied = copied.await;
+        bar.finish_and_clear();
+        copied
+    }
+
+    /// Refuses a manifest with a part whose file is lost, because a restore of this run would fail. Only a restore reads the parts.
+    fn check_files(&self, manifest: &Manifest, listing: &Listing) -> Result<(), Failure> {
+        let parts = manifest.parts_in(self.log());
+        match parts.iter().find(|part| !is_listed(listing, part)) {
+            Some(lost) => Err(self.place.damaged(&lost.name(), "is missing or cut")),
+            None => Ok(()),
+        }
+    }
+
+    /// Adds this run to the manifest, and stores that in place of `known` if a restore would accept it.
+    async fn finish(
+        &self,
+        mut manifest: Manifest,
+        known: Option<&Manifest>,
+        catalogue: Bytes,
+    ) -> Result<(), Failure> {
+        let run = Run {
+            first: self.now.first,
+            end: self.now.end,
+            time: self.now.time,
+            catalogue_sum: crc32fast::hash(&catalogue),
+        };
+        self.place.put(&run.catalogue_name(), catalogue).await?;
+        manifest.runs.push(run);
+        if !manifest.is_possible() || !manifest.gaps(self.log()).is_empty() {
+            return Err(Failure::Refused(format!(
+                "the log of {} does not fit the runs in {}. The backup is unchanged; begin a new one in another place",
+                self.addr, self.place
+            )));
+        }
+        // A rule of the bucket, or a person, may have deleted files during a long run.
+        self.check_files(&manifest, &self.place.lengths("log").await?)?;
+        run.catalogue(self.place).await?;
+        manifest.replace(self.place, known).await
     }
 }
 
-/// Refuses a broker whose log is not the one that the backup has begun. Its new parts would not fit the old ones.
-async fn check_continues(
-    cx: &Context,
-    addr: &str,
-    manifest: &Manifest,
-    now: &BeginBackupResponse<'_>,
-) -> Result<(), Failure> {
-    let why = match manifest.parts.last() {
-        _ if manifest.broker != now.broker_name => format!(
-            "it is one of {}, not of {}",
-            manifest.broker, now.broker_name
-        ),
-        _ if manifest.file_size != now.file_size => {
-            "the files of the log have another size now".to_owned()
-        }
-        Some(last) if last.to > now.end => format!(
-            "it goes up to offset {}, and the broker's log only to {}. The broker may be a slave that lags, or may have lost messages",
-            last.to, now.end
-        ),
-        Some(last)
-            if last.from >= now.first
-                && read_log(cx, addr, (last.from, last.to)).await?.0 != *last =>
-        {
-            "the broker's log differs from it, as it does after a restore or the loss of messages"
-                .to_owned()
-        }
-        _ => return Ok(()),
-    };
-    Err(Failure::Refused(format!(
-        "this backup cannot be continued: {why}. It is unchanged; begin a new one in another place"
-    )))
-}
-
-/// Refuses a backup that lacks a part from `first` on, because a restore of this run would fail. Only a restore reads the parts.
-async fn check_whole(place: &Place, manifest: &Manifest, first: i64) -> Result<(), Failure> {
-    let lengths = place.lengths("log").await?;
-    let is_lost = |part: &&Part| {
-        part.from >= first && lengths.get(&part.name()) != Some(&((part.to - part.from) as u64))
-    };
-    manifest.parts.iter().find(is_lost).map_or(Ok(()), |part| {
-        Err(place.damaged(&part.name(), "is missing or cut"))
-    })
+/// The parts that no manifest lists yet.
+struct Progress {
+    list: Manifest,
+    /// Whether the place has such a list.
+    is_noted: bool,
 }
 
 pub(super) async fn backup(cx: &Context) -> Outcome {
-    let (place, addr) = (
-        Place::of(cx.text("BACKUP")?)?,
-        cx.broker_addr(cx.text("brokerAddr")?).await?,
-    );
+    let place = Place::open(cx.text("BACKUP")?).await?;
+    let addr = cx.broker_addr(cx.text("brokerAddr")?).await?;
     let known = Manifest::read(&place).await?;
+    if known.is_none() {
+        place.check_unused()?;
+    }
     let answer = ask(cx, &addr, Command::request(request::BEGIN_BACKUP)).await?;
     let now = answer
         .header()
         .ok()
-        .filter(|now: &BeginBackupResponse<'_>| now.file_size > 0);
-    let now = now.ok_or_else(|| Failure::Refused(format!("the answer of {addr} is damaged")))?;
-    match &known {
-        Some(known) => {
-            check_continues(cx, &addr, known, &now).await?;
-            check_whole(&place, known, now.first).await?;
-        }
-        None => place.check_unused()?,
-    }
-    let new = || Manifest {
-        broker: now.broker_name.to_owned(),
-        file_size: now.file_size,
-        parts: Vec::new(),
-        runs: Vec::new(),
+        .filter(|now: &BeginBackupResponse<'_>| manifest::is_log(now.file_size, now.first..now.end))
+        .ok_or_else(|| Failure::Refused(format!("the answer of {addr} is damaged")))?;
+    let _lock = if cx.dry_run { None } else { place.lock()? };
+    let copier = Copier {
+        cx,
+        addr: &addr,
+        now,
+        place: &place,
+        listing: place.lengths("log").await?,
     };
-    let mut manifest = known.unwrap_or_else(new);
-    let had = manifest.runs.last().map(|run| run.end);
-    let from = had.unwrap_or(0).max(now.first);
-    let (length, missed) = (now.end - from, had.map_or(0, |had| from - had));
-    if !cx.dry_run {
-        let end_of = |at: i64| {
-            (at + PART)
-                .min(at - at % now.file_size + now.file_size)
-                .min(now.end)
-        };
-        let ranges = std::iter::successors(Some((from, end_of(from))), |(_, at)| {
-            Some((*at, end_of(*at)))
-        });
-        let bar = bar(length);
-        let copies = stream::iter(ranges.take_while(|(from, to)| from < to)).map(async |range| {
-            let (part, bytes) = read_log(cx, &addr, range).await?;
-            place.put(&part.name(), bytes).await?;
-            bar.inc((part.to - part.from) as u64);
-            Ok::<_, Failure>(part)
-        });
-        let parts: Result<Vec<Part>, _> = copies.buffered(AT_ONCE).try_collect().await;
-        bar.finish_and_clear();
-        manifest.parts.extend(parts?);
-        let run = Run {
-            first: now.first,
-            end: now.end,
-            time: now.time,
-            catalogue_sum: crc32fast::hash(&answer.body),
-        };
-        place
-            .put(&run.catalogue_name(), answer.body.clone())
-            .await?;
-        manifest.runs.push(run);
-        place.put(manifest::NAME, manifest.text().into()).await?;
+    let mut manifest = known.clone().unwrap_or_else(|| copier.empty_manifest());
+    if let Some(why) = copier.misfit(&manifest).await? {
+        return Err(Failure::Refused(format!(
+            "this backup cannot be continued: {why}. It is unchanged; begin a new one in another place"
+        )));
     }
-    let json = json!({ "broker": now.broker_name, "time": now.time, "from": now.first, "end": now.end, "copied": length, "missed": missed });
-    let mut report = Report::new(json).line(match cx.dry_run {
-        true => format!(
-            "{} of {} would be copied to {place}",
-            text::size(length as u64),
-            now.broker_name
-        ),
-        false => format!(
-            "{place} has {} as it was at {}; {} were new",
-            now.broker_name,
-            text::time(now.time),
-            text::size(length as u64)
-        ),
+    copier.check_files(&manifest, &copier.listing)?;
+    let now = &copier.now;
+    let missed = manifest
+        .runs
+        .last()
+        .map_or(0, |last| (now.first - last.end).max(0));
+
+    let noted = Manifest::read_progress(&place).await?;
+    let mut progress = Progress {
+        list: copier.empty_manifest(),
+        is_noted: noted.is_some(),
+    };
+    if let Some(noted) = noted {
+        progress.list.add(&copier.resumed(&manifest, noted).await?);
+    }
+    let mut stored = manifest.clone();
+    stored.add(&progress.list.parts);
+    let missing = copier.missing(&stored);
+    let copied = if cx.dry_run {
+        let is_new =
+            |range: &Range<i64>| !copier.listing.contains_key(&Part::name_of(range.clone()));
+        let new = missing.into_iter().filter(is_new);
+        new.map(|range| range.end - range.start).sum()
+    } else {
+        let copied = copier.copy_all(missing, &mut progress).await?;
+        manifest.add(&progress.list.parts);
+        let catalogue = answer.body.clone();
+        copier.finish(manifest, known.as_ref(), catalogue).await?;
+        if progress.is_noted {
+            // The run is complete without this. A list that stays fills no gap, and is ignored.
+            let _ = place.discard(manifest::PROGRESS).await;
+        }
+        copied
+    };
+    Ok(report(cx, &place, now, copied, missed))
+}
+
+fn report(
+    cx: &Context,
+    place: &Place,
+    now: &BeginBackupResponse<'_>,
+    copied: i64,
+    missed: i64,
+) -> Report {
+    let (broker, size) = (now.broker_name, text::size(copied as u64));
+    let json = json!({ "broker": broker, "time": now.time, "from": now.first, "end": now.end, "copied": copied, "missed": missed });
+    let report = Report::new(json).line(if cx.dry_run {
+        format!("{size} of {broker} would be copied to {place}")
+    } else {
+        let time = text::time(now.time);
+        format!("{place} has {broker} as it was at {time}; {size} were new")
     });
-    if missed > 0 {
-        report = report.line(format!(
-            "The broker has deleted {} of its log that no run had copied. Run the backup more often than fileReservedTime",
-            text::size(missed as u64)
-        ));
+    if missed == 0 {
+        return report;
     }
-    Ok(report)
+    report.line(format!(
+        "The broker has deleted {} of its log that no run had copied. Run the backup more often than fileReservedTime",
+        text::size(missed as u64)
+    ))
 }
