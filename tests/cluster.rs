@@ -156,6 +156,23 @@ fn fails(arguments: &[&str]) -> String {
 }
 
 #[test]
+fn the_program_fails_if_its_store_does_not_close_cleanly() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().to_str().unwrap();
+    let (mut program, _) = minimq(&["--data", data, "--port", "0", "--no-console"]);
+    // A clean stop removes this file, and cannot remove a folder.
+    let abort = folder.path().join("broker-a/abort");
+    std::fs::remove_file(&abort).unwrap();
+    std::fs::create_dir(&abort).unwrap();
+    assert_eq!(program.end(Signal::TERM).code(), Some(1));
+    assert!(
+        program.log().contains("the store did not close cleanly"),
+        "{}",
+        program.log()
+    );
+}
+
+#[test]
 fn the_program_prints_its_addresses_and_stops_on_ctrl_c() {
     let (mut program, text) = minimq(&["--memory", "--port", "0"]);
     assert!(text.contains("name server  127.0.0.1:"), "{text}");

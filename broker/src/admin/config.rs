@@ -15,6 +15,7 @@ use minimq_protocol::header::GetBrokerConfigResponse;
 
 use crate::broker::Broker;
 use crate::config::BrokerConfig;
+use crate::journal::Change;
 use crate::request::{Handled, Refusal, success};
 
 /// These keys can never be changed by a request, even if configBlackList does not contain them.
@@ -83,13 +84,15 @@ pub fn update(broker: &Arc<Broker>, request: &Command) -> Handled {
         ));
     }
     check_changes(broker, &wanted).map_err(Refusal::error)?;
-    // Name servers take topics only from a master, and only with a new version. The journal has to be able to record one.
+    // Name servers take topics only from a master, and only with a new version.
     let sets_permission = !broker.config.get().is_slave()
         && wanted
             .entries()
             .any(|entry| entry.key.trim() == "brokerPermission");
     if sets_permission {
-        broker.register_topics_anew()?;
+        // This record changes nothing, and shows that the journal can take the one with the new version.
+        let mut writer = broker.journal.writer()?;
+        writer.write([Change::TopicsVersion(broker.topics.version())])?;
     }
     let update = broker.config.update(&wanted).map_err(|error| {
         tracing::warn!(%error, "a change of settings was refused");
@@ -112,10 +115,10 @@ pub fn update(broker: &Arc<Broker>, request: &Command) -> Handled {
         tracing::warn!(key, "at the next start {origin} will override this change");
     }
     apply(broker);
-    if update.changed("brokerIP1") || update.changed("listenPort") {
-        broker.registration.changed();
-    }
-    if update.changed("brokerPermission") {
+    if ["brokerIP1", "listenPort", "brokerPermission"]
+        .into_iter()
+        .any(|key| update.changed(key))
+    {
         broker.registration.changed();
     }
     if sets_permission {

@@ -240,11 +240,12 @@ impl Broker {
 
     /// Asks where the master's log ends, which `haStatus` compares with the slave's.
     async fn copy_log_end(&self, master: &str) -> Result<(), TableError> {
+        // Before the question, because new messages may overtake the answer.
+        let log = self.store.log();
+        let (first, own_end) = (log.min_offset().get().max(0), log.max_offset().get());
         if let Some(end) = self.log_end_of(master).await? {
             self.master.progress.master_ends_at(end);
-            let log = self.store.log();
-            let first = log.min_offset().get().max(0);
-            if log.max_offset().get() > first && end <= first {
+            if own_end > first && end <= first {
                 return Err(TableError::Emptied(end));
             }
         }
@@ -293,7 +294,7 @@ impl Broker {
             }
             Ok(())
         });
-        deleting.await.unwrap_or(Ok(()))
+        deleting.await.unwrap_or(Err(StoreError::Closed.into()))
     }
 
     async fn copy_groups(self: &Arc<Self>, master: &str) -> Result<(), TableError> {

@@ -8,10 +8,13 @@ use minimq_protocol::Command;
 use minimq_protocol::body::KvTable;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{DeleteTopicRequest, RegisterBrokerRequest, RegisterBrokerResponse};
-use minimq_remoting::{Answers, Connection, Server, ServerConfig, ServerHandle, Service};
+use minimq_remoting::{
+    Answers, Connection, Responder, Server, ServerConfig, ServerHandle, Service,
+};
 use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::slaves::{blocks_in, recorded};
 use super::support::{Harness, TIMEOUT, send_request, warnings};
@@ -25,6 +28,8 @@ pub(crate) struct NameServer {
     pub(crate) figures: Arc<Mutex<KvTable>>,
     /// The tables that it reports, by request code.
     tables: Arc<Mutex<BTreeMap<i32, &'static str>>>,
+    /// While this is open, the test answers the questions for the range of the log.
+    questions: Option<UnboundedSender<Responder>>,
 }
 
 impl Service for NameServer {
@@ -33,6 +38,13 @@ impl Service for NameServer {
     fn open(&self, _connection: &Connection) {}
 
     fn request(&self, _session: &mut (), request: Command, answers: &mut Answers<'_>) {
+        if let Some(questions) = &self.questions
+            && request.code == request::GET_BROKER_RUNTIME_INFO
+            && !questions.is_closed()
+        {
+            let _ = questions.send(answers.later(request.id()));
+            return;
+        }
         let mut answer = Command::response_to(&request, 0);
         let mut master = self.master.lock().unwrap();
         if request.code == request::REGISTER_BROKER {
@@ -230,14 +242,29 @@ async fn a_slave_copies_log_and_tables_of_a_java_master_and_begins_a_journal_as_
         .into_iter()
         .flat_map(|(_, bytes)| bytes)
         .collect();
-    let java = NameServer::default();
+    let warnings = warnings();
+    let (questions, mut asked) = unbounded_channel();
+    let java = NameServer {
+        questions: Some(questions),
+        ..NameServer::default()
+    };
     let (server, name_server) = java.start();
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (log_port, client_port) = (port.local_addr().unwrap(), server.local_addr());
     *java.master.lock().unwrap() = Some((log_port.to_string(), client_port.to_string()));
-    let table = [("commitLogMinOffset", "-1"), ("commitLogMaxOffset", "0")];
-    let table = table.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    java.figures.lock().unwrap().table = table.into();
+    let range = |first: i64, end: i64| {
+        let table = [("commitLogMinOffset", first), ("commitLogMaxOffset", end)];
+        KvTable {
+            table: table
+                .map(|(key, value)| (key.to_owned(), value.to_string()))
+                .into(),
+        }
+    };
+    let is_empty = |question: Responder| {
+        let answer = Command::response(question.request(), 0);
+        question.respond(answer.with_body(range(-1, 0).to_wire()));
+    };
+    *java.figures.lock().unwrap() = range(0, log.len() as i64);
     *java.tables.lock().unwrap() = BTreeMap::from([
         (
             request::GET_ALL_TOPIC_CONFIG,
@@ -262,7 +289,11 @@ async fn a_slave_copies_log_and_tables_of_a_java_master_and_begins_a_journal_as_
     let slave = Harness::start(&settings).await;
     let (mut stream, _) = port.accept().await.unwrap();
     assert_eq!(stream.read_i64().await.unwrap(), -1, "not decided yet");
+    is_empty(asked.recv().await.unwrap());
     assert_eq!(stream.read_i64().await.unwrap(), 0, "it has nothing");
+    // The slave asks again before it copies the tables. The first messages overtake the answer.
+    let overtaken = asked.recv().await.unwrap();
+    drop(asked);
     // Sent in pieces of various lengths, as a network may deliver it.
     for piece in sent.chunks(777) {
         stream.write_all(piece).await.unwrap();
@@ -271,12 +302,22 @@ async fn a_slave_copies_log_and_tables_of_a_java_master_and_begins_a_journal_as_
     let mut reported = 0;
     while reported < log.len() as i64 {
         let now = stream.read_i64().await.unwrap();
-        assert!(now > reported, "{now} after {reported}");
+        // A slave repeats its offset as a heartbeat.
+        assert!(now >= reported, "{now} after {reported}");
         reported = now;
     }
     assert!(bytes(&slave) == log, "the copy differs");
+    is_empty(overtaken);
     let offset = |broker: &Harness| broker.broker.offsets.get("G", "Polled", 0);
     until_async("the tables", async || offset(&slave) == Some(50)).await;
+    let alarm = format!("{client_port}: its log ends at 0");
+    assert!(
+        !warnings
+            .lock()
+            .unwrap()
+            .iter()
+            .any(|line| line.contains(&alarm))
+    );
     let with_messages = slave.broker.store.log_store().queue_counts();
 
     assert_eq!(super::promotion::elect(&slave, true).await.code, 0);
