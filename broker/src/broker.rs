@@ -134,6 +134,7 @@ pub struct Broker {
     #[doc(hidden)]
     pub delay: Arc<DelayQueue>,
     pub(crate) timers: crate::timer::Timers,
+    pub(crate) waits: crate::waiting::Waits,
     /// Delay levels.
     #[doc(hidden)]
     pub delay_levels: DelayLevels,

@@ -44,7 +44,7 @@ impl Broker {
         let permission = self.config.get().broker.broker_permission;
         let unreadable = (!perm::is_readable(permission))
             .then(|| format!("consumers are refused (brokerPermission={permission})"));
-        let timers = self.timers.trouble.lock().clone();
+        let timers = self.waits.trouble();
         let reason = self.journal_trouble().or(timers).or(rival).or(unreadable);
         reason
             .or_else(|| minimq_common::tls::trouble(&*self.config.to_arc()))

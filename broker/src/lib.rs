@@ -68,6 +68,7 @@ mod timer;
 pub mod topic;
 #[doc(hidden)]
 pub mod transaction;
+mod waiting;
 
 pub use broker::{Broker, Running, StartError};
 #[doc(hidden)]

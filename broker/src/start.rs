@@ -211,6 +211,7 @@ impl Broker {
             recent_letters: Default::default(),
             health: Health::default(),
             timers: crate::timer::Timers::default(),
+            waits: crate::waiting::Waits::default(),
             forwarding: Forwarding::default(),
             clients: ClientRegistry::default(),
             notices: Notices::default(),

@@ -36,7 +36,7 @@ impl DelayQueue {
     }
 
     /// The round that began after `seen` arrivals has gone through all levels.
-    pub(super) fn round_finished(&self, seen: u64) {
+    pub(crate) fn round_finished(&self, seen: u64) {
         self.finished.send_replace(seen);
     }
 
@@ -81,12 +81,12 @@ impl DelayQueue {
     }
 
     /// How many delayed messages have arrived since the start.
-    pub(super) fn arrivals(&self) -> u64 {
+    pub(crate) fn arrivals(&self) -> u64 {
         self.arrivals.load(Ordering::Acquire)
     }
 
     /// Sleeps until `is_over` returns true, for at most `limit`. Checks it after each new message.
-    pub(super) fn wait(&self, limit: Duration, is_over: impl FnMut() -> bool) {
+    pub(crate) fn wait(&self, limit: Duration, is_over: impl FnMut() -> bool) {
         self.arrival.wait(limit, is_over);
     }
 }

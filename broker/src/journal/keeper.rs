@@ -89,8 +89,11 @@ impl Broker {
             // The first snapshot may arrive before the next tick.
             None => Some(store.dispatcher().position().get()),
         };
+        if let Some(snapshot) = &state.snapshot {
+            self.reserve_for_snapshot(snapshot.end - snapshot.start + state.since_snapshot);
+        }
         if let Some(from) = snapshot_from {
-            let from = from.min(self.timers_keep_from(safe));
+            let from = from.min(self.waiting_keeps_from(safe));
             store.cleaner().keep_from(Some(PhysicalOffset(from)));
         }
         if from_log && !self.journal.log.exports.is_claimed()

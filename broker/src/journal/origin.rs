@@ -17,7 +17,7 @@ const LEVEL_BITS: u32 = 16;
 pub(crate) enum Origin {
     /// It is a record of the journal.
     Journal,
-    /// It delivers the delayed message at this offset of a level's queue.
+    /// It delivers or moves the delayed message at this offset of a level's queue.
     Delayed { level: i32, offset: i64 },
     /// It delivers or moves the timer with this queue offset. Its mark is that of a delayed message of level 0.
     Timed(i64),
@@ -65,16 +65,23 @@ impl Origin {
     /// The progress that a record with this origin stands for, at its place in a queue.
     pub(crate) fn progress(self, topic: &str, queue_offset: i64) -> Option<Change> {
         match self {
+            // No transaction begins with a copy. Saying so keeps the ended ones in few ranges.
+            Self::Continues(_) if topic == name::TRANS_HALF_TOPIC => {
+                Some(Change::Ended(queue_offset..queue_offset + 1))
+            }
+            _ => self.done(),
+        }
+    }
+
+    /// The change by which the message that this origin names no longer waits.
+    pub(crate) fn done(self) -> Option<Change> {
+        match self {
             Self::Delayed { level, offset } => Some(Change::Delivered {
                 level,
                 next: offset + 1,
             }),
             Self::Timed(offset) => Some(Change::timer_done(offset)),
             Self::Ends(first) => Some(Change::Ended(first..first + 1)),
-            // No transaction begins with a copy. Saying so keeps the ended ones in few ranges.
-            Self::Continues(_) if topic == name::TRANS_HALF_TOPIC => {
-                Some(Change::Ended(queue_offset..queue_offset + 1))
-            }
             Self::Continues(_) | Self::Journal => None,
         }
     }

@@ -150,6 +150,10 @@ impl Planner<'_> {
         match known {
             Some(topic) => Ok(topic),
             None => {
+                // A send that a full disk refuses must not leave a topic, whose record would take the room kept for the journal.
+                let gate = self.broker.store.log_store().gate();
+                gate.check()
+                    .map_err(|error| Refusal::of_store(&self.broker.store, &error))?;
                 self.made_topic = true;
                 self.broker.topic_for_send(Wanted {
                     topic: header.topic,
@@ -192,6 +196,7 @@ impl Planner<'_> {
             }
             return Ok(plan);
         }
+        self.broker.reserve_for_waiting();
         let real = plan.topic.clone();
         let real_queue = plan.queue_id.to_string();
         let origin = [
@@ -264,6 +269,7 @@ impl Planner<'_> {
         let Some(due_ms) = due_of(properties, self.config, self.now_ms)? else {
             return Ok(());
         };
+        self.broker.reserve_for_waiting();
         let (mut queue, mut due, mut now) = (
             itoa::Buffer::new(),
             itoa::Buffer::new(),

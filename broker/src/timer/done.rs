@@ -71,7 +71,7 @@ impl Done {
     }
 
     /// The first offset from `from` on that is not done.
-    pub(super) fn first_waiting(&self, mut from: i64) -> i64 {
+    pub(crate) fn first_waiting(&self, mut from: i64) -> i64 {
         let all = self.0.lock();
         loop {
             let block = from / BLOCK;

@@ -1,5 +1,6 @@
 //! Lists the timed messages that wait for a topic: code 31004.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use minimq_protocol::Command;
@@ -12,8 +13,7 @@ use minimq_protocol::timer::{RecallHandle, stored_due_ms};
 
 use crate::broker::Broker;
 use crate::request::{Handled, Refusal, success};
-
-use super::queue::{Queue, Waiting};
+use crate::waiting::{Queue, Waiting};
 
 /// The most messages in an answer.
 const MOST_LISTED: usize = 256;
@@ -28,7 +28,7 @@ pub(crate) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
         .unwrap_or(0)
         .clamp(1, MOST_LISTED);
     let after = (header.after_timestamp, header.after_offset);
-    let list = match (Queue::of(&broker.store), header.key) {
+    let list = match (Queue::timers(&broker.store), header.key) {
         (None, _) => WaitingMessageList::default(),
         (Some(_), Some(key)) => with_key(broker, header.topic, key, after, max)?,
         (Some(queue), None) => in_order(broker, &queue, header.topic, after, max)?,
@@ -44,18 +44,23 @@ fn with_key(
     max: usize,
 ) -> Result<WaitingMessageList, Refusal> {
     let done = &broker.journal.tables().timers;
-    let records = broker.by_key(TIMER_TOPIC, key)?.into_iter();
-    let mut messages: Vec<_> = records
-        .filter(|record| !done.contains(record.queue_offset()))
-        .filter_map(|record| Waiting::of(record, &broker.store))
-        .filter(|waiting| waiting.topic == topic)
-        .map(|waiting| described(broker, &waiting))
-        .filter(|one| {
-            (one.id == key || one.keys.split(' ').any(|own| own == key)) && place(one) > after
-        })
-        .collect();
-    messages.sort_by_key(place);
-    messages.dedup_by_key(|one| one.timer_offset);
+    let mut first = BTreeMap::new();
+    for record in broker.by_key(TIMER_TOPIC, key)? {
+        let waiting = Waiting::of(record?, &broker.store).filter(|waiting| {
+            waiting.topic == topic && !done.contains(waiting.record.queue_offset())
+        });
+        let Some(one) = waiting.map(|waiting| described(broker, &waiting)) else {
+            continue;
+        };
+        if (one.id == key || one.keys.split(' ').any(|own| own == key)) && place(&one) > after {
+            first.insert(place(&one), one);
+        }
+        // One more than a page shows that there is another page.
+        if first.len() > max + 1 {
+            first.pop_last();
+        }
+    }
+    let mut messages: Vec<_> = first.into_values().collect();
     let last = (messages.len() > max).then(|| place(&messages[max - 1]));
     messages.truncate(max);
     Ok(page(messages, last))

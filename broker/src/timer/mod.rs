@@ -4,22 +4,18 @@
 //! |---|---|
 //! | `accept` | which time a send asks for |
 //! | `done` | the table of those that no longer wait |
-//! | `queue` | reads the queue |
 //! | `schedule` | which are due next |
-//! | `deliver` | copies them to their topics, or to the end of the log before their file is deleted |
-//! | `keep` | how much of the log they need |
+//! | `deliver` | which are delivered or moved next; `waiting` copies them |
 //! | `recall`, `list` | the requests |
 
 mod accept;
 mod deliver;
 mod done;
-mod keep;
 mod list;
-mod queue;
 mod recall;
 mod schedule;
 
-use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -27,9 +23,7 @@ pub(crate) use accept::{due_of, no_number, refuse_timer};
 pub(crate) use done::{BLOCK, Done};
 pub(crate) use list::list;
 pub(crate) use recall::recall;
-pub(crate) use schedule::Schedule;
-#[cfg(test)]
-pub(crate) use schedule::{Entries, Timer};
+pub(crate) use schedule::{Entries, Schedule, Timer};
 
 /// Upper ends of the classes of lateness, ms.
 pub(crate) const LATE_ENDS_MS: [i64; 8] = [2, 5, 10, 50, 250, 1_000, 10_000, 60_000];
@@ -41,11 +35,16 @@ pub(crate) struct Timers {
     schedule: Mutex<Schedule>,
     /// When the delivery thread wakes by itself, ms since 1970. It need not be woken for a later timer.
     pub(crate) wakes_at: AtomicI64,
-    kept: Mutex<keep::Kept>,
-    /// Why timers that are due are not delivered.
-    pub(crate) trouble: Mutex<Option<String>>,
     /// Deliveries in each class of lateness, and beyond the last.
     pub(crate) late: [AtomicU64; LATE_ENDS_MS.len() + 1],
     pub(crate) late_ms: AtomicU64,
     pub(crate) recalled: AtomicU64,
+}
+
+impl Timers {
+    pub(crate) fn count_lateness(&self, ms: i64) {
+        let class = LATE_ENDS_MS.partition_point(|end| *end < ms);
+        self.late[class].fetch_add(1, Ordering::Relaxed);
+        self.late_ms.fetch_add(ms.max(0) as u64, Ordering::Relaxed);
+    }
 }

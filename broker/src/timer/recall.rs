@@ -12,17 +12,20 @@ use minimq_protocol::name::TIMER_TOPIC;
 use minimq_protocol::properties::name as property;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::timer::{RecallHandle, Wish, stored_due_ms};
+use minimq_store::{Blocking, PhysicalOffset, ReadError, StoreError};
 
 use crate::broker::Broker;
 use crate::journal::{Change, Origin};
 use crate::request::{Done, Refusal, success};
+use crate::waiting::Queue;
 
 use super::done::BLOCK;
-use super::queue::Queue;
 
 /// How long a request waits until the index has the whole log.
 const INDEX_WAIT: Duration = Duration::from_secs(2);
-/// The most records with one key that are looked at.
+/// The most records with one key that are looked at. Timers of all topics share the keys of the index.
+const MOST_WITH_KEY: usize = 1_000_000;
+/// The most records of one topic with one id that a recall considers.
 const MOST_RECORDS: usize = 1024;
 /// A producer repeats a send within this time, ms.
 const REPEATED_WITHIN: u64 = 60_000;
@@ -74,12 +77,10 @@ pub(crate) fn recall(broker: &Arc<Broker>, request: &Command) -> Result<Done, Re
             }
             _ => false,
         };
-        if broker
-            .by_key(&handle.topic, &handle.id)?
-            .iter()
-            .any(is_of_a_copy)
-        {
-            return Err(failed("the message has been delivered"));
+        for message in broker.by_key(&handle.topic, &handle.id)? {
+            if is_of_a_copy(&message?) {
+                return Err(failed("the message has been delivered"));
+            }
         }
         let writer = broker.journal_writer()?;
         let now = is_done(&copies);
@@ -100,9 +101,10 @@ pub(crate) fn recall(broker: &Arc<Broker>, request: &Command) -> Result<Done, Re
         .timers
         .recalled
         .fetch_add(waiting.len() as u64, Ordering::Relaxed);
-    if let (Some(queue), Some(mut schedule)) =
-        (Queue::of(&broker.store), broker.timers.schedule.try_lock())
-    {
+    if let (Some(queue), Some(mut schedule)) = (
+        Queue::timers(&broker.store),
+        broker.timers.schedule.try_lock(),
+    ) {
         waiting
             .iter()
             .for_each(|offset| schedule.refresh(offset / BLOCK, &queue, done));
@@ -114,12 +116,14 @@ pub(crate) fn recall(broker: &Arc<Broker>, request: &Command) -> Result<Done, Re
 /// The records of the handle's message: those of a repeated send, and those from which it was moved. A program may also give one
 /// id to different messages, by sending one object again.
 fn copies(broker: &Broker, handle: &RecallHandle) -> Result<Vec<MessageView>, Refusal> {
-    let mut all = broker.by_key(TIMER_TOPIC, &handle.id)?;
-    let is_complete = all.len() < MOST_RECORDS;
-    all.retain(|record| {
+    let is_own = |record: &MessageView| {
         let has = |name, value: &str| record.properties().get(name) == Some(value);
         has(property::UNIQ_KEY, &handle.id) && has(property::REAL_TOPIC, &handle.topic)
-    });
+    };
+    let records = broker.by_key(TIMER_TOPIC, &handle.id)?;
+    let own = records.filter(|record| record.as_ref().map_or(true, is_own));
+    let mut all: Vec<_> = own.take(MOST_RECORDS).collect::<Result<_, _>>()?;
+    let is_complete = all.len() < MOST_RECORDS;
     let due = |record: &MessageView| stored_due_ms(record.properties());
     let Some(named) = all
         .iter()
@@ -145,8 +149,12 @@ fn copies(broker: &Broker, handle: &RecallHandle) -> Result<Vec<MessageView>, Re
 }
 
 impl Broker {
-    /// The newest records of a topic that may have this key, of the whole log.
-    pub(super) fn by_key(&self, topic: &str, key: &str) -> Result<Vec<MessageView>, Refusal> {
+    /// All records of a topic that may have this key, the newest first. Each is read when it is asked for.
+    pub(super) fn by_key(
+        &self,
+        topic: &str,
+        key: &str,
+    ) -> Result<impl Iterator<Item = Result<MessageView, StoreError>> + use<'_>, Refusal> {
         let Some(indexer) = self.store.indexer() else {
             return Err(Refusal::error(
                 "timed messages are found through the index: set messageIndexEnable=true",
@@ -157,14 +165,21 @@ impl Broker {
                 "The index lacks the newest messages, or slaves have not confirmed them: try again";
             return Err(Refusal::unavailable(RefusalKind::TooFewInSync, why));
         }
-        let found = self
-            .store
-            .reader()
-            .query_unlimited(topic, key, MOST_RECORDS, 0, i64::MAX)?;
-        Ok(found
-            .records
-            .into_iter()
-            .filter_map(|record| MessageView::parse(record).ok())
-            .collect())
+        let reader = self.store.reader();
+        let mut offsets = reader.offsets_with_key(topic, key, MOST_WITH_KEY + 1)?;
+        if offsets.len() > MOST_WITH_KEY {
+            return Err(Refusal::error(format!(
+                "more than {MOST_WITH_KEY} messages have this key or id: list the timed messages without a key, and give \
+                 messages ids of their own"
+            )));
+        }
+        // A record is in the index once for each time that it has the key.
+        offsets.dedup();
+        Ok(offsets.into_iter().filter_map(move |at| {
+            match reader.record(PhysicalOffset(at), Blocking::Allowed) {
+                Ok(record) => MessageView::parse(record?).ok().map(Ok),
+                Err(error) => Some(Err(ReadError::into_store_error(error))),
+            }
+        }))
     }
 }

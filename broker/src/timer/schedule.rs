@@ -12,7 +12,7 @@ use super::done::{BLOCK, Done};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Timer {
     pub(crate) due_ms: i64,
-    /// In the queue of timers.
+    /// In its queue.
     pub(crate) offset: i64,
     /// Its record in the log. The size is 0 if the record is lost.
     pub(crate) at: i64,

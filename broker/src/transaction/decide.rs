@@ -65,12 +65,12 @@ impl Half {
         if self.checks >= rules.max_checks || age_ms > rules.max_age_ms {
             return Decision::Discard;
         }
-        if self.stored_ms >= rules.start_ms {
+        if (rules.start_ms..=rules.now_ms).contains(&self.stored_ms) {
             return Decision::End;
         }
-        // Born in the future: a clock is wrong, so the age of the message is not known.
+        // A faster clock has stored it. Its copy counts the time by this clock, and does not hold up later messages.
         if age_ms < 0 {
-            return Decision::Ask;
+            return Decision::Wait;
         }
         match self.own_immunity_ms {
             Some(immunity_ms) if age_ms < immunity_ms => Decision::Wait,
@@ -143,7 +143,11 @@ mod tests {
     }
 
     #[test]
-    fn a_message_born_in_the_future_is_checked() {
-        assert_eq!(aged(-1).decide(&RULES), Decision::Ask);
+    fn a_message_stored_in_the_future_waits_and_ends_no_round() {
+        let future = Half {
+            stored_ms: RULES.now_ms + 1,
+            ..aged(-1)
+        };
+        assert_eq!(future.decide(&RULES), Decision::Wait);
     }
 }

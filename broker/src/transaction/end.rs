@@ -25,6 +25,7 @@ use crate::journal::{Origin, first_half};
 use crate::request::{Done, Refusal, success, success_default_remark};
 use crate::send::{append_refusal, copy_of, with_properties};
 use crate::stats::{Ending, MessageType};
+use crate::waiting::is_topic_deleted;
 
 use super::half;
 use super::state::Ends;
@@ -111,18 +112,21 @@ fn plan(broker: &Broker, config: &BrokerConfig, command: &Command) -> Result<Opt
         TRANSACTION_ROLLBACK => false,
         _ => return Ok(None),
     };
-    let half = read(broker, header.commit_log_offset)?;
+    let (at, offset) = (header.commit_log_offset, header.tran_state_table_offset);
+    let moved = half::moved_copy(broker, at, offset)?;
+    let is_moved = moved.is_some();
+    let half = moved.map_or_else(|| read(broker, at), Ok)?;
     let properties = half.properties();
     if properties.get(property::PGROUP).unwrap_or_default() != header.producer_group {
         return Err(Refusal::error("The producer group wrong"));
     }
-    if half.queue_offset() != header.tran_state_table_offset {
+    if !is_moved && half.queue_offset() != offset {
         return Err(Refusal::error("The transaction state table offset wrong"));
     }
-    if half.physical_offset() != header.commit_log_offset {
+    if !is_moved && half.physical_offset() != at {
         return Err(Refusal::error("The commit log offset wrong"));
     }
-    if !is_named(&half, header.msg_id, sdk_peer(command).is_some()) {
+    if !is_named(&half, at, header.msg_id, sdk_peer(command).is_some()) {
         return Err(Refusal::error(
             "The transaction id is that of another message",
         ));
@@ -142,15 +146,18 @@ fn plan(broker: &Broker, config: &BrokerConfig, command: &Command) -> Result<Opt
 
 /// Whether a request with this id means this half message. After a failover that lost messages, another one may have the offsets that
 /// the producer knows. Clients of the remoting protocol may send messages without an id, or name them by their place in the log.
-fn is_named(half: &MessageView, id: &str, is_sdk: bool) -> bool {
+fn is_named(half: &MessageView, at: i64, id: &str, is_sdk: bool) -> bool {
     match half.unique_key() {
         Some(key) if key == id => true,
         _ if is_sdk => false,
         Some(_) => {
             id.is_empty()
-                || id
-                    .parse::<OffsetId>()
-                    .is_ok_and(|id| id == half.message_id())
+                || id.parse::<OffsetId>().is_ok_and(|id| {
+                    id == OffsetId {
+                        physical_offset: at,
+                        ..half.message_id()
+                    }
+                })
         }
         None => true,
     }
@@ -225,7 +232,9 @@ impl End {
         let (topic, queue_id) = half::real_queue(properties).ok_or_else(|| {
             Refusal::error("the half message names no topic and queue it is meant for")
         })?;
-        broker.keep_topic_of_lost_master(&self.half, topic, queue_id);
+        if !is_topic_deleted(&self.half, &broker.store) {
+            broker.keep_topic_of_lost_master(&self.half, topic, queue_id);
+        }
         let level = half::number(properties, property::DELAY).unwrap_or(0);
         (self.topic, self.queue_id) = (topic.to_owned(), queue_id);
         let Some(place) = broker.delay_place(level.clamp(0, i32::MAX.into()) as i32) else {
@@ -306,6 +315,9 @@ impl End {
         let mut writer = broker.copier()?;
         if broker.journal.tables().ended.contains(first) {
             return Ok(Stored::Before);
+        }
+        if self.commit {
+            half::refuse_deleted_topic(broker, &self.half)?;
         }
         let outcomes = broker.append_copies(&mut writer, records)?;
         if let Some(Err(error)) = outcomes.first() {

@@ -2,20 +2,30 @@
 
 use std::net::SocketAddr;
 
+use minimq_protocol::code::response;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
-use minimq_store::{AppendError, AppendMessage, AppendResult};
+use minimq_store::{AppendError, AppendMessage, AppendResult, Author};
 
 use crate::broker::Broker;
+use crate::durable::may_block;
+use crate::journal::{Origin, first_half};
 use crate::refusal::Refusal;
 use crate::send::own_message;
 use crate::stats::Ending;
+use crate::waiting::{Queue, is_topic_deleted};
+
+use super::end::rollback_properties;
 
 /// Queue of all half messages, op messages and messages put aside.
 pub(super) const QUEUE: i32 = 0;
 /// Tag of an op message.
 const OP_TAG: &str = "d";
+/// Property of a copy: [`begun_ms`] of the half message, if that is not its born time.
+pub(super) const BEGUN_MS: &str = "TRANSACTION_BEGUN_MS";
+/// Half messages read at once.
+pub(super) const BATCH: usize = 32;
 
 /// A number in a property; `None` if it is absent or none.
 pub(super) fn number(properties: Properties<'_>, name: &str) -> Option<i64> {
@@ -55,16 +65,93 @@ pub(super) fn marked_by(op: &MessageView) -> Option<i64> {
     std::str::from_utf8(op.body()).ok()?.trim().parse().ok()
 }
 
+/// When a transaction began. A broker whose clock is behind the producer's counts from when it stored the message.
+pub(super) fn begun_ms(half: &MessageView) -> i64 {
+    let is_copy = matches!(Origin::of(half), Some(Origin::Continues(_)));
+    let noted = number(half.properties(), BEGUN_MS).filter(|_| is_copy);
+    let own = half.born_timestamp().min(half.store_timestamp());
+    own.min(noted.unwrap_or(own))
+}
+
+/// Refuses to commit or copy a half message whose topic was deleted. See [`is_topic_deleted`].
+pub(super) fn refuse_deleted_topic(broker: &Broker, half: &MessageView) -> Result<(), Refusal> {
+    if !is_topic_deleted(half, &broker.store) {
+        return Ok(());
+    }
+    let (topic, _) = real_queue(half.properties()).unwrap_or_default();
+    let remark = format!(
+        "the topic {topic} was deleted after the transaction began, and its message with it: send it again in a new transaction"
+    );
+    Err(Refusal::new(response::TOPIC_NOT_EXIST, remark))
+}
+
+/// The copy that stands for the first half message of a transaction, if retention has deleted that one from log offset `at`.
+pub(super) fn moved_copy(
+    broker: &Broker,
+    at: i64,
+    first: i64,
+) -> Result<Option<MessageView>, Refusal> {
+    let is_deleted = (0..broker.store.log().min_offset().get()).contains(&at);
+    let Some(queue) = Queue::halves(&broker.store).filter(|_| is_deleted) else {
+        return Ok(None);
+    };
+    let offsets = queue.waiting(broker.journal.tables());
+    may_block(|| {
+        for from in offsets.clone().step_by(BATCH) {
+            let batch = queue.range(from..offsets.end.min(from + BATCH as i64))?;
+            let batch: Vec<_> = batch.collect::<Result<_, _>>()?;
+            let mut halves = queue.messages(&batch)?.into_iter().flatten();
+            let continues = Some(Origin::Continues(first));
+            if let Some(copy) = halves.find(|half| Origin::of(&half.record) == continues) {
+                return Ok(Some(copy.record));
+            }
+        }
+        Ok(None)
+    })
+}
+
 impl Broker {
-    /// Appends a copy of a half message.
+    /// Appends a copy of a half message, unless its topic was deleted.
     pub(super) fn append_half_copy(
         &self,
+        author: Author<'_>,
+        half: &MessageView,
         copy: AppendMessage<'_>,
     ) -> Result<AppendResult, Refusal> {
-        let outcome = self.append_copies(&mut self.copier()?, &[copy])?.pop();
+        let mut writer = self.journal.writer()?;
+        refuse_deleted_topic(self, half)?;
+        let outcome = self.append_copies_as(author, &mut writer, &[copy])?.pop();
         outcome
             .unwrap_or(Err(AppendError::Closed))
             .map_err(|error| Refusal::of_store(&self.store, &error))
+    }
+
+    /// Rolls back a transaction whose topic was deleted.
+    pub(super) fn drop_half(&self, author: Author<'_>, half: &MessageView) -> Result<(), Refusal> {
+        let (first, body) = (first_half(half), half.queue_offset().to_string());
+        let (properties, host) = (rollback_properties(first), self.identity.store_host);
+        let op = AppendMessage {
+            prepared_transaction_offset: Origin::Ends(first).mark(),
+            ..op(&body, QUEUE, self.clock.now_ms(), host, &properties)
+        };
+        let mut writer = self.journal.writer()?;
+        if self.journal.tables().ended.contains(first) {
+            return Ok(());
+        }
+        if let Some(Err(error)) = self.append_copies_as(author, &mut writer, &[op])?.first() {
+            return Err(Refusal::of_store(&self.store, error));
+        }
+        drop(writer);
+        ended(self, half, Ending::Rollback);
+        tracing::warn!(
+            topic = half
+                .properties()
+                .get(property::REAL_TOPIC)
+                .unwrap_or_default(),
+            key = half.unique_key().unwrap_or_default(),
+            "a transaction is rolled back: its topic was deleted"
+        );
+        Ok(())
     }
 }
 

@@ -6,7 +6,7 @@ use minimq_protocol::header::ResumeCheckHalfMessageRequest;
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::properties::name as property;
 use minimq_protocol::{Command, name};
-use minimq_store::AppendMessage;
+use minimq_store::{AppendMessage, Author};
 
 use crate::broker::Broker;
 use crate::journal::{Origin, first_half};
@@ -52,7 +52,8 @@ pub fn resume(broker: &Arc<Broker>, request: &Command) -> Result<Done, Refusal> 
         },
         ..copy_of(&message, name::TRANS_HALF_TOPIC, half::QUEUE, text)
     };
-    let stored = broker.append_half_copy(copy).map_err(|refusal| Refusal {
+    let stored = broker.append_half_copy(Author::Producer, &message, copy);
+    let stored = stored.map_err(|refusal| Refusal {
         kind: refusal.kind,
         ..Refusal::error(format!(
             "Put message back to RMQ_SYS_TRANS_HALF_TOPIC failed. {}",

@@ -5,7 +5,8 @@
 //!
 //! Differences from 4.9.8: before a producer is asked, all op messages are read, including those that arrived during
 //! the round. A message with its own immunity time uses no check while it waits. The end of a half message also
-//! ends its copies.
+//! ends its copies. A half message outlives retention: if it keeps a file that is to be deleted, a round of its own stores it
+//! again without a check.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_store::{
-    AppendMessage, AppendResult, Blocking, GetRequest, GetStatus, NoFilter, QueueOffset,
+    AppendMessage, AppendResult, Author, Blocking, GetRequest, GetStatus, NoFilter, QueueOffset,
 };
 
 use crate::broker::Broker;
@@ -26,19 +27,22 @@ use crate::journal::{Origin, first_half};
 use crate::refusal::Refusal;
 use crate::send::{copy_of, with_properties};
 use crate::stats::Ending;
+use crate::waiting::{Work, fits, is_topic_deleted};
 
 use super::decide::{Decision, Half, Rules};
-use super::half::{self, QUEUE};
+use super::half::{self, BATCH, QUEUE};
 
 /// Time limit for a round. The next one continues.
 const LONGEST: Duration = Duration::from_secs(60);
-/// Messages read at once.
-const BATCH: usize = 32;
+/// Pause after a round that only moves messages.
+const AFTER_MOVING: Duration = Duration::from_millis(100);
 
 /// One round.
 struct Round<'b> {
     broker: &'b Arc<Broker>,
     config: Arc<BrokerConfig>,
+    /// The round checks nothing, and only moves the half messages below this log offset.
+    moves_below: Option<i64>,
     start_ms: i64,
     begun: Instant,
     /// Half messages that are done.
@@ -52,6 +56,7 @@ struct Round<'b> {
     questions: Vec<(MessageView, PropertiesBuf, AppendResult)>,
     asked: usize,
     discarded: usize,
+    failure: Option<Refusal>,
 }
 
 enum Step {
@@ -62,21 +67,28 @@ enum Step {
 impl Broker {
     /// Runs rounds until the broker stops.
     pub(crate) async fn check_transactions(self: Arc<Self>) {
+        let mut last_check = tokio::time::Instant::now();
         loop {
             let period = self.config.get().broker.transaction_check_interval.max(100) as u64;
-            tokio::select! {
+            let next_check = Duration::from_millis(period).saturating_sub(last_check.elapsed());
+            let moves_below = tokio::select! {
                 () = self.stopping.cancelled() => return,
-                () = tokio::time::sleep(Duration::from_millis(period)) => {}
-            }
+                () = tokio::time::sleep(next_check) => None,
+                () = self.waits.halves_hold_back.notified() => Some(self.moves_below().unwrap_or(0)),
+            };
             let broker = self.clone();
-            let round = tokio::task::spawn_blocking(move || broker.check_round());
+            let round = tokio::task::spawn_blocking(move || broker.check_round(moves_below));
             if round.await.is_err() {
                 tracing::error!("a round over half messages failed; the next one is tried in time");
+            }
+            match moves_below {
+                Some(_) => tokio::time::sleep(AFTER_MOVING).await,
+                None => last_check = tokio::time::Instant::now(),
             }
         }
     }
 
-    fn check_round(self: &Arc<Self>) {
+    fn check_round(self: &Arc<Self>, moves_below: Option<i64>) {
         let (reader, durability) = (self.store.reader(), self.begin_change().even_alone());
         if self.journal.writer().is_err() {
             return;
@@ -108,6 +120,7 @@ impl Broker {
         let mut round = Round {
             broker: self,
             config: self.config.to_arc(),
+            moves_below,
             start_ms: self.clock.now_ms(),
             begun: Instant::now(),
             done: HashSet::new(),
@@ -118,10 +131,15 @@ impl Broker {
             questions: Vec::new(),
             asked: 0,
             discarded: 0,
+            failure: None,
         };
         round.run();
         round.ask_producers();
         round.commit(half_stored, op_stored);
+        if moves_below.is_some() {
+            self.waits
+                .report(Work::MovingHalves, round.failure.as_ref());
+        }
     }
 }
 
@@ -191,23 +209,44 @@ impl Round<'_> {
     }
 
     fn step(&mut self, message: &MessageView) -> Step {
+        if self
+            .moves_below
+            .is_some_and(|below| message.physical_offset() >= below)
+        {
+            return Step::End;
+        }
         if self.is_done(message) {
             return Step::Next;
         }
+        if is_topic_deleted(message, &self.broker.store) {
+            let author = self.broker.author_of_copy(message.physical_offset());
+            return match self.broker.drop_half(author, message) {
+                Ok(()) => Step::Next,
+                Err(error) => {
+                    self.failed(error, "a transaction of a deleted topic could not be ended")
+                }
+            };
+        }
         let keys = &self.config.broker;
+        let retention_s = self.config.store.file_reserved_time.saturating_mul(3_600);
         let rules = Rules {
             start_ms: self.start_ms,
             now_ms: self.broker.clock.now_ms(),
             immunity_ms: keys.transaction_time_out,
             max_checks: keys.transaction_check_max,
-            max_age_ms: self
-                .config
-                .store
-                .file_reserved_time
-                .saturating_mul(3_600_000),
+            // It may wait as long as a timer, however short the retention is.
+            max_age_ms: retention_s
+                .max(self.config.timers.max_delay_s)
+                .saturating_mul(1000),
         };
-        let half = Half::of(message, rules.immunity_ms);
-        let decision = half.decide(&rules);
+        let half = Half {
+            born_ms: half::begun_ms(message),
+            ..Half::of(message, rules.immunity_ms)
+        };
+        let decision = match self.moves_below {
+            Some(_) => Decision::Wait,
+            None => half.decide(&rules),
+        };
         if matches!(decision, Decision::Ask | Decision::Discard) {
             // The message may have been ended during the round.
             self.read_ops();
@@ -240,22 +279,41 @@ impl Round<'_> {
             || original.is_some_and(|original| self.done.contains(&original))
     }
 
-    /// Appends a copy of a half message that belongs to the same transaction.
+    /// Appends a copy of a half message that belongs to the same transaction, and returns its properties and its place. A message
+    /// without room for the `added` properties does without them.
     fn copy(
         &self,
         message: &MessageView,
         topic: &str,
-        properties: &[u8],
-    ) -> Result<AppendResult, Refusal> {
-        self.broker.append_half_copy(AppendMessage {
+        added: &[(&str, &str)],
+    ) -> Result<(PropertiesBuf, AppendResult), Refusal> {
+        let (broker, own) = (self.broker, message.properties());
+        let (begun_ms, mut added) = (half::begun_ms(message), added.to_vec());
+        let begun = begun_ms.to_string();
+        // A producer may have sent the property on, with a message that it had received.
+        if begun_ms != message.born_timestamp() || own.get(half::BEGUN_MS).is_some() {
+            added.push((half::BEGUN_MS, &begun));
+        }
+        let mut properties = with_properties(own, &added);
+        if !fits(message, topic, properties.as_str().len(), &broker.store) {
+            properties = with_properties(own, &[]);
+        }
+        let author = match self.moves_below {
+            Some(_) => broker.author_of_copy(message.physical_offset()),
+            // While commits are refused, a check would be used up for nothing.
+            None => broker.copier().map(|_| Author::Timer)?,
+        };
+        let copy = AppendMessage {
             prepared_transaction_offset: Origin::Continues(first_half(message)).mark(),
-            ..copy_of(message, topic, QUEUE, properties)
-        })
+            ..copy_of(message, topic, QUEUE, properties.as_str().as_bytes())
+        };
+        let stored = broker.append_half_copy(author, message, copy)?;
+        Ok((properties, stored))
     }
 
     fn discard(&mut self, message: &MessageView, half: &Half) -> Step {
         let (topic, properties) = (name::TRANS_CHECK_MAX_TIME_TOPIC, message.properties());
-        match self.copy(message, topic, properties.as_bytes()) {
+        match self.copy(message, topic, &[]) {
             Ok(_) => {
                 self.discarded += 1;
                 half::ended(self.broker, message, Ending::GivenUp);
@@ -268,43 +326,39 @@ impl Round<'_> {
                 );
                 Step::Next
             }
-            Err(error) => failed(&error, "a half message could not be put aside"),
+            Err(error) => self.failed(error, "a half message could not be put aside"),
         }
     }
 
-    /// Its own immunity time is longer than it can stay at the start of the queue, so a copy is stored at the end.
-    fn wait(&self, message: &MessageView) -> Step {
-        let old = message.properties();
-        let known = half::number(old, property::TRAN_PREPARED_QUEUE_OFFSET);
+    /// It cannot stay at the start of the queue until it is checked, so a copy is stored at the end.
+    fn wait(&mut self, message: &MessageView) -> Step {
+        let known = half::number(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
         let original = known.unwrap_or(message.queue_offset()).to_string();
-        let properties = with_properties(old, &[(property::TRAN_PREPARED_QUEUE_OFFSET, &original)]);
-        match self.copy(
-            message,
-            name::TRANS_HALF_TOPIC,
-            properties.as_str().as_bytes(),
-        ) {
+        let added = [(property::TRAN_PREPARED_QUEUE_OFFSET, &*original)];
+        match self.copy(message, name::TRANS_HALF_TOPIC, &added) {
             Ok(_) => Step::Next,
-            Err(error) => failed(&error, "a half message could not be kept waiting"),
+            Err(error) => self.failed(error, "a half message could not be kept waiting"),
         }
     }
 
     fn ask(&mut self, message: &MessageView, checks: i64) -> Step {
-        let checks = checks.to_string();
-        let properties = with_properties(
-            message.properties(),
-            &[(property::TRANSACTION_CHECK_TIMES, &checks)],
-        );
-        match self.copy(
-            message,
-            name::TRANS_HALF_TOPIC,
-            properties.as_str().as_bytes(),
-        ) {
-            Ok(stored) => {
+        let added = [(property::TRANSACTION_CHECK_TIMES, &*checks.to_string())];
+        match self.copy(message, name::TRANS_HALF_TOPIC, &added) {
+            Ok((properties, stored)) => {
                 self.questions.push((message.clone(), properties, stored));
                 Step::Next
             }
-            Err(error) => failed(&error, "a half message could not be stored again"),
+            Err(error) => self.failed(error, "a half message could not be stored again"),
         }
+    }
+
+    /// A round that moves messages is repeated at once, so its caller reports its failure.
+    fn failed(&mut self, refusal: Refusal, what: &str) -> Step {
+        if !refusal.is_transient() && self.moves_below.is_none() {
+            tracing::error!(error = %refusal.remark, "{what}; the next round tries again");
+        }
+        self.failure = Some(refusal);
+        Step::End
     }
 
     /// An answer names the place of the copy. If a failover could still remove the copy, another half message could take that place.
@@ -315,7 +369,7 @@ impl Round<'_> {
         };
         let durable = self.durability.wait(self.broker, last.end().get());
         if let Err(refusal) = tokio::runtime::Handle::current().block_on(durable) {
-            failed(&refusal, "the copies of half messages are not confirmed");
+            self.failed(refusal, "the copies of half messages are not confirmed");
             return;
         }
         for (message, properties, stored) in &questions {
@@ -351,11 +405,4 @@ impl Round<'_> {
             );
         }
     }
-}
-
-fn failed(refusal: &Refusal, what: &str) -> Step {
-    if !refusal.is_transient() {
-        tracing::error!(error = %refusal.remark, "{what}; the next round tries again");
-    }
-    Step::End
 }

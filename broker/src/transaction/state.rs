@@ -8,6 +8,10 @@ use parking_lot::Mutex;
 
 use crate::ranges::Ranges;
 
+/// So many ranges of ended transactions are remembered after their first half messages are deleted. A gap between two is a
+/// transaction that is open or was given up.
+const OLD_RANGES: usize = 1 << 16;
+
 /// Chooses the producer of a group that is asked next.
 #[derive(Debug, Default)]
 pub struct Asker {
@@ -34,9 +38,17 @@ impl Ended {
         self.0.lock().insert(range);
     }
 
-    /// The half messages below this offset are deleted.
+    /// The half messages below this offset are deleted. Their copies may not be, so only the oldest of many are forgotten.
     pub(crate) fn forget_below(&self, first: i64) {
-        self.0.lock().forget_below(first);
+        let all = &mut *self.0.lock();
+        let mut old = all
+            .ranges()
+            .into_iter()
+            .rev()
+            .filter(|range| range.end <= first);
+        if let Some(last) = old.nth(OLD_RANGES) {
+            all.forget_below(last.end);
+        }
     }
 
     /// The offset after the last one that has ended.
@@ -98,6 +110,10 @@ mod tests {
         ended.insert(6..7);
         assert_eq!(ended.ranges(), [1..3, 5..8]);
         ended.forget_below(3);
+        assert!(ended.contains(1), "a copy of it may still be in the log");
+        let many = (0..OLD_RANGES as i64 - 1).map(|number| 10 + 2 * number);
+        many.for_each(|first| ended.insert(first..first + 1));
+        ended.forget_below(i64::MAX);
         assert!(!ended.contains(1) && ended.contains(5));
     }
 }

@@ -100,6 +100,11 @@ impl LogStore {
         self.appender.keep_room(bytes);
     }
 
+    /// Keeps this many more bytes of the disk for [`Author::Mover`] and [`Author::Journal`], who need them to free the oldest file.
+    pub fn reserve(&self, bytes: usize) {
+        self.appender.reserve(bytes);
+    }
+
     /// As [`LogStore::append`], but does not notify the threads that follow the log, which may take a system call. The
     /// caller must call [`LogStore::tell_followers`] soon, even after an error. If the result is [`Appended::Waiting`],
     /// they were already notified of the messages that have outcomes.

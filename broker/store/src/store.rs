@@ -61,6 +61,14 @@ const NUMBERED_TOPICS: [&str; 3] = [
     name::TRANS_HALF_TOPIC,
 ];
 
+/// Topics in which messages wait for other topics. Such a message counts when its topic is deleted.
+const WAITING_TOPICS: [&str; 4] = [
+    name::TIMER_TOPIC,
+    name::SCHEDULE_TOPIC,
+    name::TRANS_HALF_TOPIC,
+    name::TRANS_CHECK_MAX_TIME_TOPIC,
+];
+
 /// Names of light queues start with this. They are never deleted as unused either.
 const LIGHT_QUEUE: &str = "%LMQ%";
 
@@ -364,8 +372,8 @@ impl Store {
         offsets: &mut QueueOffsets,
     ) -> Result<bool, StoreError> {
         let queues = self.queues.of_topic(topic);
-        // Timers may wait for the topic.
-        let mut has_messages = !queues.is_empty() || offsets.get(name::TIMER_TOPIC, 0).is_some();
+        let is_used = |topic: &&str| !self.queues.of_topic(topic).is_empty();
+        let mut has_messages = !queues.is_empty() || WAITING_TOPICS.iter().any(is_used);
         let mut later = QueueOffsets::default();
         for queue in queues
             .iter()
@@ -377,6 +385,7 @@ impl Store {
         let mut undispatched =
             LogScanner::over(Arc::clone(log), dispatched.max(log.min_offset()).get());
         undispatched.each(log.max_offset().get(), |record| {
+            has_messages |= WAITING_TOPICS.contains(&record.topic());
             if record.topic() == topic {
                 has_messages = true;
                 if record.physical_offset() >= below.get() {

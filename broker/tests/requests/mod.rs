@@ -35,4 +35,5 @@ mod timers;
 mod tls;
 mod transaction_crashes;
 mod transactions;
+mod waiting;
 mod warnings;

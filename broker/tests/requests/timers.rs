@@ -20,7 +20,7 @@ use super::journal::{delete_topic, done};
 use super::promotion::{elect, texts};
 use super::support::{Harness, records, send_request, send_request_with};
 
-const DAY: i64 = 86_400_000;
+pub(super) const DAY: i64 = 86_400_000;
 /// Log files are older than `fileReservedTime` by the machine's clock plus that time.
 pub(super) const RETENTION: [&str; 3] = [
     FILES,
@@ -32,7 +32,7 @@ pub(super) const RETENTION: [&str; 3] = [
 pub(super) struct Time {
     pub(super) start: i64,
     pub(super) manual: ManualTime,
-    environment: Environment,
+    pub(super) environment: Environment,
 }
 
 impl Time {
@@ -57,7 +57,7 @@ impl Time {
     }
 
     /// Sets the clock to so many ms after its start. Returns what topic T has then.
-    async fn at(&self, ms: i64, broker: &Harness) -> Vec<String> {
+    pub(super) async fn at(&self, ms: i64, broker: &Harness) -> Vec<String> {
         self.manual.set_ms(self.start + ms);
         broker.broker.settle().await;
         texts(broker, "T").await
@@ -364,6 +364,21 @@ async fn what_waits_is_listed_by_time_and_by_key_and_goes_with_its_topic() {
     timed(&broker, "new", 30).await;
     assert_eq!(waiting(&broker, &[]).await.0, ["new"]);
     assert_eq!(time.at(100, &broker).await, ["new"]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_keys_of_another_topic_hide_no_timer() {
+    let time = Time::new();
+    let broker = time.broker(&[]).await;
+    let handle = timed(&broker, "own", 1_000).await;
+    for _ in 0..1_100 {
+        let properties = [("TIMER_DELAY_MS", "9000"), ("KEYS", "own key-own")];
+        broker.send("Other", &properties, "x").await;
+    }
+    assert_eq!(waiting(&broker, &[("key", "key-own")]).await.0, ["own"]);
+    done(&broker, recall("T", &handle)).await;
+    assert_eq!(time.at(2_000, &broker).await, [""; 0]);
     broker.stop().await;
 }
 

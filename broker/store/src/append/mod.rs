@@ -70,9 +70,11 @@ pub(crate) enum Notify {
 pub enum Author<'a> {
     /// Messages for consumers.
     Producer,
-    /// Copies of timed messages. These keep old files until they are copied, so a disk above its limit takes them, and so does a
-    /// store whose `maxMessageSize` was lowered.
+    /// Copies of messages that have waited. These keep old files until they are copied, so a disk above its limit takes them, and
+    /// so does a store whose `maxMessageSize` was lowered.
     Timer,
+    /// As [`Author::Timer`], for messages that keep the oldest file from being deleted. They may use the reserve.
+    Mover,
     /// A record of the broker's journal. It passes [`Gate::check_journal`], may be longer than `maxMessageSize`, and may use the
     /// room that is kept for it.
     Journal {
@@ -92,6 +94,8 @@ pub(crate) struct Appender {
     max_message_size: AtomicUsize,
     /// Bytes at the end of the last file that producers cannot use while there is no next file.
     kept_room: AtomicUsize,
+    /// See [`crate::LogStore::reserve`].
+    reserve: AtomicUsize,
     state: Mutex<State>,
     /// When the lock was taken, ms; 0 while it is free.
     held_since: AtomicI64,
@@ -162,6 +166,7 @@ impl Appender {
             clock,
             max_message_size: AtomicUsize::new(max_message_size),
             kept_room: AtomicUsize::new(0),
+            reserve: AtomicUsize::new(0),
             state: Mutex::new(State {
                 current: current.map(|(file, writer)| Current { file, writer }),
                 queues,
@@ -184,7 +189,7 @@ impl Appender {
         let limits = Limits {
             max_message_size: match author {
                 Author::Producer => self.max_message_size.load(Ordering::Relaxed),
-                Author::Timer | Author::Journal { .. } => usize::MAX,
+                Author::Timer | Author::Mover | Author::Journal { .. } => usize::MAX,
             },
             file_size: usize::try_from(self.log.file_size()).unwrap_or(usize::MAX),
         };
@@ -199,7 +204,7 @@ impl Appender {
     fn admits(&self, author: Author<'_>) -> Result<(), AppendError> {
         match author {
             Author::Producer => self.gate.check(),
-            Author::Timer | Author::Journal { .. } => self.gate.check_journal(),
+            Author::Timer | Author::Mover | Author::Journal { .. } => self.gate.check_journal(),
         }
     }
 
@@ -427,11 +432,22 @@ impl Appender {
         }
         let current = state.current.as_ref().ok_or(None)?;
         let kept = self.kept_room.load(Ordering::Relaxed);
+        let (kept, reserve) = match author {
+            Author::Producer | Author::Timer => (kept, self.reserve.load(Ordering::Relaxed)),
+            Author::Mover => (kept / 2, 0),
+            Author::Journal { .. } => (0, 0),
+        };
         if current.writer.room() < len + kept
-            && !matches!(author, Author::Journal { .. })
             && let Err(refusal @ Some(_)) = self.preallocator.has_spare(current.file.end())
         {
             return Err(refusal);
+        }
+        // A log of one file has nothing to delete, so it needs no reserve.
+        if current.at() + (len + kept + reserve) as i64 > self.preallocator.limit()
+            && reserve > 0
+            && self.log.min_offset().get() < current.file.base
+        {
+            return Err(Some(self.preallocator.lack_of_room(&current.file)));
         }
         self.ready(current, len + BLANK_LEN)
     }
@@ -439,6 +455,11 @@ impl Appender {
     /// See [`crate::LogStore::keep_room`].
     pub(crate) fn keep_room(&self, bytes: usize) {
         self.kept_room.store(bytes, Ordering::Relaxed);
+    }
+
+    /// See [`crate::LogStore::reserve`].
+    pub(crate) fn reserve(&self, bytes: usize) {
+        self.reserve.store(bytes, Ordering::Relaxed);
     }
 
     /// Checks that the pages for the next `len` bytes, or for the rest of the file, are ready. Errors are those of

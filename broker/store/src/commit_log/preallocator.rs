@@ -14,6 +14,7 @@
 //!
 //! The thread for pages also releases old ones, see [`CommitLog::cool`].
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -72,6 +73,8 @@ pub(crate) struct Preallocator {
     wanted: AtomicI64,
     /// When appends reach this offset, more pages must be prepared.
     wake_at: AtomicI64,
+    /// The disk has room for the log up to this offset.
+    limit: AtomicI64,
     generation: AtomicU64,
     work: Signal,
     nudged: AtomicBool,
@@ -131,6 +134,7 @@ impl Preallocator {
             ready: AtomicI64::new(end),
             wanted: AtomicI64::new(0),
             wake_at: AtomicI64::new(i64::MAX),
+            limit: AtomicI64::new(i64::MAX),
             generation: AtomicU64::new(0),
             work: Signal::default(),
             nudged: AtomicBool::new(true),
@@ -202,6 +206,25 @@ impl Preallocator {
     /// See [`State::has_spare`].
     pub(crate) fn has_spare(&self, base: i64) -> Result<(), Option<Arc<Refusal>>> {
         self.state.lock().has_spare(base)
+    }
+
+    /// The offset up to which the disk had room for the log when it was last looked at.
+    pub(crate) fn limit(&self) -> i64 {
+        self.limit.load(Ordering::Relaxed)
+    }
+
+    /// The refusal for an append to this file that would come too close to [`Preallocator::limit`].
+    pub(crate) fn lack_of_room(&self, file: &LogFile) -> Arc<Refusal> {
+        let known = self.state.lock().spare_refusal.clone();
+        known.unwrap_or_else(|| {
+            Arc::new(Refusal {
+                path: file.path.clone(),
+                reason:
+                    "No space left for another log file. The rest is kept to free the oldest one"
+                        .into(),
+                until_restart: false,
+            })
+        })
     }
 
     /// Takes the next file. Errors are those of [`Preallocator::has_spare`].
@@ -278,20 +301,43 @@ impl Preallocator {
     fn run_spares(&self) {
         while !self.stop.load(Ordering::Acquire) {
             let missing = self.state.lock().missing();
-            match missing.map(|base| self.make_spare(base)) {
+            let made = missing.map(|base| self.make_spare(base));
+            let is_refused = matches!(&made, Some(Err(error)) if lacks_space(error));
+            let files = self.measure_limit(is_refused);
+            match made {
                 Some(Ok(())) => self.nudge(),
-                Some(Err(refusal)) => {
-                    self.announce(|state| state.spare_refusal = Some(Arc::new(refusal)));
+                Some(Err(error)) => {
+                    self.announce(|state| state.spare_refusal = Some(Arc::new(refusal_of(error))));
                     self.spare_wanted
                         .wait(RETRY, || self.stop.load(Ordering::Acquire));
                 }
                 None => {
-                    self.spare_wanted.wait(QUIET, || {
+                    let pause = if files == 0 { RETRY } else { QUIET };
+                    self.spare_wanted.wait(pause, || {
                         self.stop.load(Ordering::Acquire) || self.state.lock().missing().is_some()
                     });
                 }
             }
         }
+    }
+
+    /// Sets the limit. Returns how many more files the disk has room for: none if it has just refused one.
+    fn measure_limit(&self, is_refused: bool) -> i64 {
+        let size = self.log.file_size();
+        let files_in = |folder: &std::path::PathBuf| match self.log.disk.space(folder) {
+            Ok(space) if space.total > 0 => i64::try_from(space.usable).unwrap_or(i64::MAX) / size,
+            _ => i64::MAX,
+        };
+        // Folders may share a disk, so their room is not added up.
+        let most = self.log.folders.writable().iter().map(files_in).max();
+        let files = if is_refused { 0 } else { most.unwrap_or(0) };
+        let state = self.state.lock();
+        let spare_end = state.spare.as_ref().map(|spare| spare.file.end());
+        if let Some(end) = spare_end.or(state.next_base) {
+            let limit = end.saturating_add(files.saturating_mul(size));
+            self.limit.store(limit, Ordering::Relaxed);
+        }
+        files
     }
 
     fn run_pages(&self) {
@@ -371,7 +417,7 @@ impl Preallocator {
         Ok(())
     }
 
-    fn make_spare(&self, base: i64) -> Result<(), Refusal> {
+    fn make_spare(&self, base: i64) -> Result<(), StoreError> {
         let size = self.log.file_size();
         let made = match self.log.folders.for_new(&*self.log.disk, base, size) {
             Some(path) => folders::create(&*self.log.disk, &path, base, size).and_then(|file| {
@@ -401,7 +447,7 @@ impl Preallocator {
             }
             Err(error) => {
                 add(&self.log.counters.files_not_made, 1);
-                Err(refusal_of(error))
+                Err(error)
             }
         }
     }
@@ -467,6 +513,11 @@ impl Preallocator {
             .filter(|spare| spare.file.base <= from && from < spare.file.end())?;
         Some((Arc::clone(&spare.file), Arc::clone(spare.writer.region())))
     }
+}
+
+fn lacks_space(error: &StoreError) -> bool {
+    let kinds = [ErrorKind::StorageFull, ErrorKind::QuotaExceeded];
+    matches!(error, StoreError::Io { source, .. } if kinds.contains(&source.kind()))
 }
 
 /// Rounds up to a multiple of [`PIECE`].

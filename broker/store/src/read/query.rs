@@ -41,6 +41,20 @@ impl Reader {
         self.query_unlimited(topic, key, max.min(self.limits().query_count), begin, end)
     }
 
+    /// The log offsets of the newest `max` records of a topic that may have a key, the newest first. Reads the index only.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn offsets_with_key(
+        &self,
+        topic: &str,
+        key: &str,
+        max: usize,
+    ) -> Result<Vec<i64>, StoreError> {
+        let found = self.index.query(topic, key, max, 0, i64::MAX)?;
+        Ok(found.physical_offsets)
+    }
+
     /// As [`Reader::query`], whatever `maxMsgsNumBatch` is.
     ///
     /// # Errors

@@ -1,0 +1,120 @@
+//! How much of the log the waiting messages need, on masters and slaves, and how much room it takes to move them.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use minimq_store::Author;
+
+use crate::broker::Broker;
+use crate::durable::may_block;
+
+use super::queue::{Kind, Queue};
+
+/// A power cut or a failover may still remove the record by which a message is done. So the limit follows the tables only when the
+/// log is safe up to where it then ended.
+#[derive(Debug, Default)]
+pub(super) struct Kept {
+    from: i64,
+    /// The next limit, and the end of the log when it was found.
+    next: Option<(i64, i64)>,
+    /// Queue offset and log offset of the first waiting message of each queue, so that an idle broker reads nothing.
+    firsts: HashMap<Kind, (i64, i64)>,
+}
+
+impl Kept {
+    /// The log offset of a queue's first waiting message. If that is not known, the limit stays where it is.
+    fn place(&mut self, queue: &Queue<'_>, first: i64) -> i64 {
+        if let Some(&(known, at)) = self.firsts.get(&queue.kind)
+            && known == first
+        {
+            return at;
+        }
+        let Ok(Some(at)) = may_block(|| queue.place(first)) else {
+            return self.from;
+        };
+        self.firsts.insert(queue.kind, (first, at));
+        at
+    }
+}
+
+/// What has to be written again before the oldest log file can be deleted.
+#[derive(Debug, Default)]
+pub(super) struct Reserve {
+    is_any_waiting: AtomicBool,
+    snapshot_len: AtomicI64,
+}
+
+impl Broker {
+    /// The log from this offset on has to be kept. It is on disk and confirmed up to `safe`.
+    pub(crate) fn waiting_keeps_from(&self, safe: i64) -> i64 {
+        // Messages behind this offset may not be in their queues yet.
+        let dispatched = self.store.dispatcher().position().get();
+        let queues: Vec<_> = Queue::all(&self.store)
+            .map(|queue| (queue.waiting(self.journal.tables()), queue))
+            .collect();
+        if queues.is_empty() {
+            return dispatched;
+        }
+        let waiting = || queues.iter().filter(|(offsets, _)| !offsets.is_empty());
+        self.set_any_waiting(waiting().next().is_some());
+        let kept = &mut *self.waits.kept.lock();
+        if kept.next.is_none() {
+            let places = waiting().map(|(offsets, queue)| kept.place(queue, offsets.start));
+            let from = places.fold(dispatched, i64::min);
+            kept.next = Some((from, self.log_end()));
+        }
+        if let Some((from, _)) = kept.next.take_if(|(_, end)| *end <= safe) {
+            kept.from = from;
+        }
+        kept.from
+    }
+
+    /// To be called before a message begins to wait, because a small disk can fill before [`Broker::waiting_keeps_from`] sees it.
+    pub(crate) fn reserve_for_waiting(&self) {
+        self.set_any_waiting(true);
+    }
+
+    /// The next snapshot of the journal takes at most so many bytes.
+    pub(crate) fn reserve_for_snapshot(&self, len: i64) {
+        let reserve = &self.waits.reserve;
+        reserve.snapshot_len.store(len, Ordering::Relaxed);
+        self.reserve_room();
+    }
+
+    fn set_any_waiting(&self, is_any: bool) {
+        let known = &self.waits.reserve.is_any_waiting;
+        if known.load(Ordering::Relaxed) != is_any {
+            known.store(is_any, Ordering::Relaxed);
+            self.reserve_room();
+        }
+    }
+
+    fn reserve_room(&self) {
+        let (reserve, file) = (&self.waits.reserve, self.store.log().file_size());
+        // The oldest file may hold nothing but waiting messages, and their copies are longer.
+        let moves = if reserve.is_any_waiting.load(Ordering::Relaxed) {
+            file * 3 / 2
+        } else {
+            0
+        };
+        // With two files or more, sends would stop before the disk is full enough to be cleaned.
+        let bytes = (moves + reserve.snapshot_len.load(Ordering::Relaxed)).min(file * 7 / 4);
+        self.store.log_store().reserve(bytes as usize);
+    }
+
+    /// Waiting messages below this log offset are to be moved. `None`: no file is to be deleted.
+    pub(crate) fn moves_below(&self) -> Option<i64> {
+        let wanted = self.store.cleaner().wants_to_delete();
+        (wanted.get() > self.store.log().min_offset().get().max(0)).then_some(wanted.get())
+    }
+
+    /// Who appends the copy of the waiting message at this log offset. The reserve is only enough to free one file.
+    pub(crate) fn author_of_copy(&self, at: i64) -> Author<'static> {
+        let log = self.store.log();
+        if self.moves_below().is_some() && at < log.next_file_start(log.min_offset()).get() {
+            Author::Mover
+        } else {
+            Author::Timer
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Reads the queues in which messages wait.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use minimq_protocol::message::MessageView;
+use minimq_protocol::name::{self, JOURNAL_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
+use minimq_protocol::properties::name as property;
+use minimq_protocol::timer::{added, stored_due_ms};
+use minimq_store::consume_queue::ConsumeQueue;
+use minimq_store::consume_queue::entry::{ENTRY_LEN, QueueEntry, entries};
+use minimq_store::{Blocking, PhysicalOffset, ReadError, Store, StoreError};
+
+use crate::journal::Tables;
+use crate::timer::{BLOCK, Entries, Timer};
+
+/// What the messages of a queue wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Kind {
+    Timers,
+    Level(i32),
+    Halves,
+}
+
+/// A queue that has had a waiting message.
+pub(crate) struct Queue<'s> {
+    pub(crate) kind: Kind,
+    store: &'s Store,
+    queue: Arc<ConsumeQueue>,
+}
+
+impl<'s> Queue<'s> {
+    pub(crate) fn timers(store: &'s Store) -> Option<Self> {
+        let (kind, queue) = (Kind::Timers, store.queues().get(TIMER_TOPIC, 0)?);
+        Some(Self { kind, store, queue })
+    }
+
+    pub(crate) fn halves(store: &'s Store) -> Option<Self> {
+        let (kind, queue) = (Kind::Halves, store.queues().get(TRANS_HALF_TOPIC, 0)?);
+        Some(Self { kind, store, queue })
+    }
+
+    /// With their levels, also those that `messageDelayLevel` no longer has.
+    pub(crate) fn levels(store: &'s Store) -> impl Iterator<Item = (i32, Self)> {
+        let queues = store.queues().of_topic(SCHEDULE_TOPIC).into_iter();
+        queues
+            .filter(|queue| (0..u16::MAX.into()).contains(&queue.queue_id()))
+            .map(move |queue| {
+                let level = queue.queue_id() + 1;
+                let kind = Kind::Level(level);
+                (level, Self { kind, store, queue })
+            })
+    }
+
+    pub(super) fn all(store: &'s Store) -> impl Iterator<Item = Self> {
+        let levels = Self::levels(store).map(|(_, queue)| queue);
+        levels.chain(Self::timers(store)).chain(Self::halves(store))
+    }
+
+    /// The offsets from the first message that may still wait to the end of the queue.
+    pub(crate) fn waiting(&self, tables: &Tables) -> Range<i64> {
+        let Range { start, end } = self.offsets();
+        let first = match self.kind {
+            Kind::Timers => Some(tables.timers.first_waiting(start)),
+            Kind::Level(level) => tables.delay.offset(level),
+            Kind::Halves => tables
+                .offsets
+                .get(name::TRANS_CONSUMER_GROUP, TRANS_HALF_TOPIC, 0),
+        };
+        first.unwrap_or(start).max(start)..end
+    }
+
+    /// The log offset of a message. `None` if it is lost.
+    pub(super) fn place(&self, offset: i64) -> Result<Option<i64>, StoreError> {
+        let entry = self.queue.entry(offset)?;
+        let entry = entry.filter(|entry| entry.physical_end().is_some());
+        Ok(entry.map(|entry| entry.physical_offset))
+    }
+
+    /// The messages at these offsets, each with its due time. That of a half message means nothing.
+    pub(crate) fn range(
+        &self,
+        offsets: Range<i64>,
+    ) -> Result<impl Iterator<Item = Result<Timer, StoreError>>, StoreError> {
+        let entries = self.entries(offsets.clone())?;
+        Ok(offsets
+            .zip(entries)
+            .map(|(offset, entry)| self.timer(offset, &entry)))
+    }
+
+    /// The records of messages. `None` if one is lost, or if its topic was deleted.
+    pub(crate) fn messages(&self, timers: &[Timer]) -> Result<Vec<Option<Waiting>>, StoreError> {
+        let places = timers.iter().filter(|timer| timer.size > 0);
+        let places: Vec<_> = places
+            .map(|timer| (PhysicalOffset(timer.at), timer.size as usize))
+            .collect();
+        let mut records = self.store.reader().records(&places)?.into_iter();
+        let message = |timer: &Timer| {
+            let record = (timer.size > 0).then(|| records.next())???;
+            Waiting::of(MessageView::parse(record).ok()?, self.store)
+        };
+        Ok(timers.iter().map(message).collect())
+    }
+
+    fn entries(&self, Range { start, end }: Range<i64>) -> Result<Vec<QueueEntry>, StoreError> {
+        let (mut all, mut bytes, mut from) = (Vec::new(), Vec::new(), start);
+        while from < end {
+            let read = self
+                .queue
+                .read(from, (end - from) as usize, &mut bytes, Blocking::Allowed);
+            read.map_err(ReadError::into_store_error)?;
+            if bytes.len() < ENTRY_LEN {
+                let why = std::io::Error::other(format!("it has no entry {from}"));
+                return Err(StoreError::io(self.queue.topic(), "read the queue", why));
+            }
+            all.extend(entries(&bytes));
+            from = start + all.len() as i64;
+        }
+        Ok(all)
+    }
+
+    fn timer(&self, offset: i64, entry: &QueueEntry) -> Result<Timer, StoreError> {
+        // A lost message is due at once, so that it is soon done and keeps no file of the log.
+        if entry.physical_end().is_none() {
+            return Ok(Timer {
+                due_ms: 0,
+                offset,
+                at: -1,
+                size: 0,
+            });
+        }
+        Ok(Timer {
+            due_ms: self.due_ms(entry).map_err(ReadError::into_store_error)?,
+            offset,
+            at: entry.physical_offset,
+            size: entry.size.into(),
+        })
+    }
+
+    fn due_ms(&self, entry: &QueueEntry) -> Result<i64, ReadError> {
+        let unit = self.queue.ext_unit(entry.tags_code, Blocking::Allowed)?;
+        let code = unit.map_or(entry.tags_code, |unit| unit.tags_code);
+        // RocketMQ 4.9.8 builds the entry of a timer with the hash of its tag.
+        if self.kind != Kind::Timers || code > i32::MAX.into() {
+            return Ok(code);
+        }
+        let at = PhysicalOffset(entry.physical_offset);
+        let record = self.store.reader().record(at, Blocking::Allowed)?;
+        let record = record.and_then(|record| MessageView::parse(record).ok());
+        let due_ms = record.and_then(|record| stored_due_ms(record.properties()));
+        Ok(due_ms.unwrap_or(0))
+    }
+}
+
+impl Entries for Queue<'_> {
+    fn offsets(&self) -> Range<i64> {
+        self.queue.min_offset()..self.queue.max_offset()
+    }
+
+    fn read(&self, block: i64, bits: u128) -> Result<Vec<Timer>, StoreError> {
+        let start = block * BLOCK;
+        let offsets = start + i64::from(bits.trailing_zeros())
+            ..start + BLOCK - i64::from(bits.leading_zeros());
+        let entries = self.entries(offsets.clone())?;
+        offsets
+            .zip(entries)
+            .filter(|(offset, _)| bits >> (offset - start) & 1 == 1)
+            .map(|(offset, entry)| self.timer(offset, &entry))
+            .collect()
+    }
+}
+
+/// The record of a waiting message, and where it is to go.
+pub(crate) struct Waiting {
+    pub(crate) record: MessageView,
+    pub(crate) topic: String,
+    pub(crate) queue_id: i32,
+}
+
+impl Waiting {
+    /// `None` if it names no topic that could take it, or if that topic was deleted.
+    pub(crate) fn of(record: MessageView, store: &Store) -> Option<Self> {
+        let topic = added(record.properties(), property::REAL_TOPIC)?.to_owned();
+        let queue_id = added(record.properties(), property::REAL_QID)?
+            .parse()
+            .ok()?;
+        let is_internal = [TRANS_HALF_TOPIC, JOURNAL_TOPIC, TIMER_TOPIC].contains(&&*topic);
+        (!is_internal && !is_topic_deleted(&record, store)).then_some(Self {
+            record,
+            topic,
+            queue_id,
+        })
+    }
+}
+
+/// Whether the topic for which a record waits was deleted after the record was stored. A retry also goes with the topic on which
+/// it has failed, since consumers take it for a message of that topic.
+///
+/// A copy of the record would hide the deletion. So ask with the journal's writer, and append the copy with the same one.
+pub(crate) fn is_topic_deleted(record: &MessageView, store: &Store) -> bool {
+    let (properties, at) = (
+        record.properties(),
+        PhysicalOffset(record.physical_offset()),
+    );
+    let is_deleted = |topic| store.is_deleted(topic, at);
+    added(properties, property::REAL_TOPIC).is_some_and(|topic| {
+        is_deleted(topic)
+            || topic.starts_with(name::RETRY_PREFIX)
+                && added(properties, property::RETRY_TOPIC).is_some_and(is_deleted)
+    })
+}
