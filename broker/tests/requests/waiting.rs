@@ -237,12 +237,14 @@ async fn a_move_does_not_hide_the_deletion_of_a_topic() {
 async fn a_disk_without_any_room_comes_free_around_a_file_of_waiting_messages() {
     let (mut time, disk) = (Time::new(), SimulatedDisk::new());
     time.environment.disk = Arc::new(disk.clone());
-    let ratios = [
+    let keys = [
+        // The simulated disk has no sparse files, and a queue file of the usual size would never fit.
+        "mappedFileSizeConsumeQueue=4000",
         "diskSpaceWarningLevelRatio=100",
         "diskSpaceCleanForciblyRatio=50",
     ];
     let broker = time
-        .broker(&[&RETENTION[..], &ratios, &[LEVELS]].concat())
+        .broker(&[&RETENTION[..], &keys, &[LEVELS]].concat())
         .await;
     let (body, mut halves) = ("w".repeat(1_500), Vec::new());
     while end(&broker) < 70_000 {
@@ -263,8 +265,14 @@ async fn a_disk_without_any_room_comes_free_around_a_file_of_waiting_messages() 
     for len in [9_000, 100] {
         while send(len).await.code == 0 {}
     }
-    clean(&broker, written).await;
-    until_async("room for messages", async || send(9_000).await.code == 0).await;
+    // Not `clean`, which waits for queue entries. These may find no room until a file is deleted.
+    let store = &broker.broker.store;
+    until_async("room for messages", async || {
+        store.log_store().flush().unwrap();
+        tokio::task::block_in_place(|| store.cleaner().round());
+        store.log().min_offset().get() > written && send(9_000).await.code == 0
+    })
+    .await;
 
     disk.set_capacity(None);
     for half in &halves {
