@@ -6,6 +6,7 @@ mod broker_process;
 mod cluster;
 mod cluster_roles;
 mod console;
+mod damaged_journal;
 mod demo;
 mod filtersrv;
 mod first_hour;

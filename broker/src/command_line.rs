@@ -15,6 +15,7 @@ use minimq_store::RecoveryProgress;
 
 use crate::broker::Broker;
 use crate::config::{BrokerConfig, help};
+use crate::opening::repair_journal;
 use crate::start_check;
 
 /// The mini-MQ broker: stores messages and hands them to consumers.
@@ -35,6 +36,10 @@ struct Arguments {
     /// Check the configuration, files, folders and addresses without starting or writing anything
     #[arg(short = 't', long = "test")]
     test: bool,
+
+    /// Repair a damaged journal as far as possible, list what is lost, and exit
+    #[arg(long, conflicts_with = "test")]
+    repair_journal: bool,
 
     /// Also serve the gRPC SDKs of RocketMQ 5.x, on grpcServerPort
     #[arg(long)]
@@ -117,6 +122,9 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
     let _logging =
         logging::init(&config.to_arc().logging, "mqbroker").map_err(|error| error.to_string())?;
     program::warn_and_raise_limits(&config);
+    if arguments.repair_journal {
+        return repair(config.to_arc());
+    }
     // All connections share one runtime: a runtime for each core is no faster, with one connection or with many.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -138,6 +146,15 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
         if let Some(stop) = stop_proxy {
             stop.await;
         }
+        Ok(())
+    })
+}
+
+fn repair(keys: Arc<BrokerConfig>) -> Result<(), String> {
+    program::block_on("broker", 1, async {
+        let repaired = tokio::task::spawn_blocking(move || repair_journal(&keys)).await;
+        let lines = repaired.map_err(|error| error.to_string())?;
+        println!("{}", lines.map_err(|error| error.to_string())?.join("\n"));
         Ok(())
     })
 }

@@ -33,6 +33,9 @@ impl Broker {
         if self.stopping.is_cancelled() {
             return Some(Trouble::new("the broker is stopping"));
         }
+        if let Some(gap) = self.journal.gap() {
+            return Some(Trouble::new(gap.trouble()));
+        }
         match (self.why_no_messages(), self.why_behind()) {
             (Some(trouble), _) if !trouble.is_waiting => return Some(trouble),
             (_, Some(behind)) => return Some(Trouble::new(behind)),

@@ -30,10 +30,13 @@ mod forward;
 #[doc(hidden)]
 pub mod ha;
 mod health;
+#[doc(hidden)]
+pub mod internal;
 mod journal;
 mod metrics;
 #[doc(hidden)]
 pub mod offset;
+mod opening;
 #[doc(hidden)]
 pub mod pull;
 #[doc(hidden)]

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use minimq_common::acl::AclFileError;
 use minimq_common::atomic_file::AtomicFileError;
-use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_common::memory;
 use minimq_common::monitoring::{Monitoring, Served};
@@ -18,7 +17,7 @@ use minimq_remoting::{
     Client, ClientConfig, Credentials, Latencies, Limits, Server, ServerConfig, ServerHandle,
     TlsError, address,
 };
-use minimq_store::{RecoveryProgress, Store, StoreError};
+use minimq_store::{RecoveryProgress, StoreError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -29,17 +28,15 @@ use crate::broker::{Broker, Identity};
 use crate::client_registry::{ClientRegistry, Notices};
 use crate::config::BrokerConfig;
 use crate::environment::Environment;
-use crate::filter::registered::{RegisteredFilters, StoredBefore};
 use crate::filter_server_registry::FilterServerRegistry;
 use crate::forward::Forwarding;
 use crate::ha::{self, Role, RoleFiles, Slaves};
 use crate::health::Health;
-use crate::journal::{Journal, StoreLog, Tables};
 use crate::metrics::{self, Starting};
 use crate::offset::{NewQueues, Rewinds};
+use crate::opening::{Opened, Opener};
 use crate::pull::{ArrivalListener, HeldPulls, OldReads};
 use crate::registration::Registration;
-use crate::saved::{Exports, take_files};
 use crate::server::BrokerService;
 use crate::start_check;
 use crate::stats::Stats;
@@ -147,31 +144,30 @@ impl Broker {
             .map_err(|error| StartError::Setting(error.to_string()))?;
         Role::show_first(&role_files, &config);
         let keys = config.to_arc();
-        let store_clock = environment.store_clock();
-        let Environment {
-            clock,
-            disk,
-            timings,
-        } = environment;
         let delay_levels = DelayLevels::parse(&keys.store.message_delay_level)
             .map_err(|error| StartError::Setting(format!("messageDelayLevel: {error}")))?;
         let starting = Arc::new(Starting::default());
         let monitoring = metrics::monitor(&keys, starting.clone())
             .map_err(|error| StartError::Setting(error.to_string()))?;
-        let store_config = keys.store_config();
-        let progress = move |now| {
+        let mut progress = move |now| {
             starting.recovers(now);
             progress(now);
         };
-        let (now_ms, own_keys, own_clock) = (clock.now_ms(), keys.clone(), clock.clone());
+        let (clock, timings) = (environment.clock.clone(), environment.timings);
+        let (now_ms, own_keys) = (clock.now_ms(), keys.clone());
         let opened = tokio::task::spawn_blocking(move || {
-            let store = Arc::new(Store::open_on(&store_config, disk, store_clock, progress)?);
-            open_journal(&store, &own_keys, own_clock).map(|journal| (store, journal))
+            let mut opener = Opener {
+                keys: &own_keys,
+                store_config: own_keys.store_config(),
+                environment: &environment,
+                progress: &mut progress,
+            };
+            opener.open()
         });
         let opened = opened
             .await
             .map_err(|e| StartError::Setting(format!("opening the store failed: {e}")));
-        let (store, journal) = opened??;
+        let Opened { store, journal } = opened??;
         let access = access::open(&keys, clock.clone())?;
         let newest_epoch = store
             .log_store()
@@ -181,8 +177,6 @@ impl Broker {
         let listeners = Listeners::bind(&keys, port)?;
         let (ha_port, slaves_port) = ha::port::listen(&keys, listeners.port);
         let identity = identity(&keys, listeners.port, ha_port).await?;
-        let account = keys.access_key.as_ref().zip(keys.secret_key.as_ref());
-        let account = account.map(|(key, secret)| Credentials::new(key, secret));
         let broker = Arc::new(Self {
             identity,
             clock,
@@ -224,12 +218,8 @@ impl Broker {
             delay_levels,
             filter_servers: FilterServerRegistry::default(),
             registration: Registration::default(),
-            client: Client::new(ClientConfig {
-                signer: account.clone().map(|account| Arc::new(account) as _),
-                tls: keys.client_tls(),
-                ..ClientConfig::default()
-            })?,
-            account,
+            client: client_of(&keys)?,
+            account: account_of(&keys),
             admin_permits: Arc::new(Semaphore::new(keys.admin_concurrency)),
             peer_turns: crate::request::PeerTurns::new(keys.admin_concurrency),
             settings_changed: Notify::new(),
@@ -310,24 +300,18 @@ impl Broker {
     }
 }
 
-/// Builds the tables: from the log, or from files that somebody else has written.
-fn open_journal(
-    store: &Arc<Store>,
-    keys: &BrokerConfig,
-    clock: Clock,
-) -> Result<Journal<StoreLog>, StartError> {
-    let (root, now_ms) = (&keys.store.store_path_root_dir, clock.now_ms());
-    let stored_before = StoredBefore {
-        newest_ms: store.dispatcher().store_timestamp(),
-        file_is_newer: store.log_store().report().clean,
-    };
-    let filters = Arc::new(RegisteredFilters::load(root, keys, now_ms, stored_before)?);
-    let journal = Journal::open(
-        StoreLog::new(store.clone(), clock, Exports::open(root)?),
-        Tables::empty(filters),
-    )?;
-    take_files(&journal, keys, now_ms)?;
-    Ok(journal)
+fn account_of(keys: &BrokerConfig) -> Option<Credentials> {
+    let account = keys.access_key.as_ref().zip(keys.secret_key.as_ref());
+    account.map(|(key, secret)| Credentials::new(key, secret))
+}
+
+/// The client with which a broker calls name servers and other brokers.
+pub(crate) fn client_of(keys: &BrokerConfig) -> Result<Client, TlsError> {
+    Client::new(ClientConfig {
+        signer: account_of(keys).map(|account| Arc::new(account) as _),
+        tls: keys.client_tls(),
+        ..ClientConfig::default()
+    })
 }
 
 impl Running {

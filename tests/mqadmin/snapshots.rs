@@ -497,6 +497,13 @@ fn remedies(lab: &Lab, book: &mut Book) {
     book.refused(&skip);
     json(book, &rewind);
     json(book, &skip);
+    // The message was skipped twice, and has one letter.
+    super::service::dead_letters(lab, "SnapCG", 1);
+    super::service::fill(lab, ("SnapR", "broker-a", 0), "A", &["second"]);
+    json(
+        book,
+        &format!("skipMessage {queue} --offset 1 --dead-letter"),
+    );
     super::service::dead_letters(lab, "SnapCG", 2);
     book.take(
         Kept::Steady,

@@ -21,6 +21,7 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
             "{behind}. Try again later, or back up the master"
         )));
     }
+    broker.journal.refuse_with_gap()?;
     // A master writes its first snapshot only with its first change.
     if !broker.journal.has_snapshot() && !broker.config.get().is_slave() {
         broker.journal_writer()?.begin()?;

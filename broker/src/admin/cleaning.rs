@@ -4,11 +4,13 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use minimq_protocol::Command;
+use minimq_store::internal;
 
 use crate::broker::Broker;
+use crate::journal::Change;
 use crate::request::{Handled, Refusal, success};
 
-/// Code 306: deletes queues whose messages are all deleted.
+/// Code 306: deletes the files of queues whose messages are all deleted. Their offsets go on.
 pub fn expired_queues(broker: &Arc<Broker>, request: &Command) -> Handled {
     let deleted = broker
         .store
@@ -23,17 +25,34 @@ pub fn expired_queues(broker: &Arc<Broker>, request: &Command) -> Handled {
 
 /// Code 316: queues of topics that are not in the table.
 pub fn unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let (_, topics) = broker.topics.snapshot();
-    let in_use: HashSet<String> = topics
-        .iter()
-        .map(|topic| topic.topic_name.clone())
-        .collect();
-    let deleted = broker
-        .store
-        .clean_unused_topics(&in_use)
-        .map_err(|error| Refusal::error(format!("unused queues cannot be deleted: {error}")))?;
+    let deleted = if !broker.config.get().is_slave() {
+        delete_unused_topics(broker)?
+    } else if broker.journal.is_source() {
+        // Its table may lag behind its log.
+        return Ok(
+            success(request).with_remark("a slave deletes the queues that its master deletes")
+        );
+    } else {
+        let in_use: HashSet<String> = broker.topics.entries().1.into_keys().collect();
+        let deleted = broker.store.clean_unused_topics(&in_use);
+        deleted
+            .map_err(|error| Refusal::error(format!("unused queues cannot be deleted: {error}")))?
+    };
     tracing::info!(?deleted, "queues of unknown topics deleted on request");
     Ok(success(request))
+}
+
+/// Goes through the journal, so that no topic is created meanwhile and all members number a later one alike.
+fn delete_unused_topics(broker: &Broker) -> Result<Vec<Box<str>>, Refusal> {
+    let mut writer = broker.journal_writer()?;
+    let unused = internal::unused_topics(&broker.store, |topic| broker.topics.contains(topic));
+    let version = broker.topics.version();
+    writer.write(
+        unused
+            .iter()
+            .map(|topic| Change::TopicDeleted(version, topic.to_string())),
+    )?;
+    Ok(unused)
 }
 
 /// Code 329: deletes expired log files at any hour.

@@ -43,6 +43,8 @@ pub(super) enum CopyError {
     SteppedDown,
     #[error("another broker was elected master")]
     OtherMaster,
+    #[error("{0}: this slave asks for a snapshot of the tables")]
+    NeedsSnapshot(crate::journal::Gap),
     #[error("it closed the connection; if it refuses this slave, its log says why")]
     Closed,
     #[error(transparent)]

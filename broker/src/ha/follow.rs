@@ -15,8 +15,10 @@ use minimq_protocol::code::request;
 use minimq_store::commit_log::scanner::{LogScanner, Step};
 use minimq_store::{PhysicalOffset, Store};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 
 use crate::broker::Broker;
+use crate::journal::Gap;
 use crate::refusal::Refusal;
 
 use super::blocking;
@@ -152,6 +154,16 @@ impl Drop for Leavable<'_> {
     }
 }
 
+/// Waits for a gap that is new to this receiver.
+async fn next_gap(mut gaps: watch::Receiver<Option<Gap>>) -> Option<Gap> {
+    loop {
+        gaps.changed().await.ok()?;
+        if let Some(gap) = *gaps.borrow_and_update() {
+            return Some(gap);
+        }
+    }
+}
+
 struct Follower<'b> {
     broker: &'b Arc<Broker>,
     /// How many bytes that both logs have are compared.
@@ -267,6 +279,8 @@ impl Follower<'_> {
             .await
             .map_err(|_| CopyError::ConnectTimeout)?;
         let mut stream = stream.map_err(ConnectionError::from)?;
+        // The handshake asks for a snapshot if the journal has a gap by then.
+        let new_gap = next_gap(self.broker.journal.watch_gap());
         let joined = self.broker.join(&mut stream).await;
         if matches!(joined, Err(JoinError::MasterRestores)) {
             self.broker.offer_log(&mut stream).await?;
@@ -310,6 +324,7 @@ impl Follower<'_> {
         let other_master = known.wait_for(|now| now.as_ref() != Some(master));
         let ended = tokio::select! {
             Err(ended) = copy.run(stream) => ended,
+            Some(gap) = new_gap => CopyError::NeedsSnapshot(gap),
             _ = other_master, if self.broker.role.is_elected() => CopyError::OtherMaster,
         };
         if copy.is_compared() {

@@ -15,7 +15,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     ElectMasterRequest, ElectMasterResponse, HandOverRequest, HandOverResponse,
 };
-use minimq_remoting::CallError;
+use minimq_remoting::{CallError, Client};
 use tokio::task::JoinSet;
 
 use crate::broker::Broker;
@@ -75,6 +75,27 @@ pub(crate) fn elect_master(cx: &mut RequestContext<'_, '_>, command: Command) {
     });
 }
 
+/// The addresses of the brokers with this name that name servers know, by `brokerId`.
+pub(crate) async fn members_of_set(
+    client: &Client,
+    name_servers: Vec<String>,
+    name: &str,
+) -> BTreeMap<i64, String> {
+    let mut calls = JoinSet::new();
+    for server in name_servers {
+        let client = client.clone();
+        let request = Command::request(request::GET_BROKER_CLUSTER_INFO);
+        calls.spawn(async move { client.call(&server, request, NAME_SERVER_TIMEOUT).await });
+    }
+    let mut members = BTreeMap::new();
+    for answer in calls.join_all().await.into_iter().flatten() {
+        let mut info = ClusterInfo::from_json(&answer.body).unwrap_or_default();
+        let broker = info.broker_addr_table.remove(name);
+        members.extend(broker.into_iter().flat_map(|broker| broker.broker_addrs));
+    }
+    members
+}
+
 /// The state that another broker of the set reports.
 struct Other {
     /// The newest epoch in its log.
@@ -105,6 +126,7 @@ impl Broker {
                 handed_over: false,
             });
         }
+        self.journal.refuse_with_gap()?;
         let elected = self.election_time();
         let own_id = self.config.get().broker.broker_id;
         let master = self.master.places().map(|places| places.clients);
@@ -269,18 +291,8 @@ impl Broker {
 
     /// The other brokers of this name that name servers know, by `brokerId`.
     async fn others(&self) -> BTreeMap<i64, String> {
-        let mut calls = JoinSet::new();
-        for server in self.name_servers() {
-            let client = self.client.clone();
-            let request = Command::request(request::GET_BROKER_CLUSTER_INFO);
-            calls.spawn(async move { client.call(&server, request, NAME_SERVER_TIMEOUT).await });
-        }
-        let mut others = BTreeMap::new();
-        for answer in calls.join_all().await.into_iter().flatten() {
-            let mut info = ClusterInfo::from_json(&answer.body).unwrap_or_default();
-            let broker = info.broker_addr_table.remove(&self.identity.name);
-            others.extend(broker.into_iter().flat_map(|broker| broker.broker_addrs));
-        }
+        let mut others =
+            members_of_set(&self.client, self.name_servers(), &self.identity.name).await;
         others.retain(|_, address| *address != self.address_in_routes());
         others
     }

@@ -218,7 +218,7 @@ impl Broker {
             log_epoch: part.last_epoch(end),
             log_end: end.get(),
             intact: part.intact,
-            electable: self.role.files.is_electable(),
+            electable: self.role.files.is_electable() && self.journal.gap().is_none(),
             leaving: leaving || stands_back,
             in_sync,
             version: proposal.map(|(version, _)| version),

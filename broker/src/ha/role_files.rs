@@ -314,7 +314,7 @@ impl RoleFiles {
     }
 
     /// The address of the master that this slave copied last. Name servers forget it when that master is lost.
-    pub(super) fn last_master(&self) -> Option<String> {
+    pub(crate) fn last_master(&self) -> Option<String> {
         self.last_master.lock().address.clone()
     }
 

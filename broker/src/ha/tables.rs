@@ -122,14 +122,25 @@ impl Broker {
         if *self.master.has_journal.borrow() == Some(false) {
             self.add_missing_topics();
         }
-        let log_store = self.store.log_store();
-        let lowered = self
-            .offsets
-            .lower_to_ends(|topic, queue_id| log_store.next_queue_offset(topic, queue_id).get());
+        self.lower_offsets_beyond_ends();
+    }
+
+    /// A group with such an offset would skip the next messages.
+    pub(super) fn lower_offsets_beyond_ends(&self) {
+        // Copied tables may be ahead of the log. The journal never is, so there the queue has begun again, and all its messages are new.
+        let has_begun_again = self.journal.is_source();
+        let lowered = self.offsets.lower_beyond_ends(|topic, queue_id| {
+            let end = self
+                .store
+                .log_store()
+                .next_queue_offset(topic, queue_id)
+                .get();
+            let first = self.store.reader().min_offset(topic, queue_id).get();
+            (end, if has_begun_again { first.min(end) } else { end })
+        });
         if lowered > 0 {
             tracing::warn!(
-                "{lowered} offsets of groups lay beyond the ends of their queues: messages were lost there, the groups go on with the \
-                 next ones"
+                "{lowered} offsets of groups lay beyond the ends of their queues: they are set back, so that no message is skipped"
             );
         }
     }

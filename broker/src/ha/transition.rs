@@ -377,6 +377,10 @@ impl Broker {
         self.forget_timers();
         self.journal.lead(self.clock.now_ms())?;
         self.continue_numbering(self.journal.tables());
+        // An earlier release may have lost the numbering of a queue whose messages had expired.
+        if self.store.log().min_offset().get() > 0 {
+            self.lower_offsets_beyond_ends();
+        }
         self.lacks_system_items.store(true, Ordering::Release);
         self.delay.arrived();
         Ok(())

@@ -12,6 +12,10 @@ use minimq_protocol::body::{
 use crate::receive::{Run, Step};
 use crate::timer::BLOCK;
 
+/// The ends of queues are written as the offsets of this group, a name that no group can have. Releases up to `5dcdc27` give up a
+/// journal with an unknown kind of change. They apply these offsets, and forget them with the snapshot's last change.
+pub(super) const QUEUE_ENDS: &str = "minimq.queueEnds";
+
 /// One change of one table. Applying it twice does no harm.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Change {
@@ -61,6 +65,11 @@ pub(crate) enum Change {
     MessagesDeleted {
         topic: String,
         below: i64,
+    },
+    /// In a snapshot: the next offsets of a topic's queues, by queue id.
+    QueueEnds {
+        topic: String,
+        ends: Vec<(i32, i64)>,
     },
     /// In each of these blocks of timers, those with these bits no longer wait.
     TimersDone {
@@ -117,15 +126,8 @@ impl Change {
                 group,
                 topic,
                 queues,
-            } => {
-                out.kind(6)
-                    .text(group)
-                    .text(topic)
-                    .number(queues.len() as i64);
-                queues.iter().fold(&mut out, |out, (id, offset)| {
-                    out.number((*id).into()).number(*offset)
-                })
-            }
+            } => out.offsets(group, topic, queues),
+            Self::QueueEnds { topic, ends } => out.offsets(QUEUE_ENDS, topic, ends),
             Self::OffsetsDeleted { group, topic } => out.kind(7).text(group).optional(topic),
             Self::Lock {
                 group,
@@ -196,13 +198,24 @@ impl Change {
             3 => Self::TopicsVersion(read.version()?),
             4 => Self::Group(read.version()?, FullGroup::from_json(read.bytes()?).ok()?),
             5 => Self::GroupDeleted(read.version()?, read.text()?),
-            6 => Self::Offsets {
-                group: read.text()?.into(),
-                topic: read.text()?,
-                queues: (0..read.number()?)
+            6 => {
+                let (group, topic) = (read.text()?, read.text()?);
+                let queues = (0..read.number()?)
                     .map(|_| read.small().zip(read.number()))
-                    .collect::<Option<_>>()?,
-            },
+                    .collect::<Option<_>>()?;
+                if group == QUEUE_ENDS {
+                    Self::QueueEnds {
+                        topic,
+                        ends: queues,
+                    }
+                } else {
+                    Self::Offsets {
+                        group: group.into(),
+                        topic,
+                        queues,
+                    }
+                }
+            }
             7 => Self::OffsetsDeleted {
                 group: read.text()?,
                 topic: read.optional()?,
@@ -301,6 +314,16 @@ impl Out<'_> {
             Some(text) => self.number(1).text(text),
             None => self.number(0),
         }
+    }
+
+    fn offsets(&mut self, group: &str, topic: &str, queues: &[(i32, i64)]) -> &mut Self {
+        self.kind(6)
+            .text(group)
+            .text(topic)
+            .number(queues.len() as i64);
+        queues.iter().fold(self, |out, (id, offset)| {
+            out.number((*id).into()).number(*offset)
+        })
     }
 
     fn step(&mut self, step: &Step) -> &mut Self {

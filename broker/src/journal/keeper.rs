@@ -14,7 +14,7 @@ use crate::refusal::Refusal;
 use crate::subscription_group::system_groups;
 use crate::topic::system_topics;
 
-use super::{Change, Log, Source, StoreLog, Writer};
+use super::{Change, Gap, Log, Source, StoreLog, Writer};
 
 /// How long commits of offsets are gathered.
 const TICK: Duration = Duration::from_millis(100);
@@ -67,7 +67,7 @@ impl Broker {
         self.journal_trouble
             .lock()
             .clone()
-            .or_else(|| self.journal.trouble())
+            .or_else(|| self.journal.gap().as_ref().map(Gap::trouble))
     }
 
     /// Whether the next tick has nothing to do, which spares an idle broker a thread. Also moves the limit of retention.
@@ -96,7 +96,7 @@ impl Broker {
             let from = from.min(self.waiting_keeps_from(safe));
             store.cleaner().keep_from(Some(PhysicalOffset(from)));
         }
-        if from_log && !self.journal.log.exports.is_claimed()
+        if state.source == Source::Log && !self.journal.log.exports.is_claimed()
             || self.journal_trouble.lock().is_some()
         {
             return false;
@@ -130,19 +130,26 @@ impl Broker {
     /// One tick. Waits for the disk.
     pub(crate) fn tend_journal(&self) -> Result<(), Refusal> {
         self.lead_journal_if_master()?;
-        let Ok(mut writer) = self.journal.writer() else {
+        let Ok(is_due) = self
+            .journal
+            .writer()
+            .map(|writer| self.is_snapshot_due(&writer))
+        else {
             self.journal.catch_up()?;
             // Under the lock, so that no tables from elsewhere arrive in between.
             let state = self.journal.lock();
             return match state.source {
-                Source::Elsewhere => Ok(()),
-                Source::Log | Source::Damaged(_) => self.journal.log.claim_files(),
+                Source::Elsewhere | Source::Damaged => Ok(()),
+                Source::Log => self.journal.log.claim_files(),
             };
         };
-        if self.is_snapshot_due(&writer) {
-            writer.snapshot()?;
-        }
-        self.snapshot_wanted.store(false, Ordering::Release);
+        // Offsets are written even if the snapshot has no room.
+        let snapshot = if is_due {
+            self.write_snapshot()
+        } else {
+            Ok(())
+        };
+        let mut writer = self.journal.writer()?;
         if writer.state.source == Source::Log {
             writer.begin()?;
         }
@@ -150,7 +157,16 @@ impl Broker {
             writer.write(self.missing_system_items())?;
             self.lacks_system_items.store(false, Ordering::Release);
         }
-        writer.write_gathered()
+        writer.write_gathered().and(snapshot)
+    }
+
+    fn write_snapshot(&self) -> Result<(), Refusal> {
+        let was_wanted = self.snapshot_wanted.swap(false, Ordering::AcqRel);
+        let written = self.journal.snapshot();
+        if written.is_err() && was_wanted {
+            self.want_snapshot();
+        }
+        written
     }
 
     /// The topics and groups that this master's configuration asks for and that the tables lack.

@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,19 +12,23 @@ use minimq_protocol::name::{JOURNAL_TOPIC, TRANS_HALF_TOPIC};
 use minimq_protocol::properties::PropertiesBuf;
 use minimq_protocol::sys_flag::message::{TRANSACTION_COMMIT, transaction};
 use minimq_store::commit_log::scanner::LogScanner;
-use minimq_store::{AppendMessage, Author, Blocking, LogRead, PhysicalOffset, Store, StoreError};
+use minimq_store::{
+    AppendMessage, Author, Blocking, LogRead, PhysicalOffset, Store, StoreError, internal,
+};
+use parking_lot::Mutex;
 
 use crate::durable::{append_one, may_block};
 use crate::refusal::Refusal;
 use crate::saved::Exports;
 use crate::send::own_message;
 
-use super::{Change, Origin, first_half};
+use super::gap_notes::GapNotes;
+use super::{Change, Gap, Origin, first_half};
 
 /// The longest body of a record with more than one change.
 const LONGEST_BODY: usize = 256 << 10;
 /// More than a record takes beside its body, with the end mark of a file.
-const OVERHEAD: usize = 128;
+pub(super) const OVERHEAD: usize = 128;
 /// Copies are looked for in this many bytes. A master names their progress within a tick; more can only follow if a broker without
 /// a journal went on with the log.
 const COPIES_WITHIN: i64 = 1 << 30;
@@ -40,6 +45,14 @@ pub(crate) enum Reach {
     End,
 }
 
+/// What is at a place of the journal's queue.
+pub(crate) enum Body {
+    Sound(Bytes),
+    Damaged,
+    /// Deleted, or sent by a producer to a broker that had no journal. The next record shows whether one is missing.
+    Foreign,
+}
+
 /// What the journal needs of a log.
 pub(crate) trait Log {
     fn start(&self) -> i64;
@@ -48,20 +61,37 @@ pub(crate) trait Log {
 
     fn longest_body(&self) -> usize;
 
+    /// For how many more bytes the disk has room.
+    fn room(&self) -> i64;
+
+    /// How far after [`Change::CopiesFollow`] a new master looks for copies.
+    fn copies_within(&self) -> i64;
+
     /// Appends a record and returns its place. The queue offsets of the topic that it `deletes` start at 0 right after it.
     fn append(&self, body: &[u8], deletes: Option<&str>) -> Result<Range<i64>, Refusal>;
 
     /// The places of the records from `from` on.
     fn places(&self, from: i64, reach: Reach) -> Result<Vec<Range<i64>>, StoreError>;
 
-    /// The place of the last confirmed record.
-    fn last(&self) -> Result<Option<Range<i64>>, StoreError>;
+    /// The place of the last confirmed record that begins below an offset.
+    fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError>;
 
-    /// `None` if the record is damaged or deleted, or if no broker made it.
-    fn body(&self, place: &Range<i64>) -> Result<Option<Bytes>, StoreError>;
+    /// The place of a record that was the last one until a start dropped it as damaged.
+    fn lost_end(&self) -> Option<Range<i64>>;
 
-    /// Calls `visit` with the progress that the copies from `from` on stand for.
-    fn progress(&self, from: i64, visit: &mut dyn FnMut(Change)) -> Result<(), StoreError>;
+    fn body(&self, place: &Range<i64>) -> Result<Body, StoreError>;
+
+    /// Calls `visit` with the progress that the copies in a range stand for.
+    fn progress(&self, range: Range<i64>, visit: &mut dyn FnMut(Change)) -> Result<(), StoreError>;
+
+    /// The topics that have had a message.
+    fn numbered_topics(&self) -> Vec<String>;
+
+    /// The next offsets of a topic's queues, by queue id.
+    fn queue_ends(&self, topic: &str) -> Vec<(i32, i64)>;
+
+    /// Lets queues go on with at least the offsets that the record at `at` has for them.
+    fn continue_queues(&self, topic: &str, ends: &[(i32, i64)], at: i64);
 
     /// Deletes the messages that a topic has below an offset.
     fn delete_messages(&self, topic: &str, below: i64) -> Result<(), StoreError>;
@@ -82,20 +112,79 @@ pub(crate) struct StoreLog {
     store: Arc<Store>,
     clock: Clock,
     pub(crate) exports: Exports,
+    notes: Mutex<GapNotes>,
 }
 
 impl StoreLog {
-    pub(crate) fn new(store: Arc<Store>, clock: Clock, exports: Exports) -> Self {
+    pub(crate) fn new(
+        store: Arc<Store>,
+        clock: Clock,
+        exports: Exports,
+        root: &Path,
+    ) -> Result<Self, StoreError> {
         store
             .log_store()
             .keep_room((store.log().file_size() / KEPT_PART) as usize);
         // Nothing is deleted before the keeper has said where the snapshot is.
         store.cleaner().keep_from(Some(PhysicalOffset(0)));
-        Self {
+        let mut notes = GapNotes::open(root)?;
+        if let Some(place) = internal::lost_journal_end(&store) {
+            notes.note_lost_end(place)?;
+        }
+        Ok(Self {
             store,
             clock,
             exports,
-        }
+            notes: Mutex::new(notes),
+        })
+    }
+
+    /// Whether an operator has accepted the loss of all these records.
+    pub(crate) fn are_accepted(&self, gaps: &[Gap]) -> bool {
+        self.notes.lock().are_accepted(gaps)
+    }
+
+    pub(crate) fn accept(&self, gaps: &[Gap]) -> Result<(), StoreError> {
+        self.notes.lock().accept(gaps)
+    }
+
+    /// The part of the log that has to be replaced to close a gap. It may have other damaged records too.
+    pub(crate) fn damaged_part(&self, gap: &Gap) -> Option<Range<i64>> {
+        let damaged = self.store.log_store().damage().ranges();
+        let mut known = damaged.iter().map(|range| range.from.get()..range.to.get());
+        let stated_end = || {
+            let size = self.read(gap.at..gap.at + 4).ok()??;
+            Some(gap.at + i64::from(u32::from_be_bytes(*size.first_chunk()?)))
+        };
+        // Recovery may have cut off more than this record.
+        known
+            .find(|part| part.contains(&gap.at))
+            .or_else(|| Some(gap.at.min(self.end())..gap.end.or_else(stated_end)?))
+    }
+
+    /// The body of a damaged record, if its lengths still add up.
+    pub(super) fn unchecked_body(&self, gap: &Gap) -> Option<Bytes> {
+        let part = self.damaged_part(gap).filter(|part| part.start == gap.at)?;
+        Some(
+            MessageView::parse(self.read(part).ok()??)
+                .ok()?
+                .body_bytes(),
+        )
+    }
+
+    /// Bytes of one file. `None` if the log does not have them.
+    pub(crate) fn read(&self, place: Range<i64>) -> Result<Option<Bytes>, StoreError> {
+        let len = (place.end - place.start) as usize;
+        Ok(
+            match self
+                .store
+                .log()
+                .read(PhysicalOffset(place.start), len, true)?
+            {
+                LogRead::Found(bytes) => Some(bytes),
+                LogRead::WouldWait | LogRead::Absent => None,
+            },
+        )
     }
 
     /// Whether the master that wrote the end of the log also wrote what is at this offset.
@@ -109,8 +198,15 @@ impl StoreLog {
         last.is_some_and(|epoch| epoch.start.get() <= at)
     }
 
-    /// The places in the journal's queue from `from` on, the newest first, and at most `most`.
-    fn queued(&self, from: i64, most: usize) -> Result<Vec<Range<i64>>, StoreError> {
+    /// The places in the journal's queue that begin in a range, the newest first, and at most `most`.
+    fn queued(
+        &self,
+        Range {
+            start: from,
+            end: below,
+        }: Range<i64>,
+        most: usize,
+    ) -> Result<Vec<Range<i64>>, StoreError> {
         let mut places = Vec::new();
         let Some(queue) = self
             .store
@@ -130,7 +226,7 @@ impl StoreLog {
             if start < from || places.len() == most {
                 break;
             }
-            places.push(start..end);
+            places.extend((start < below).then_some(start..end));
         }
         Ok(places)
     }
@@ -175,6 +271,14 @@ impl Log for StoreLog {
         LONGEST_BODY.min((self.store.log().file_size() as usize / 4).max(512) - OVERHEAD)
     }
 
+    fn room(&self) -> i64 {
+        internal::room(&self.store)
+    }
+
+    fn copies_within(&self) -> i64 {
+        COPIES_WITHIN
+    }
+
     fn append(&self, body: &[u8], deletes: Option<&str>) -> Result<Range<i64>, Refusal> {
         let properties = PropertiesBuf::new();
         let message = AppendMessage {
@@ -194,7 +298,7 @@ impl Log for StoreLog {
 
     fn places(&self, from: i64, reach: Reach) -> Result<Vec<Range<i64>>, StoreError> {
         let dispatched = self.store.dispatcher().position().get();
-        let mut places = self.queued(from, usize::MAX)?;
+        let mut places = self.queued(from..i64::MAX, usize::MAX)?;
         places.reverse();
         if reach == Reach::End {
             let from = places.last().map_or(from, |last| last.end).max(dispatched);
@@ -209,34 +313,60 @@ impl Log for StoreLog {
         Ok(places)
     }
 
-    fn last(&self) -> Result<Option<Range<i64>>, StoreError> {
-        Ok(self.queued(0, 1)?.pop())
+    fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError> {
+        Ok(self.queued(0..below, 1)?.pop())
     }
 
-    fn body(&self, place: &Range<i64>) -> Result<Option<Bytes>, StoreError> {
-        let len = (place.end - place.start) as usize;
-        let LogRead::Found(bytes) =
-            self.store
-                .log()
-                .read(PhysicalOffset(place.start), len, true)?
+    fn lost_end(&self) -> Option<Range<i64>> {
+        self.notes.lock().lost_end()
+    }
+
+    fn body(&self, place: &Range<i64>) -> Result<Body, StoreError> {
+        let Some(bytes) = self.read(place.clone())? else {
+            return Ok(Body::Foreign);
+        };
+        let Some(record) = MessageView::parse(bytes)
+            .ok()
+            .filter(MessageView::body_crc_holds)
         else {
-            return Ok(None);
+            return Ok(Body::Damaged);
         };
-        let record = MessageView::parse(bytes).ok();
-        let is_sound = |record: &MessageView| {
-            Origin::of(record) == Some(Origin::Journal) && record.body_crc_holds()
-        };
-        Ok(record.filter(is_sound).map(|record| record.body_bytes()))
+        // A producer's message has 0 there, or the offset of its half message.
+        let is_foreign = (0..=place.start).contains(&record.prepared_transaction_offset());
+        Ok(match Origin::of(&record) {
+            Some(Origin::Journal) => Body::Sound(record.body_bytes()),
+            _ if is_foreign => Body::Foreign,
+            _ => Body::Damaged,
+        })
     }
 
-    fn progress(&self, from: i64, visit: &mut dyn FnMut(Change)) -> Result<(), StoreError> {
-        self.scan(from..self.end().min(from + COPIES_WITHIN), |record| {
+    fn progress(&self, range: Range<i64>, visit: &mut dyn FnMut(Change)) -> Result<(), StoreError> {
+        let mut visit_copy = |record: &RecordRef<'_>| {
             let origin = Origin::of(record).or_else(|| self.committed(record));
             let progress =
                 origin.and_then(|origin| origin.progress(record.topic(), record.queue_offset()));
             progress.into_iter().for_each(&mut *visit);
             Ok(())
-        })
+        };
+        // A scan that meets a damaged head would skip the rest of that file.
+        let mut from = range.start;
+        for damaged in self.store.log_store().damage().ranges() {
+            self.scan(from..damaged.from.get().min(range.end), &mut visit_copy)?;
+            from = from.max(damaged.to.get());
+        }
+        self.scan(from..range.end, visit_copy)
+    }
+
+    fn numbered_topics(&self) -> Vec<String> {
+        internal::numbered_topics(&self.store)
+    }
+
+    fn queue_ends(&self, topic: &str) -> Vec<(i32, i64)> {
+        internal::next_offsets(&self.store, topic)
+    }
+
+    fn continue_queues(&self, topic: &str, ends: &[(i32, i64)], at: i64) {
+        internal::continue_queues(&self.store, topic, ends, PhysicalOffset(at));
     }
 
     fn delete_messages(&self, topic: &str, below: i64) -> Result<(), StoreError> {
@@ -261,6 +391,7 @@ impl Log for StoreLog {
         may_block(|| {
             // A power cut must not remove the snapshot that replaces the files.
             self.store.log_store().flush()?;
+            self.notes.lock().clear()?;
             Ok(self.exports.claim()?)
         })
     }

@@ -11,6 +11,7 @@ use minimq_store::StoreError;
 use crate::filter::registered::RegisteredFilters;
 use crate::refusal::Refusal;
 
+use super::log::Body;
 use super::{Change, Journal, Log, Origin, Reach, Tables};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -81,6 +82,14 @@ impl Log for MemoryLog {
         self.0.borrow().longest_body
     }
 
+    fn room(&self) -> i64 {
+        i64::MAX
+    }
+
+    fn copies_within(&self) -> i64 {
+        64
+    }
+
     fn append(&self, body: &[u8], _deletes: Option<&str>) -> Result<Range<i64>, Refusal> {
         self.0
             .borrow_mut()
@@ -103,21 +112,39 @@ impl Log for MemoryLog {
         Ok(records.map(|(at, _)| at as i64..at as i64 + 1).collect())
     }
 
-    fn last(&self) -> Result<Option<Range<i64>>, StoreError> {
-        Ok(self.places(0, Reach::Confirmed)?.pop())
+    fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError> {
+        Ok(self
+            .places(0, Reach::Confirmed)?
+            .into_iter()
+            .rfind(|place| place.start < below))
     }
 
-    fn body(&self, place: &Range<i64>) -> Result<Option<Bytes>, StoreError> {
+    fn lost_end(&self) -> Option<Range<i64>> {
+        None
+    }
+
+    fn body(&self, place: &Range<i64>) -> Result<Body, StoreError> {
         Ok(
             match &self.0.borrow().entries[place.start as usize].content {
-                Content::Journal(body) => Some(body.clone()),
-                _ => None,
+                Content::Journal(body) => Body::Sound(body.clone()),
+                Content::Damaged => Body::Damaged,
+                Content::Message(..) => Body::Foreign,
             },
         )
     }
 
-    fn progress(&self, from: i64, visit: &mut dyn FnMut(Change)) -> Result<(), StoreError> {
-        for entry in &self.0.borrow().entries[from as usize..] {
+    fn numbered_topics(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn queue_ends(&self, _topic: &str) -> Vec<(i32, i64)> {
+        Vec::new()
+    }
+
+    fn continue_queues(&self, _topic: &str, _ends: &[(i32, i64)], _at: i64) {}
+
+    fn progress(&self, range: Range<i64>, visit: &mut dyn FnMut(Change)) -> Result<(), StoreError> {
+        for entry in &self.0.borrow().entries[range.start as usize..range.end as usize] {
             if let Content::Message(topic, _, Some(origin)) = entry.content {
                 origin.progress(topic, 0).into_iter().for_each(&mut *visit);
             }

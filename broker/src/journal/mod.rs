@@ -2,24 +2,33 @@
 //! of the commit log. The tables are a function of the log, so they are as safe as messages are, and equal on all replicas.
 //!
 //! A master appends a change and then applies it (`writer`). A start, a slave and a promotion all build the tables in one way:
-//! they load the newest snapshot and apply what follows (this file).
+//! they load the newest snapshot and apply what follows (`reader`).
 //!
 //! | module | what |
 //! |---|---|
 //! | `change`, `record` | the bytes |
 //! | `tables` | what a change does |
+//! | `snapshot` | writes all tables |
+//! | `gap`, `gap_notes` | records that cannot be applied |
+//! | `salvage`, `check` | what is left despite them, and their search in a closed store |
 //! | `origin` | how copies of waiting messages record their own progress |
 //! | `waiting` | where such messages wait, and the append of their copies |
 //! | `log` | what the journal needs of the store; the simulation has its own |
 //! | `keeper` | the broker's task that reads or writes what is due |
 
 mod change;
+mod check;
+mod gap;
+mod gap_notes;
 mod keeper;
 mod log;
 #[cfg(test)]
 pub(crate) mod memory;
 mod origin;
+mod reader;
 mod record;
+mod salvage;
+mod snapshot;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -27,21 +36,29 @@ mod waiting;
 mod writer;
 
 use std::ops::Range;
+use std::time::Instant;
 
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::StoreError;
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::watch;
 
 use crate::durable::may_block;
 use crate::refusal::Refusal;
 
 pub(crate) use change::Change;
+pub use check::JournalCheck;
+pub(crate) use gap::{Cause, Gap};
 pub(crate) use log::{Log, Reach, StoreLog};
 pub(crate) use origin::{Origin, first_half};
 use record::{Head, Kind};
 pub(crate) use tables::{Tables, offset_changes};
+pub(crate) use waiting::CopyRoom;
 use writer::Gathered;
 pub(crate) use writer::Writer;
+
+/// More bytes than a queue id and its offset take, so that the rest of a record has room for the names.
+const OFFSET_LEN: usize = 64;
 
 /// The journal of one broker.
 #[derive(Debug)]
@@ -49,6 +66,8 @@ pub(crate) struct Journal<L> {
     log: L,
     tables: Tables,
     state: Mutex<State>,
+    /// The first gap while the source is `Damaged`, for those who must not wait for the state.
+    gap: watch::Sender<Option<Gap>>,
 }
 
 /// Where the content of the tables comes from.
@@ -59,8 +78,8 @@ enum Source {
     Elsewhere,
     /// From all records up to `read_to`.
     Log,
-    /// As `Log`, but for the record at this offset.
-    Damaged(i64),
+    /// From a log with gaps. Records are ignored until a snapshot is loaded.
+    Damaged,
 }
 
 #[derive(Debug, Default)]
@@ -79,6 +98,14 @@ struct State {
     gathered: Gathered,
     /// End of the last record that changed a lock.
     locks_end: i64,
+    /// The records since the snapshot's start that could not be applied.
+    gaps: Vec<Gap>,
+    /// A record of the newest snapshot that has the ends of queues. Releases up to `5dcdc27` write none.
+    queue_ends_at: Option<i64>,
+    /// Where the log ended when the snapshot began that is being written.
+    snapshot_begun_at: Option<i64>,
+    /// When and why the last snapshot failed.
+    snapshot_failure: Option<(Instant, Refusal)>,
 }
 
 impl State {
@@ -103,6 +130,7 @@ impl<L: Log> Journal<L> {
             log,
             tables,
             state: Mutex::default(),
+            gap: watch::Sender::new(None),
         };
         journal.reload()?;
         Ok(journal)
@@ -132,8 +160,7 @@ impl<L: Log> Journal<L> {
     /// Whether the tables can be built from the log, also if they have been replaced since.
     pub(crate) fn has_snapshot(&self) -> bool {
         let state = self.lock();
-        let is_sound = !matches!(state.source, Source::Damaged(_));
-        is_sound
+        state.gaps.is_empty()
             && state
                 .snapshot
                 .as_ref()
@@ -149,70 +176,55 @@ impl<L: Log> Journal<L> {
     pub(crate) fn replace_tables<R>(&self, replace: impl FnOnce() -> R) -> R {
         let mut state = self.lock();
         debug_assert!(!state.is_leading);
-        state.source = Source::Elsewhere;
+        self.set_source(&mut state, Source::Elsewhere);
         replace()
     }
 
-    /// Builds the tables from the log again, unless they come from it. Returns whether they do now.
-    pub(crate) fn reload(&self) -> Result<bool, StoreError> {
-        let state = &mut *self.lock();
-        if state.source != Source::Log
-            && let Some(last) = self.log.last()?
-        {
-            let body = self.log.body(&last)?;
-            let head = body.as_deref().and_then(Head::of);
-            let is_loaded = match head {
-                Some((head, _)) => self.load(state, head.snapshot..last.end)?,
-                None => false,
-            };
-            if !is_loaded {
-                tracing::warn!(
-                    "the log has no complete snapshot of the tables, or its journal is damaged or of a later release"
-                );
-                state.last = Some(last);
-            }
-        }
-        Ok(state.source == Source::Log)
+    fn set_source(&self, state: &mut State, source: Source) {
+        state.source = source;
+        let gap = state.gaps.first().filter(|_| source == Source::Damaged);
+        debug_assert_eq!(gap.is_some(), source == Source::Damaged);
+        self.show_gap(gap.copied());
     }
 
-    /// Replaces the tables by the snapshot at the start of `range` and the changes in the rest. Returns false, and keeps the
-    /// tables, if a record is missing.
-    fn load(&self, state: &mut State, range: Range<i64>) -> Result<bool, StoreError> {
-        let (tables, mut loaded) = (Tables::empty(self.tables.filters.clone()), State::default());
-        let places = self.log.places(range.start, Reach::End)?;
-        for place in places.iter().take_while(|place| place.end <= range.end) {
-            let body = self.log.body(place)?;
-            let Some((head, changes)) = body.as_deref().and_then(Head::of) else {
-                continue;
-            };
-            let follows = match &loaded.last {
-                Some(last) => head.previous <= last.start,
-                None => place.start == range.start,
-            };
-            // Later parts belong to a snapshot that was never finished.
-            let counts = head.kind == Kind::Changes || loaded.snapshot.is_none();
-            let changes = if counts {
-                record::changes(changes)
-            } else {
-                Some(Vec::new())
-            };
-            let Some(changes) = changes.filter(|_| follows) else {
-                return Ok(false);
-            };
-            for change in changes {
-                self.apply(&tables, &mut loaded, change, place)?;
-            }
-            loaded.passes(place, &head);
-        }
-        if loaded.snapshot.is_none() {
-            return Ok(false);
-        }
-        self.tables.replace(&tables);
-        *state = State {
-            source: Source::Log,
-            ..loaded
-        };
-        Ok(true)
+    fn show_gap(&self, gap: Option<Gap>) {
+        self.gap
+            .send_if_modified(|shown| std::mem::replace(shown, gap) != gap);
+    }
+
+    /// The first record that keeps the tables from being what the log says.
+    pub(crate) fn gap(&self) -> Option<Gap> {
+        *self.gap.borrow()
+    }
+
+    /// All such records that are known.
+    pub(crate) fn gaps(&self) -> Vec<Gap> {
+        self.lock().gaps.clone()
+    }
+
+    /// Tells of changes of [`Journal::gap`].
+    pub(crate) fn watch_gap(&self) -> watch::Receiver<Option<Gap>> {
+        self.gap.subscribe()
+    }
+
+    /// Refuses what needs the right tables: serving a consumer, or becoming master.
+    pub(crate) fn refuse_with_gap(&self) -> Result<(), Refusal> {
+        self.gap().map_or(Ok(()), |gap| {
+            Err(Refusal::unavailable(
+                RefusalKind::StoreFailed,
+                gap.trouble(),
+            ))
+        })
+    }
+
+    /// How many offsets fit into a change.
+    fn most_queues(&self) -> usize {
+        (self.log.longest_body() / OFFSET_LEN).max(1)
+    }
+
+    /// How many bytes of a module fit into a change.
+    fn longest_part(&self) -> usize {
+        (self.log.longest_body() / 2).max(1)
     }
 
     fn apply(
@@ -227,7 +239,11 @@ impl<L: Log> Journal<L> {
             Change::MessagesDeleted { topic, below } => Some((topic.clone(), *below)),
             _ => None,
         };
-        match change {
+        match &change {
+            Change::QueueEnds { topic, ends } => {
+                self.log.continue_queues(topic, ends, place.start);
+                state.queue_ends_at = Some(place.start);
+            }
             Change::CopiesFollow => state.copies_from = Some(place.end),
             Change::CopiesNoted => state.copies_from = None,
             Change::Lock { .. } => state.locks_end = place.end,
@@ -239,75 +255,6 @@ impl<L: Log> Journal<L> {
         })
     }
 
-    /// On a slave: applies the records that the master has confirmed.
-    pub(crate) fn catch_up(&self) -> Result<(), StoreError> {
-        let state = &mut *self.lock();
-        match state.is_leading {
-            true => Ok(()),
-            false => self.read(state, Reach::Confirmed),
-        }
-    }
-
-    fn read(&self, state: &mut State, reach: Reach) -> Result<(), StoreError> {
-        for place in self.log.places(state.read_to(), reach)? {
-            let body = self.log.body(&place)?;
-            // The next record shows whether this one belonged to the journal.
-            let Some(body) = body else { continue };
-            let Some((head, changes)) = Head::of(&body) else {
-                self.misses(state, place.start);
-                state.last = Some(place);
-                continue;
-            };
-            if state
-                .last
-                .as_ref()
-                .is_some_and(|last| head.previous > last.start)
-            {
-                self.misses(state, head.previous);
-            }
-            match head.kind {
-                Kind::Changes if state.source != Source::Elsewhere => {
-                    match record::changes(changes) {
-                        Some(changes) => {
-                            for change in changes {
-                                self.apply(&self.tables, state, change, &place)?;
-                            }
-                        }
-                        None => self.misses(state, place.start),
-                    }
-                }
-                Kind::Changes | Kind::Part => {}
-                Kind::End if state.source == Source::Log => {
-                    self.tables.ended.forget_below(self.log.first_half())
-                }
-                Kind::End | Kind::ReplacingEnd => {
-                    if !self.load(state, head.snapshot..place.end)? {
-                        self.misses(state, head.snapshot);
-                        state.last = Some(place);
-                        continue;
-                    }
-                }
-            }
-            state.passes(&place, &head);
-        }
-        Ok(())
-    }
-
-    fn misses(&self, state: &mut State, at: i64) {
-        if state.source == Source::Log {
-            state.source = Source::Damaged(at);
-            tracing::error!("{}", damage_text(at));
-        }
-    }
-
-    /// Why the tables of a slave may differ from its master's.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        match self.state.try_lock()?.source {
-            Source::Damaged(at) => Some(damage_text(at)),
-            Source::Elsewhere | Source::Log => None,
-        }
-    }
-
     /// This broker becomes master: applies the whole log, and accepts changes from now on.
     pub(crate) fn lead(&self, now_ms: i64) -> Result<(), StoreError> {
         let state = &mut *self.lock();
@@ -315,8 +262,16 @@ impl<L: Log> Journal<L> {
             return Ok(());
         }
         self.read(state, Reach::End)?;
+        if let Some(gap) = self.gap() {
+            return Err(StoreError::io(
+                "the journal",
+                "continue",
+                std::io::Error::other(gap.trouble()),
+            ));
+        }
         if let Some(from) = state.copies_from {
-            self.log.progress(from, &mut |change| {
+            let end = self.log.end().min(from + self.log.copies_within());
+            self.log.progress(from..end, &mut |change| {
                 state.gathered.note(&self.tables, change)
             })?;
         }
@@ -330,27 +285,25 @@ impl<L: Log> Journal<L> {
     pub(crate) fn follow(&self) {
         let mut state = self.lock();
         (state.is_leading, state.gathered) = (false, Gathered::default());
+        (state.snapshot_begun_at, state.snapshot_failure) = (None, None);
     }
 
     /// The right to change the tables. Nobody else changes them until it is dropped, except for commits of offsets.
     pub(crate) fn writer(&self) -> Result<Writer<'_, L>, Refusal> {
         let state = self.lock();
-        match state.is_leading {
-            true => Ok(Writer {
-                journal: self,
-                state,
-            }),
-            false => Err(Refusal::unavailable(
-                RefusalKind::NotMaster,
-                "This broker is not the master, or not yet",
-            )),
+        if !state.is_leading {
+            return Err(not_master());
         }
+        Ok(Writer {
+            journal: self,
+            state,
+        })
     }
 }
 
-fn damage_text(at: i64) -> String {
-    format!(
-        "the journal record at offset {at} is damaged or of a later release: topics, groups and offsets may lack a change until the \
-         next snapshot. Restart this slave to have its master write one"
+fn not_master() -> Refusal {
+    Refusal::unavailable(
+        RefusalKind::NotMaster,
+        "This broker is not the master, or not yet",
     )
 }

@@ -3,6 +3,7 @@
 use bytes::{Buf, BufMut};
 
 use super::change::Change;
+use super::gap::{Cause, Gap};
 
 const VERSION: u8 = 1;
 /// Bytes before the changes.
@@ -39,6 +40,15 @@ impl Head {
         body
     }
 
+    /// The record that a reader has missed if it comes to this one from the record at `last`.
+    pub(super) fn gap_after(&self, last: i64) -> Option<Gap> {
+        (self.previous > last).then_some(Gap {
+            at: self.previous,
+            end: None,
+            cause: Cause::Damaged,
+        })
+    }
+
     /// The head and the bytes of the changes. `None` if the record is damaged, or of a later release.
     pub(super) fn of(mut body: &[u8]) -> Option<(Self, &[u8])> {
         body.try_get_u8()
@@ -51,6 +61,24 @@ impl Head {
             previous: body.try_get_i64().ok()?,
         };
         Some((head, body))
+    }
+}
+
+/// A whole record.
+#[derive(Debug)]
+pub(super) struct Record {
+    pub(super) head: Head,
+    pub(super) changes: Vec<Change>,
+}
+
+impl Record {
+    /// `None` if it is damaged, or of a later release.
+    pub(super) fn of(body: &[u8]) -> Option<Self> {
+        let (head, bytes) = Head::of(body)?;
+        Some(Self {
+            head,
+            changes: changes(bytes)?,
+        })
     }
 }
 

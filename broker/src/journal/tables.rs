@@ -8,7 +8,7 @@ use crate::delay::DelayQueue;
 use crate::deployed::Deployed;
 use crate::filter::registered::RegisteredFilters;
 use crate::offset::{OffsetTable, Queues};
-use crate::queue_lock::QueueLocks;
+use crate::queue_lock::{QueueLock, QueueLocks};
 use crate::receive::Received;
 use crate::subscription_group::GroupTable;
 use crate::timer::Done;
@@ -103,47 +103,67 @@ impl Tables {
                 share,
             } => self.received.set_mode(group, topic, share),
             // These concern the log, not the tables.
-            Change::CopiesFollow | Change::CopiesNoted | Change::MessagesDeleted { .. } => {}
+            Change::CopiesFollow
+            | Change::CopiesNoted
+            | Change::MessagesDeleted { .. }
+            | Change::QueueEnds { .. } => {}
         }
     }
 
-    /// The changes that turn empty tables into these. A change has at most `most_queues` offsets, or `part` bytes of a module.
-    pub(super) fn snapshot(&self, most_queues: usize, part: usize) -> impl Iterator<Item = Change> {
-        let (topics_version, topics) = self.topics.entries();
-        let (groups_version, groups) = self.groups.entries();
-        let topics = topics
-            .into_values()
-            .map(move |topic| Change::Topic(topics_version, topic));
-        let groups = groups
-            .into_values()
-            .map(move |group| Change::Group(groups_version, group));
-        let offsets = self.offsets.all().flat_map(move |(group, topic, queues)| {
+    /// The changes that turn empty tables into these, item by item. A change has at most `most_queues` offsets, or `part` bytes of a
+    /// module.
+    ///
+    /// The tables may change between two items, so an item is read only when it is asked for. Only SQL filters and progress are read
+    /// at once, since their changes may be applied in any order.
+    pub(super) fn snapshot(
+        &self,
+        most_queues: usize,
+        part: usize,
+    ) -> impl Iterator<Item = Vec<Change>> {
+        let topics = self.topics.snapshot().1.into_iter().filter_map(|topic| {
+            Some(vec![Change::Topic(
+                self.topics.version(),
+                self.topics.entry(&topic.topic_name)?,
+            )])
+        });
+        let groups = self.groups.snapshot().1.into_iter().filter_map(|group| {
+            Some(vec![Change::Group(
+                self.groups.version(),
+                self.groups.entry(&group.group_name)?,
+            )])
+        });
+        let offsets = self.offsets.all().map(move |(group, topic, queues)| {
             offset_changes(&group, &topic, &queues, most_queues)
         });
-        let locks = self
-            .locks
-            .snapshot()
-            .into_iter()
-            .map(|(group, queue, lock)| Change::Lock {
-                group,
+        let locks = self.locks.groups().into_iter().map(|group| {
+            let change = |(queue, lock): (_, QueueLock)| Change::Lock {
+                group: group.clone(),
                 queue,
                 holder: Some(lock.client_id),
                 at_ms: lock.refreshed_ms,
-            });
+            };
+            self.locks
+                .of_group(&group)
+                .into_iter()
+                .map(change)
+                .collect()
+        });
         let filters = self.filters.subscriptions().into_iter();
         let filters = filters.map(|(group, subscription)| Change::Filter {
             group,
             subscription: subscription.into(),
         });
+        // One item, because no other deployment may come between the parts of a module.
+        let deployed = std::iter::once_with(move || self.deployed.changes(part).collect());
         topics
             .chain(groups)
             // These set offsets too. If a group has gone back to pulling, its own must come later.
-            .chain(self.received.changes(most_queues))
+            .chain(self.received.items(most_queues))
             .chain(offsets)
             .chain(locks)
-            .chain(filters)
-            .chain(self.deployed.changes(part))
-            .chain(self.progress())
+            .chain(filters.map(|change| vec![change]))
+            .chain(deployed)
+            .chain(self.progress().map(|change| vec![change]))
     }
 
     /// The changes that name the progress of delayed messages, timers and transactions.

@@ -5,6 +5,8 @@ use minimq_protocol::body::{
 };
 use proptest::prelude::*;
 
+use crate::receive::{Run, Step};
+
 use super::memory::{Content, Memory, MemoryLog};
 use super::*;
 
@@ -79,6 +81,7 @@ fn content(journal: &Journal<MemoryLog>) -> Vec<String> {
     let mut all: Vec<_> = journal
         .tables
         .snapshot(1, 100)
+        .flatten()
         .map(|change| format!("{change:?}"))
         .collect();
     all.sort();
@@ -220,23 +223,146 @@ fn commits_that_could_not_be_written_are_written_later_and_an_idle_master_writes
 }
 
 #[test]
-fn a_slave_names_a_damaged_record_goes_on_and_is_mended_by_the_next_snapshot() {
-    let (log, master) = master();
-    master.writer().unwrap().write([topic("A")]).unwrap();
-    let slave = log.journal();
-    master.writer().unwrap().write([topic("B")]).unwrap();
-    log.0.borrow_mut().entries.last_mut().unwrap().content = Content::Damaged;
-    master.writer().unwrap().write([topic("C")]).unwrap();
-    slave.catch_up().unwrap();
-    assert_eq!(
-        ["B", "C"].map(|name| slave.tables.topics.contains(name)),
-        [false, true]
+fn nothing_is_applied_after_a_gap_and_nobody_leads_with_it_until_the_next_snapshot() {
+    let unknown_kind = |record: &Content| match record {
+        Content::Journal(body) => Content::Journal([&body[..], &[200]].concat().into()),
+        other => unreachable!("{other:?}"),
+    };
+    for cause in [Cause::Damaged, Cause::LaterRelease] {
+        let (log, master) = master();
+        master.writer().unwrap().write([topic("A")]).unwrap();
+        let slave = log.journal();
+        master.writer().unwrap().write([topic("B")]).unwrap();
+        let at = log.end() - 1;
+        let record = log.0.borrow().entries[at as usize].content.clone();
+        log.0.borrow_mut().entries[at as usize].content = if cause == Cause::Damaged {
+            Content::Damaged
+        } else {
+            unknown_kind(&record)
+        };
+        master.writer().unwrap().write([topic("C")]).unwrap();
+        slave.catch_up().unwrap();
+        assert_eq!(slave.tables.topics.len(), 1);
+        for journal in [&slave, &log.journal()] {
+            assert_eq!(
+                journal.gap().map(|gap| (gap.at, gap.cause)),
+                Some((at, cause))
+            );
+            assert!(!journal.has_snapshot() && journal.lead(0).is_err());
+        }
+        master.writer().unwrap().snapshot().unwrap();
+        slave.catch_up().unwrap();
+        assert_eq!((content(&slave), slave.gap()), (content(&master), None));
+    }
+}
+
+/// A change of one of a few items.
+fn any_change(random: &mut fastrand::Rng) -> Change {
+    let (name, offset) = (
+        format!("N{}", random.u8(..6)),
+        random.i64(..).rem_euclid(20),
     );
-    assert!(slave.trouble().unwrap().contains("damaged") && !slave.has_snapshot());
-    assert!(!log.journal().is_source(), "a start takes the files");
-    master.writer().unwrap().snapshot().unwrap();
-    slave.catch_up().unwrap();
-    assert_eq!((content(&slave), slave.trouble()), (content(&master), None));
+    let group = format!("G{}", random.u8(..3));
+    let run = Run {
+        len: 2,
+        attempts: 1,
+        key: 0,
+        holder: 0,
+        taken_ms: 1,
+        due_ms: 2,
+    };
+    let step = |step| Change::Received {
+        group: group.as_str().into(),
+        topic: name.as_str().into(),
+        steps: vec![(0, step)],
+    };
+    match random.u8(..12) {
+        0 | 1 => topic(&name),
+        2 => Change::TopicDeleted(VERSION, name),
+        3 => Change::Group(VERSION, SubscriptionGroupConfig::new(group).into()),
+        4 => Change::GroupDeleted(VERSION, group),
+        5 | 6 => Change::Offsets {
+            group: group.into(),
+            topic: name,
+            queues: vec![(random.i32(0..2), offset)],
+        },
+        7 | 8 => step(Step::Take(offset, run)),
+        9 => step(Step::End(offset..offset + 3)),
+        10 => Change::Lock {
+            group,
+            queue: MessageQueue::new(name, "b", 0),
+            holder: random.bool().then(|| "c".into()),
+            at_ms: 1,
+        },
+        _ => Change::timer_done(offset),
+    }
+}
+
+#[test]
+fn changes_between_the_batches_of_a_snapshot_count() {
+    for seed in 0..300 {
+        let (random, (log, master)) = (&mut fastrand::Rng::with_seed(seed), master());
+        let mut writer = master.writer().unwrap();
+        writer.write((0..40).map(|_| any_change(random))).unwrap();
+        let mut pauses = 0;
+        let written = writer.snapshot_with(|writer| {
+            writer.write((0..3).map(|_| any_change(random))).unwrap();
+            master.tables.offsets.commit("G0", "N0", 1, pauses);
+            pauses += 1;
+        });
+        drop(writer);
+        assert!(written.is_ok() && pauses > 3, "seed {seed}");
+        assert_eq!(content(&log.journal()), content(&master), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_master_that_loses_its_role_during_a_snapshot_does_not_end_it() {
+    let (log, master) = master();
+    let mut writer = master.writer().unwrap();
+    writer.write(["A", "B", "C"].map(topic)).unwrap();
+    let mut end = 0;
+    let written = writer.snapshot_with(|writer| {
+        MutexGuard::unlocked(&mut writer.state, || master.follow());
+        end = log.end();
+    });
+    assert!(written.unwrap_err().is_transient());
+    assert_eq!(log.end(), end);
+}
+
+#[test]
+fn a_copy_long_after_an_append_of_copies_has_failed_is_found_by_the_next_master() {
+    let (log, master) = master();
+    master.writer().unwrap().before_copies().unwrap();
+    for number in 0..log.copies_within() as u32 {
+        log.0
+            .borrow_mut()
+            .push(Content::Message("T", number, None))
+            .unwrap();
+    }
+    master.writer().unwrap().before_copies().unwrap();
+    log.0
+        .borrow_mut()
+        .push(Content::Message("T", 0, Some(Origin::Timed(5))))
+        .unwrap();
+    let next = log.journal();
+    next.lead(0).unwrap();
+    assert!(next.tables.timers.contains(5));
+}
+
+#[test]
+fn the_ends_of_queues_are_offsets_to_a_release_that_does_not_know_them() {
+    let (topic, ends) = ("T".to_owned(), vec![(0, 20), (3, 1)]);
+    let as_offsets = Change::Offsets {
+        group: change::QUEUE_ENDS.into(),
+        topic: topic.clone(),
+        queues: ends.clone(),
+    };
+    let (mut bytes, mut same) = (Vec::new(), Vec::new());
+    let change = Change::QueueEnds { topic, ends };
+    change.encode(&mut bytes);
+    as_offsets.encode(&mut same);
+    assert_eq!((record::changes(&bytes), bytes), (Some(vec![change]), same));
 }
 
 #[test]

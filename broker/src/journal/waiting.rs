@@ -1,13 +1,23 @@
 //! Messages that wait, for their time or for the end of their transaction: where they wait, and how they are copied from there.
 
 use minimq_protocol::name;
-use minimq_store::{AppendMessage, AppendOutcome, Author};
+use minimq_store::{AppendMessage, AppendOutcome, Author, internal};
 
 use crate::broker::Broker;
 use crate::durable::append;
 use crate::refusal::Refusal;
 
 use super::{Origin, StoreLog, Writer};
+
+/// How full the disk may be for the copy of a waiting message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CopyRoom {
+    AsForSends,
+    /// Above its limit too, since the message keeps its log file until it is copied.
+    AboveLimit,
+    /// The message keeps the oldest file, which is to be deleted.
+    Reserve,
+}
 
 /// The queue in which a message with a delay level waits.
 #[derive(Clone, Copy, Debug)]
@@ -44,17 +54,23 @@ impl Broker {
         copies: &[AppendMessage<'_>],
     ) -> Result<Vec<AppendOutcome>, Refusal> {
         debug_assert!(copies.iter().skip(1).all(|copy| copy.joins_previous));
-        self.append_copies_as(Author::Producer, writer, copies)
+        self.append_copies_as(CopyRoom::AsForSends, writer, copies)
     }
 
     /// As [`Broker::append_copies`], but each copy may be stored without the others.
     pub(crate) fn append_copies_as(
         &self,
-        author: Author<'_>,
+        room: CopyRoom,
         writer: &mut Writer<'_, StoreLog>,
         copies: &[AppendMessage<'_>],
     ) -> Result<Vec<AppendOutcome>, Refusal> {
         writer.before_copies()?;
+        let author = match room {
+            CopyRoom::AsForSends => Author::Producer,
+            CopyRoom::AboveLimit | CopyRoom::Reserve => Author::Timer,
+        };
+        // Only the holder of the writer appends copies, so this counts for no others.
+        internal::lend_reserve(&self.store, room == CopyRoom::Reserve);
         let outcomes = append(&self.store, author, copies);
         for (copy, stored) in copies.iter().zip(&outcomes) {
             let Ok(stored) = stored else { continue };

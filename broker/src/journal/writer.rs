@@ -1,4 +1,4 @@
-//! Appends to the journal: changes, what was gathered, and snapshots.
+//! Appends to the journal: changes, and what was gathered.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,13 +12,6 @@ use crate::transaction::Ended;
 use super::record::{HEAD_LEN, Head, Kind};
 use super::tables::offset_changes;
 use super::{Change, Journal, Log, Source, State, Tables};
-
-/// A snapshot is not due before so many bytes of changes follow the last one.
-const LEAST_CHANGES: i64 = 1 << 20;
-/// Snapshots that only let slaves delete old files take at most this fraction of the log.
-const LOG_PER_SNAPSHOT: i64 = 64;
-/// More bytes than a queue id and its offset take, so that the rest of a record has room for the names.
-const OFFSET_LEN: usize = 64;
 
 /// Progress of delayed messages, timers and transactions that is in the tables, but in no record yet.
 #[derive(Debug, Default)]
@@ -94,7 +87,10 @@ impl<L: Log> Writer<'_, L> {
     /// Makes the journal the source of the tables, before it gets its first change.
     pub(crate) fn begin(&mut self) -> Result<(), Refusal> {
         if self.state.source != Source::Log {
-            self.append_snapshot(Kind::ReplacingEnd)?;
+            self.journal.refuse_snapshot_without_room()?;
+            // No change may come between its parts: it would begin a snapshot of its own.
+            self.append_snapshot(Kind::ReplacingEnd, |_| Ok(()))?;
+            self.state.gaps.clear();
             self.state.source = Source::Log;
             (self.state.copies_from, self.state.gathered) = (None, Gathered::default());
         }
@@ -104,10 +100,19 @@ impl<L: Log> Writer<'_, L> {
     /// To be called before copies of waiting messages are appended. [`Writer::note`] follows them.
     pub(crate) fn before_copies(&mut self) -> Result<(), Refusal> {
         self.begin()?;
-        match self.state.copies_from {
-            Some(_) => Ok(()),
-            None => self.write([Change::CopiesFollow]),
+        // A new master looks for copies only near the mark, and an append that failed leaves a mark without any.
+        let log = &self.journal.log;
+        if self
+            .state
+            .copies_from
+            .is_some_and(|from| log.end() - from < log.copies_within() / 2)
+        {
+            return Ok(());
         }
+        if !self.state.gathered.is_empty() {
+            self.write_gathered()?;
+        }
+        self.write([Change::CopiesFollow])
     }
 
     /// Applies progress of delayed messages or transactions. A later record names it.
@@ -142,55 +147,18 @@ impl<L: Log> Writer<'_, L> {
         Ok(())
     }
 
-    /// Whether the journal has outgrown its snapshot, or the snapshot keeps old log files from being deleted.
-    pub(super) fn is_snapshot_due(&self, file_size: i64, holds_back: bool) -> bool {
-        let Some(snapshot) = &self.state.snapshot else {
-            return false;
-        };
-        let (len, end) = (snapshot.end - snapshot.start, self.journal.log.end());
-        let is_in_old_file = snapshot.end / file_size < end / file_size;
-        self.state.since_snapshot > len.max(LEAST_CHANGES)
-            || is_in_old_file && (holds_back || end - snapshot.end > len * LOG_PER_SNAPSHOT)
-    }
-
-    /// Writes all tables to the log.
-    pub(crate) fn snapshot(&mut self) -> Result<(), Refusal> {
-        if self.state.source != Source::Log {
-            return self.begin();
-        }
-        self.write_gathered()?;
-        // A broker that loads the snapshot does not see the records before it.
-        if self.state.copies_from.is_some() {
-            self.write([Change::CopiesNoted])?;
-        }
-        self.append_snapshot(Kind::End)
-    }
-
-    fn append_snapshot(&mut self, end: Kind) -> Result<(), Refusal> {
-        let Journal { log, tables, .. } = self.journal;
-        tables.ended.forget_below(log.first_half());
-        let deleted = log.deleted_messages().into_iter();
-        let deleted = deleted.map(|(topic, below)| Change::MessagesDeleted { topic, below });
-        let changes = [Change::TopicsVersion(tables.topics.version())].into_iter();
-        let changes = changes
-            .chain(tables.snapshot(self.most_queues(), self.longest_part()))
-            .chain(deleted);
-        let first = self.pack(Kind::Part, changes, false)?;
-        self.append(end, first, &[], None).map(drop)
-    }
-
     /// How many offsets fit into a change.
     pub(crate) fn most_queues(&self) -> usize {
-        (self.journal.log.longest_body() / OFFSET_LEN).max(1)
+        self.journal.most_queues()
     }
 
     /// How many bytes of a module fit into a change.
     pub(crate) fn longest_part(&self) -> usize {
-        (self.journal.log.longest_body() / 2).max(1)
+        self.journal.longest_part()
     }
 
     /// Appends changes in as few records as possible. Returns the offset of the first record.
-    fn pack(
+    pub(super) fn pack(
         &mut self,
         kind: Kind,
         changes: impl Iterator<Item = Change>,
@@ -242,7 +210,7 @@ impl<L: Log> Writer<'_, L> {
     }
 
     /// `ends`: the offset of the snapshot that this record ends.
-    fn append(
+    pub(super) fn append(
         &mut self,
         kind: Kind,
         ends: Option<i64>,

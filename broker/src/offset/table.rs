@@ -322,16 +322,16 @@ impl OffsetTable {
         })
     }
 
-    /// Reduces offsets beyond the end of their queue to that end. Returns how many.
-    pub(crate) fn lower_to_ends(&self, end: impl Fn(&str, i32) -> i64) -> usize {
+    /// Sets offsets beyond the end of their queue back. `ends` gives that end, and the offset to set. Returns how many.
+    pub(crate) fn lower_beyond_ends(&self, ends: impl Fn(&str, i32) -> (i64, i64)) -> usize {
         let mut lowered = 0;
         // The ranges of handled dead letters are no offsets of queues.
         let is_offset = |group: &str| group != super::HANDLED_GROUP;
         for (group, topic, queues) in self.all().filter(|(group, ..)| is_offset(group)) {
             for (queue_id, offset) in queues {
-                let end = end(&topic, queue_id);
+                let (end, instead) = ends(&topic, queue_id);
                 if offset > end {
-                    self.commit(&group, &topic, queue_id, end);
+                    self.commit(&group, &topic, queue_id, instead);
                     lowered += 1;
                 }
             }

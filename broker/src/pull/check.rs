@@ -97,6 +97,7 @@ pub(crate) fn permitted(
             broker.identity.store_host.ip()
         )));
     }
+    broker.journal.refuse_with_gap()?;
     let settings = broker.group_or_create(group).ok_or_else(|| {
         let missing = format!("subscription group [{group}] does not exist, {FAQ}");
         broker.no_group(group, missing)

@@ -94,6 +94,7 @@ impl Plan {
             may_block(|| broker.journal.catch_up())?;
             broker.journal_applied.store(length, Ordering::SeqCst);
         }
+        broker.journal.refuse_with_gap()?;
         let verdicts = sift(broker, self.consumer(), &messages).await?;
         if let Some(next) = messages.get(verdicts.len()) {
             result.next_begin_offset = QueueOffset(next.queue_offset());

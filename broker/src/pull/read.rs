@@ -91,13 +91,38 @@ impl Plan {
         };
         let is_moved_to_end = result.status == GetStatus::OffsetOverflowBadly
             && result.next_begin_offset == result.max_offset;
-        if is_moved_to_end && (is_stale || was_deleted()) {
-            result.next_begin_offset = result.min_offset;
+        if is_moved_to_end {
+            result.next_begin_offset = if is_stale || was_deleted() {
+                result.min_offset
+            } else {
+                self.offset_within(broker, &result)
+            };
         }
         let time = begun.elapsed();
         broker.stats.store.get_took(result.count, time);
         self.figures.took(time.as_millis() as i64);
         Ok(Got { result, records })
+    }
+
+    /// Where a consumer goes on that has asked for an offset beyond the end of its queue, so that its group skips no message.
+    fn offset_within(&self, broker: &Broker, result: &GetResult) -> QueueOffset {
+        let next = broker
+            .store
+            .log_store()
+            .next_queue_offset(&self.topic, self.queue_id);
+        // The messages up to its offset may exist, and only be missing in this queue so far.
+        if self.offset <= next.get() || broker.config.get().is_slave() {
+            return result.max_offset;
+        }
+        match broker
+            .offsets
+            .get(&self.group, &self.topic, self.queue_id)
+            .map(QueueOffset)
+        {
+            Some(stored) if stored <= result.max_offset => stored.max(result.min_offset),
+            Some(_) => result.min_offset,
+            None => result.max_offset,
+        }
     }
 
     pub(super) fn answer(

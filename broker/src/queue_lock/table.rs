@@ -123,6 +123,15 @@ impl QueueLocks {
         std::mem::swap(&mut *self.groups.lock(), &mut *other.groups.lock());
     }
 
+    /// The groups that have locks.
+    pub(crate) fn groups(&self) -> Vec<String> {
+        self.groups.lock().keys().cloned().collect()
+    }
+
+    pub(crate) fn of_group(&self, group: &str) -> HashMap<MessageQueue, QueueLock> {
+        self.groups.lock().get(group).cloned().unwrap_or_default()
+    }
+
     /// All locks.
     pub fn snapshot(&self) -> Vec<(String, MessageQueue, QueueLock)> {
         let groups = self.groups.lock();

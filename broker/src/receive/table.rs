@@ -121,34 +121,41 @@ impl Received {
             .sum()
     }
 
-    /// The changes that make this table, each with at most `most` steps.
-    pub(crate) fn changes(&self, most: usize) -> Vec<Change> {
-        let (content, mut changes) = (self.0.read(), Vec::new());
-        for (group, topic, lane) in entries(&content.lanes) {
-            let steps = lane
-                .queues
-                .iter()
-                .flat_map(|(id, queue)| queue.steps().map(|step| (*id, step)));
-            changes.extend(step_changes((group, topic), steps, most));
-        }
-        for (group, topic, share) in entries(&content.modes) {
-            let (group, topic, share) = (group.clone(), topic.clone(), *share);
-            changes.push(Change::Mode {
-                group,
-                topic,
-                share,
+    /// The changes that make this table, lane by lane, each with at most `most` steps. A lane is read when it is asked for.
+    pub(crate) fn items(&self, most: usize) -> impl Iterator<Item = Vec<Change>> {
+        let content = self.0.read();
+        let lanes = names(&content.lanes)
+            .into_iter()
+            .map(move |(group, topic)| {
+                self.look(&group, &topic, |lane| {
+                    let steps = lane
+                        .queues
+                        .iter()
+                        .flat_map(|(id, queue)| queue.steps().map(|step| (*id, step)));
+                    step_changes((&group, &topic), steps, most).collect()
+                })
             });
-        }
-        changes
+        let modes = names(&content.modes)
+            .into_iter()
+            .filter_map(|(group, topic)| {
+                let share = self.mode(&group, &topic)?;
+                Some(vec![Change::Mode {
+                    group,
+                    topic,
+                    share,
+                }])
+            });
+        lanes.chain(modes)
     }
 }
 
-fn entries<T>(all: &ByNames<T>) -> impl Iterator<Item = (&Arc<str>, &Arc<str>, &T)> {
-    all.iter().flat_map(|(group, topics)| {
+fn names<T>(all: &ByNames<T>) -> Vec<(Arc<str>, Arc<str>)> {
+    let names = all.iter().flat_map(|(group, topics)| {
         topics
-            .iter()
-            .map(move |(topic, value)| (group, topic, value))
-    })
+            .keys()
+            .map(move |topic| (group.clone(), topic.clone()))
+    });
+    names.collect()
 }
 
 fn forget<T>(all: &mut ByNames<T>, group: Option<&str>, topic: Option<&str>) {

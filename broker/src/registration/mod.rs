@@ -41,6 +41,20 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PLAIN: usize = 8 << 20;
 
 #[doc(hidden)]
+/// The name servers of the configuration, or else of the environment.
+pub(crate) fn name_servers_of(keys: &crate::config::BrokerConfig) -> Vec<String> {
+    let configured = keys.broker.namesrv_addr.clone();
+    let list = configured
+        .or_else(names::from_environment)
+        .unwrap_or_default();
+    names::parse_list(&list).unwrap_or_else(|error| {
+        if !list.trim().is_empty() {
+            tracing::warn!(%error, "namesrvAddr");
+        }
+        Vec::new()
+    })
+}
+
 impl Broker {
     /// Waits a short time until the reachable name servers know all changes so far. So a client that has created a
     /// topic finds it in the next route, as with 4.9.8, which registers before it answers.
@@ -210,20 +224,7 @@ impl Broker {
 
     /// The configured name servers.
     pub fn name_servers(&self) -> Vec<String> {
-        let configured = self
-            .config
-            .get()
-            .broker
-            .namesrv_addr
-            .clone()
-            .or_else(names::from_environment);
-        let list = configured.unwrap_or_default();
-        names::parse_list(&list).unwrap_or_else(|error| {
-            if !list.trim().is_empty() {
-                tracing::warn!(%error, "namesrvAddr");
-            }
-            Vec::new()
-        })
+        name_servers_of(&self.config.get())
     }
 
     /// Calls a name server for at most `registerBrokerTimeoutMills`.

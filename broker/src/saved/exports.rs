@@ -69,6 +69,16 @@ impl Exports {
         Ok(self.sum_of(name)?.is_some_and(is_unknown) || legacy::exists(&self.path(name))?)
     }
 
+    /// Whether there are files, and this broker has exported all of them from its journal.
+    pub(crate) fn are_own(&self) -> Result<bool, AtomicFileError> {
+        for name in FILES {
+            if self.is_foreign(name)? {
+                return Ok(false);
+            }
+        }
+        Ok(self.path(TOPICS).exists())
+    }
+
     fn sum_of(&self, name: &str) -> Result<Option<u32>, AtomicFileError> {
         let path = self.path(name);
         match std::fs::read(&path) {

@@ -218,6 +218,10 @@ impl Broker {
 
     /// Writes a file. A failure is logged.
     fn export(&self, name: &'static str) -> bool {
+        // A repair needs the files as they were before the gap was found.
+        if self.journal.gap().is_some() {
+            return false;
+        }
         let content = || {
             let content = match name {
                 TOPICS => self.topics.to_body().to_json_pretty(Fastjson),

@@ -166,7 +166,8 @@ impl Broker {
             return Err(Refusal::unavailable(RefusalKind::TooFewInSync, why));
         }
         let reader = self.store.reader();
-        let mut offsets = reader.offsets_with_key(topic, key, MOST_WITH_KEY + 1)?;
+        let mut offsets =
+            minimq_store::internal::offsets_with_key(&self.store, topic, key, MOST_WITH_KEY + 1)?;
         if offsets.len() > MOST_WITH_KEY {
             return Err(Refusal::error(format!(
                 "more than {MOST_WITH_KEY} messages have this key or id: list the timed messages without a key, and give \

@@ -6,11 +6,11 @@ use minimq_protocol::code::response;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
-use minimq_store::{AppendError, AppendMessage, AppendResult, Author};
+use minimq_store::{AppendError, AppendMessage, AppendResult};
 
 use crate::broker::Broker;
 use crate::durable::may_block;
-use crate::journal::{Origin, first_half};
+use crate::journal::{CopyRoom, Origin, first_half};
 use crate::refusal::Refusal;
 use crate::send::own_message;
 use crate::stats::Ending;
@@ -114,20 +114,20 @@ impl Broker {
     /// Appends a copy of a half message, unless its topic was deleted.
     pub(super) fn append_half_copy(
         &self,
-        author: Author<'_>,
+        room: CopyRoom,
         half: &MessageView,
         copy: AppendMessage<'_>,
     ) -> Result<AppendResult, Refusal> {
         let mut writer = self.journal.writer()?;
         refuse_deleted_topic(self, half)?;
-        let outcome = self.append_copies_as(author, &mut writer, &[copy])?.pop();
+        let outcome = self.append_copies_as(room, &mut writer, &[copy])?.pop();
         outcome
             .unwrap_or(Err(AppendError::Closed))
             .map_err(|error| Refusal::of_store(&self.store, &error))
     }
 
     /// Rolls back a transaction whose topic was deleted.
-    pub(super) fn drop_half(&self, author: Author<'_>, half: &MessageView) -> Result<(), Refusal> {
+    pub(super) fn drop_half(&self, room: CopyRoom, half: &MessageView) -> Result<(), Refusal> {
         let (first, body) = (first_half(half), half.queue_offset().to_string());
         let (properties, host) = (rollback_properties(first), self.identity.store_host);
         let op = AppendMessage {
@@ -138,7 +138,7 @@ impl Broker {
         if self.journal.tables().ended.contains(first) {
             return Ok(());
         }
-        if let Some(Err(error)) = self.append_copies_as(author, &mut writer, &[op])?.first() {
+        if let Some(Err(error)) = self.append_copies_as(room, &mut writer, &[op])?.first() {
             return Err(Refusal::of_store(&self.store, error));
         }
         drop(writer);

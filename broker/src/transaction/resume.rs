@@ -6,10 +6,10 @@ use minimq_protocol::header::ResumeCheckHalfMessageRequest;
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::properties::name as property;
 use minimq_protocol::{Command, name};
-use minimq_store::{AppendMessage, Author};
+use minimq_store::AppendMessage;
 
 use crate::broker::Broker;
-use crate::journal::{Origin, first_half};
+use crate::journal::{CopyRoom, Origin, first_half};
 use crate::request::{Done, Refusal, success};
 use crate::send::{copy_of, with_properties};
 
@@ -52,7 +52,7 @@ pub fn resume(broker: &Arc<Broker>, request: &Command) -> Result<Done, Refusal> 
         },
         ..copy_of(&message, name::TRANS_HALF_TOPIC, half::QUEUE, text)
     };
-    let stored = broker.append_half_copy(Author::Producer, &message, copy);
+    let stored = broker.append_half_copy(CopyRoom::AsForSends, &message, copy);
     let stored = stored.map_err(|refusal| Refusal {
         kind: refusal.kind,
         ..Refusal::error(format!(

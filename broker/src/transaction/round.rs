@@ -17,13 +17,13 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_store::{
-    AppendMessage, AppendResult, Author, Blocking, GetRequest, GetStatus, NoFilter, QueueOffset,
+    AppendMessage, AppendResult, Blocking, GetRequest, GetStatus, NoFilter, QueueOffset,
 };
 
 use crate::broker::Broker;
 use crate::config::BrokerConfig;
 use crate::durable::Durability;
-use crate::journal::{Origin, first_half};
+use crate::journal::{CopyRoom, Origin, first_half};
 use crate::refusal::Refusal;
 use crate::send::{copy_of, with_properties};
 use crate::stats::Ending;
@@ -219,8 +219,8 @@ impl Round<'_> {
             return Step::Next;
         }
         if is_topic_deleted(message, &self.broker.store) {
-            let author = self.broker.author_of_copy(message.physical_offset());
-            return match self.broker.drop_half(author, message) {
+            let room = self.broker.room_for_copy(message.physical_offset());
+            return match self.broker.drop_half(room, message) {
                 Ok(()) => Step::Next,
                 Err(error) => {
                     self.failed(error, "a transaction of a deleted topic could not be ended")
@@ -298,16 +298,16 @@ impl Round<'_> {
         if !fits(message, topic, properties.as_str().len(), &broker.store) {
             properties = with_properties(own, &[]);
         }
-        let author = match self.moves_below {
-            Some(_) => broker.author_of_copy(message.physical_offset()),
+        let room = match self.moves_below {
+            Some(_) => broker.room_for_copy(message.physical_offset()),
             // While commits are refused, a check would be used up for nothing.
-            None => broker.copier().map(|_| Author::Timer)?,
+            None => broker.copier().map(|_| CopyRoom::AboveLimit)?,
         };
         let copy = AppendMessage {
             prepared_transaction_offset: Origin::Continues(first_half(message)).mark(),
             ..copy_of(message, topic, QUEUE, properties.as_str().as_bytes())
         };
-        let stored = broker.append_half_copy(author, message, copy)?;
+        let stored = broker.append_half_copy(room, message, copy)?;
         Ok((properties, stored))
     }
 

@@ -99,7 +99,7 @@ impl Broker {
             })
             .collect();
         let newest = timers.iter().map(|timer| timer.at).max().unwrap_or(0);
-        let outcomes = self.append_copies_as(self.author_of_copy(newest), &mut writer, &copies)?;
+        let outcomes = self.append_copies_as(self.room_for_copy(newest), &mut writer, &copies)?;
         let mut failure = None;
         for (Found { timer, .. }, outcome) in found.iter().zip(&outcomes) {
             match outcome

@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use minimq_store::Author;
+use minimq_store::internal;
 
 use crate::broker::Broker;
 use crate::durable::may_block;
+use crate::journal::CopyRoom;
 
 use super::queue::{Kind, Queue};
 
@@ -99,7 +100,7 @@ impl Broker {
         };
         // With two files or more, sends would stop before the disk is full enough to be cleaned.
         let bytes = (moves + reserve.snapshot_len.load(Ordering::Relaxed)).min(file * 7 / 4);
-        self.store.log_store().reserve(bytes as usize);
+        internal::reserve(&self.store, bytes as usize);
     }
 
     /// Waiting messages below this log offset are to be moved. `None`: no file is to be deleted.
@@ -108,13 +109,13 @@ impl Broker {
         (wanted.get() > self.store.log().min_offset().get().max(0)).then_some(wanted.get())
     }
 
-    /// Who appends the copy of the waiting message at this log offset. The reserve is only enough to free one file.
-    pub(crate) fn author_of_copy(&self, at: i64) -> Author<'static> {
+    /// The room that the copy of the waiting message at this log offset may use. The reserve is only enough to free one file.
+    pub(crate) fn room_for_copy(&self, at: i64) -> CopyRoom {
         let log = self.store.log();
         if self.moves_below().is_some() && at < log.next_file_start(log.min_offset()).get() {
-            Author::Mover
+            CopyRoom::Reserve
         } else {
-            Author::Timer
+            CopyRoom::AboveLimit
         }
     }
 }

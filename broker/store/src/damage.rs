@@ -3,6 +3,7 @@
 //! The file `damaged` under the root has a line for each: first offset, end offset, topic, queue id, queue offset (`-`
 //! if unknown) and reason, separated by tabs. RocketMQ ignores this file.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -130,6 +131,14 @@ impl DamageList {
     #[must_use]
     pub fn ranges(&self) -> Vec<DamagedRange> {
         self.ranges.read().clone()
+    }
+
+    /// Takes the parts within a range off the list.
+    pub(crate) fn remove(&self, disk: &dyn Disk, mended: &Range<i64>) -> Result<(), StoreError> {
+        let mut ranges = self.ranges.write();
+        ranges.retain(|range| range.from.get() < mended.start || range.to.get() > mended.end);
+        let text: String = ranges.iter().map(line).collect();
+        replace_file(disk, &self.path, text.as_bytes())
     }
 
     /// Adds the damage found by a scan of `scanned_from..end`. Removes old damage in that range, after the end of the

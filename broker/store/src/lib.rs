@@ -15,6 +15,8 @@
 //! | `flush`, `checkpoint` | writes the log to disk, and records what is there |
 //! | `gate` | whether messages are accepted |
 //! | `damage` | damaged parts of the log, which are never served |
+//! | `mend` | writes sound bytes over a damaged part |
+//! | `numbering` | the next offsets of queues, for the journal |
 //! | `epochs` | the replication state of a store |
 //! | `config` | all limits and paths, with their RocketMQ keys |
 //! | `error` | why the store did not open, and why a message was refused |
@@ -74,9 +76,13 @@ mod golden;
 #[doc(hidden)]
 pub mod index;
 #[doc(hidden)]
+pub mod internal;
+#[doc(hidden)]
 pub mod io;
 #[doc(hidden)]
 pub mod log_store;
+mod mend;
+mod numbering;
 #[doc(hidden)]
 pub mod offset;
 mod prefetch;

@@ -35,6 +35,8 @@ use crate::io::Disk;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::{Derived, RecoveryProgress, RecoveryReport};
 
+pub(crate) use open::{lock, mark_running};
+
 /// The log of an open store. If it is dropped without [`LogStore::close`], the next start finds it as after a crash.
 #[derive(Debug)]
 pub struct LogStore {
@@ -100,9 +102,8 @@ impl LogStore {
         self.appender.keep_room(bytes);
     }
 
-    /// Keeps this many more bytes of the disk for [`Author::Mover`] and [`Author::Journal`], who need them to free the oldest file.
-    pub fn reserve(&self, bytes: usize) {
-        self.appender.reserve(bytes);
+    pub(crate) fn appender(&self) -> &Appender {
+        &self.appender
     }
 
     /// As [`LogStore::append`], but does not notify the threads that follow the log, which may take a system call. The
@@ -216,6 +217,13 @@ impl LogStore {
     /// If this sync or an earlier one failed. The store accepts no messages then.
     pub fn flush(&self) -> Result<(), StoreError> {
         self.flusher.flush().map_err(StoreError::Refused)
+    }
+
+    /// See [`crate::internal::room`].
+    pub(crate) fn room(&self) -> i64 {
+        self.preallocator
+            .limit()
+            .saturating_sub(self.log.max_offset().get())
     }
 
     /// The log, for reading.

@@ -33,6 +33,7 @@ use crate::flush::FlushWaiter;
 use crate::index::Index;
 use crate::io::{Disk, RealDisk};
 use crate::log_store::LogStore;
+use crate::mend::LastStop;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::read::{QueryResult, Reader};
 use crate::recovery::RecoveryProgress;
@@ -47,18 +48,12 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 const INDEX_LAG: Duration = Duration::from_millis(500);
 
 /// Topics whose queues are never deleted as unused, although no topic table contains them.
-const KEPT_TOPICS: [&str; 4] = [
+const KEPT_TOPICS: [&str; 5] = [
+    name::TRANS_HALF_TOPIC,
     name::TIMER_TOPIC,
     name::SCHEDULE_TOPIC,
     name::TRANS_OP_HALF_TOPIC,
     name::JOURNAL_TOPIC,
-];
-
-/// Topics whose queue offsets never start at 0 again: the broker remembers which of their messages are done.
-const NUMBERED_TOPICS: [&str; 3] = [
-    name::TIMER_TOPIC,
-    name::SCHEDULE_TOPIC,
-    name::TRANS_HALF_TOPIC,
 ];
 
 /// Topics in which messages wait for other topics. Such a message counts when its topic is deleted.
@@ -82,6 +77,7 @@ pub struct Store {
     checkpointer: Arc<Checkpointer>,
     cleaner: Arc<Cleaner>,
     reader: Arc<Reader>,
+    last_stop: LastStop,
     /// Only one deletion of topics runs at a time.
     deletion: Mutex<()>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -115,6 +111,7 @@ impl Store {
         let index = Arc::new(Index::new(config, Arc::clone(&disk)));
         let mut derived = DerivedData::new(&queues, &index);
         let log_store = LogStore::open(config, disk, clock.clone(), &mut derived, progress)?;
+        let last_stop = derived.last_stop;
         let log = Arc::clone(log_store.log());
         // A log without files starts where it ends.
         let log_min = match log.min_offset().get() {
@@ -174,6 +171,7 @@ impl Store {
             checkpointer: Arc::new(checkpointer),
             cleaner: Arc::new(cleaner),
             reader,
+            last_stop,
             deletion: Mutex::default(),
             threads: Mutex::default(),
         };
@@ -448,15 +446,7 @@ impl Store {
         &self,
         in_use: &HashSet<String>,
     ) -> Result<Vec<Box<str>>, StoreError> {
-        let kept = |topic: &str| {
-            in_use.contains(topic) || KEPT_TOPICS.contains(&topic) || topic.starts_with(LIGHT_QUEUE)
-        };
-        let unused: Vec<_> = self
-            .queues
-            .topics()
-            .into_iter()
-            .filter(|topic| !kept(topic))
-            .collect();
+        let unused = unused_topics(self, |topic| in_use.contains(topic));
         if !unused.is_empty() {
             let topics: Vec<_> = unused.iter().map(AsRef::as_ref).collect();
             self.delete_topics(&topics)?;
@@ -464,31 +454,37 @@ impl Store {
         Ok(unused)
     }
 
-    /// Deletes queues whose messages are all deleted from the log. Their offsets start at 0 again. Only done at the
+    /// Deletes the files of queues whose messages are all deleted from the log. Their offsets go on. Only done at the
     /// command of an administrator. Returns topic and queue id of each.
     ///
     /// # Errors
     /// When the disk fails.
     pub fn clean_expired_queues(&self) -> Result<Vec<(Box<str>, i32)>, StoreError> {
+        let _one_at_a_time = self.deletion.lock();
         let log_min = self.log().min_offset().get();
-        let mut deleted = Vec::new();
-        for queue in self.queues.all() {
-            let (topic, queue_id) = (queue.topic(), queue.queue_id());
-            let max = queue.max_offset();
-            if NUMBERED_TOPICS.contains(&topic) || max == 0 || queue.physical_end() > log_min {
-                continue;
-            }
-            // A queue is kept if the log has a message of it that is not dispatched yet.
-            let Some(below) = self
+        self.queues.forget_deleted(log_min);
+        let mut expired = self.queues.all();
+        expired.retain(|queue| {
+            let next = self
                 .log_store
-                .forget_queue(topic, queue_id, QueueOffset(max))
-            else {
-                continue;
-            };
-            self.queues.delete_queue(topic, queue_id, below.get())?;
-            deleted.push((topic.into(), queue_id));
+                .next_queue_offset(queue.topic(), queue.queue_id());
+            queue.physical_end() <= log_min && next == QueueOffset(queue.max_offset())
+        });
+        // Once their files are gone, only the list of queues has their next offsets.
+        self.flush_queues()?;
+        let mut deleted = Vec::new();
+        for queue in expired {
+            if queue.delete_expired_files(log_min)? {
+                deleted.push((queue.topic().into(), queue.queue_id()));
+            }
         }
+        self.queues.write_catalogue()?;
         Ok(deleted)
+    }
+
+    /// What the files said before this start.
+    pub(crate) fn last_stop(&self) -> &LastStop {
+        &self.last_stop
     }
 
     /// Writes queues and index to disk, and then the checkpoint. A thread also does this regularly.
@@ -529,6 +525,15 @@ impl Store {
             self.log_store.join(thread);
         }
     }
+}
+
+/// The topics that have queues, although neither the caller nor the store itself uses them.
+pub fn unused_topics(store: &Store, is_in_use: impl Fn(&str) -> bool) -> Vec<Box<str>> {
+    let mut topics = store.queues.topics();
+    topics.retain(|topic| {
+        !is_in_use(topic) && !KEPT_TOPICS.contains(&&**topic) && !topic.starts_with(LIGHT_QUEUE)
+    });
+    topics
 }
 
 impl Drop for Store {

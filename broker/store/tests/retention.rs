@@ -179,10 +179,10 @@ fn an_expired_queue_keeps_its_offsets_until_an_administrator_deletes_it() {
     assert_eq!(range(), (2, 2));
     let expired = store.clean_expired_queues().unwrap();
     assert_eq!(expired.len(), 1);
-    assert_eq!(range(), (0, 0));
+    assert_eq!(range(), (2, 2));
     outcomes.clear();
     store.append_blocking(&[message("rare", 0, b"3", "")], &mut outcomes);
-    assert_eq!(outcomes[0].as_ref().unwrap().queue_offset, QueueOffset(0));
+    assert_eq!(outcomes[0].as_ref().unwrap().queue_offset, QueueOffset(2));
 }
 
 #[test]

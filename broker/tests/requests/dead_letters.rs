@@ -114,9 +114,9 @@ async fn expired_letters_do_not_count_and_do_not_hide_new_ones() {
     let clean = Command::request(request::CLEAN_EXPIRED_CONSUMEQUEUE);
     assert_eq!(broker.call(clean).await.code, 0);
     bury(&broker, 4).await;
-    assert_eq!(open(&broker).await, "0..4");
-    assert_eq!(handle(&broker, "3..4", false).await, Ok(1));
-    assert_eq!(open(&broker).await, "0..3");
+    assert_eq!(open(&broker).await, "3..7");
+    assert_eq!(handle(&broker, "6..7", false).await, Ok(1));
+    assert_eq!(open(&broker).await, "3..6");
     broker.stop().await;
 }
 

@@ -286,6 +286,42 @@ async fn retention_deletes_a_snapshot_only_when_a_newer_one_is_safe() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_that_does_not_fit_is_not_begun_and_leaves_the_room_to_commits() {
+    let disk = SimulatedDisk::new();
+    let mut environment = Environment::default();
+    environment.disk = Arc::new(disk.clone());
+    let broker = Harness::start_as(
+        environment,
+        TemporaryFolder::new().unwrap(),
+        &[FILES, "fileReservedTime=0"],
+    )
+    .await;
+    // Their snapshot is longer than two log files.
+    for number in 0..800 {
+        broker.create_topic(&format!("{number:0>120}"), 1).await;
+    }
+    broker.create_topic("T", 1).await;
+    broker.broker.settle().await;
+    disk.fail(minimq_store::io::Operation::Allocate, "commitlog", 28);
+    while broker.call(send_request("T", &[], "x")).await.code == 0 {}
+    let store = &broker.broker.store;
+    until_async("the refusal of the snapshot", async || {
+        store.log_store().flush().unwrap();
+        store.cleaner().clean_now();
+        tokio::task::block_in_place(|| store.cleaner().round());
+        let status = broker
+            .call(Command::request(request::GET_BROKER_HA_STATUS))
+            .await;
+        String::from_utf8_lossy(&status.body).contains("a snapshot of the tables takes")
+    })
+    .await;
+    for offset in 0..5 {
+        done(&broker, commit("G", "T", offset)).await;
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_a_full_disk_consumers_commit_and_acknowledge_and_operators_delete_topics() {
     let disk = SimulatedDisk::new();
     let mut environment = Environment::default();

@@ -574,9 +574,11 @@ async fn a_new_master_whose_log_has_no_waiting_message_goes_on_with_their_number
     assert_eq!(elect(&slave, false).await.code, 0);
     timed(&slave, "timer", 10).await;
     slave.send("T", &[("DELAY", "1")], "level").await;
-    let mut delivered = time.at(5 * DAY, &slave).await;
-    delivered.sort();
-    assert_eq!(delivered, ["level", "timer"]);
+    time.at(5 * DAY, &slave).await;
+    let delivered = slave.messages("T", 2).await;
+    let mut bodies: Vec<_> = delivered.iter().map(|message| message.body()).collect();
+    bodies.sort();
+    assert_eq!(bodies, [b"level", b"timer"]);
     slave.stop().await;
 }
 

@@ -10,7 +10,7 @@ use crate::report::Report;
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cleanExpiredCQ",
-        about: "Delete the consume queues whose messages have all left the commit log",
+        about: "Delete the files of queues whose messages have all expired; their offsets go on",
         example: "cleanExpiredCQ -b 127.0.0.1:10911",
         options: &[
             optional('b', "brokerAddr", "The broker, name or host:port"),

@@ -4,7 +4,9 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
+use minimq_broker::internal::JournalCheck;
 use minimq_protocol::message::RecordRef;
+use minimq_store::internal::verify_and_show;
 use minimq_store::verify::{ReaderOptions, StoreReader};
 use minimq_store::{RecoveryProgress, StoreError};
 use serde_json::{Value, json};
@@ -32,7 +34,7 @@ const RUNNING: Opt = long(
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "storeVerify",
-        about: "Check every record, queue and index of a store without changing it",
+        about: "Check the records, journal, queues and index of a store without changing it",
         example: "storeVerify /var/lib/minimq/store",
         options: &[DIR, LOG, RUNNING],
         danger: None,
@@ -121,21 +123,35 @@ fn advance(bar: &ProgressBar, progress: RecoveryProgress) {
 fn verify(cx: &Context) -> Outcome {
     let reader = open(cx)?;
     let bar = bar();
-    let report = reader
-        .verify(&mut |progress| advance(&bar, progress))
-        .map_err(failed)?;
+    let mut journal = JournalCheck::default();
+    let report = verify_and_show(
+        &reader,
+        &mut |progress| advance(&bar, progress),
+        &mut |record| journal.see(record),
+    )
+    .map_err(failed)?;
     bar.finish_and_clear();
     let end = report.log.end.get();
+    let of_journal = journal.findings(report.log_min.get());
+    let told_of_journal = || of_journal.iter().take(TOLD).cloned();
     let findings: Vec<String> = report
         .findings
         .list
         .iter()
         .map(ToString::to_string)
+        .chain(told_of_journal())
         .collect();
     let (damage, damage_total) = report.findings.damage();
-    let needs_recovery = !report.is_sound() && damage_total == 0;
+    let damage: Vec<String> = damage
+        .iter()
+        .map(ToString::to_string)
+        .chain(told_of_journal())
+        .collect();
+    let damage_total = damage_total + of_journal.len() as u64;
+    let is_sound = report.is_sound() && of_journal.is_empty();
+    let needs_recovery = !is_sound && damage_total == 0;
     let json = json!({
-        "sound": report.is_sound(), "needsOnlyRecovery": needs_recovery, "clean": report.clean, "from": report.log_min.get(), "end": end,
+        "sound": is_sound, "needsOnlyRecovery": needs_recovery, "clean": report.clean, "from": report.log_min.get(), "end": end,
         "records": report.log.records, "damaged": report.log.damaged.len(),
         "cutAt": report.log.cut.as_ref().map(|cut| cut.at.get()),
         "queues": {
@@ -143,7 +159,8 @@ fn verify(cx: &Context) -> Outcome {
             "behind": report.queues.behind, "superseded": report.queues.superseded,
         },
         "index": { "files": report.index.files, "matched": report.index.matched, "behind": report.index.behind },
-        "findings": findings, "findingsTotal": report.findings.total,
+        "journal": { "records": journal.records(), "gaps": of_journal.len() },
+        "findings": findings, "findingsTotal": report.findings.total + of_journal.len() as u64,
     });
     let length = u64::try_from(end - report.log_min.get()).unwrap_or(0);
     let mut out = Report::new(json)
@@ -162,7 +179,7 @@ fn verify(cx: &Context) -> Outcome {
             "index:  {} files with {} entries that match, {} to be made again at the next start",
             report.index.files, report.index.matched, report.index.behind
         ));
-    if report.is_sound() {
+    if is_sound {
         return Ok(out.painted(Colour::Green, "the store is sound"));
     }
     if let Some(flushed) = report
@@ -178,8 +195,8 @@ fn verify(cx: &Context) -> Outcome {
         let line = "the store is not damaged. It needs only the recovery that a broker does at its next start";
         return Ok(out.painted(Colour::Green, line));
     }
-    for finding in damage {
-        out = out.painted(Colour::Red, finding.to_string());
+    for finding in &damage {
+        out = out.painted(Colour::Red, finding.clone());
     }
     let more = damage_total.saturating_sub(damage.len() as u64);
     if more > 0 {

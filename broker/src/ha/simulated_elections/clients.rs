@@ -336,7 +336,11 @@ impl Clients {
         let own = (
             Key::all().map(|key| key.value(tables)).collect(),
             holder,
-            tables.received.changes(usize::MAX),
+            tables
+                .received
+                .items(usize::MAX)
+                .flatten()
+                .collect::<Vec<_>>(),
         );
         let epoch = journal.log().0.borrow().entries[at as usize].epoch;
         assert_eq!(

@@ -17,7 +17,7 @@ mod replica;
 
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use minimq_protocol::message::BLANK_LEN;
@@ -73,8 +73,6 @@ pub enum Author<'a> {
     /// Copies of messages that have waited. These keep old files until they are copied, so a disk above its limit takes them, and
     /// so does a store whose `maxMessageSize` was lowered.
     Timer,
-    /// As [`Author::Timer`], for messages that keep the oldest file from being deleted. They may use the reserve.
-    Mover,
     /// A record of the broker's journal. It passes [`Gate::check_journal`], may be longer than `maxMessageSize`, and may use the
     /// room that is kept for it.
     Journal {
@@ -94,8 +92,10 @@ pub(crate) struct Appender {
     max_message_size: AtomicUsize,
     /// Bytes at the end of the last file that producers cannot use while there is no next file.
     kept_room: AtomicUsize,
-    /// See [`crate::LogStore::reserve`].
+    /// See [`crate::internal::reserve`].
     reserve: AtomicUsize,
+    /// See [`crate::internal::lend_reserve`].
+    lends_reserve: AtomicBool,
     state: Mutex<State>,
     /// When the lock was taken, ms; 0 while it is free.
     held_since: AtomicI64,
@@ -167,6 +167,7 @@ impl Appender {
             max_message_size: AtomicUsize::new(max_message_size),
             kept_room: AtomicUsize::new(0),
             reserve: AtomicUsize::new(0),
+            lends_reserve: AtomicBool::new(false),
             state: Mutex::new(State {
                 current: current.map(|(file, writer)| Current { file, writer }),
                 queues,
@@ -189,7 +190,7 @@ impl Appender {
         let limits = Limits {
             max_message_size: match author {
                 Author::Producer => self.max_message_size.load(Ordering::Relaxed),
-                Author::Timer | Author::Mover | Author::Journal { .. } => usize::MAX,
+                Author::Timer | Author::Journal { .. } => usize::MAX,
             },
             file_size: usize::try_from(self.log.file_size()).unwrap_or(usize::MAX),
         };
@@ -204,7 +205,7 @@ impl Appender {
     fn admits(&self, author: Author<'_>) -> Result<(), AppendError> {
         match author {
             Author::Producer => self.gate.check(),
-            Author::Timer | Author::Mover | Author::Journal { .. } => self.gate.check_journal(),
+            Author::Timer | Author::Journal { .. } => self.gate.check_journal(),
         }
     }
 
@@ -433,8 +434,8 @@ impl Appender {
         let current = state.current.as_ref().ok_or(None)?;
         let kept = self.kept_room.load(Ordering::Relaxed);
         let (kept, reserve) = match author {
+            Author::Timer if self.lends_reserve.load(Ordering::Relaxed) => (kept / 2, 0),
             Author::Producer | Author::Timer => (kept, self.reserve.load(Ordering::Relaxed)),
-            Author::Mover => (kept / 2, 0),
             Author::Journal { .. } => (0, 0),
         };
         if current.writer.room() < len + kept
@@ -457,9 +458,14 @@ impl Appender {
         self.kept_room.store(bytes, Ordering::Relaxed);
     }
 
-    /// See [`crate::LogStore::reserve`].
+    /// See [`crate::internal::reserve`].
     pub(crate) fn reserve(&self, bytes: usize) {
         self.reserve.store(bytes, Ordering::Relaxed);
+    }
+
+    /// See [`crate::internal::lend_reserve`].
+    pub(crate) fn lend_reserve(&self, lends: bool) {
+        self.lends_reserve.store(lends, Ordering::Relaxed);
     }
 
     /// Checks that the pages for the next `len` bytes, or for the rest of the file, are ready. Errors are those of

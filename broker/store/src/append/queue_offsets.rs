@@ -82,19 +82,25 @@ impl QueueOffsets {
 
     /// Every queue that has messages, with its next offset.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, i32, i64)> {
-        self.topics.iter().flat_map(|(topic, place)| {
-            let topic_offsets = self.offsets.get(*place);
-            let dense = topic_offsets
-                .into_iter()
-                .flat_map(|offsets| (0..).zip(&offsets.dense).map(|(id, next)| (id, *next)));
-            let sparse = topic_offsets
-                .into_iter()
-                .flat_map(|offsets| offsets.sparse.iter().map(|(id, next)| (*id, *next)));
-            dense
-                .chain(sparse)
-                .filter(|(_, next)| *next > 0)
+        self.topics.keys().flat_map(|topic| {
+            self.of_topic(topic)
                 .map(move |(id, next)| (&**topic, id, next))
         })
+    }
+
+    /// The names of all topics, also of those that were removed.
+    pub(crate) fn topics(&self) -> Vec<String> {
+        self.topics.keys().map(|topic| topic.to_string()).collect()
+    }
+
+    /// Id and next offset of each queue of a topic that has messages.
+    pub(crate) fn of_topic(&self, topic: &str) -> impl Iterator<Item = (i32, i64)> + use<'_> {
+        let offsets = self.topics.get(topic).map(|place| &self.offsets[*place]);
+        let queues = offsets.into_iter().flat_map(|offsets| {
+            let dense = (0..).zip(offsets.dense.iter().copied());
+            dense.chain(offsets.sparse.iter().map(|(id, next)| (*id, *next)))
+        });
+        queues.filter(|(_, next)| *next > 0)
     }
 
     /// Updates the next offset for a record that already has its queue offset. A lower offset than expected means

@@ -2,7 +2,8 @@
 //! fields of a line are separated by tabs. RocketMQ ignores the file.
 //!
 //! * Topic, queue id, next number. A queue in it without files was lost (somebody deleted its folder). Its entries are
-//!   made again from the log, and its numbers go on even if the log has none of its messages any more.
+//!   made again from the log, and its numbers go on even if the log has none of its messages any more. With the fourth
+//!   field `empty`, the queue has no files because all its messages have expired.
 //! * Topic, `deleted`, offset. Messages of the topic that begin below that offset of the log are of one that was deleted;
 //!   a new one of this name may have some from there on. The line stays as long as the log has anything below. If
 //!   a record that ends there has deleted the topic, a fourth field has the offset of the deletion before, or 0.
@@ -23,6 +24,9 @@ const DELETED: &str = "deleted";
 /// Second field in the line of a topic whose deletion has started.
 const DELETING: &str = "deleting";
 
+/// Fourth field in the line of a queue whose messages have all expired.
+const EMPTY: &str = "empty";
+
 /// A queue without files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Lost {
@@ -30,6 +34,8 @@ pub(super) struct Lost {
     pub(super) queue_id: i32,
     /// Offset of the next message.
     pub(super) max: i64,
+    /// Whether the log is known to have none of its messages.
+    pub(super) has_expired: bool,
 }
 
 /// For each deleted topic, the log offset below which its messages are.
@@ -104,8 +110,20 @@ impl Catalogue {
                     }
                 }
                 Some((topic, Entry::Deleting { from })) => self.begin_deletion(topic, from),
-                Some((topic, Entry::Queue { id, max })) if max > 0 && !has_entries(topic, id) => {
-                    self.add_lost(topic, id, max);
+                Some((
+                    topic,
+                    Entry::Queue {
+                        id,
+                        max,
+                        has_expired,
+                    },
+                )) if max > 0 && !has_entries(topic, id) => {
+                    self.lost.push(Lost {
+                        topic: topic.to_owned(),
+                        queue_id: id,
+                        max,
+                        has_expired,
+                    });
                 }
                 _ => {}
             }
@@ -212,15 +230,25 @@ impl Catalogue {
             topic: topic.to_owned(),
             queue_id,
             max,
+            has_expired: false,
         });
     }
 
     pub(super) fn lacks_any(&self) -> bool {
-        !self.lost.is_empty() || !self.remade.is_empty()
+        self.lost.iter().any(|lost| !lost.has_expired) || !self.remade.is_empty()
     }
 
     pub(super) fn take_lost(&mut self) -> Vec<Lost> {
         std::mem::take(&mut self.lost)
+    }
+
+    fn line_of(&self, queue: &ConsumeQueue) -> Option<String> {
+        let (topic, id, max) = (queue.topic(), queue.queue_id(), queue.max_offset());
+        if !queue.is_empty() {
+            return Some(format!("{topic}\t{id}\t{max}\n"));
+        }
+        // The messages of a topic that was made after the deletion are all in the log, so this queue is of the deleted one.
+        (!self.deleted.contains_key(topic)).then(|| format!("{topic}\t{id}\t{max}\t{EMPTY}\n"))
     }
 
     /// Writes `queues` and the deleted topics, unless the file already has this content.
@@ -229,11 +257,10 @@ impl Catalogue {
         disk: &dyn Disk,
         queues: &[Arc<ConsumeQueue>],
     ) -> Result<(), StoreError> {
-        let mut lines: Vec<_> = queues
+        let listed = queues
             .iter()
-            .filter(|q| q.max_offset() > 0 && !self.is_deleted(q))
-            .map(|q| format!("{}\t{}\t{}\n", q.topic(), q.queue_id(), q.max_offset()))
-            .collect();
+            .filter(|q| q.max_offset() > 0 && !self.is_deleted(q));
+        let mut lines: Vec<_> = listed.filter_map(|queue| self.line_of(queue)).collect();
         let deleted = self.deleted.iter();
         lines.extend(
             deleted.map(|(topic, below)| match self.undone_to.get(topic) {
@@ -256,10 +283,21 @@ impl Catalogue {
 /// The meaning of a line.
 #[derive(Debug, PartialEq, Eq)]
 enum Entry {
-    Queue { id: i32, max: i64 },
-    Deleted { below: i64 },
-    DeletedByRecord { below: i64, before: i64 },
-    Deleting { from: i64 },
+    Queue {
+        id: i32,
+        max: i64,
+        has_expired: bool,
+    },
+    Deleted {
+        below: i64,
+    },
+    DeletedByRecord {
+        below: i64,
+        before: i64,
+    },
+    Deleting {
+        from: i64,
+    },
 }
 
 fn parse(line: &str) -> Option<(&str, Entry)> {
@@ -278,6 +316,7 @@ fn parse(line: &str) -> Option<(&str, Entry)> {
         id => Entry::Queue {
             id: id.parse().ok()?,
             max: number,
+            has_expired: fields.next() == Some(EMPTY),
         },
     };
     Some((topic, entry))
@@ -303,6 +342,7 @@ mod tests {
             topic: "Gone".into(),
             queue_id: -1,
             max: 7,
+            has_expired: false,
         };
         assert_eq!(catalogue.lost(), [lost]);
         assert!(catalogue.deleted().is_empty());

@@ -290,13 +290,34 @@ impl ConsumeQueue {
     }
 
     /// Continues with entry `number`, although the previous ones exist neither here nor in the log.
-    pub(super) fn begin_at(&self, number: i64) {
+    pub(crate) fn begin_at(&self, number: i64) {
         let mut writer = self.writer.lock();
         if writer.empty && number > writer.next {
             self.set_end(&mut writer, number, 0);
             writer.empty = true;
             self.min.store(number, Ordering::Release);
         }
+    }
+
+    /// Whether the queue has no entry, so that only the list of queues has its next offset.
+    pub(super) fn is_empty(&self) -> bool {
+        self.writer.lock().empty
+    }
+
+    /// Deletes the files if the log, which starts at `log_min`, has none of their messages. The offsets go on. Returns whether it did.
+    pub(crate) fn delete_expired_files(&self, log_min: i64) -> Result<bool, StoreError> {
+        // Files in the middle must never be missing.
+        self.clean(log_min)?;
+        let mut writer = self.writer.lock();
+        if writer.deleted || writer.empty || writer.physical_end > log_min {
+            return Ok(false);
+        }
+        self.delete_files()?;
+        let next = self.max_offset();
+        self.set_end(&mut writer, next, 0);
+        (writer.empty, writer.ext) = (true, ExtWriter::default());
+        self.min.store(next, Ordering::Release);
+        Ok(true)
     }
 
     /// Adds filler entries up to `to`. If the queue is empty, starts with the file that contains `to`.

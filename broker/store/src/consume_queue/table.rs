@@ -186,7 +186,7 @@ impl ConsumeQueues {
         let has_entries = |topic: &str, id| self.get(topic, id).is_some_and(|q| q.max_offset() > 0);
         let found = catalogue.read(&*self.shared.disk, has_entries)?;
         catalogue.end_begun_deletions();
-        for lost in catalogue.lost() {
+        for lost in catalogue.lost().iter().filter(|lost| !lost.has_expired) {
             tracing::warn!(
                 ?lost,
                 "files of a consume queue are gone: made again from the log"
@@ -330,19 +330,7 @@ impl ConsumeQueues {
     }
 
     /// Deletes a queue, unless it has records that end after `below`.
-    pub(crate) fn delete_queue(
-        &self,
-        topic: &str,
-        queue_id: i32,
-        below: i64,
-    ) -> Result<(), StoreError> {
-        if let Some(queue) = self.get(topic, queue_id) {
-            self.delete(&queue, below)?;
-        }
-        self.write_catalogue()
-    }
-
-    fn delete(&self, queue: &Arc<ConsumeQueue>, below: i64) -> Result<(), StoreError> {
+    pub(super) fn delete(&self, queue: &Arc<ConsumeQueue>, below: i64) -> Result<(), StoreError> {
         // The queue remains in the table while its files are deleted, so that no new queue uses the same files.
         if queue.delete(below)? {
             self.leave_out(queue);

@@ -505,13 +505,13 @@ fn only_the_deleted_queue_is_removed_from_the_table() {
     let queues = loaded(&small_config(folder.path()));
     fill(&queues, 0..3);
     let old = queues.get("t", 0).unwrap();
-    queues.delete_queue("t", 0, i64::MAX).unwrap();
+    queues.delete(&old, i64::MAX).unwrap();
     fill(&queues, 0..2);
     let new = queues.get("t", 0).unwrap();
     queues.leave_out(&old);
     assert!(Arc::ptr_eq(&new, &queues.get("t", 0).unwrap()));
     // The queue has a record that was appended after the deletion.
-    queues.delete_queue("t", 0, 150).unwrap();
+    queues.delete(&new, 150).unwrap();
     assert_eq!(queues.get("t", 0).unwrap().max_offset(), 2);
 }
 

@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use minimq_protocol::message::RecordRef;
+use minimq_protocol::name::JOURNAL_TOPIC;
 
 use super::dispatcher::{RecentQueues, enter};
 use crate::checkpoint::CheckpointContent;
@@ -12,6 +13,7 @@ use crate::consume_queue::{ConsumeQueues, Deletions};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::index::Index;
+use crate::mend::LastStop;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::{Derived, RecordPlace};
 
@@ -25,6 +27,8 @@ pub struct DerivedData<'a> {
     /// After a clean stop: all records below this offset have their entries.
     complete_below: i64,
     log_min: i64,
+    is_cutting: bool,
+    pub(crate) last_stop: LastStop,
 }
 
 impl<'a> DerivedData<'a> {
@@ -37,12 +41,24 @@ impl<'a> DerivedData<'a> {
             deletions: Deletions::default(),
             complete_below: 0,
             log_min: 0,
+            is_cutting: false,
+            last_stop: LastStop::default(),
         }
+    }
+
+    /// The place of the last record in the journal's queue.
+    fn journal_end(&self) -> Result<Option<Range<i64>>, StoreError> {
+        let Some(queue) = self.queues.get(JOURNAL_TOPIC, 0) else {
+            return Ok(None);
+        };
+        let entry = queue.entry(queue.max_offset() - 1)?;
+        Ok(entry.and_then(|entry| Some(entry.physical_offset..entry.physical_end()?)))
     }
 }
 
 impl Derived for DerivedData<'_> {
     fn will_cut(&mut self, at: PhysicalOffset) {
+        self.is_cutting = true;
         self.queues.will_cut(at.get());
     }
 
@@ -52,6 +68,10 @@ impl Derived for DerivedData<'_> {
         let dispatched = ours.map(|(flushed, dispatched)| flushed.min(dispatched));
         let trusted = dispatched.filter(|_| !clean).unwrap_or(i64::MAX);
         let without_queues = self.queues.load(clean, trusted)?;
+        self.last_stop = LastStop {
+            flushed: checkpoint.flushed_offset.unwrap_or(0),
+            journal_end: self.journal_end()?.filter(|_| !self.is_cutting),
+        };
         match dispatched {
             Some(dispatched) if self.queues.read_catalogue(clean)? => {
                 self.deletions = self.queues.deletions(checkpoint);

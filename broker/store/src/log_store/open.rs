@@ -63,7 +63,7 @@ pub(super) fn open(
     start(config, disk, clock, lock, recovered)
 }
 
-fn lock(disk: &dyn Disk, root: &Path) -> Result<Box<dyn Any + Send + Sync>, StoreError> {
+pub(crate) fn lock(disk: &dyn Disk, root: &Path) -> Result<Box<dyn Any + Send + Sync>, StoreError> {
     disk.create_folder(root)
         .map_err(|error| StoreError::io(root, "create folder", error))?;
     let path = root.join("lock");
@@ -378,7 +378,7 @@ fn end_log(
 }
 
 /// Creates the file `abort`. A clean stop removes it, so a start that finds it knows that the broker crashed.
-fn mark_running(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
+pub(crate) fn mark_running(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
     let path = root.join("abort");
     disk.create(&path)
         .map_err(|error| StoreError::io(&path, "create", error))?;

@@ -41,11 +41,8 @@ impl Reader {
         self.query_unlimited(topic, key, max.min(self.limits().query_count), begin, end)
     }
 
-    /// The log offsets of the newest `max` records of a topic that may have a key, the newest first. Reads the index only.
-    ///
-    /// # Errors
-    /// When the disk fails.
-    pub fn offsets_with_key(
+    /// See [`crate::internal::offsets_with_key`].
+    pub(crate) fn offsets_with_key(
         &self,
         topic: &str,
         key: &str,

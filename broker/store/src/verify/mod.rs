@@ -46,6 +46,8 @@ use crate::recovery::{Derived, RecordPlace, RecoveryProgress, RecoveryReport};
 /// Receives a record and returns whether to continue.
 pub type Visit<'a> = dyn FnMut(&RecordRef<'_>) -> ControlFlow<()> + 'a;
 
+type Show<'a> = dyn FnMut(&RecordRef<'_>) + 'a;
+
 /// What the files do not show.
 #[derive(Clone, Debug)]
 pub struct ReaderOptions {
@@ -158,6 +160,7 @@ impl StoreReader {
         let mut queues = QueueCheck::new(&self.layout, self.log_min())?;
         let mut walk = Walk {
             visit: Some(&mut visit),
+            show: None,
             deletions: Deletions::default(),
             delay_levels: &self.delay_levels,
             queues: &mut queues,
@@ -179,11 +182,20 @@ impl StoreReader {
         &self,
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<VerifyReport, StoreError> {
+        self.check(progress, &mut |_| {})
+    }
+
+    fn check(
+        &self,
+        progress: &mut dyn FnMut(RecoveryProgress),
+        show: &mut dyn FnMut(&RecordRef<'_>),
+    ) -> Result<VerifyReport, StoreError> {
         let log_min = self.log_min();
         let mut queues = QueueCheck::new(&self.layout, log_min)?;
         let mut index = IndexCheck::new(&self.layout, log_min, self.clean)?;
         let mut walk = Walk {
             visit: None,
+            show: Some(&mut |record| show(record)),
             deletions: self.deletions(&queues),
             delay_levels: &self.delay_levels,
             queues: &mut queues,
@@ -283,9 +295,22 @@ impl StoreReader {
     }
 }
 
+/// As [`StoreReader::verify`], and calls `show` with every whole record in log order.
+///
+/// # Errors
+/// When files cannot be read.
+pub fn verify_and_show(
+    reader: &StoreReader,
+    progress: &mut dyn FnMut(RecoveryProgress),
+    show: &mut dyn FnMut(&RecordRef<'_>),
+) -> Result<VerifyReport, StoreError> {
+    reader.check(progress, show)
+}
+
 /// Compares queues and index with each record.
 struct Walk<'a> {
     visit: Option<&'a mut Visit<'a>>,
+    show: Option<&'a mut Show<'a>>,
     deletions: Deletions,
     delay_levels: &'a DelayLevels,
     queues: &'a mut QueueCheck,
@@ -321,6 +346,9 @@ impl Derived for Walk<'_> {
     }
 
     fn see(&mut self, record: &RecordRef<'_>) -> Result<(), StoreError> {
+        if let Some(show) = &mut self.show {
+            show(record);
+        }
         let Some(visit) = &mut self.visit else {
             // No queue has an entry for it, but the index keeps its keys.
             if self.deletions.is_deleted(record) {

@@ -1,0 +1,3 @@
+//! What `mqadmin` needs of the broker. No promise covers it.
+
+pub use crate::journal::JournalCheck;

@@ -1,0 +1,172 @@
+//! Opens the store and builds the tables. If the journal has gaps, the first of these that applies is done:
+//!
+//! 1. The damaged records are copied from another member of the set (`peers`).
+//! 2. If an operator has accepted their loss (`repair`), the broker goes on with what is left.
+//! 3. A broker that may become a slave starts, and waits for its master's tables.
+//! 4. The start is refused.
+
+mod peers;
+mod repair;
+
+use std::sync::Arc;
+
+use minimq_store::{RecoveryProgress, Store, StoreConfig, StoreError, internal};
+
+use crate::config::BrokerConfig;
+use crate::environment::Environment;
+use crate::filter::registered::{RegisteredFilters, StoredBefore};
+use crate::journal::{Cause, Gap, Journal, StoreLog, Tables};
+use crate::saved::{Exports, complete_from_exports, take_files};
+use crate::start::StartError;
+
+use peers::Peers;
+pub(crate) use repair::repair_journal;
+
+/// How often a start copies records and opens the store again. A copied record may point to another one that is missing.
+const MOST_ROUNDS: usize = 8;
+/// How many gaps a refusal names.
+const NAMED: usize = 5;
+
+/// An open store with its tables.
+pub(crate) struct Opened {
+    pub(crate) store: Arc<Store>,
+    pub(crate) journal: Journal<StoreLog>,
+}
+
+/// What opening needs. It waits for the disk and for other brokers, so it runs on a blocking thread of the runtime.
+pub(crate) struct Opener<'a> {
+    pub(crate) keys: &'a BrokerConfig,
+    pub(crate) store_config: StoreConfig,
+    pub(crate) environment: &'a Environment,
+    pub(crate) progress: &'a mut dyn FnMut(RecoveryProgress),
+}
+
+impl Opener<'_> {
+    /// Opens the store for a broker that starts.
+    pub(crate) fn open(&mut self) -> Result<Opened, StartError> {
+        let (opened, keys) = (self.open_mended()?, self.keys);
+        let (journal, gaps) = (&opened.journal, opened.journal.gaps());
+        let may_follow = keys.is_slave() || keys.store.enable_controller_mode;
+        if gaps.is_empty() {
+            take_files(journal, keys, self.environment.clock.now_ms())?;
+        } else if journal.log().are_accepted(&gaps) {
+            for line in opened.salvage()? {
+                tracing::error!("{line}");
+            }
+        } else if may_follow && of_later_release(&gaps).is_none() {
+            tracing::error!("{}", gaps[0].trouble());
+        } else {
+            let refusal = self.refusal(&opened);
+            opened.close()?;
+            return Err(refusal);
+        }
+        Ok(opened)
+    }
+
+    /// Opens the store, and closes the gaps that it can.
+    fn open_mended(&mut self) -> Result<Opened, StartError> {
+        let mut opened = self.open_once()?;
+        opened.accept_loss_by_power_cut()?;
+        let mut tried = Vec::new();
+        for _ in 0..MOST_ROUNDS {
+            let gaps = opened.journal.gaps();
+            if gaps.is_empty() || gaps == tried {
+                break;
+            }
+            let patches = Peers::find(self.keys)?.patches(&opened, &gaps);
+            if patches.is_empty() {
+                break;
+            }
+            opened.close()?;
+            internal::mend(&self.store_config, &*self.environment.disk, &patches)?;
+            (opened, tried) = (self.open_once()?, gaps);
+        }
+        Ok(opened)
+    }
+
+    fn open_once(&mut self) -> Result<Opened, StartError> {
+        let (keys, Environment { clock, disk, .. }) = (self.keys, self.environment);
+        let store = Arc::new(Store::open_on(
+            &self.store_config,
+            disk.clone(),
+            self.environment.store_clock(),
+            &mut *self.progress,
+        )?);
+        let root = &keys.store.store_path_root_dir;
+        let stored_before = StoredBefore {
+            newest_ms: store.dispatcher().store_timestamp(),
+            file_is_newer: store.log_store().report().clean,
+        };
+        let filters = RegisteredFilters::load(root, keys, clock.now_ms(), stored_before)?;
+        let log = StoreLog::new(store.clone(), clock.clone(), Exports::open(root)?, root)?;
+        let journal = Journal::open(log, Tables::empty(filters.into()))?;
+        if !journal.is_source() && journal.log().exports.are_own()? {
+            journal.expect_snapshot();
+        }
+        Ok(Opened { store, journal })
+    }
+
+    /// Why the broker does not start with the gaps of its journal, and what helps.
+    fn refusal(&self, opened: &Opened) -> StartError {
+        let gaps = opened.journal.gaps();
+        if let Some(gap) = of_later_release(&gaps) {
+            return StartError::Setting(format!(
+                "{gap}. Start the store with the release that wrote it"
+            ));
+        }
+        let mut named: Vec<String> = gaps
+            .iter()
+            .take(NAMED)
+            .map(|gap| opened.journal.describe(gap))
+            .collect();
+        named.extend(
+            (gaps.len() > NAMED)
+                .then(|| format!("{} more records are damaged", gaps.len() - NAMED)),
+        );
+        StartError::Setting(format!(
+            "{}. No other broker of {} has sent a sound copy. If there is one, start it first. Otherwise run `mqbroker --repair-journal \
+             --set storePathRootDir={}` with this broker's other options: it keeps what the other records say, and lists what is lost",
+            named.join(". Also, "),
+            self.keys.broker.broker_name,
+            self.keys.store.store_path_root_dir.display()
+        ))
+    }
+}
+
+impl Opened {
+    /// A power cut may leave holes in what was not flushed. A broker without replicas has not promised to keep that.
+    fn accept_loss_by_power_cut(&self) -> Result<(), StoreError> {
+        let (log, gaps) = (self.journal.log(), self.journal.gaps());
+        let is_torn = |gap: &Gap| {
+            gap.cause == Cause::Damaged
+                && log
+                    .damaged_part(gap)
+                    .is_some_and(|part| internal::is_torn_by_power_cut(&self.store, &part))
+        };
+        if !gaps.is_empty() && self.store.log_store().epochs().is_none() && gaps.iter().all(is_torn)
+        {
+            log.accept(&gaps)?;
+        }
+        Ok(())
+    }
+
+    /// Goes on with the readable records and the exported files. Returns what is lost and what was restored, line by line.
+    fn salvage(&self) -> Result<Vec<String>, StartError> {
+        let mut lines = self.journal.salvage()?;
+        lines.extend(complete_from_exports(&self.journal)?);
+        Ok(lines)
+    }
+
+    /// After a crash the store is not marked as clean, so that the next start still knows of the crash.
+    fn close(self) -> Result<(), StoreError> {
+        if self.store.log_store().report().clean {
+            self.store.close()
+        } else {
+            self.store.flush_queues()
+        }
+    }
+}
+
+fn of_later_release(gaps: &[Gap]) -> Option<&Gap> {
+    gaps.iter().find(|gap| gap.cause == Cause::LaterRelease)
+}

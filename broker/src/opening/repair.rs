@@ -1,0 +1,54 @@
+//! `mqbroker --repair-journal`. It appends nothing to the log, which only a master may do. It notes that the gaps are accepted, and
+//! the next start then builds the tables as this command has.
+
+use minimq_store::{StoreConfig, StoreRole};
+
+use crate::config::BrokerConfig;
+use crate::environment::Environment;
+use crate::start::StartError;
+
+use super::{Opener, of_later_release};
+
+/// Returns what it has to tell, line by line. Waits for the disk and for other brokers.
+pub(crate) fn repair_journal(keys: &BrokerConfig) -> Result<Vec<String>, StartError> {
+    let root = &keys.store.store_path_root_dir;
+    if !root.join("checkpoint").exists() {
+        return Err(StartError::Setting(format!(
+            "{} is not a store: give the options with which the broker starts",
+            root.display()
+        )));
+    }
+    let mut opener = Opener {
+        keys,
+        // Opening the store of a master would begin an epoch.
+        store_config: StoreConfig {
+            role: StoreRole::Slave,
+            ..keys.store_config()
+        },
+        environment: &Environment::default(),
+        progress: &mut |_| {},
+    };
+    let opened = opener.open_mended()?;
+    let gaps = opened.journal.gaps();
+    let lines = if gaps.is_empty() {
+        Ok(vec![
+            "The journal is whole, and nothing is lost. The broker can be started.".to_owned(),
+        ])
+    } else if of_later_release(&gaps).is_some() {
+        Err(opener.refusal(&opened))
+    } else {
+        let mut lines =
+            vec!["No other broker has sent a sound copy. The broker goes on with this:".to_owned()];
+        lines.extend(
+            opened
+                .salvage()?
+                .into_iter()
+                .map(|line| format!("  - {line}")),
+        );
+        lines.push("Start the broker, and make the lost changes again. As master it gives these tables to all members of its set.".to_owned());
+        opened.journal.log().accept(&gaps)?;
+        Ok(lines)
+    };
+    opened.close()?;
+    lines
+}

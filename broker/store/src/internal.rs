@@ -1,0 +1,37 @@
+//! What the broker and `mqadmin` need of the store. No promise covers it.
+
+pub use crate::mend::{Patch, is_torn_by_power_cut, lost_journal_end, mend};
+pub use crate::numbering::{continue_queues, next_offsets, numbered_topics};
+pub use crate::store::unused_topics;
+pub use crate::verify::verify_and_show;
+
+use crate::{Store, StoreError};
+
+/// For how many more bytes of the log the disk had room when it was last looked at.
+#[must_use]
+pub fn room(store: &Store) -> i64 {
+    store.log_store().room()
+}
+
+/// Keeps this many more bytes of the disk for the journal and for moves of waiting messages, which free the oldest file.
+pub fn reserve(store: &Store, bytes: usize) {
+    store.log_store().appender().reserve(bytes);
+}
+
+/// Says whether the next appends of [`crate::Author::Timer`] are such moves, and may use the reserve.
+pub fn lend_reserve(store: &Store, lends: bool) {
+    store.log_store().appender().lend_reserve(lends);
+}
+
+/// The log offsets of the newest `max` records of a topic that may have a key, the newest first. Reads the index only.
+///
+/// # Errors
+/// When the disk fails.
+pub fn offsets_with_key(
+    store: &Store,
+    topic: &str,
+    key: &str,
+    max: usize,
+) -> Result<Vec<i64>, StoreError> {
+    store.reader().offsets_with_key(topic, key, max)
+}

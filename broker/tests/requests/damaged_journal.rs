@@ -1,0 +1,130 @@
+//! Members of a set whose journal has a damaged record. `tests/damaged_journal.rs` has a broker that is alone.
+
+use std::ops::Range;
+use std::path::Path;
+
+use minimq_protocol::code::response;
+use minimq_protocol::name::JOURNAL_TOPIC;
+use minimq_testkit::Keys;
+use minimq_testkit::wait::until_async;
+
+use super::copies::{FILES, NameServer, SLAVE, end, has_all};
+use super::journal::newest;
+use super::promotion::{elect, texts};
+use super::support::Harness;
+use super::timers::fill;
+
+fn change_log(config: &Path, change: impl FnOnce(&mut [u8])) {
+    let path = config
+        .with_file_name("commitlog")
+        .join(format!("{:020}", 0));
+    let mut bytes = std::fs::read(&path).unwrap();
+    change(&mut bytes);
+    std::fs::write(path, bytes).unwrap();
+}
+
+/// Creates topic T with a message, and returns the place of the record that has created it.
+async fn with_topic(master: &Harness) -> Range<i64> {
+    master.create_topic("Earlier", 1).await;
+    master.broker.settle().await;
+    master.create_topic("T", 1).await;
+    let record = newest(master, JOURNAL_TOPIC).await;
+    master.send("T", &[], "first").await;
+    record
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn master_and_slave_copy_a_damaged_record_from_each_other() {
+    // In the size, in the body, and in the topic's name.
+    for (from_start, from_end) in [(3, 0), (120, 0), (0, 5)] {
+        let folder = tempfile::tempdir().unwrap();
+        let server = minimq_testkit::name_server(&Keys::name_server(folder.path()));
+        let name_server = format!("namesrvAddr={}", server.local_addr());
+        let master = Harness::start(&[FILES, &name_server]).await;
+        let slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, &name_server]).await;
+        let record = with_topic(&master).await;
+        master.create_topic("Later", 1).await;
+        has_all(&slave, &master).await;
+        let at = if from_end > 0 {
+            record.end - from_end
+        } else {
+            record.start + from_start
+        };
+        let damage = |config: &Path| {
+            change_log(config, |log| log[at as usize] ^= 1);
+            // Without the queues, the start has to find every record by its own bytes.
+            if from_end > 0 {
+                std::fs::remove_dir_all(config.with_file_name("consumequeue")).unwrap();
+            }
+        };
+        let slave = slave.restart_after(damage).await;
+        has_all(&slave, &master).await;
+        let master = master.restart_after(damage).await;
+        for broker in [&master, &slave] {
+            assert_eq!(texts(broker, "T").await, ["first"]);
+            assert_eq!(broker.broker.store.log_store().damage().ranges(), []);
+        }
+        has_all(&slave, &master).await;
+        slave.stop().await;
+        master.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_without_a_sound_peer_serves_nothing_and_cannot_be_promoted_until_its_master_is_back()
+ {
+    let (_server, name_server) = NameServer::default().start();
+    let master = Harness::start(&[FILES, &name_server]).await;
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, &name_server]).await;
+    let record = with_topic(&master).await;
+    // A slave compares the end of its log with its master's, and would copy the record again if it were there.
+    fill(&master).await;
+    has_all(&slave, &master).await;
+    let store_of_master = master.copy_of_store();
+    let _ports = master.lose().await;
+    let damage = |config: &Path| change_log(config, |log| log[record.start as usize + 120] ^= 1);
+    let slave = slave.restart_after(damage).await.restart().await;
+
+    let named = format!("record at offset {} is damaged", record.start);
+    for refused in [
+        slave.pull("Earlier", 0, ("TAG", "*")).await,
+        elect(&slave, true).await,
+    ] {
+        assert_eq!(refused.code, response::SERVICE_NOT_AVAILABLE);
+        assert!(refused.remark().contains(&named), "{}", refused.remark());
+    }
+    let figures = slave.figures().await;
+    assert!(
+        figures.values().any(|value| value.contains(&named)),
+        "{figures:?}"
+    );
+
+    let master = Harness::start_in(store_of_master, &[FILES, &name_server]).await;
+    until_async("the master's tables", async || {
+        slave.pull("T", 0, ("TAG", "*")).await.code == 0
+    })
+    .await;
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_without_replicas_starts_with_the_holes_that_a_power_cut_leaves() {
+    let broker = Harness::start(&[FILES]).await;
+    broker.create_topic("First", 1).await;
+    let broker = broker.restart().await;
+    let checkpoint = std::fs::read(broker.folder.path().join("store/checkpoint")).unwrap();
+    let record = with_topic(&broker).await;
+    broker.create_topic("Later", 1).await;
+    broker.broker.settle().await;
+    broker.broker.store.flush_queues().unwrap();
+    let (folder, written) = (broker.copy_of_store(), end(&broker));
+    broker.stop().await;
+    std::fs::write(folder.path().join("store/checkpoint"), checkpoint).unwrap();
+    change_log(&folder.path().join("store/config"), |log| {
+        log[record.start as usize..record.end as usize].fill(0)
+    });
+    let broker = Harness::start_in(folder, &[FILES]).await;
+    assert!(end(&broker) > written && broker.broker.topics.contains("Later"));
+    broker.restart().await.stop().await;
+}

@@ -1,0 +1,180 @@
+//! A broker that is alone refuses to start with a damaged journal, and `mqbroker --repair-journal` keeps what can be kept.
+
+use std::ops::Range;
+use std::path::Path;
+use std::process::{Command as Process, Output};
+
+use minimq_protocol::code::request;
+use minimq_protocol::message::{Verdict, VerifyBody, check};
+use minimq_protocol::name::JOURNAL_TOPIC;
+use minimq_protocol::{Command, crc};
+use minimq_testkit::Program;
+
+use crate::broker_process::{Wire, broker_command, start_broker};
+
+const FILES: [&str; 1] = ["mappedFileSizeCommitLog=65536"];
+/// Where the checksum and the body of a journal record begin.
+const CRC_AT: usize = 8;
+const BODY_AT: usize = 88;
+
+fn call(broker: &Program, request: &Command) -> Command {
+    let answer = Wire::connect(&broker.address).unwrap().call(request);
+    assert_eq!(answer.code, 0, "{}", answer.remark());
+    answer
+}
+
+fn set_group(name: &str) -> Command {
+    Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
+        .with_body(format!(r#"{{"groupName":"{name}"}}"#))
+}
+
+/// A stopped broker's store. Only its journal has the filter; the exported files have the groups too.
+fn store() -> tempfile::TempDir {
+    let store = tempfile::tempdir().unwrap();
+    let mut broker = start_broker(store.path(), &FILES);
+    call(&broker, &set_group("First"));
+    broker.stop();
+    let mut broker = start_broker(store.path(), &FILES);
+    call(&broker, &set_group("Middle"));
+    let deploy = Command::request(request::DEPLOY_FILTER)
+        .with_ext("name", "priced")
+        .with_ext("version", "1");
+    call(&broker, &deploy.with_body("module"));
+    call(&broker, &set_group("Last"));
+    broker.stop();
+    store
+}
+
+/// Lets `change` alter the first journal record that has this text, given the place of its body. Returns the record's offset.
+fn change_record(store: &Path, text: &str, change: impl FnOnce(&mut [u8], Range<usize>)) -> usize {
+    let path = store.join("commitlog").join(format!("{:020}", 0));
+    let (mut log, mut at) = (std::fs::read(&path).unwrap(), 0);
+    let (size, body_len) = loop {
+        let Verdict::Whole(record) = check(&log[at..], VerifyBody::Crc) else {
+            panic!("no record has {text}");
+        };
+        if record.topic() == JOURNAL_TOPIC && String::from_utf8_lossy(record.body()).contains(text)
+        {
+            break (record.size(), record.body().len());
+        }
+        at += record.size();
+    };
+    change(&mut log[at..at + size], BODY_AT..BODY_AT + body_len);
+    std::fs::write(path, log).unwrap();
+    at
+}
+
+fn said(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
+}
+
+fn refusal(store: &Path) -> String {
+    let mut broker = Program::spawn(broker_command(store, &FILES));
+    assert_eq!(broker.wait().code(), Some(1));
+    broker.output() + &broker.log()
+}
+
+fn repair(store: &Path) -> Output {
+    broker_command(store, &FILES)
+        .arg("--repair-journal")
+        .output()
+        .unwrap()
+}
+
+fn verify(store: &Path) -> Output {
+    Process::new(env!("CARGO_BIN_EXE_mqadmin"))
+        .arg("storeVerify")
+        .arg(store)
+        .output()
+        .unwrap()
+}
+
+#[test]
+fn each_start_names_a_damaged_record_until_a_repair_has_listed_the_loss() {
+    // The last record is cut off by the first start. The first one is a part of the snapshot.
+    for (text, place) in [
+        ("Middle", 120),
+        ("Middle", 5),
+        ("Last", 120),
+        ("Last", 5),
+        ("TBW102", 120),
+    ] {
+        let store = store();
+        let store = store.path();
+        let at = change_record(store, text, |record, _| record[place] ^= 1);
+        let named = format!("the journal record at offset {at} is damaged");
+        assert_eq!(verify(store).status.code(), Some(4));
+        for _ in 0..2 {
+            let refusal = refusal(store);
+            assert!(
+                refusal.contains(&named) && refusal.contains("mqbroker --repair-journal"),
+                "{text} {place}: {refusal}"
+            );
+        }
+        let repaired = repair(store);
+        let list = said(&repaired);
+        assert!(repaired.status.success() && list.contains(&named), "{list}");
+        assert!(list.contains(&format!("{text} is restored from")), "{list}");
+        for _ in 0..2 {
+            let mut broker = start_broker(store, &FILES);
+            let body_of = |code| {
+                String::from_utf8_lossy(&call(&broker, &Command::request(code)).body).into_owned()
+            };
+            let groups = body_of(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG);
+            assert!(
+                ["First", "Middle", "Last"]
+                    .iter()
+                    .all(|group| groups.contains(group)),
+                "{groups}"
+            );
+            assert!(body_of(request::GET_DEPLOYED_FILTERS).contains("priced"));
+            broker.stop();
+        }
+        assert!(!store.join("config/journal-gaps").exists());
+        assert!(said(&repair(store)).contains("nothing is lost"));
+    }
+}
+
+#[test]
+fn a_kind_of_change_of_a_later_release_is_skipped_by_no_start_and_no_repair() {
+    let store = store();
+    let store = store.path();
+    assert!(verify(store).status.success());
+    let at = change_record(store, "Middle", |record, body| {
+        // The first change begins after the 18 bytes of the head.
+        record[body.start + 18] = 200;
+        let sum = crc::body_crc(&record[body]).to_be_bytes();
+        record[CRC_AT..CRC_AT + 4].copy_from_slice(&sum);
+    });
+    let named = format!(
+        "the journal record at offset {at} has a kind of change that only a later release knows"
+    );
+    for output in [verify(store), repair(store)] {
+        assert!(
+            !output.status.success() && said(&output).contains(&named),
+            "{}",
+            said(&output)
+        );
+    }
+    assert!(refusal(store).contains(&named));
+}
+
+#[test]
+fn a_log_whose_snapshot_was_deleted_by_hand_is_refused() {
+    let store = store();
+    let store = store.path();
+    let mut broker = start_broker(store, &FILES);
+    let mut wire = Wire::connect(&broker.address).unwrap();
+    for number in 0..8 {
+        wire.send(number, 0, "x".repeat(9000)).unwrap();
+        assert_eq!(wire.next().unwrap().code, 0);
+    }
+    broker.stop();
+    std::fs::remove_file(store.join("commitlog").join(format!("{:020}", 0))).unwrap();
+    assert!(
+        refusal(store)
+            .contains("snapshot is missing, since the log files before offset 65536 are gone")
+    );
+    assert!(said(&repair(store)).contains("Middle is restored"));
+    start_broker(store, &FILES).stop();
+}
