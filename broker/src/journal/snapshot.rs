@@ -162,8 +162,10 @@ impl<L: Log> Writer<'_, L> {
         journal.tables.ended.forget_below(journal.log.first_half());
         let first = self.append_parts(journal.table_items(), &mut between)?;
         // Read after the first part is appended, so that a log with that part also has every message beyond these ends.
-        self.state.queue_ends_at = self.append_parts(journal.log_items(), &mut between)?;
-        self.append(end, first, &[], None).map(drop)
+        let queue_ends_at = self.append_parts(journal.log_items(), &mut between)?;
+        self.append(end, first, &[], None)?;
+        self.state.queue_ends_at = queue_ends_at;
+        Ok(())
     }
 
     /// Appends items in batches. Returns the offset of the first record.

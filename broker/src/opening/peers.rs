@@ -94,7 +94,7 @@ impl Peers {
     fn read(&mut self, address: &str, range: Range<i64>) -> Option<Bytes> {
         let header = ReadLogRequest {
             offset: range.start,
-            length: (range.end - range.start) as _,
+            length: range.end - range.start,
         };
         let call = self.client.call(
             address,
@@ -125,7 +125,7 @@ fn read_in_pieces(
     let (mut bytes, mut at) = (Vec::new(), range.start);
     while at < range.end {
         let file_end = (at / file_size + 1) * file_size;
-        let end = range.end.min(file_end).min(at + LONGEST_LOG_READ as i64);
+        let end = range.end.min(file_end).min(at + LONGEST_LOG_READ);
         bytes.extend_from_slice(&read(at..end).filter(|piece| piece.len() as i64 == end - at)?);
         at = end;
     }
