@@ -1,14 +1,16 @@
 //! The one way into the log, for producers and for the broker itself: append, then wait for the disk and for slaves as
 //! `flushDiskType` and `brokerRole` say. No request that changes anything is answered with 0 before that.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use minimq_protocol::code::response;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::{
-    AppendError, AppendMessage, AppendOutcome, Appended, Author, FlushOutcome, PhysicalOffset,
-    Shut, Store,
+    AppendError, AppendMessage, AppendOutcome, Appended, Author, FlushOutcome, LogRead,
+    PhysicalOffset, Shut, Store, StoreError,
 };
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -22,6 +24,18 @@ pub(crate) fn may_block<R>(work: impl FnOnce() -> R) -> R {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),
     }
+}
+
+/// Bytes of one file of the log, also if they are not confirmed yet. `None` if the log does not have them. May wait for the disk.
+pub(crate) fn read_bytes(store: &Store, place: Range<i64>) -> Result<Option<Bytes>, StoreError> {
+    let (at, len) = (
+        PhysicalOffset(place.start),
+        (place.end - place.start) as usize,
+    );
+    Ok(match store.log().read(at, len, true)? {
+        LogRead::Found(bytes) => Some(bytes),
+        LogRead::WouldWait | LogRead::Absent => None,
+    })
 }
 
 /// Appends messages of the broker itself. Waits on this thread if the log has no room yet.
@@ -147,6 +161,13 @@ impl Broker {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Refuses while the store takes no messages from producers.
+    pub(crate) fn refuse_messages(&self) -> Result<(), Refusal> {
+        let gate = self.store.log_store().gate();
+        gate.check()
+            .map_err(|error| Refusal::of_store(&self.store, &error))
     }
 }
 

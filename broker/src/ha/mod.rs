@@ -54,8 +54,7 @@ use minimq_store::{CommitLog, LogRead, PhysicalOffset, StoreError};
 
 pub(crate) use hand_over::hand_over;
 pub use master::{Master, Places};
-pub(crate) use promotion::elect_master;
-pub(crate) use promotion::members_of_set;
+pub(crate) use promotion::{elect_master, members_of_set};
 pub(crate) use role_files::RoleFiles;
 pub use slaves::{Slave, Slaves};
 pub use status::get as status;

@@ -129,14 +129,11 @@ impl Broker {
     pub(super) fn lower_offsets_beyond_ends(&self) {
         // Copied tables may be ahead of the log. The journal never is, so there the queue has begun again, and all its messages are new.
         let has_begun_again = self.journal.is_source();
-        let lowered = self.offsets.lower_beyond_ends(|topic, queue_id| {
-            let end = self
-                .store
-                .log_store()
-                .next_queue_offset(topic, queue_id)
-                .get();
-            let first = self.store.reader().min_offset(topic, queue_id).get();
-            (end, if has_begun_again { first.min(end) } else { end })
+        let (log_store, reader) = (self.store.log_store(), self.store.reader());
+        let lowered = self.offsets.correct(|topic, queue_id, offset| {
+            let end = log_store.next_queue_offset(topic, queue_id).get();
+            let first = || reader.min_offset(topic, queue_id).get().min(end);
+            (offset > end).then(|| if has_begun_again { first() } else { end })
         });
         if lowered > 0 {
             tracing::warn!(

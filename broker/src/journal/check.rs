@@ -1,10 +1,9 @@
 //! Checks the contents of the journal in a store that no broker has open.
 
 use minimq_protocol::message::RecordRef;
-use minimq_protocol::name::JOURNAL_TOPIC;
 
-use super::Origin;
 use super::gap::{Cause, Gap};
+use super::is_journal_record;
 use super::record::Record;
 
 /// Is shown the whole records of a log in order, and finds what a start would find.
@@ -19,7 +18,7 @@ pub struct JournalCheck {
 impl JournalCheck {
     /// Takes the next whole record of the log.
     pub fn see(&mut self, record: &RecordRef<'_>) {
-        if record.topic() != JOURNAL_TOPIC || Origin::of(record) != Some(Origin::Journal) {
+        if !is_journal_record(record) {
             return;
         }
         let at = record.physical_offset();
@@ -51,11 +50,7 @@ impl JournalCheck {
         let deleted = self
             .snapshot
             .filter(|start| *start < log_start)
-            .map(|_| Gap {
-                at: log_start,
-                end: None,
-                cause: Cause::Deleted,
-            });
+            .map(|_| Gap::of_deleted_snapshot(log_start));
         let finding = |gap: &Gap| match gap.cause {
             Cause::LaterRelease => format!("{gap}: start the store with that release"),
             Cause::Damaged | Cause::Deleted => format!(

@@ -31,6 +31,14 @@ impl Gap {
         }
     }
 
+    pub(super) fn of_deleted_snapshot(log_start: i64) -> Self {
+        Self {
+            at: log_start,
+            end: None,
+            cause: Cause::Deleted,
+        }
+    }
+
     /// Why a running broker with this gap serves no consumer and does not become master, and what helps.
     pub(crate) fn trouble(&self) -> String {
         let remedy = match self.cause {

@@ -12,12 +12,10 @@ use minimq_protocol::name::{JOURNAL_TOPIC, TRANS_HALF_TOPIC};
 use minimq_protocol::properties::PropertiesBuf;
 use minimq_protocol::sys_flag::message::{TRANSACTION_COMMIT, transaction};
 use minimq_store::commit_log::scanner::LogScanner;
-use minimq_store::{
-    AppendMessage, Author, Blocking, LogRead, PhysicalOffset, Store, StoreError, internal,
-};
+use minimq_store::{AppendMessage, Author, Blocking, PhysicalOffset, Store, StoreError, internal};
 use parking_lot::Mutex;
 
-use crate::durable::{append_one, may_block};
+use crate::durable::{append_one, may_block, read_bytes};
 use crate::refusal::Refusal;
 use crate::saved::Exports;
 use crate::send::own_message;
@@ -153,7 +151,7 @@ impl StoreLog {
         let damaged = self.store.log_store().damage().ranges();
         let mut known = damaged.iter().map(|range| range.from.get()..range.to.get());
         let stated_end = || {
-            let size = self.read(gap.at..gap.at + 4).ok()??;
+            let size = read_bytes(&self.store, gap.at..gap.at + 4).ok()??;
             Some(gap.at + i64::from(u32::from_be_bytes(*size.first_chunk()?)))
         };
         // Recovery may have cut off more than this record.
@@ -166,24 +164,9 @@ impl StoreLog {
     pub(super) fn unchecked_body(&self, gap: &Gap) -> Option<Bytes> {
         let part = self.damaged_part(gap).filter(|part| part.start == gap.at)?;
         Some(
-            MessageView::parse(self.read(part).ok()??)
+            MessageView::parse(read_bytes(&self.store, part).ok()??)
                 .ok()?
                 .body_bytes(),
-        )
-    }
-
-    /// Bytes of one file. `None` if the log does not have them.
-    pub(crate) fn read(&self, place: Range<i64>) -> Result<Option<Bytes>, StoreError> {
-        let len = (place.end - place.start) as usize;
-        Ok(
-            match self
-                .store
-                .log()
-                .read(PhysicalOffset(place.start), len, true)?
-            {
-                LogRead::Found(bytes) => Some(bytes),
-                LogRead::WouldWait | LogRead::Absent => None,
-            },
         )
     }
 
@@ -322,7 +305,7 @@ impl Log for StoreLog {
     }
 
     fn body(&self, place: &Range<i64>) -> Result<Body, StoreError> {
-        let Some(bytes) = self.read(place.clone())? else {
+        let Some(bytes) = read_bytes(&self.store, place.clone())? else {
             return Ok(Body::Foreign);
         };
         let Some(record) = MessageView::parse(bytes)

@@ -50,7 +50,7 @@ pub(crate) use change::Change;
 pub use check::JournalCheck;
 pub(crate) use gap::{Cause, Gap};
 pub(crate) use log::{Log, Reach, StoreLog};
-pub(crate) use origin::{Origin, first_half};
+pub(crate) use origin::{Origin, first_half, is_journal_record};
 use record::{Head, Kind};
 pub(crate) use tables::{Tables, offset_changes};
 pub(crate) use waiting::CopyRoom;

@@ -94,3 +94,8 @@ pub(crate) fn first_half(half: &MessageView) -> i64 {
         _ => half.queue_offset(),
     }
 }
+
+/// Whether a broker has written this record for its journal.
+pub(crate) fn is_journal_record<B: AsRef<[u8]>>(record: &MessageView<B>) -> bool {
+    record.topic() == name::JOURNAL_TOPIC && Origin::of(record) == Some(Origin::Journal)
+}

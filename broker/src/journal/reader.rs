@@ -178,12 +178,7 @@ impl<L: Log> Journal<L> {
     pub(crate) fn expect_snapshot(&self) {
         let state = &mut *self.lock();
         if state.snapshot.is_none() && self.log.start() > 0 {
-            let gap = Gap {
-                at: self.log.start(),
-                end: None,
-                cause: Cause::Deleted,
-            };
-            self.stop_at(state, vec![gap]);
+            self.stop_at(state, vec![Gap::of_deleted_snapshot(self.log.start())]);
         }
     }
 }

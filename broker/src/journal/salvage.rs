@@ -54,8 +54,8 @@ impl Journal<StoreLog> {
                 continue;
             }
             let is_receipt = |change: &Change| matches!(change, Change::Received { .. });
+            lines.push(description(gap, guess.as_ref()));
             lacks_receipts |= guess.is_none_or(|record| record.changes.iter().any(is_receipt));
-            lines.push(self.describe(gap));
         }
         if lacks_receipts {
             // Otherwise a group's cursor could be past messages that are no longer known to be in flight.
@@ -90,20 +90,7 @@ impl Journal<StoreLog> {
 
     /// The gap, and what is unknown because of it.
     pub(crate) fn describe(&self, gap: &Gap) -> String {
-        let Some(record) = self.guess(gap) else {
-            return format!("{gap}. {ANYTHING}");
-        };
-        let subjects: BTreeSet<String> = record.changes.iter().map(subject).collect();
-        let more = subjects.len().saturating_sub(NAMED);
-        let mut named: Vec<String> = subjects.into_iter().take(NAMED).collect();
-        named.extend((more > 0).then(|| format!("{more} more")));
-        if named.is_empty() {
-            return format!("{gap}. It seems to have ended a snapshot");
-        }
-        format!(
-            "{gap}. It seems to have held {}; a name may be garbled",
-            named.join(", ")
-        )
+        description(gap, self.guess(gap).as_ref())
     }
 
     /// What the damaged bytes say. Good enough to tell an operator, not to apply.
@@ -114,6 +101,23 @@ impl Journal<StoreLog> {
             .filter(|_| gap.cause == Cause::Damaged)?;
         Record::of(&body)
     }
+}
+
+fn description(gap: &Gap, guess: Option<&Record>) -> String {
+    let Some(record) = guess else {
+        return format!("{gap}. {ANYTHING}");
+    };
+    let subjects: BTreeSet<String> = record.changes.iter().map(subject).collect();
+    let more = subjects.len().saturating_sub(NAMED);
+    let mut named: Vec<String> = subjects.into_iter().take(NAMED).collect();
+    named.extend((more > 0).then(|| format!("{more} more")));
+    if named.is_empty() {
+        return format!("{gap}. It seems to have ended a snapshot");
+    }
+    format!(
+        "{gap}. It seems to have held {}; a name may be garbled",
+        named.join(", ")
+    )
 }
 
 /// What a change is about. Names are quoted and escaped, since they come from damaged bytes.

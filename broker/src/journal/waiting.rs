@@ -41,9 +41,7 @@ impl Broker {
 
     /// The right to append copies of waiting messages. Refused while the store refuses messages.
     pub(crate) fn copier(&self) -> Result<Writer<'_, StoreLog>, Refusal> {
-        let gate = self.store.log_store().gate();
-        gate.check()
-            .map_err(|error| Refusal::of_store(&self.store, &error))?;
+        self.refuse_messages()?;
         self.journal.writer()
     }
 

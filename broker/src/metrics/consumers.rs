@@ -85,17 +85,9 @@ fn pairs(broker: &Broker) -> BTreeSet<(String, String)> {
         let topics = broker.clients.topics_of(&group).into_iter();
         pairs.extend(topics.map(|topic| (topic, group.clone())));
     }
-    for group in broker
-        .groups
-        .to_wrapper()
-        .subscription_group_table
-        .into_keys()
-    {
-        pairs.extend(
-            broker
-                .unfinished_retry_topic(&group)
-                .map(|topic| (topic, group)),
-        );
+    for group in broker.groups.snapshot().1 {
+        let retry_topic = broker.unfinished_retry_topic(&group.group_name);
+        pairs.extend(retry_topic.map(|topic| (topic, group.group_name.clone())));
     }
     pairs
 }

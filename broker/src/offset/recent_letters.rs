@@ -8,11 +8,12 @@ use std::ops::Range;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::properties::{Properties, name as property};
+use minimq_store::AppendResult;
 use minimq_store::commit_log::scanner::LogScanner;
-use minimq_store::{AppendResult, LogRead, PhysicalOffset};
 use parking_lot::Mutex;
 
 use crate::broker::Broker;
+use crate::durable::read_bytes;
 use crate::request::Refusal;
 
 use super::dead_letters::is_open;
@@ -152,16 +153,9 @@ impl Broker {
     }
 
     fn record_in(&self, place: &Range<i64>) -> Result<Option<MessageView>, Refusal> {
-        let (at, len) = (
-            PhysicalOffset(place.start),
-            (place.end - place.start) as usize,
-        );
-        Ok(match self.store.log().read(at, len, true)? {
-            LogRead::Found(bytes) => MessageView::parse(bytes)
-                .ok()
-                .filter(MessageView::body_crc_holds),
-            LogRead::WouldWait | LogRead::Absent => None,
-        })
+        let bytes = read_bytes(&self.store, place.clone())?;
+        let record = bytes.and_then(|bytes| MessageView::parse(bytes).ok());
+        Ok(record.filter(MessageView::body_crc_holds))
     }
 
     /// Whether operators see this letter in their list, now or as soon as it is dispatched.

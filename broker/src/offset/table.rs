@@ -322,21 +322,20 @@ impl OffsetTable {
         })
     }
 
-    /// Sets offsets beyond the end of their queue back. `ends` gives that end, and the offset to set. Returns how many.
-    pub(crate) fn lower_beyond_ends(&self, ends: impl Fn(&str, i32) -> (i64, i64)) -> usize {
-        let mut lowered = 0;
+    /// Asks `corrected` about each offset, with its topic and queue id, and sets those for which it has another. Returns how many.
+    pub(crate) fn correct(&self, corrected: impl Fn(&str, i32, i64) -> Option<i64>) -> usize {
+        let mut count = 0;
         // The ranges of handled dead letters are no offsets of queues.
         let is_offset = |group: &str| group != super::HANDLED_GROUP;
         for (group, topic, queues) in self.all().filter(|(group, ..)| is_offset(group)) {
             for (queue_id, offset) in queues {
-                let (end, instead) = ends(&topic, queue_id);
-                if offset > end {
+                if let Some(instead) = corrected(&topic, queue_id, offset) {
                     self.commit(&group, &topic, queue_id, instead);
-                    lowered += 1;
+                    count += 1;
                 }
             }
         }
-        lowered
+        count
     }
 
     /// The table as body of 43 and of the file.

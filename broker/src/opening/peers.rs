@@ -8,14 +8,14 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{LONGEST_LOG_READ, ReadLogRequest};
 use minimq_protocol::message::{Verdict, VerifyBody, check};
-use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_remoting::Client;
 use minimq_store::internal::Patch;
 use tokio::runtime::Handle;
 
 use crate::config::BrokerConfig;
+use crate::durable::read_bytes;
 use crate::ha::{RoleFiles, members_of_set};
-use crate::journal::{Cause, Gap, Log, Origin};
+use crate::journal::{Cause, Gap, Log, is_journal_record};
 use crate::registration::name_servers_of;
 use crate::start::{StartError, client_of};
 
@@ -61,8 +61,11 @@ impl Peers {
         let part = log
             .damaged_part(gap)
             .filter(|part| part.end - part.start <= LONGEST_PART)?;
-        let own =
-            |range: Range<i64>| read_in_pieces(range, file_size, |piece| log.read(piece).ok()?);
+        let own = |range: Range<i64>| {
+            read_in_pieces(range, file_size, |piece| {
+                read_bytes(&opened.store, piece).ok()?
+            })
+        };
         let as_patch = |bytes: Bytes| {
             has_journal_record(&bytes, part.start, gap.at).then_some(Patch {
                 at: part.start,
@@ -139,9 +142,7 @@ fn has_journal_record(bytes: &[u8], from: i64, wanted: i64) -> bool {
         let at = from + checked as i64;
         checked += match check(&bytes[checked..], VerifyBody::Crc) {
             Verdict::Whole(record) if record.physical_offset() == at => {
-                is_found |= at == wanted
-                    && record.topic() == JOURNAL_TOPIC
-                    && Origin::of(&record) == Some(Origin::Journal);
+                is_found |= at == wanted && is_journal_record(&record);
                 record.size()
             }
             Verdict::Blank { size: size @ 1.. } => size as usize,

@@ -19,6 +19,18 @@ pub(crate) struct Run {
     pub(crate) due_ms: i64,
 }
 
+impl Run {
+    /// The step that gives these messages of the run another due time. They keep their attempts and their holder.
+    pub(super) fn due_at(&self, offsets: Range<i64>, due_ms: i64) -> Step {
+        Step::Delay {
+            offsets,
+            due_ms,
+            attempts: self.attempts,
+            holder: self.holder,
+        }
+    }
+}
+
 /// A change of a queue. Applying it twice does no harm.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {

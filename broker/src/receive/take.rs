@@ -535,18 +535,9 @@ impl Desk {
         for (start, run) in due {
             let offsets = start..start + i64::from(run.len);
             if self.holders.contains_key(&run.holder) && now_ms - run.taken_ms < RENEWAL_MS.1 {
-                let Run {
-                    attempts, holder, ..
-                } = run;
-                search.steps.push(
-                    id,
-                    Step::Delay {
-                        offsets,
-                        due_ms: now_ms + RENEWAL_MS.0,
-                        attempts,
-                        holder,
-                    },
-                );
+                search
+                    .steps
+                    .push(id, run.due_at(offsets, now_ms + RENEWAL_MS.0));
             } else if search.wanted() > 0 {
                 self.take_again(search, id, offsets, run).await?;
             }
@@ -593,20 +584,7 @@ impl Desk {
             match verdict {
                 Verdict::Kept => search.hand_out((&self.topic, id), message, failures, run.key),
                 Verdict::Dropped => search.steps.push(id, Step::End(offsets)),
-                Verdict::Parked(due_ms) => {
-                    let Run {
-                        attempts, holder, ..
-                    } = run;
-                    search.steps.push(
-                        id,
-                        Step::Delay {
-                            offsets,
-                            due_ms,
-                            attempts,
-                            holder,
-                        },
-                    );
-                }
+                Verdict::Parked(due_ms) => search.steps.push(id, run.due_at(offsets, due_ms)),
             }
         }
         Ok(())

@@ -40,7 +40,6 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 /// A longer registration is compressed. Name servers take frames of 16 MiB, which about 100,000 topics fill.
 const LONGEST_PLAIN: usize = 8 << 20;
 
-#[doc(hidden)]
 /// The name servers of the configuration, or else of the environment.
 pub(crate) fn name_servers_of(keys: &crate::config::BrokerConfig) -> Vec<String> {
     let configured = keys.broker.namesrv_addr.clone();
@@ -55,6 +54,7 @@ pub(crate) fn name_servers_of(keys: &crate::config::BrokerConfig) -> Vec<String>
     })
 }
 
+#[doc(hidden)]
 impl Broker {
     /// Waits a short time until the reachable name servers know all changes so far. So a client that has created a
     /// topic finds it in the next route, as with 4.9.8, which registers before it answers.

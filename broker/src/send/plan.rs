@@ -151,9 +151,7 @@ impl Planner<'_> {
             Some(topic) => Ok(topic),
             None => {
                 // A send that a full disk refuses must not leave a topic, whose record would take the room kept for the journal.
-                let gate = self.broker.store.log_store().gate();
-                gate.check()
-                    .map_err(|error| Refusal::of_store(&self.broker.store, &error))?;
+                self.broker.refuse_messages()?;
                 self.made_topic = true;
                 self.broker.topic_for_send(Wanted {
                     topic: header.topic,
