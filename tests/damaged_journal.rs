@@ -132,7 +132,75 @@ fn each_start_names_a_damaged_record_until_a_repair_has_listed_the_loss() {
         }
         assert!(!store.join("config/journal-gaps").exists());
         assert!(said(&repair(store)).contains("nothing is lost"));
+        let verified = said(&verify(store));
+        assert!(
+            verified.contains("is sound") || verified.contains("a broker can start"),
+            "{verified}"
+        );
     }
+}
+
+#[test]
+fn the_last_record_before_a_kill_is_not_skipped_wherever_it_is_damaged() {
+    for has_message_behind in [true, false] {
+        let store = store();
+        let mut broker = start_broker(store.path(), &FILES);
+        let mut wire = Wire::connect(&broker.address).unwrap();
+        let mut send = |number| {
+            wire.send(number, 0, "message".to_owned()).unwrap();
+            assert_eq!(wire.next().unwrap().code, 0);
+        };
+        // The first send makes the topic, which is a change of its own.
+        send(0);
+        call(&broker, &set_group("Newest"));
+        if has_message_behind {
+            send(1);
+        }
+        broker.kill();
+        // The body, the last letter of the topic and, if a message shows where the record ends, the length of the body.
+        let mut places: Vec<fn(usize) -> usize> = vec![|_| 120, |len| len - 3];
+        if has_message_behind {
+            places.push(|_| BODY_AT - 1);
+        }
+        for (number, place) in places.into_iter().enumerate() {
+            let copy = tempfile::tempdir().unwrap();
+            let copy = copy.path().join("store");
+            let copied = Process::new("cp")
+                .arg("-R")
+                .arg(store.path())
+                .arg(&copy)
+                .status();
+            assert!(copied.unwrap().success());
+            let at = change_record(&copy, "Newest", |record, _| {
+                record[place(record.len())] ^= 1
+            });
+            let named = format!("the journal record at offset {at} is damaged");
+            let case = format!("{has_message_behind} {number}");
+            assert_eq!(verify(&copy).status.code(), Some(4), "{case}");
+            assert!(refusal(&copy).contains(&named), "{case}");
+            assert!(said(&verify(&copy)).contains(&named), "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_repair_without_the_size_of_the_log_files_names_it_and_changes_nothing() {
+    let store = store();
+    let store = store.path();
+    change_record(store, "Middle", |record, _| record[120] ^= 1);
+    assert!(refusal(store).contains(&format!("--set {}`", FILES[0])));
+    let longer = ["mappedFileSizeCommitLog=131072"];
+    let repaired = broker_command(store, &longer)
+        .arg("--repair-journal")
+        .output()
+        .unwrap();
+    assert!(
+        !repaired.status.success() && said(&repaired).contains(FILES[0]),
+        "{}",
+        said(&repaired)
+    );
+    let file = store.join("commitlog").join(format!("{:020}", 0));
+    assert_eq!(std::fs::metadata(file).unwrap().len(), 65536);
 }
 
 #[test]

@@ -61,8 +61,8 @@ fn cut_at_next_start(store: &Store, at: i64, most: i64) -> Result<(), CopyError>
     let kept = store.log_store().cut(PhysicalOffset(point))?;
     let kept = kept.unwrap_or_default();
     tracing::warn!(
-        "the master lost the messages that this slave has from offset {point} on. The slave keeps them in {}, removes them \
-         from its log and restarts",
+        "the log of this slave differs from its master's from offset {point} on: the master has lost these messages, or they are \
+         damaged here. The slave keeps them in {}, removes them from its log and restarts",
         kept.display()
     );
     Ok(())

@@ -125,10 +125,12 @@ impl Opener<'_> {
         );
         StartError::Setting(format!(
             "{}. No other broker of {} has sent a sound copy. If there is one, start it first. Otherwise run `mqbroker --repair-journal \
-             --set storePathRootDir={}` with this broker's other options: it keeps what the other records say, and lists what is lost",
+             --set storePathRootDir={} --set mappedFileSizeCommitLog={}`, with this broker's other options if it has any: it keeps \
+             what the other records say, and lists what is lost",
             named.join(". Also, "),
             self.keys.broker.broker_name,
-            self.keys.store.store_path_root_dir.display()
+            self.keys.store.store_path_root_dir.display(),
+            opened.store.log().file_size()
         ))
     }
 }

@@ -1,7 +1,7 @@
 //! `mqbroker --repair-journal`. It appends nothing to the log, which only a master may do. It notes that the gaps are accepted, and
 //! the next start then builds the tables as this command has.
 
-use minimq_store::{StoreConfig, StoreRole};
+use minimq_store::{StoreConfig, StoreRole, internal};
 
 use crate::config::BrokerConfig;
 use crate::environment::Environment;
@@ -18,6 +18,14 @@ pub(crate) fn repair_journal(keys: &BrokerConfig) -> Result<Vec<String>, StartEr
             root.display()
         )));
     }
+    let environment = Environment::default();
+    if let Some(len) = internal::shorter_log_files(&keys.store_config(), &*environment.disk)? {
+        return Err(StartError::Setting(format!(
+            "the log in {} has files of {len} bytes, and these options would make them longer: add `--set \
+             mappedFileSizeCommitLog={len}`",
+            root.display()
+        )));
+    }
     let mut opener = Opener {
         keys,
         // Opening the store of a master would begin an epoch.
@@ -25,7 +33,7 @@ pub(crate) fn repair_journal(keys: &BrokerConfig) -> Result<Vec<String>, StartEr
             role: StoreRole::Slave,
             ..keys.store_config()
         },
-        environment: &Environment::default(),
+        environment: &environment,
         progress: &mut |_| {},
     };
     let opened = opener.open_mended()?;

@@ -19,6 +19,20 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 /// they reach the start or end of the text.
 const SECTOR: usize = 512;
 
+/// More zeros in a row than the head of a record has.
+const LONG_ZEROS: usize = 32;
+/// Zeros at the start or the end of a record that no record has.
+const EDGE_ZEROS: [u8; 4] = [0; 4];
+
+/// Whether damaged bytes have the zeros that a write leaves which was not completed.
+pub(crate) fn has_unwritten_parts(bytes: &[u8]) -> bool {
+    bytes.starts_with(&EDGE_ZEROS)
+        || bytes.ends_with(&EDGE_ZEROS)
+        || bytes
+            .split(|byte| *byte != 0)
+            .any(|zeros| zeros.len() >= LONG_ZEROS)
+}
+
 /// Whether properties look like an incomplete write: they are not UTF-8, start or end with a zero byte, or contain a
 /// whole sector of them. Other zero bytes are unusual, but a producer may have sent them.
 #[must_use]

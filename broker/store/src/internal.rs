@@ -2,6 +2,7 @@
 
 pub use crate::mend::{Patch, is_torn_by_power_cut, lost_journal_end, mend};
 pub use crate::numbering::{continue_queues, next_offsets, numbered_topics};
+pub use crate::sizes::shorter_log_files;
 pub use crate::store::unused_topics;
 pub use crate::verify::verify_and_show;
 

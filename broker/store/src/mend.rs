@@ -3,13 +3,14 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
 
 use crate::checkpoint::Checkpoint;
 use crate::commit_log::LogRead;
 use crate::commit_log::folders::LogFolders;
 use crate::config::StoreConfig;
-use crate::damage::{DamageList, DamagedRange};
+use crate::damage::{DamageList, DamagedRange, has_unwritten_parts};
 use crate::error::StoreError;
 use crate::io::Disk;
 use crate::log_store::{lock, mark_running};
@@ -17,10 +18,10 @@ use crate::offset::PhysicalOffset;
 use crate::sizes::with_sizes_of_files;
 use crate::store::Store;
 
-/// More zeros in a row than the head of a record has.
-const LONG_ZEROS: usize = 32;
-/// Zeros at the start or the end of a record that no record has.
-const EDGE_ZEROS: [u8; 4] = [0; 4];
+/// The `preparedTransactionOffset` of the journal's records. No checksum covers their topic, so this tells them too.
+const JOURNAL_MARK: i64 = -1;
+/// So many bytes of a damaged part are searched for the journal's topic.
+const SEARCHED: i64 = 16 << 20;
 
 /// What the files said before a start recovered them.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +30,19 @@ pub(crate) struct LastStop {
     pub(crate) flushed: i64,
     /// The last record in the journal's queue.
     pub(crate) journal_end: Option<Range<i64>>,
+    /// The last record of the journal that was written completely and cannot be read as one.
+    pub(crate) unreadable: Option<Range<i64>>,
+}
+
+impl LastStop {
+    /// Recovery has found a record.
+    pub(crate) fn see(&mut self, record: &RecordRef<'_>, is_whole: bool) {
+        let is_marked = record.prepared_transaction_offset() == JOURNAL_MARK;
+        if is_marked && (!is_whole || record.topic() != JOURNAL_TOPIC) {
+            let at = record.physical_offset();
+            self.unreadable = Some(at..at + record.size() as i64);
+        }
+    }
 }
 
 /// The place of the last record of the journal that was on disk and is now damaged or cut off. No later record points to it.
@@ -42,7 +56,10 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     // After a crash, a log that ends in zeros has lost what the disk never got.
     let is_loss =
         |place: &Range<i64>| report.clean || report.cut.is_some() || place.end <= report.end.get();
-    let unqueued = before.journal_end.clone().filter(is_loss);
+    let unqueued = before
+        .journal_end
+        .clone()
+        .filter(|place| is_loss(place) && place.end > queue_end);
     let cut = report
         .cut
         .iter()
@@ -51,11 +68,38 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let once_on_disk = cut
         .chain(unqueued)
         .filter(|place| place.end <= before.flushed);
+    // A damaged record keeps its entry, so the queue may end with it.
+    let is_last = |place: &Range<i64>| {
+        place.end >= queue_end && place.start >= store.log().min_offset().get()
+    };
     let damaged = store.log_store().damage().ranges();
+    let damaged = damaged
+        .iter()
+        .map(|range| range.from.get()..range.to.get())
+        .filter(|place| is_last(place) && names_journal(store, place));
     once_on_disk
-        .chain(damaged.iter().filter_map(place_in_journal))
-        .filter(|place| place.end > queue_end && place.start >= store.log().min_offset().get())
+        .chain(before.unreadable.clone())
+        .filter(is_last)
+        .chain(damaged)
         .max_by_key(|place| place.start)
+}
+
+/// Whether a damaged part has a record of the journal, even if its head cannot be read.
+fn names_journal(store: &Store, place: &Range<i64>) -> bool {
+    let searched = place.start..place.end.min(place.start + SEARCHED);
+    read(store, &searched)
+        .is_some_and(|bytes| memchr::memmem::find(&bytes, JOURNAL_TOPIC.as_bytes()).is_some())
+}
+
+/// The bytes of a part of the log, as far as they are in one file.
+fn read(store: &Store, place: &Range<i64>) -> Option<Bytes> {
+    let log = store.log();
+    let from = PhysicalOffset(place.start);
+    let len = place.end.min(log.next_file_start(from).get()) - place.start;
+    match log.read(from, len as usize, true) {
+        Ok(LogRead::Found(bytes)) => Some(bytes),
+        _ => None,
+    }
 }
 
 fn place_in_journal(range: &DamagedRange) -> Option<Range<i64>> {
@@ -69,16 +113,7 @@ pub fn is_torn_by_power_cut(store: &Store, place: &Range<i64>) -> bool {
     if store.log_store().report().clean || place.end <= store.last_stop().flushed {
         return false;
     }
-    let (log, from) = (store.log(), PhysicalOffset(place.start));
-    let len = place.end.min(log.next_file_start(from).get()) - place.start;
-    let Ok(LogRead::Found(bytes)) = log.read(from, len as usize, true) else {
-        return false;
-    };
-    bytes.starts_with(&EDGE_ZEROS)
-        || bytes.ends_with(&EDGE_ZEROS)
-        || bytes
-            .split(|byte| *byte != 0)
-            .any(|zeros| zeros.len() >= LONG_ZEROS)
+    read(store, place).is_some_and(|bytes| has_unwritten_parts(&bytes))
 }
 
 /// Whole records, and where in the log they belong.

@@ -72,8 +72,8 @@ pub(crate) fn list(disk: &dyn Disk, folder: &Path) -> Result<Vec<FolderEntry>, S
         .map_err(|error| StoreError::io(folder, "list", error))
 }
 
-/// A crash can leave a file that is too short, so a size is accepted if every file can have it.
-fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreError> {
+/// The first offset and the length of each file of the log.
+fn log_files(config: &StoreConfig, disk: &dyn Disk) -> Result<Vec<(i64, u64)>, StoreError> {
     let mut folders = config.commit_log_paths();
     folders.extend_from_slice(&config.read_only_commit_log_store_paths);
     let mut files = Vec::new();
@@ -81,6 +81,25 @@ fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreErro
         let entries = list(disk, folder)?.into_iter();
         files.extend(entries.filter_map(|file| Some((base_of(&file.name)?, file.len))));
     }
+    Ok(files)
+}
+
+/// The length of the log's files, if a start with this configuration would take all of them for too short and extend them.
+///
+/// # Errors
+/// When a folder cannot be listed.
+pub fn shorter_log_files(config: &StoreConfig, disk: &dyn Disk) -> Result<Option<u64>, StoreError> {
+    let size = log_file_size(config, disk)?;
+    let longest = log_files(config, disk)?
+        .into_iter()
+        .map(|(_, len)| len)
+        .max();
+    Ok(longest.filter(|longest| (1..size).contains(longest)))
+}
+
+/// A crash can leave a file that is too short, so a size is accepted if every file can have it.
+fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreError> {
+    let files = log_files(config, disk)?;
     let can_be = |size: u64| {
         let fits =
             |(base, len): &(i64, u64)| *len <= size && base.unsigned_abs().is_multiple_of(size);

@@ -123,7 +123,7 @@ fn advance(bar: &ProgressBar, progress: RecoveryProgress) {
 fn verify(cx: &Context) -> Outcome {
     let reader = open(cx)?;
     let bar = bar();
-    let mut journal = JournalCheck::default();
+    let mut journal = JournalCheck::new(Path::new(cx.text("DIR")?)).map_err(failed)?;
     let report = verify_and_show(
         &reader,
         &mut |progress| advance(&bar, progress),
@@ -201,6 +201,11 @@ fn verify(cx: &Context) -> Outcome {
     let more = damage_total.saturating_sub(damage.len() as u64);
     if more > 0 {
         out = out.line(format!("and {more} more"));
+    }
+    if of_journal.is_empty() && !report.log.damaged.is_empty() {
+        out = out.line(
+            "a broker can start with this store. It never serves the damaged parts, which stay until retention deletes their files",
+        );
     }
     Ok(out.partly(format!("{damage_total} findings")))
 }

@@ -71,6 +71,7 @@ impl Derived for DerivedData<'_> {
         self.last_stop = LastStop {
             flushed: checkpoint.flushed_offset.unwrap_or(0),
             journal_end: self.journal_end()?.filter(|_| !self.is_cutting),
+            unreadable: None,
         };
         match dispatched {
             Some(dispatched) if self.queues.read_catalogue(clean)? => {
@@ -84,6 +85,18 @@ impl Derived for DerivedData<'_> {
             _ => {}
         }
         self.index.load(clean, checkpoint.index_timestamp)
+    }
+
+    fn see(&mut self, record: &RecordRef<'_>) -> Result<(), StoreError> {
+        self.last_stop.see(record, true);
+        Ok(())
+    }
+
+    fn see_damaged(&mut self, record: &RecordRef<'_>) {
+        // What a slave cuts off is no loss: it copies that part again.
+        if !self.is_cutting {
+            self.last_stop.see(record, false);
+        }
     }
 
     fn largest_end(&self) -> PhysicalOffset {

@@ -168,6 +168,10 @@ pub trait Derived {
         Ok(())
     }
 
+    /// Called for every damaged record that was once written completely, in log order.
+    #[doc(hidden)]
+    fn see_damaged(&mut self, _record: &RecordRef<'_>) {}
+
     /// Whether the topic of a record was deleted since. Such a record is ignored.
     fn is_deleted(&self, record: &RecordRef<'_>) -> bool {
         let _ = record;

@@ -14,7 +14,7 @@ use crate::checkpoint::CheckpointContent;
 use crate::commit_log::file::LogFile;
 use crate::commit_log::scanner::{LogScanner, Step};
 use crate::config::StoreConfig;
-use crate::damage::{DamagedRange, DamagedRecord};
+use crate::damage::{DamagedRange, DamagedRecord, has_unwritten_parts};
 use crate::delay_level::DelayLevels;
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
@@ -484,6 +484,9 @@ impl Pass<'_, '_> {
             } => {
                 let mut suspect = Suspect::without_record(at, at + size as i64, reason);
                 if let Some(record) = record {
+                    if !has_unwritten_parts(record.raw()) {
+                        self.derived.see_damaged(&record);
+                    }
                     suspect.bytes = record.raw().to_vec();
                     suspect.range.record = Some(DamagedRecord {
                         topic: record.topic().to_owned(),

@@ -295,7 +295,7 @@ impl StoreReader {
     }
 }
 
-/// As [`StoreReader::verify`], and calls `show` with every whole record in log order.
+/// As [`StoreReader::verify`], and calls `show` with every record that was written completely, in log order.
 ///
 /// # Errors
 /// When files cannot be read.
@@ -343,6 +343,12 @@ impl Derived for Walk<'_> {
 
     fn record_starts(&self, range: Range<PhysicalOffset>) -> Result<Vec<RecordPlace>, StoreError> {
         self.queues.record_starts(&range)
+    }
+
+    fn see_damaged(&mut self, record: &RecordRef<'_>) {
+        if let Some(show) = &mut self.show {
+            show(record);
+        }
     }
 
     fn see(&mut self, record: &RecordRef<'_>) -> Result<(), StoreError> {
