@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_remoting::Client as Remoting;
+use minimq_remoting::internal::call_in_turn;
 use parking_lot::RwLock;
 
 use crate::error::{Error, Result};
@@ -58,29 +59,18 @@ impl NameServers {
             let state = self.state.read();
             (state.list.clone(), state.chosen)
         };
-        let mut failed = None;
-        for step in 0..list.len() {
-            let at = (first + step) % list.len();
-            let Some(addr) = list.get(at) else { break };
-            match remoting.call(addr, request.clone(), timeout).await {
-                Ok(answer) => {
-                    if step > 0 {
-                        self.choose(addr);
-                    }
-                    return Ok((addr.clone(), answer));
+        match call_in_turn(remoting, &list, first, request, timeout, |_| ()).await {
+            Ok((at, answer)) => {
+                if at != first {
+                    self.choose(&list[at]);
                 }
-                Err(error) => {
-                    tracing::debug!(%addr, %error, "name server does not answer");
-                    failed = Some(error);
-                }
+                Ok((list[at].clone(), answer))
             }
-        }
-        match failed {
-            Some(source) => Err(Error::NameServers {
+            Err(Some(source)) => Err(Error::NameServers {
                 tried: list.join(";"),
                 source,
             }),
-            None => Err(Error::NoNameServer),
+            Err(None) => Err(Error::NoNameServer),
         }
     }
 

@@ -52,6 +52,8 @@ pub mod error;
 mod frame_buffer;
 #[doc(hidden)]
 pub mod grpc_client;
+#[doc(hidden)]
+pub mod internal;
 mod latencies;
 #[doc(hidden)]
 pub mod limits;
