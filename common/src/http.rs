@@ -10,7 +10,8 @@ use minimq_remoting::{ClientAuth, ServerTls, Stream, TlsError, TlsMode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::strangers::{Stranger, Strangers};
+pub use crate::compat::Entrance;
+use crate::unidentified::{EvictionToken, UnidentifiedConnections};
 
 /// Limits of a request's head in bytes, and of the number of its headers.
 const MAX_HEAD: usize = 64 * 1024;
@@ -144,12 +145,12 @@ impl From<Response> for Reply {
 
 /// Takes the connections of one port.
 #[derive(Default)]
-pub struct Entrance {
+pub struct HttpAcceptor {
     tls: Option<Arc<Acceptor>>,
-    strangers: Strangers,
+    unidentified: UnidentifiedConnections,
 }
 
-impl Entrance {
+impl HttpAcceptor {
     /// The pages are served with TLS if the role enforces it. Probes and browsers have no certificates, so none is asked for.
     ///
     /// # Errors
@@ -168,7 +169,7 @@ impl Entrance {
         })
     }
 
-    /// As [`Entrance::new`], with a function that returns the value of a `tls.` key.
+    /// As [`HttpAcceptor::new`], with a function that returns the value of a `tls.` key.
     ///
     /// # Errors
     /// As there.
@@ -196,7 +197,7 @@ impl Entrance {
         self.reply(stream, max_body, answer)
     }
 
-    /// As [`Entrance::exchange`], for answers that may be files.
+    /// As [`HttpAcceptor::exchange`], for answers that may be files.
     pub fn reply<F, A>(
         &mut self,
         stream: TcpStream,
@@ -207,14 +208,14 @@ impl Entrance {
         F: Future<Output: Into<Reply>>,
         A: FnOnce(Request) -> F,
     {
-        let (tls, stranger) = (self.tls.clone(), self.strangers.add());
-        let evicted = (*stranger).clone();
+        let (tls, eviction) = (self.tls.clone(), self.unidentified.add());
+        let evicted = (*eviction).clone();
         let exchange = async move {
             let stream = match tls {
                 Some(tls) => tls.accept(stream, HANDSHAKE).await?,
                 None => Stream::Plain(stream),
             };
-            exchange_on(stream, stranger, max_body, answer).await
+            exchange_on(stream, eviction, max_body, answer).await
         };
         async move {
             evicted
@@ -237,12 +238,18 @@ pub async fn exchange<F>(
 where
     F: Future<Output = Response>,
 {
-    exchange_on(Stream::Plain(stream), Stranger::default(), max_body, answer).await
+    exchange_on(
+        Stream::Plain(stream),
+        EvictionToken::default(),
+        max_body,
+        answer,
+    )
+    .await
 }
 
 async fn exchange_on<F>(
     mut stream: Stream,
-    stranger: Stranger,
+    eviction: EvictionToken,
     max_body: usize,
     answer: impl FnOnce(Request) -> F,
 ) -> io::Result<()>
@@ -253,7 +260,7 @@ where
         None => return Ok(()),
         Some(read) => read,
     };
-    let _stranger = read.is_err().then_some(stranger);
+    let _stranger = read.is_err().then_some(eviction);
     let is_refused = read.is_err();
     let with_body = read.as_ref().is_ok_and(|request| request.method != "HEAD") || is_refused;
     let reply: Reply = match read {

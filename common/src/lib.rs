@@ -22,12 +22,15 @@ pub mod acl;
 pub mod atomic_file;
 #[doc(hidden)]
 pub mod clock;
+mod compat;
 pub mod config;
 #[doc(hidden)]
 pub mod grpc;
 #[cfg(feature = "http")]
 #[doc(hidden)]
 pub mod http;
+#[doc(hidden)]
+pub mod internal;
 #[doc(hidden)]
 pub mod limits;
 #[doc(hidden)]
@@ -50,16 +53,17 @@ pub mod shutdown;
 #[doc(hidden)]
 pub mod similar;
 #[doc(hidden)]
-pub mod strangers;
-#[doc(hidden)]
 pub mod system;
 #[doc(hidden)]
 pub mod temporary;
 #[doc(hidden)]
 pub mod tls;
+mod unidentified;
 #[doc(hidden)]
 pub mod user_text;
 
 pub use acl::AclFileError;
 pub use atomic_file::AtomicFileError;
+#[doc(hidden)]
+pub use compat::strangers;
 pub use properties_file::PropertiesError;

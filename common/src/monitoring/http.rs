@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::{Shared, series};
-use crate::http::{Entrance, Request, Response};
+use crate::http::{HttpAcceptor, Request, Response};
 
 /// Requests for metrics that wait for their answer or read it. Further ones are refused.
 const MAX_SCRAPES: usize = 64;
@@ -26,7 +26,7 @@ const OPEN_METRICS_1: &str = "application/openmetrics-text; version=1.0.0; chars
 /// Accepts connections until `stop`.
 pub(super) async fn serve(
     listener: TcpListener,
-    mut entrance: Entrance,
+    mut acceptor: HttpAcceptor,
     shared: Arc<Shared>,
     stop: CancellationToken,
 ) {
@@ -40,7 +40,7 @@ pub(super) async fn serve(
                 let permit = Arc::new(OnceLock::new());
                 let kept = permit.clone();
                 let exchange =
-                    entrance.exchange(stream, MAX_BODY, async move |request: Request| {
+                    acceptor.exchange(stream, MAX_BODY, async move |request: Request| {
                         if request.path == "/metrics" {
                             let Ok(free) = scrapes.try_acquire_owned() else {
                                 return Response::text(

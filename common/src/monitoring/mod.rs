@@ -19,7 +19,7 @@ use minimq_remoting::ServerTls;
 use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::http::Entrance;
+use crate::http::HttpAcceptor;
 
 pub use keys::{Exporter, Labels, MonitoringKeys};
 pub use series::{Family, Figure, Histogram, Quantile, Series, Total};
@@ -131,23 +131,10 @@ impl std::fmt::Debug for Shared {
 }
 
 impl Monitoring {
-    /// Starts the HTTP server if the configuration says so. Must be called inside a tokio runtime.
+    /// Starts the HTTP server if the configuration says so, with the TLS settings of the role. Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// The address is in use or does not belong to this machine.
-    pub fn start(
-        keys: &MonitoringKeys,
-        port: u16,
-        node: Node,
-        subject: Arc<dyn Monitored>,
-    ) -> Result<Option<Self>, MonitoringError> {
-        Self::start_with(keys, (port, ServerTls::default()), node, subject)
-    }
-
-    /// As [`Monitoring::start`], with the TLS settings of the role.
-    ///
-    /// # Errors
-    /// As there, or the certificate cannot be used.
+    /// The address is in use or does not belong to this machine, or the certificate cannot be used.
     pub fn start_with(
         keys: &MonitoringKeys,
         (port, tls): (u16, ServerTls),
@@ -195,11 +182,11 @@ impl Monitoring {
             scrape: tokio::sync::Mutex::new(()),
         });
         let stop = CancellationToken::new();
-        let entrance = Entrance::new(tls).map_err(|error| cannot(io::Error::other(error)))?;
-        tracing::info!("metrics at {}://{address}/metrics", entrance.scheme());
+        let acceptor = HttpAcceptor::new(tls).map_err(|error| cannot(io::Error::other(error)))?;
+        tracing::info!("metrics at {}://{address}/metrics", acceptor.scheme());
         tokio::spawn(http::serve(
             listener,
-            entrance,
+            acceptor,
             shared.clone(),
             stop.clone(),
         ));

@@ -242,15 +242,7 @@ impl Filter {
         self.size
     }
 
-    /// Creates an instance and runs the start function, `_initialize` and `init`.
-    pub fn instantiate(
-        self: &Arc<Self>,
-        context: FilterContext,
-    ) -> Result<Instance, InstanceError> {
-        self.instantiate_in(context, None)
-    }
-
-    /// As [`Filter::instantiate`], for a filter that may be deployed.
+    /// Creates an instance and runs the start function, `_initialize` and `init`. Only a deployed filter has a `deployment`.
     pub fn instantiate_in(
         self: &Arc<Self>,
         context: FilterContext,

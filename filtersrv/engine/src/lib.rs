@@ -9,6 +9,7 @@
 #[doc(hidden)]
 pub mod abi;
 mod budget;
+mod compat;
 mod deployment;
 mod effort;
 mod engine;
