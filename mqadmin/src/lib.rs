@@ -2,13 +2,15 @@
 //!
 //! A command consists of a `command::CommandSpec` (name, options, an example) and a function that gets the context
 //! and returns a `report::Report`: tables for people, JSON for scripts. The client crate sends the requests. To
-//! read the code, begin with `run`, continue with `context`, then read the files in `commands`.
+//! read the code, begin with `run`, continue with `context`, then read the files in `commands`. What they share
+//! with the console is in `queries`.
 #![forbid(unsafe_code)]
 
 mod arguments;
 mod columns;
 mod command;
 mod commands;
+mod compat;
 #[cfg(feature = "console")]
 mod console;
 #[cfg(not(feature = "console"))]
@@ -18,6 +20,7 @@ mod context;
 mod credentials;
 mod failure;
 mod plan;
+mod queries;
 mod report;
 mod run;
 mod screen;

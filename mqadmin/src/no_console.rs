@@ -23,20 +23,12 @@ impl Console {
     ///
     /// # Errors
     /// Always.
-    pub fn start(_name_servers: &str, _port: u16) -> Result<Self, String> {
-        Err(MISSING.to_owned())
-    }
-
-    /// As [`Console::start`].
-    ///
-    /// # Errors
-    /// Always.
     pub fn start_with(
-        name_servers: &str,
-        port: u16,
+        _name_servers: &str,
+        _port: u16,
         _tls: Vec<(String, String)>,
     ) -> Result<Self, String> {
-        Self::start(name_servers, port)
+        Err(MISSING.to_owned())
     }
 
     /// The address for browsers.

@@ -9,13 +9,11 @@ use minimq_client::Client;
 
 use crate::arguments::{called, normalise};
 use crate::command::{CommandSpec, Outcome, similar};
-use crate::commands;
 use crate::context::Context;
-use crate::credentials;
 use crate::failure::Failure;
-use crate::plan;
 use crate::report::{Form, Report, print};
 use crate::tls::TlsKeys;
+use crate::{commands, credentials, plan};
 
 /// Exit status if something could not be done.
 const PARTLY: u8 = 4;

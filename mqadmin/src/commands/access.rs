@@ -6,11 +6,11 @@ use minimq_common::user_text;
 use minimq_protocol::body::PlainAccessConfig;
 use serde_json::json;
 
-use super::replication::absent_members;
 use crate::columns::{same, shown};
 use crate::command::{CommandSpec, Outcome, optional, required};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::replication::absent_members;
 use crate::report::Report;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[

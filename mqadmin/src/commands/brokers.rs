@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use super::pairs;
 use super::shape::key_lines;
 use crate::columns::{Cell, Column, same, shown};
 use crate::command::{CommandSpec, Kind, Outcome, flag, long, optional, required};
 use crate::context::{Context, Place};
+use crate::queries::brokers::{first_rate, number};
+use crate::queries::pairs;
 use crate::report::{Colour, Report};
 use crate::text;
 
@@ -85,22 +86,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         run: |cx| Box::pin(permission(cx, true)),
     },
 ];
-
-/// The first number of a rate such as "12.3 12.1 11.9".
-pub(crate) fn first_rate(table: &BTreeMap<String, String>, key: &str) -> f64 {
-    table
-        .get(key)
-        .and_then(|text| text.split_whitespace().next())
-        .and_then(|n| n.parse().ok())
-        .unwrap_or(0.0)
-}
-
-pub(crate) fn number(table: &BTreeMap<String, String>, key: &str) -> i64 {
-    table
-        .get(key)
-        .and_then(|text| text.trim().parse().ok())
-        .unwrap_or(0)
-}
 
 async fn clusters(cx: &Context) -> Outcome {
     super::repeat(cx, "interval", || cluster_table(cx)).await

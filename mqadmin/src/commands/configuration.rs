@@ -7,10 +7,10 @@ use std::process::{Command, Stdio};
 use minimq_common::properties_file::PropertiesFile;
 use serde_json::json;
 
-use super::pairs;
 use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
+use crate::queries::pairs;
 use crate::report::{Colour, Report};
 
 const FILE: Opt = Opt {

@@ -3,17 +3,16 @@
 
 use std::time::{Duration, Instant};
 
+use minimq_client::admin::ElectedMaster;
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::body::ReplicasInfo;
-
 use serde_json::json;
 
-use minimq_client::admin::ElectedMaster;
-
-use super::brokers::number;
 use crate::command::{CommandSpec, Kind, Outcome, long, optional, required};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
+use crate::queries::brokers::number;
+use crate::queries::replication::leader;
 use crate::report::Report;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -66,7 +65,7 @@ async fn remove(cx: &Context) -> Outcome {
     let id: i64 = id
         .parse()
         .map_err(|_| Failure::Usage(format!("-b: expected one brokerId, not `{id}`")))?;
-    let leader = super::replication::leader(cx).await?;
+    let leader = leader(cx).await?;
     cx.admin.remove_member(&leader, name, id).await?;
     let report = Report::new(json!({"brokerName": name, "brokerId": id}));
     Ok(report.line(format!(
@@ -80,7 +79,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 async fn elect(cx: &Context) -> Outcome {
     let broker = cx.text("brokerAddr")?;
     // Name servers that elect no masters know none.
-    if let Ok(leader) = super::replication::leader(cx).await {
+    if let Ok(leader) = leader(cx).await {
         let sets = cx
             .admin
             .in_sync_sets(&leader, &[])

@@ -9,12 +9,12 @@ use minimq_protocol::json::Flavour;
 use minimq_protocol::{name, version};
 use serde_json::{Map, Value, json};
 
-use super::brokers::{first_rate, number};
-use super::pairs;
 use super::shape::value_of;
 use crate::command::{CommandSpec, Outcome, default, flag, optional, required};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
+use crate::queries::brokers::{first_rate, number};
+use crate::queries::pairs;
 use crate::report::Report;
 use crate::text;
 

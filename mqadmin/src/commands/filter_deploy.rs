@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use minimq_client::Error;
-use minimq_client::admin::{ClusterFilters, FilterChange};
-use minimq_protocol::body::{AttachedFilter, FilterAttachment, FilterNote, FilterVersion};
+use minimq_client::admin::FilterChange;
+use minimq_protocol::body::{FilterAttachment, FilterNote};
 use serde_json::json;
 
 use super::wasm::{LocalFilter, read_module};
@@ -12,6 +11,9 @@ use crate::columns::{Column, same, shown};
 use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional, required, word};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::filter_deploy::{
+    Attachment, Version, attachments, missed, parameters_text, versions,
+};
 use crate::report::{Colour, Report};
 use crate::text;
 
@@ -140,18 +142,6 @@ pub(super) fn parameters(cx: &Context) -> Result<BTreeMap<String, String>, Failu
     Ok(parameters)
 }
 
-pub(crate) fn parameters_text(attachment: &FilterAttachment) -> String {
-    let pairs = attachment.parameters.iter();
-    let pairs = pairs.map(|(name, value)| text::quoted(&format!("{name}={value}")));
-    text::one_line(&Vec::from_iter(pairs).join(" "), usize::MAX)
-}
-
-/// A line for each broker that was missed.
-pub(crate) fn missed(brokers: &[(String, Error)]) -> Vec<String> {
-    let line = |(name, error): &(String, Error)| Failure::describe_error_at(name, error);
-    brokers.iter().map(line).collect()
-}
-
 /// Names the brokers, because name servers forget one that is away, and only the user can tell that it is missing.
 fn changed(change: &FilterChange, line: &str, remedy: &str) -> Report {
     let missed = missed(&change.missed).into_iter();
@@ -251,117 +241,6 @@ async fn delete(cx: &Context) -> Outcome {
         &format!("{filter} is deleted"),
         "repeat this command",
     ))
-}
-
-/// A version, with all brokers that have the same module for it.
-pub(crate) struct Version<'v> {
-    pub(crate) version: &'v FilterVersion,
-    pub(crate) brokers: Vec<&'v str>,
-    /// `TOPIC@GROUP`
-    pub(crate) users: Vec<String>,
-}
-
-pub(crate) fn versions(all: &ClusterFilters) -> Vec<Version<'_>> {
-    let mut found = BTreeMap::new();
-    for broker in &all.brokers {
-        for version in &broker.filters.versions {
-            let (brokers, users) = (Vec::new(), Vec::new());
-            let entry = found.entry((&version.name, version.version, &version.hash));
-            entry
-                .or_insert(Version {
-                    version,
-                    brokers,
-                    users,
-                })
-                .brokers
-                .push(&broker.broker_name);
-        }
-        for AttachedFilter {
-            attachment: one, ..
-        } in &broker.filters.attached
-        {
-            let user = format!("{}@{}", one.topic, one.group);
-            let version = found.get_mut(&(&one.name, one.version, &one.hash));
-            if let Some(version) = version.filter(|version| !version.users.contains(&user)) {
-                version.users.push(user);
-            }
-        }
-    }
-    found.into_values().collect()
-}
-
-/// An attachment, with all brokers that have an equal one. Its figures are their sums.
-pub(crate) struct Attachment {
-    pub(crate) sums: AttachedFilter,
-    pub(crate) brokers: Vec<String>,
-}
-
-pub(crate) fn attachments(all: &ClusterFilters) -> Vec<Attachment> {
-    let mut found = BTreeMap::new();
-    for broker in &all.brokers {
-        for attached in &broker.filters.attached {
-            let one = &attached.attachment;
-            let key = (
-                &one.group,
-                &one.topic,
-                one.filter(),
-                &one.hash,
-                &one.parameters,
-                &one.on_error,
-            );
-            let Attachment { sums, brokers } = found.entry(key).or_insert_with(|| {
-                let mut sums = AttachedFilter::default();
-                sums.attachment = one.clone();
-                Attachment {
-                    sums,
-                    brokers: Vec::new(),
-                }
-            });
-            sums.kept += attached.kept;
-            sums.dropped += attached.dropped;
-            sums.failed += attached.failed;
-            brokers.push(broker.broker_name.clone());
-        }
-    }
-    found.into_values().collect()
-}
-
-impl Attachment {
-    /// Fetches the failures and log lines of its brokers. Each then begins with the broker's name.
-    pub(crate) async fn add_notes(
-        &mut self,
-        cx: &Context,
-        all: &ClusterFilters,
-    ) -> Result<(), Failure> {
-        let AttachedFilter {
-            attachment,
-            failures,
-            log,
-            ..
-        } = &mut self.sums;
-        for broker in all
-            .brokers
-            .iter()
-            .filter(|one| self.brokers.contains(&one.broker_name))
-        {
-            let found =
-                cx.admin
-                    .attached_filter(&broker.addr, &attachment.group, &attachment.topic);
-            let found = found.await?.unwrap_or_default();
-            let named = |mut note: FilterNote| {
-                note.text = text::one_line(
-                    &format!("{}: {}", broker.broker_name, note.text),
-                    usize::MAX,
-                );
-                note
-            };
-            failures.extend(found.failures.into_iter().map(named));
-            log.extend(found.log.into_iter().map(named));
-        }
-        failures.sort_by_key(|note| note.timestamp);
-        log.sort_by_key(|note| note.timestamp);
-        Ok(())
-    }
 }
 
 async fn list_versions(cx: &Context) -> Outcome {

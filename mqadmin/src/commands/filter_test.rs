@@ -10,12 +10,13 @@ use serde_json::json;
 
 use super::filter_deploy::{PARAM, name_and_version, parameters};
 use super::message_files::{Described, Lines};
-use super::printing::{Walk, span};
+use super::printing::span;
 use super::shape::{message_json, message_line, value_of};
 use super::wasm::{LocalFilter, read_module};
 use crate::command::{CommandSpec, Kind, Outcome, long, optional, word};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::reading::Walk;
 use crate::report::{Colour, Report};
 use crate::text;
 

@@ -5,13 +5,13 @@ use minimq_protocol::crc::body_crc;
 use minimq_protocol::json::Flavour;
 use serde_json::json;
 
-use super::overview::size;
 use super::shape::value_of;
 use super::wasm::{LocalFilter, read_module};
 use crate::columns::{Column, same};
 use crate::command::{CommandSpec, Kind, Outcome, long, optional, required, word};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::overview::size;
 use crate::report::{Colour, Report};
 
 /// What `filterPush` leaves as it is.

@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use super::search::{Search, Stop, readable};
-use super::selection::{BEGIN, END, SQL, Selection, TAGS, TEXT};
 use super::shape::{message_json, message_line};
 use crate::command::{CommandSpec, Kind, Outcome, long, word};
 use crate::context::Context;
+use crate::queries::search::{Search, Stop, readable};
+use crate::queries::selection::{BEGIN, END, SQL, Selection, TAGS, TEXT};
 use crate::report::{Form, Report};
 use crate::screen;
 

@@ -1,9 +1,7 @@
 //! Information that only mini-MQ's brokers have: damaged records, members whose subscriptions differ, waiting pulls,
 //! and locks.
 
-use minimq_client::Error;
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::code::response;
 use serde_json::{Value, json};
 
 use crate::columns::{same, shown};
@@ -66,11 +64,6 @@ pub(crate) async fn chosen(cx: &Context) -> Result<Vec<String>, Failure> {
         .filter(|place| place.id == 0)
         .map(|place| place.addr)
         .collect())
-}
-
-/// Whether the error means that the broker does not know the request, because it is not one of mini-MQ.
-pub(crate) fn is_foreign(error: &Error) -> bool {
-    error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED)
 }
 
 fn queue_json(queue: &MessageQueue) -> Value {

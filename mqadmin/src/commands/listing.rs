@@ -4,12 +4,13 @@ use minimq_protocol::body::PlainAccessConfig;
 use minimq_protocol::json::Flavour;
 use serde_json::json;
 
-use super::internals::{chosen, is_foreign, parts};
+use super::internals::{chosen, parts};
 use super::shape::value_of;
 use crate::columns::{Cell, Column, json_rows, same, shown};
 use crate::command::{CommandSpec, Opt, Outcome, optional, required};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::answers::is_foreign;
 use crate::report::Report;
 
 const BROKER: Opt = optional(

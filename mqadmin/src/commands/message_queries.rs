@@ -8,21 +8,21 @@ use minimq_protocol::name;
 use minimq_protocol::timer::is_timer_property;
 use serde_json::json;
 
-use super::body::View;
-use super::fate::{Failed, failed};
 use super::message_files::is_reserved;
 use super::sending::{receipt_json, status_name};
-use super::shape::{body_text, describe, message_json, value_of};
+use super::shape::{describe, message_json, value_of};
 use crate::columns::same;
 use crate::command::{CommandSpec, Kind, Opt, Outcome, default, flag, long, optional, required};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::body::View;
+use crate::queries::fate::{Failed, failed};
+use crate::queries::messages::BROKERS_MOST;
+use crate::queries::shape::body_text;
 use crate::report::Report;
 
 /// How many messages of one broker a search by key shows, unless `--max` changes it.
 const MAX_BY_KEY: &str = "64";
-/// How many a broker returns at most, unless its `maxMsgsNumBatch` is changed.
-pub(crate) const BROKERS_MOST: usize = 64;
 /// Most topics in which a producer's id is looked for.
 const MOST_SEARCHED: usize = 1000;
 const PRETTY: Opt = long(

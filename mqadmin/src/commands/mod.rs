@@ -3,7 +3,6 @@
 pub(crate) mod access;
 pub(crate) mod allocation;
 mod backup;
-pub(crate) mod body;
 pub(crate) mod brokers;
 pub(crate) mod completion;
 pub(crate) mod configuration;
@@ -11,7 +10,6 @@ pub(crate) mod dead_letters;
 pub(crate) mod diagnosis;
 pub(crate) mod election;
 pub(crate) mod exports;
-pub(crate) mod fate;
 pub(crate) mod filter_deploy;
 pub(crate) mod filter_new;
 mod filter_test;
@@ -40,8 +38,6 @@ pub(crate) mod queues;
 pub(crate) mod ranking;
 pub(crate) mod receiving;
 pub(crate) mod replication;
-pub(crate) mod search;
-pub(crate) mod selection;
 pub(crate) mod sending;
 pub(crate) mod shape;
 pub(crate) mod statistics;
@@ -52,7 +48,6 @@ pub(crate) mod traces;
 pub(crate) mod transfer;
 pub(crate) mod wasm;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::command::{CommandSpec, Outcome};
@@ -146,19 +141,6 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static CommandSpec>)> {
 /// All commands.
 pub(crate) fn all() -> impl Iterator<Item = &'static CommandSpec> {
     families().into_iter().flat_map(|(_, specs)| specs)
-}
-
-/// The entries of a text in properties format.
-pub(crate) fn pairs(properties: &str) -> BTreeMap<String, String> {
-    let line = |line: &str| {
-        line.split_once('=')
-            .map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
-    };
-    properties
-        .lines()
-        .filter(|text| !text.starts_with('#'))
-        .filter_map(line)
-        .collect()
 }
 
 /// Runs `act` once. If the option `interval` has a value in seconds, runs it repeatedly and shows each report;

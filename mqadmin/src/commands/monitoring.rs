@@ -6,10 +6,10 @@ use std::time::Duration;
 use minimq_client::Error;
 use serde_json::json;
 
-use super::progress::{GroupProgress, all_groups};
 use crate::command::{CommandSpec, Kind, Outcome, long};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::progress::{GroupProgress, all_groups};
 use crate::report::{Colour, Report};
 use crate::text;
 

@@ -7,9 +7,8 @@ use serde_json::json;
 use crate::command::{CommandSpec, Outcome, required};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::pairs;
 use crate::report::Report;
-
-use super::pairs;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {

@@ -6,11 +6,9 @@ use std::collections::BTreeMap;
 use minimq_client::Delivery;
 use serde_json::{Value, json};
 
+pub(super) use crate::queries::shape::{body_text, to_hex};
 use crate::report::Report;
 use crate::text;
-
-/// Most bytes of a binary body in a text. JSON has all of them.
-const BYTES_SHOWN: usize = 256;
 
 /// A message as JSON.
 pub(crate) fn message_json(message: &Delivery) -> Value {
@@ -32,33 +30,6 @@ pub(crate) fn message_json(message: &Delivery) -> Value {
         json["bodyHex"] = hex.into();
     }
     json
-}
-
-/// The body, if it is text that can be shown.
-pub(crate) fn as_text(body: &[u8]) -> Option<&str> {
-    std::str::from_utf8(body)
-        .ok()
-        .filter(|text| !text.contains(|c: char| c.is_control() && !c.is_whitespace()))
-}
-
-/// A body for people: its text, or the start of its bytes in hexadecimal.
-pub(crate) fn body_text(body: &[u8]) -> Cow<'_, str> {
-    as_text(body).map_or_else(
-        || {
-            let more = if body.len() > BYTES_SHOWN { "…" } else { "" };
-            format!(
-                "({} bytes, binary) {}{more}",
-                body.len(),
-                to_hex(&body[..body.len().min(BYTES_SHOWN)])
-            )
-            .into()
-        },
-        Cow::Borrowed,
-    )
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Describes a message with the labels of the stock tool. Shows the body, which the stock tool writes to a file.

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use minimq_client::Error;
-use minimq_protocol::body::{BrokerStatsData, OffsetWrapper};
+use minimq_protocol::body::OffsetWrapper;
 use minimq_protocol::name;
 use serde_json::{Value, json};
 
-use super::ranking::Order;
 use crate::columns::{same, shown};
 use crate::command::{CommandSpec, Kind, Outcome, default, flag, long, optional, required};
 use crate::context::Context;
+use crate::queries::ranking::Order;
+use crate::queries::statistics::{Rate, masters_of, rate};
 use crate::report::Report;
 use crate::text;
 
@@ -101,57 +102,11 @@ fn behind(offsets: &OffsetWrapper) -> i64 {
     offsets.broker_offset - offsets.consumer_offset
 }
 
-/// A rate, and the number in the last day.
-#[derive(Debug, Default, Clone, Copy)]
-struct Rate {
-    tps: f64,
-    day: i64,
-}
-
 /// The statistics of a topic for one group.
 struct TopicInGroup {
     group: String,
     diff: Option<i64>,
     out: Rate,
-}
-
-impl Rate {
-    fn add(self, data: &BrokerStatsData) -> Self {
-        // The longest period with a count.
-        let day = [&data.stats_day, &data.stats_hour, &data.stats_minute]
-            .into_iter()
-            .map(|item| item.sum)
-            .find(|sum| *sum != 0);
-        Self {
-            tps: self.tps + data.stats_minute.tps,
-            day: self.day + day.unwrap_or(0),
-        }
-    }
-}
-
-/// Adds up a statistic of all masters of a topic. A master without it counts as 0.
-async fn rate(cx: &Context, masters: &[String], kind: &str, key: &str) -> Rate {
-    let answers = cx
-        .all(masters, |addr| cx.admin.broker_stats(addr, kind, key))
-        .await;
-    answers
-        .iter()
-        .filter_map(|answer| answer.as_ref().ok())
-        .fold(Rate::default(), Rate::add)
-}
-
-async fn masters_of(cx: &Context, topic: &str) -> Result<Vec<String>, Error> {
-    let route = cx.admin.topic_route(topic).await?;
-    let brokers = route.data.broker_datas.iter();
-    Ok(brokers
-        .filter_map(|broker| broker.broker_addrs.get(&0).cloned())
-        .collect())
-}
-
-/// Messages per second that a topic has received in the last minute.
-pub(crate) async fn incoming_rate(cx: &Context, topic: &str) -> Result<f64, Error> {
-    let masters = masters_of(cx, topic).await?;
-    Ok(rate(cx, &masters, "TOPIC_PUT_NUMS", topic).await.tps)
 }
 
 async fn stats_of_topic(cx: &Context, topic: &str) -> Result<(Rate, Vec<TopicInGroup>), Error> {

@@ -8,12 +8,12 @@ use minimq_client::admin::{Expression, PullRequest, PullStatus};
 use minimq_client::{Delivery, Error, MessageQueue};
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 
-use super::selection::{SQL, Selection, TAGS, TEXT};
 use super::shape::{message_json, message_line};
 use super::wasm::{LocalFilter, read_module};
 use crate::command::{CommandSpec, Kind, Outcome, long, word};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::selection::{SQL, Selection, TAGS, TEXT};
 use crate::report::{Colour, Report};
 
 /// How long a broker may hold a pull.

@@ -7,6 +7,7 @@ use crate::columns::{Column, same, shown};
 use crate::command::{CommandSpec, Kind, Outcome, long, optional, required};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::timers::waiting;
 use crate::report::Report;
 use crate::text;
 
@@ -62,34 +63,6 @@ const COLUMNS: &[Column<WaitingMessage>] = &[
     ("", "bodyLength", |one| same(one.body_length)),
     ("", "recallHandle", |one| same(one.recall_handle.as_deref())),
 ];
-
-/// The next messages that wait for a topic, and a line for each broker that did not tell.
-pub(crate) async fn waiting(
-    cx: &Context,
-    topic: &str,
-    key: Option<&str>,
-    max: usize,
-) -> Result<(Vec<WaitingMessage>, Vec<String>), Failure> {
-    let brokers = cx.admin.topic_route(topic).await?.data.broker_datas.clone();
-    let answers = cx.all(&brokers, async |broker| match broker.broker_addrs.get(&0) {
-        Some(addr) => Ok(cx.admin.waiting_messages_at(addr, topic, key, max).await?),
-        None => Err(Failure::Refused(format!(
-            "{} has no master, and only a master lists timed messages",
-            broker.broker_name
-        ))),
-    });
-    let (mut messages, mut missing) = (Vec::new(), Vec::new());
-    for (broker, answer) in brokers.iter().zip(answers.await) {
-        match answer {
-            Ok(found) => messages.extend(found),
-            Err(failure) if missing.len() + 1 == brokers.len() => return Err(failure),
-            Err(failure) => missing.push(format!("{}: {}", broker.broker_name, failure.describe())),
-        }
-    }
-    messages.sort_by_key(|message| message.due_timestamp);
-    messages.truncate(max);
-    Ok((messages, missing))
-}
 
 async fn list(cx: &Context) -> Outcome {
     let max = cx.number_in("max", 1..=MOST_LISTED)?;

@@ -7,12 +7,14 @@ use minimq_protocol::body::{Attributes, TopicConfig, attribute_changes};
 use minimq_protocol::{name, perm};
 use serde_json::json;
 
-use super::ranking::{Order, list_topics};
+use super::ranking::list_topics;
 use super::shape::value_of;
 use crate::columns::{same, shown};
 use crate::command::{CommandSpec, Kind, Outcome, default, flag, long, optional, required};
-use crate::context::{Context, Place};
+use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::ranking::Order;
+use crate::queries::topics::is_of_brokers;
 use crate::report::{Form, Report};
 use crate::text;
 
@@ -521,16 +523,6 @@ async fn list(cx: &Context) -> Outcome {
             ],
         )
         .missing(missing))
-}
-
-/// Whether brokers create this topic for themselves: a reserved one, or one with the name of a broker or cluster.
-pub(crate) fn is_of_brokers(topic: &str, places: &[Place]) -> bool {
-    let named = |place: &Place| {
-        let reply = topic.strip_suffix(name::REPLY_TOPIC_POSTFIX);
-        let reply = reply.and_then(|start| start.strip_suffix('_'));
-        topic == place.broker || topic == place.cluster || reply == Some(&place.cluster)
-    };
-    name::is_system_topic(topic) || places.iter().any(named)
 }
 
 async fn order(cx: &Context) -> Outcome {

@@ -1,16 +1,13 @@
 //! Shows message traces: who sent a message, who consumed it, and how long that took.
 
-use minimq_client::admin::MessageTrace;
 use serde_json::json;
 
 use crate::columns::same;
 use crate::command::{CommandSpec, Outcome, default, required};
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::queries::traces::{TRACE_TOPIC, trace_of};
 use crate::report::Report;
 use crate::text;
-
-pub(crate) const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "queryMsgTraceById",
@@ -26,17 +23,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 
 fn outcome(success: bool) -> String {
     if success { "success" } else { "failed" }.to_owned()
-}
-
-/// The trace of the message with this id of its producer. `topic` holds the traces.
-pub(crate) async fn trace_of(cx: &Context, topic: &str, id: &str) -> Result<MessageTrace, Failure> {
-    let trace = cx.admin.message_trace(topic, id).await?;
-    if trace.sends.is_empty() && trace.consumptions.is_empty() {
-        return Err(Failure::NotFound(format!(
-            "query message by key finished, but no message. (CODE: 208): topic {topic} holds no trace of {id}"
-        )));
-    }
-    Ok(trace)
 }
 
 async fn query(cx: &Context) -> Outcome {

@@ -9,12 +9,12 @@ use serde_json::json;
 
 use super::import::{Import, Original};
 use super::message_files::{Described, Lines, read_whole};
-use super::selection::{BEGIN, END, SQL, Selection, TAGS, TEXT};
 use super::sending::PRODUCER_GROUP;
 use super::shape::{message_json, message_line};
 use crate::command::{CommandSpec, Kind, Opt, Outcome, default, long, optional, word};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::selection::{BEGIN, END, SQL, Selection, TAGS, TEXT};
 use crate::report::{Form, Report, print};
 use crate::{text, when};
 

@@ -5,12 +5,12 @@ use maud::{Markup, html};
 use super::page::{Column, Page, badge, group_link, number, table};
 use super::plot::{plot, spark};
 use super::server::Site;
-use crate::commands::brokers::{first_rate, number as figure};
-use crate::commands::health::Health;
-use crate::commands::overview::{
+use crate::failure::Failure;
+use crate::queries::brokers::{first_rate, number as figure};
+use crate::queries::health::Health;
+use crate::queries::overview::{
     BrokerState, broker_states, filter_server_states, name_server_states, size,
 };
-use crate::failure::Failure;
 use crate::report::Colour;
 use crate::text;
 

@@ -10,8 +10,8 @@ use super::page::{
     time, topic_link,
 };
 use super::server::Site;
-use crate::commands::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
 use crate::failure::Failure;
+use crate::queries::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
 use crate::text;
 
 const PATH: &str = "/dead-letters";

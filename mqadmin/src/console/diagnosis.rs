@@ -10,8 +10,8 @@ use tokio::task::spawn_local;
 
 use super::page::{Fields, Page, address, badge, count, group_link, number, part};
 use super::server::Site;
-use crate::commands::diagnosis::{Diagnosis, Finding, Severity, look};
 use crate::failure::Failure;
+use crate::queries::diagnosis::{Diagnosis, Finding, Severity, look};
 use crate::text;
 
 /// How long the page waits for a diagnosis that is running.

@@ -12,10 +12,10 @@ use super::page::{
     table, time, topic_link,
 };
 use super::server::Site;
-use crate::commands::filter_deploy::{Attachment, attachments, missed, parameters_text, versions};
-use crate::commands::internals::is_foreign;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::answers::is_foreign;
+use crate::queries::filter_deploy::{Attachment, attachments, missed, parameters_text, versions};
 use crate::text;
 
 /// The fields that select a part of each list.

@@ -17,14 +17,14 @@ use super::page::{
     search, sorting, table, time, topic_link,
 };
 use super::plot::{plot, spark};
-use super::samples::{self, Progress};
+use super::samples::Progress;
 use super::server::Site;
-use super::{dead_letters, one_queue};
-use crate::commands::dead_letters::DeadLetters;
-use crate::commands::members::all_connections;
-use crate::commands::progress::owners;
-use crate::commands::ranking::Order;
+use super::{dead_letters, one_queue, samples};
 use crate::failure::Failure;
+use crate::queries::dead_letters::DeadLetters;
+use crate::queries::members::all_connections;
+use crate::queries::progress::owners;
+use crate::queries::ranking::Order;
 
 /// How long a page waits for optional figures.
 const MAX_WAIT: Duration = Duration::from_secs(4);

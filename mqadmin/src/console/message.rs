@@ -14,9 +14,9 @@ use super::page::{
     topic_link,
 };
 use super::server::Site;
-use crate::commands::body::View;
-use crate::commands::fate::{Failed, failed};
 use crate::failure::Failure;
+use crate::queries::body::View;
+use crate::queries::fate::{Failed, failed};
 use crate::text;
 
 /// Most bytes of a text body that are shown.

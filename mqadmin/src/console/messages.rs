@@ -10,9 +10,9 @@ use minimq_protocol::name;
 use super::page::{Column, Fields, Page, address, group_link, number, table, topic_link};
 use super::search::{LIMIT, selection, through_queues, with_selection};
 use super::server::Site;
-use crate::commands::message_queries::BROKERS_MOST;
-use crate::commands::shape::body_text;
 use crate::failure::Failure;
+use crate::queries::messages::BROKERS_MOST;
+use crate::queries::shape::body_text;
 use crate::text;
 
 /// Most messages on one page.

@@ -28,7 +28,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use minimq_common::http::Entrance;
+use minimq_common::http::HttpAcceptor;
 use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
@@ -73,15 +73,15 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 }];
 
 /// The address of the console for browsers.
-fn address_of(listener: &TcpListener, entrance: &Entrance) -> Result<String, Failure> {
+fn address_of(listener: &TcpListener, acceptor: &HttpAcceptor) -> Result<String, Failure> {
     let address = listener.local_addr();
     let address = address.map_err(|error| Failure::io("cannot listen", error))?;
-    Ok(format!("{}://{address}/", entrance.scheme()))
+    Ok(format!("{}://{address}/", acceptor.scheme()))
 }
 
 /// The console is served with TLS if its keys have `tls.server.mode=enforcing`.
-fn entrance(tls: &TlsKeys) -> Result<Entrance, Failure> {
-    Entrance::of_keys(|key| tls.get(key)).map_err(|error| Failure::Usage(error.to_string()))
+fn acceptor(tls: &TlsKeys) -> Result<HttpAcceptor, Failure> {
+    HttpAcceptor::of_keys(|key| tls.get(key)).map_err(|error| Failure::Usage(error.to_string()))
 }
 
 /// Binds the port. `or_any`: binds a free one if it is in use.
@@ -130,15 +130,15 @@ async fn run(cx: &Context) -> Outcome {
     })?;
     let site = site(cx.clone(), host)?;
     let listener = listen(host, cx.number("port")?, !cx.was_given("port"))?;
-    let entrance = entrance(&cx.tls()?)?;
-    let address = address_of(&listener, &entrance)?;
+    let acceptor = acceptor(&cx.tls()?)?;
+    let address = address_of(&listener, &acceptor)?;
     let mut line = format!("The console is at {address}");
     if site.guard.account.is_some() {
         line.push_str(" (sign in with the access key and the secret key of the account)");
     }
     cx.show(&Report::new(json!({ "address": address })).line(line))?;
     LocalSet::new()
-        .run_until(server::serve(listener, entrance, site))
+        .run_until(server::serve(listener, acceptor, site))
         .await?;
     Ok(Report::shown())
 }
@@ -154,17 +154,10 @@ pub struct Console {
 impl Console {
     /// Starts a console for the cluster of these name servers. It listens on loopback, on `port` or on a free port if that is in
     /// use. Like `mqadmin`, it takes its account from the environment or else from `conf/tools.yml`.
+    /// `tls` has the `tls.` keys of the servers.
     ///
     /// # Errors
     /// The reason why it did not start, in one sentence.
-    pub fn start(name_servers: &str, port: u16) -> Result<Self, String> {
-        Self::start_with(name_servers, port, Vec::new())
-    }
-
-    /// As [`Console::start`], with the `tls.` keys of the servers.
-    ///
-    /// # Errors
-    /// As there.
     pub fn start_with(
         name_servers: &str,
         port: u16,
@@ -174,8 +167,8 @@ impl Console {
         let describe = |failure: Failure| failure.describe();
         let host = IpAddr::from([127, 0, 0, 1]);
         let listener = listen(host, port, true).map_err(describe)?;
-        let entrance = entrance(&tls).map_err(describe)?;
-        let address = address_of(&listener, &entrance).map_err(describe)?;
+        let acceptor = acceptor(&tls).map_err(describe)?;
+        let address = address_of(&listener, &acceptor).map_err(describe)?;
         let name_servers = name_servers.to_owned();
         let (stop, stopped) = oneshot::channel();
         let (report, started) = mpsc::channel();
@@ -193,7 +186,7 @@ impl Console {
                         let _ = report.send(Ok(()));
                         tokio::select! {
                             _ = stopped => {}
-                            Err(error) = server::serve(listener, entrance, site) => {
+                            Err(error) = server::serve(listener, acceptor, site) => {
                                 tracing::error!(error = error.describe(), "the console has stopped");
                             }
                         }

@@ -5,8 +5,8 @@ use minimq_client::MessageQueue;
 
 use super::page::{address, count, group_link, number, topic_link};
 use super::server::Site;
-use crate::commands::one_queue::{Position, named};
 use crate::failure::Failure;
+use crate::queries::one_queue::{Position, named};
 
 fn link(path: &str, group: &str, queue: &MessageQueue, (name, offset): (&str, i64)) -> String {
     let (id, offset) = (queue.queue_id.to_string(), offset.to_string());

@@ -2,8 +2,8 @@
 
 use maud::{DOCTYPE, Markup, html};
 
-use crate::commands::ranking::Order;
 use crate::failure::Failure;
+use crate::queries::ranking::Order;
 use crate::text;
 
 /// Most rows of a list on one page.

@@ -7,9 +7,9 @@ use super::page::{Column, Fields, Page, badge, count, part, table, time};
 use super::plot::spark;
 use super::samples::Samples;
 use super::server::Site;
-use crate::commands::overview::{BrokerState, broker_states, size};
-use crate::commands::pairs;
 use crate::failure::Failure;
+use crate::queries::overview::{BrokerState, broker_states, size};
+use crate::queries::pairs;
 
 /// A broker and the state of its replication.
 struct Copy<'b> {

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use minimq_protocol::body::ConsumeStats;
 
-use crate::commands::brokers::{first_rate, number};
-use crate::commands::overview::{BrokerState, broker_states};
-use crate::commands::progress::is_shown;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::brokers::{first_rate, number};
+use crate::queries::overview::{BrokerState, broker_states};
+use crate::queries::progress::is_shown;
 use crate::text;
 
 /// Samples that are kept: one hour at the default interval.

@@ -8,9 +8,9 @@ use maud::{Markup, html};
 use super::messages::{Line, Listed, SHOWN, table_of};
 use super::page::{Fields, Page, address, count, number, topic_link};
 use super::server::Site;
-use crate::commands::search::{Found, Search, Stop, readable};
-use crate::commands::selection::{Conditions, Selection};
 use crate::failure::Failure;
+use crate::queries::search::{Found, Search, Stop, readable};
+use crate::queries::selection::{Conditions, Selection};
 
 /// Most messages that a search examines, unless its form says otherwise.
 pub(super) const LIMIT: i64 = 1_000_000;

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::rc::Rc;
 use std::time::Duration;
 
-use minimq_common::http::{Entrance, Reply, Request, Response};
+use minimq_common::http::{HttpAcceptor, Reply, Request, Response};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_local;
 
@@ -84,7 +84,7 @@ impl Site {
 /// Answers requests; does not return.
 pub(super) async fn serve(
     listener: TcpListener,
-    mut entrance: Entrance,
+    mut acceptor: HttpAcceptor,
     site: Site,
 ) -> Result<Infallible, Failure> {
     let listener = tokio::net::TcpListener::from_std(listener)
@@ -99,7 +99,7 @@ pub(super) async fn serve(
             continue;
         };
         let (site, room) = (site.clone(), room.clone());
-        let exchange = entrance.reply(stream, MAX_FORM, async move |request| {
+        let exchange = acceptor.reply(stream, MAX_FORM, async move |request| {
             match room.try_acquire() {
                 Ok(_permit) => answer(&site, request).await,
                 Err(_) => {

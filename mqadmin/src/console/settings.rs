@@ -10,11 +10,11 @@ use minimq_protocol::{name, perm};
 use super::actions::{Action, Field, Kind, MAX_QUEUES, field};
 use super::page::{Column, Fields, address, count, group_link, table, topic_link};
 use super::server::Site;
-use crate::commands::members::all_connections;
-use crate::commands::progress::is_shown;
-use crate::commands::ranking::Total;
-use crate::commands::topics::is_of_brokers;
 use crate::failure::Failure;
+use crate::queries::members::all_connections;
+use crate::queries::progress::is_shown;
+use crate::queries::ranking::Total;
+use crate::queries::topics::is_of_brokers;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {

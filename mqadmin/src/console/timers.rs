@@ -4,8 +4,8 @@ use maud::html;
 
 use super::page::{Column, Fields, Page, address, number, table, topic_link};
 use super::server::Site;
-use crate::commands::timers::waiting;
 use crate::failure::Failure;
+use crate::queries::timers::waiting;
 use crate::text;
 
 const SHOWN: usize = 50;

@@ -12,9 +12,10 @@ use super::page::{
 };
 use super::samples;
 use super::server::Site;
-use crate::commands::ranking::{self, Order, Total};
-use crate::commands::topics::is_of_brokers;
 use crate::failure::Failure;
+use crate::queries::ranking;
+use crate::queries::ranking::{Order, Total};
+use crate::queries::topics::is_of_brokers;
 
 /// How long a page waits for optional figures.
 const MAX_WAIT: Duration = Duration::from_secs(4);

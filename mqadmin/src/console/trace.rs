@@ -5,8 +5,8 @@ use minimq_client::admin::MessageTrace;
 
 use super::page::{Column, Fields, Page, address, badge, group_link, number, part, table};
 use super::server::Site;
-use crate::commands::traces::{TRACE_TOPIC, trace_of};
 use crate::failure::Failure;
+use crate::queries::traces::{TRACE_TOPIC, trace_of};
 use crate::text;
 
 fn rows(trace: &MessageTrace) -> Vec<Vec<Markup>> {

@@ -5,7 +5,7 @@ use minimq_client::{Delivery, MessageQueue};
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use minimq_protocol::subscription::TagExpression;
 
-use super::printing::{Span, Walk};
+use super::reading::{Span, Walk};
 use crate::command::{Kind, Opt, default, long};
 use crate::context::Context;
 use crate::failure::Failure;

@@ -1,9 +1,9 @@
 //! Brokers whose deployed filters differ.
 
 use super::{Finding, Severity, finding};
-use crate::commands::filter_deploy::{attachments, parameters_text, versions};
-use crate::commands::internals::is_foreign;
 use crate::context::{Context, Place};
+use crate::queries::answers::is_foreign;
+use crate::queries::filter_deploy::{attachments, parameters_text, versions};
 
 const KIND: &str = "filters differ";
 

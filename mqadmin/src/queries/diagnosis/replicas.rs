@@ -7,9 +7,9 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 
 use super::{Finding, Severity, finding};
-use crate::commands::brokers::number;
-use crate::commands::replication::absent_members;
 use crate::context::{Context, Place};
+use crate::queries::brokers::number;
+use crate::queries::replication::absent_members;
 use crate::text;
 
 /// `haSlaveFallbehindMax`, where a broker does not tell it.

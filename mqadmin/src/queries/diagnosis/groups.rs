@@ -11,12 +11,12 @@ use minimq_protocol::body::{
 use minimq_protocol::name;
 
 use super::{Blocker, Finding, Severity, finding};
-use crate::commands::dead_letters;
-use crate::commands::internals::is_foreign;
-use crate::commands::one_queue::{first_unfinished, message_at, named};
-use crate::commands::progress::{GroupProgress, all_groups};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
+use crate::queries::answers::is_foreign;
+use crate::queries::dead_letters;
+use crate::queries::one_queue::{first_unfinished, message_at, named};
+use crate::queries::progress::{GroupProgress, all_groups};
 use crate::text;
 
 /// Limit of the groups whose members are asked for their queues. That takes a request to every member.

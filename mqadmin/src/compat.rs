@@ -1,0 +1,13 @@
+//! Released functions that newer ones have replaced. They stay so that programs written against a release compile.
+
+use crate::Console;
+
+impl Console {
+    /// As [`Console::start_with`], without TLS.
+    ///
+    /// # Errors
+    /// The reason why it did not start, in one sentence.
+    pub fn start(name_servers: &str, port: u16) -> Result<Self, String> {
+        Self::start_with(name_servers, port, Vec::new())
+    }
+}

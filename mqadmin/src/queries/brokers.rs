@@ -1,0 +1,19 @@
+//! Reads the figures that a broker reports.
+
+use std::collections::BTreeMap;
+
+/// The first number of a rate such as "12.3 12.1 11.9".
+pub(crate) fn first_rate(table: &BTreeMap<String, String>, key: &str) -> f64 {
+    table
+        .get(key)
+        .and_then(|text| text.split_whitespace().next())
+        .and_then(|n| n.parse().ok())
+        .unwrap_or(0.0)
+}
+
+pub(crate) fn number(table: &BTreeMap<String, String>, key: &str) -> i64 {
+    table
+        .get(key)
+        .and_then(|text| text.trim().parse().ok())
+        .unwrap_or(0)
+}

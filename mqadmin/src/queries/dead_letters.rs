@@ -1,0 +1,406 @@
+//! Reads and selects the dead letters of a group, sends them again, or discards them.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+
+use indicatif::ProgressBar;
+use minimq_client::{Delivery, Error, MessageQueue};
+use minimq_protocol::name;
+use minimq_protocol::properties::name as property;
+use serde_json::json;
+
+use super::answers::is_foreign;
+use crate::command::{Kind, Opt, Outcome, long, optional};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::report::Report;
+use crate::screen;
+
+/// The most dead letters that are listed.
+pub(crate) const MOST_LISTED: usize = 100_000;
+/// Dead letters in one request.
+const BATCH: usize = 128;
+/// Messages in one pull.
+const PULLED: i32 = 32;
+pub(crate) const BEGIN: Opt = long(
+    "begin",
+    Kind::Optional,
+    "Only those that became dead letters at this time or later, as yesterday, \"2026-12-23 13:00\" or -2h",
+);
+pub(crate) const END: Opt = long("end", Kind::Optional, "Only those before this time");
+pub(crate) const TAG: Opt = long(
+    "tag",
+    Kind::Optional,
+    "Only those with this tag, or with one of \"A || B\"",
+);
+pub(crate) const KEY: Opt = optional('k', "key", "Only those with this key");
+pub(crate) const ID: Opt = optional(
+    'i',
+    "id",
+    "Only those with these ids, the producer's or the broker's, separated by commas",
+);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Handling {
+    Replay,
+    Discard,
+}
+
+/// Which dead letters are meant. All conditions must hold.
+#[derive(Default, PartialEq, Eq)]
+pub(crate) struct Selection<'s> {
+    begin_ms: Option<i64>,
+    end_ms: Option<i64>,
+    pub(crate) tag: Option<&'s str>,
+    key: Option<&'s str>,
+    ids: Option<Vec<&'s str>>,
+}
+
+impl<'s> Selection<'s> {
+    /// The names of its options.
+    pub(crate) const OPTIONS: [&'static str; 5] =
+        [BEGIN.long, END.long, TAG.long, KEY.long, ID.long];
+
+    /// `value` returns the value of an option.
+    pub(crate) fn read(value: impl Fn(&str) -> Option<&'s str>) -> Result<Self, Failure> {
+        let [begin, end, tag, key, ids] = Self::OPTIONS.map(value);
+        let time = |text: Option<&str>| {
+            let time = text.map(crate::when::moment).transpose();
+            time.map_err(Failure::Usage)
+        };
+        Ok(Self {
+            begin_ms: time(begin)?,
+            end_ms: time(end)?,
+            tag,
+            key,
+            ids: ids.map(|ids| ids.split(',').map(str::trim).collect()),
+        })
+    }
+
+    pub(crate) fn of(cx: &'s Context) -> Result<Self, Failure> {
+        // A script's empty variable must not select more than was meant.
+        for option in Self::OPTIONS {
+            if cx.was_given(option) {
+                cx.text(option)?;
+            }
+        }
+        Self::read(|option| cx.optional(option))
+    }
+
+    pub(crate) fn is_all(&self) -> bool {
+        *self == Self::default()
+    }
+
+    fn matches(&self, message: &Delivery) -> bool {
+        let has_id =
+            |ids: &Vec<&str>| ids.contains(&&*message.id()) || ids.contains(&&*message.offset_id());
+        self.begin_ms.is_none_or(|ms| message.stored_ms() >= ms)
+            && self.end_ms.is_none_or(|ms| message.stored_ms() < ms)
+            && (self.tag).is_none_or(|tags| {
+                tags.split("||")
+                    .any(|tag| message.tag() == Some(tag.trim()))
+            })
+            && (self.key).is_none_or(|key| message.keys().any(|own| own == key))
+            && self.ids.as_ref().is_none_or(has_id)
+    }
+}
+
+/// The dead letters of a group at one broker that are not handled.
+pub(crate) struct Pile {
+    pub(crate) addr: String,
+    pub(crate) queue: MessageQueue,
+    pub(crate) open: Vec<Range<i64>>,
+}
+
+impl Pile {
+    pub(crate) fn count(&self) -> i64 {
+        self.open.iter().map(|one| one.end - one.start).sum()
+    }
+
+    /// Calls `each` with the selected letters, the oldest first, until it returns false. The bar counts the others too.
+    async fn walk(
+        &self,
+        cx: &Context,
+        selection: &Selection<'_>,
+        bar: &ProgressBar,
+        mut each: impl AsyncFnMut(Delivery) -> Result<bool, Failure>,
+    ) -> Result<(), Failure> {
+        let first_from = |offset: i64| {
+            let at = self.open.partition_point(|one| one.end <= offset);
+            self.open.get(at).map(|one| one.start.max(offset))
+        };
+        let mut next = 0;
+        while let Some(offset) = first_from(next) {
+            let pulled = cx.admin.pull(&self.queue, "*", offset, PULLED).await?;
+            for message in pulled.messages {
+                if first_from(message.queue_offset()) != Some(message.queue_offset()) {
+                    continue;
+                }
+                bar.inc(1);
+                if selection.matches(&message) && !each(message).await? {
+                    return Ok(());
+                }
+            }
+            if pulled.next_offset <= offset {
+                break;
+            }
+            next = pulled.next_offset;
+        }
+        Ok(())
+    }
+
+    /// Adds to `count` as it goes, so that it is right after an error too.
+    async fn handle(
+        &self,
+        cx: &Context,
+        (group, selection, handling): (&str, &Selection<'_>, Handling),
+        bar: &ProgressBar,
+        count: &mut i64,
+    ) -> Result<(), Failure> {
+        let (admin, addr) = (&cx.admin, &self.addr);
+        let mut send = async |offsets: &[Range<i64>]| {
+            *count += match handling {
+                _ if offsets.is_empty() => 0,
+                Handling::Replay => admin.replay_dead_letters(addr, group, offsets).await?,
+                Handling::Discard => admin.discard_dead_letters(addr, group, offsets).await?,
+            };
+            Ok::<(), Failure>(())
+        };
+        // These need not be read, so damaged ones go too.
+        if handling == Handling::Discard && selection.is_all() {
+            for offsets in self.open.chunks(BATCH) {
+                send(offsets).await?;
+            }
+            bar.inc(self.count() as u64);
+            return Ok(());
+        }
+        let (mut batch, mut size) = (Vec::<Range<i64>>::new(), 0);
+        self.walk(cx, selection, bar, async |message| {
+            let offset = message.queue_offset();
+            match batch.last_mut() {
+                Some(last) if last.end == offset => last.end += 1,
+                _ => batch.push(offset..offset + 1),
+            }
+            size += 1;
+            if size % BATCH == 0 {
+                send(&std::mem::take(&mut batch)).await?;
+            }
+            Ok(true)
+        })
+        .await?;
+        send(&batch).await
+    }
+}
+
+async fn pile(cx: &Context, group: &str, broker: &str, addr: &str) -> Result<Pile, Error> {
+    let queue = MessageQueue::new(name::dlq_topic(group), broker, 0);
+    let open = match cx.admin.open_dead_letters(addr, group).await {
+        // Such a broker does not remember which are handled.
+        Err(error) if is_foreign(&error) => {
+            let kept = cx.admin.min_offset(&queue).await?..cx.admin.max_offset(&queue).await?;
+            Vec::from_iter(Some(kept).filter(|kept| !kept.is_empty()))
+        }
+        other => other?,
+    };
+    let addr = addr.to_owned();
+    Ok(Pile { addr, queue, open })
+}
+
+/// The dead letters of a group that are not handled.
+pub(crate) struct DeadLetters {
+    pub(crate) piles: Vec<Pile>,
+    /// A line for each broker that did not tell.
+    pub(crate) missing: Vec<String>,
+}
+
+impl DeadLetters {
+    pub(crate) async fn of(cx: &Context, group: &str) -> Result<Self, Failure> {
+        let brokers = match cx.admin.brokers_of(&name::dlq_topic(group)).await {
+            // The topic comes with the first dead letter.
+            Err(Error::TopicNotFound { .. }) => {
+                cx.admin.brokers_of_group(group).await?;
+                Vec::new()
+            }
+            other => other?,
+        };
+        let answers = cx.all(&brokers, |(broker, addr)| pile(cx, group, broker, addr));
+        let (mut piles, mut missing) = (Vec::new(), Vec::new());
+        for ((_, addr), answer) in brokers.iter().zip(answers.await) {
+            match answer {
+                Ok(pile) => piles.push(pile),
+                Err(error) if missing.len() + 1 == brokers.len() => return Err(error.into()),
+                Err(error) => missing.push(Failure::describe_error_at(addr, &error)),
+            }
+        }
+        piles.sort_by(|a, b| a.queue.cmp(&b.queue));
+        Ok(Self { piles, missing })
+    }
+
+    pub(crate) fn count(&self) -> i64 {
+        self.piles.iter().map(Pile::count).sum()
+    }
+
+    /// Whether the group has ever had one.
+    #[cfg(feature = "console")]
+    pub(crate) fn has_topic(&self) -> bool {
+        !self.piles.is_empty()
+    }
+
+    /// How many of them are selected.
+    #[cfg(feature = "console")]
+    pub(crate) async fn count_of(
+        &self,
+        cx: &Context,
+        selection: &Selection<'_>,
+    ) -> Result<i64, Failure> {
+        let (mut count, bar) = (0, ProgressBar::hidden());
+        for pile in &self.piles {
+            let each = async |_| {
+                count += 1;
+                Ok(true)
+            };
+            pile.walk(cx, selection, &bar, each).await?;
+        }
+        Ok(count)
+    }
+
+    /// The oldest `max` of the selected ones.
+    pub(crate) async fn oldest(
+        &self,
+        cx: &Context,
+        selection: &Selection<'_>,
+        max: usize,
+        bar: &ProgressBar,
+    ) -> Result<Vec<Letter>, Failure> {
+        let mut letters = Vec::new();
+        for pile in &self.piles {
+            let enough = letters.len() + max;
+            let each = async |message| {
+                letters.push(Letter::of(&message));
+                Ok(letters.len() < enough)
+            };
+            pile.walk(cx, selection, bar, each).await?;
+            letters.sort_by_key(|letter| letter.stored_ms);
+            letters.truncate(max);
+        }
+        Ok(letters)
+    }
+
+    pub(crate) fn bar(&self) -> ProgressBar {
+        let bar = screen::bar("{bar:40} {human_pos} of {human_len} dead letters, {eta} left");
+        bar.set_length(self.count() as u64);
+        bar
+    }
+}
+
+/// The groups that have dead letters with their number, the largest first, and a line for each problem.
+pub(crate) async fn counts(cx: &Context) -> Result<(Vec<(String, i64)>, Vec<String>), Failure> {
+    let topics = cx.admin.topics().await?;
+    let groups = topics
+        .iter()
+        .filter_map(|one| name::group_of_dlq_topic(one));
+    let groups: Vec<&str> = groups.collect();
+    let answers = cx.all(&groups, |group| DeadLetters::of(cx, group)).await;
+    let (mut counts, mut missing) = (Vec::new(), Vec::new());
+    for (group, answer) in groups.iter().zip(answers) {
+        match answer {
+            Ok(letters) => {
+                counts.push(((*group).to_owned(), letters.count()));
+                missing.extend(letters.missing);
+            }
+            // It was deleted meanwhile.
+            Err(Failure::Client(Error::GroupNotFound { .. })) => {}
+            Err(failure) => missing.push(failure.describe()),
+        }
+    }
+    counts.retain(|(_, count)| *count > 0);
+    counts.sort_by_cached_key(|(group, count)| (Reverse(*count), group.clone()));
+    missing.sort();
+    missing.dedup();
+    Ok((counts, missing))
+}
+
+/// A line of the list.
+pub(crate) struct Letter {
+    pub(crate) stored_ms: i64,
+    pub(crate) broker: String,
+    pub(crate) offset: i64,
+    pub(crate) id: String,
+    pub(crate) offset_id: String,
+    /// The topic to which the message was sent.
+    pub(crate) topic: String,
+    pub(crate) tag: Option<String>,
+    pub(crate) keys: Vec<String>,
+    pub(crate) attempts: i32,
+    pub(crate) error: Option<String>,
+}
+
+impl Letter {
+    pub(crate) fn of(message: &Delivery) -> Self {
+        let topic = message.property(property::RETRY_TOPIC);
+        Self {
+            stored_ms: message.stored_ms(),
+            broker: message.queue().broker_name.clone(),
+            offset: message.queue_offset(),
+            id: message.id(),
+            offset_id: message.offset_id(),
+            topic: topic.unwrap_or(message.topic()).to_owned(),
+            tag: message.tag().map(str::to_owned),
+            keys: message.keys().map(str::to_owned).collect(),
+            attempts: message.attempts(),
+            error: message.property(property::LAST_ERROR).map(str::to_owned),
+        }
+    }
+}
+
+pub(crate) async fn handle(cx: &Context, handling: Handling) -> Outcome {
+    let (group, selection) = (cx.text("group")?, Selection::of(cx)?);
+    if selection.is_all() != cx.flag("all") {
+        return Err(Failure::Usage(
+            "give either --all, or a selection with --begin, --end, --tag, -k or -i".to_owned(),
+        ));
+    }
+    // Letters that fail again meanwhile are not among these, so a replay ends.
+    let all = DeadLetters::of(cx, group).await?;
+    let (bar, mut count, mut failures) = (all.bar(), 0, Vec::new());
+    for pile in &all.piles {
+        let done = pile.handle(cx, (group, &selection, handling), &bar, &mut count);
+        failures.extend(done.await.err().map(|failure| (&pile.addr, failure)));
+    }
+    drop(bar);
+    if let Some((_, failure)) = failures.pop_if(|_| count == 0) {
+        return Err(failure);
+    }
+    let is_planned = !cx.admin.planned().is_empty();
+    if count == 0 && !is_planned && !selection.is_all() && all.missing.is_empty() {
+        return Err(Failure::NotFound(format!(
+            "none of the {} dead letters of group {group} matches: `mqadmin deadLetterList -g` shows them",
+            all.count()
+        )));
+    }
+    let left = all.count() - count;
+    let line = match handling {
+        Handling::Replay => format!("Dead letters sent to group {group} again: {count}"),
+        Handling::Discard => format!("Dead letters of group {group} discarded: {count}"),
+    };
+    let is_waiting = handling == Handling::Replay
+        && count > 0
+        && cx.admin.consumer_connections(group, None).await.is_err();
+    let waiting = is_waiting.then(|| {
+        let topic = name::retry_topic(group);
+        format!("The group does not run. They wait in {topic}, which push consumers and receivers read, and pull consumers do not.")
+    });
+    let failures = failures.iter().map(|(addr, failure)| {
+        format!(
+            "{}; the same command handles the rest",
+            failure.describe_at(addr)
+        )
+    });
+    Ok(
+        Report::new(json!({ "group": group, "count": count, "left": left }))
+            .line(format!("{line}, left: {left}"))
+            .lines(waiting)
+            .missing(failures)
+            .missing(all.missing.iter().cloned()),
+    )
+}

@@ -1,0 +1,69 @@
+//! What the commands and the console share: requests to a cluster, and the reading of their answers. Nothing here imports either of them.
+
+pub(crate) mod answers;
+pub(crate) mod body;
+pub(crate) mod brokers;
+pub(crate) mod dead_letters;
+pub(crate) mod diagnosis;
+pub(crate) mod fate;
+pub(crate) mod filter_deploy;
+pub(crate) mod health;
+pub(crate) mod members;
+pub(crate) mod messages;
+pub(crate) mod one_queue;
+pub(crate) mod overview;
+pub(crate) mod progress;
+pub(crate) mod ranking;
+pub(crate) mod reading;
+pub(crate) mod replication;
+pub(crate) mod search;
+pub(crate) mod selection;
+pub(crate) mod shape;
+pub(crate) mod statistics;
+pub(crate) mod timers;
+pub(crate) mod topics;
+pub(crate) mod traces;
+
+use std::collections::BTreeMap;
+
+/// The entries of a text in properties format.
+pub(crate) fn pairs(properties: &str) -> BTreeMap<String, String> {
+    let line = |line: &str| {
+        line.split_once('=')
+            .map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
+    };
+    properties
+        .lines()
+        .filter(|text| !text.starts_with('#'))
+        .filter_map(line)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    fn assert_no_file_names(folder: &Path, module: &str) {
+        for entry in std::fs::read_dir(folder).unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() {
+                assert_no_file_names(&path, module);
+            } else {
+                let text = std::fs::read_to_string(&path).unwrap();
+                assert!(
+                    !text.contains(&format!("crate::{module}::")),
+                    "{} imports {module}",
+                    path.display()
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn the_console_and_the_commands_share_only_queries() {
+        let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+        assert_no_file_names(&sources.join("console"), "commands");
+        assert_no_file_names(&sources.join("queries"), "commands");
+        assert_no_file_names(&sources.join("queries"), "console");
+    }
+}

@@ -1,0 +1,203 @@
+//! The states of brokers, filter servers and name servers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minimq_protocol::body::FilterServerStats;
+use serde_json::Value;
+
+use super::brokers::{first_rate, number};
+use super::health::Health;
+use crate::columns::{Cell, shown};
+use crate::context::{Context, Place};
+use crate::failure::Failure;
+use crate::report::Colour;
+use crate::text;
+
+/// A disk usage from here on is highlighted. Brokers start to delete at 0.75 and refuse messages at 0.90.
+const DISK_HIGH: f64 = 0.75;
+const DISK_FULL: f64 = 0.88;
+
+/// The present state of a broker.
+pub(crate) struct BrokerState {
+    pub(crate) place: Place,
+    pub(crate) figures: Result<BTreeMap<String, String>, String>,
+    pub(crate) state: Health,
+    /// Bytes of its master's log that a slave lacks, if both are there.
+    pub(crate) missing: Option<i64>,
+}
+
+impl BrokerState {
+    pub(crate) fn disk(&self) -> f64 {
+        let ratio = |key: &str| self.figure(key)?.parse::<f64>().ok();
+        ratio("commitLogDiskRatio")
+            .into_iter()
+            .chain(ratio("consumeQueueDiskRatio"))
+            .fold(0.0, f64::max)
+    }
+
+    pub(crate) fn colour(&self) -> Option<Colour> {
+        match self.disk() {
+            disk if self.state == Health::Well && disk >= DISK_FULL => Some(Colour::Red),
+            disk if self.state == Health::Well && disk >= DISK_HIGH => Some(Colour::Yellow),
+            _ => self.state.colour(),
+        }
+    }
+
+    pub(crate) fn health(&self) -> &'static str {
+        match self.state {
+            _ if self.is_disk_full() => "DISK FULL",
+            Health::Well if self.disk() >= DISK_HIGH => "DISK HIGH",
+            _ => self.state.word(),
+        }
+    }
+
+    /// Whether it refuses messages for lack of room. A broker that does not say so, as RocketMQ's, is judged by the default limit.
+    fn is_disk_full(&self) -> bool {
+        self.figure("diskFull")
+            .map_or_else(|| self.disk() >= DISK_FULL, |is| is == "true")
+    }
+
+    /// What is wrong with it, with its name.
+    pub(crate) fn notice(&self) -> Option<String> {
+        Some(format!(
+            "{} at {}: {}",
+            self.place.broker,
+            self.place.addr,
+            self.state.reason()?
+        ))
+    }
+
+    pub(crate) fn role(&self) -> String {
+        match self.place.id {
+            0 => "master".to_owned(),
+            id => format!("slave {id}"),
+        }
+    }
+
+    /// Returns a figure of a broker that has answered.
+    pub(crate) fn figure(&self, key: &str) -> Option<&str> {
+        self.figures.as_ref().ok()?.get(key).map(String::as_str)
+    }
+
+    /// A cell whose text is empty if the broker is away.
+    pub(crate) fn measured(&self, value: impl Into<Value>, text: String) -> Cell {
+        shown(value, self.figures.as_ref().map_or("", |_| &text))
+    }
+
+    pub(crate) fn rate(&self, key: &str) -> Cell {
+        let rate = (self.figures.as_ref()).map_or(0.0, |table| first_rate(table, key));
+        self.measured(rate, format!("{rate:.1}"))
+    }
+}
+
+pub(crate) fn size(bytes: i64) -> String {
+    text::size(u64::try_from(bytes).unwrap_or(0))
+}
+
+pub(crate) async fn broker_states(cx: &Context) -> Result<Vec<BrokerState>, Failure> {
+    let places = cx.places(None).await?;
+    let answers = cx
+        .all(&places, |place| cx.admin.broker_runtime(&place.addr))
+        .await;
+    let brokers = places.into_iter().zip(answers);
+    let mut brokers: Vec<_> = brokers
+        .map(|(place, answer)| BrokerState {
+            place,
+            state: Health::of_broker(&answer),
+            figures: answer.map_err(|error| error.to_string()),
+            missing: None,
+        })
+        .collect();
+    // A master comes before its slaves.
+    let mut master = None;
+    for broker in &mut brokers {
+        let Place {
+            cluster,
+            broker: name,
+            id,
+            ..
+        } = &broker.place;
+        let set = (cluster.clone(), name.clone());
+        let figures = broker.figures.as_ref().ok();
+        let end = figures.map(|table| number(table, "commitLogMaxOffset"));
+        match &master {
+            _ if *id == 0 => master = Some((set, end)),
+            Some((of, there)) if *of == set => {
+                broker.missing = there.zip(end).map(|(there, here)| (there - here).max(0));
+            }
+            _ => {}
+        }
+    }
+    Ok(brokers)
+}
+
+/// The name servers, each with its state.
+pub(crate) async fn name_server_states(cx: &Context) -> Vec<(String, Health)> {
+    let servers = cx.admin.name_servers();
+    let states = cx
+        .all(&servers, |server| Health::of_name_server(cx, server))
+        .await;
+    servers.into_iter().zip(states).collect()
+}
+
+/// A filter server.
+pub(crate) struct FilterServerState {
+    pub(crate) addr: String,
+    pub(crate) state: Health,
+    pub(crate) stats: Option<FilterServerStats>,
+}
+
+pub(crate) async fn filter_server_states(cx: &Context) -> Vec<FilterServerState> {
+    let servers = cx.admin.filter_servers().await.unwrap_or_default();
+    let servers = Vec::from_iter(BTreeSet::from_iter(servers.into_values().flatten()));
+    cx.all(&servers, async |addr| {
+        let (state, stats) = tokio::join!(
+            Health::of_filter_server(cx, addr),
+            cx.admin.filter_stats(addr)
+        );
+        FilterServerState {
+            addr: addr.clone(),
+            state,
+            stats: stats.ok(),
+        }
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn health(figures: &[(&str, &str)]) -> &'static str {
+        let figures = figures
+            .iter()
+            .map(|&(key, value)| (key.into(), value.into()));
+        let answer = Ok(figures.collect());
+        let broker = BrokerState {
+            place: Place {
+                cluster: "c".into(),
+                broker: "b".into(),
+                id: 0,
+                addr: "127.0.0.1:10911".into(),
+            },
+            state: Health::of_broker(&answer),
+            figures: answer.map_err(|error| error.to_string()),
+            missing: None,
+        };
+        broker.health()
+    }
+
+    #[test]
+    fn a_disk_is_full_at_the_limit_of_its_broker() {
+        let used = |ratio| ("commitLogDiskRatio", ratio);
+        let (full, has_room) = (("diskFull", "true"), ("diskFull", "false"));
+        let trouble = ("trouble", "no messages are taken");
+        assert_eq!(health(&[used("0.5"), has_room]), "OK");
+        assert_eq!(health(&[used("0.99"), has_room]), "DISK HIGH");
+        assert_eq!(health(&[used("0.99"), has_room, trouble]), "TROUBLE");
+        assert_eq!(health(&[used("0.5"), full, trouble]), "DISK FULL");
+        // A broker of RocketMQ.
+        assert_eq!(health(&[used("0.8")]), "DISK HIGH");
+        assert_eq!(health(&[used("0.9")]), "DISK FULL");
+    }
+}

@@ -1,0 +1,146 @@
+//! The progress of consumer groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minimq_client::Error;
+use minimq_protocol::body::{
+    ConsumeStats, ConsumeType, FullConsumerConnection, MessageModel, MessageQueue,
+};
+use minimq_protocol::code::response;
+use minimq_protocol::name;
+
+use crate::context::Context;
+use crate::failure::Failure;
+
+/// The owners of queues, as far as members report them.
+pub(crate) async fn owners(cx: &Context, group: &str) -> BTreeMap<MessageQueue, String> {
+    let ids = cx.admin.consumer_ids(group, None).await;
+    let ids = ids.unwrap_or_default();
+    let told = cx
+        .all(&ids, |id| cx.admin.running_info(group, id, false))
+        .await;
+    let mut owners = BTreeMap::new();
+    for (id, info) in ids.iter().zip(told) {
+        if let Ok(info) = info {
+            owners.extend(info.mq_table.into_keys().map(|queue| (queue, id.clone())));
+        }
+    }
+    owners
+}
+
+/// Whether to show a group. Every broker has some groups of its own, which are not shown.
+pub(crate) fn is_shown(group: &str) -> bool {
+    !name::is_system_group(group)
+        && !["TOOLS_CONSUMER", "FILTERSRV_CONSUMER", "SELF_TEST_C_GROUP"].contains(&group)
+        && !group.starts_with("CID_ONS")
+}
+
+/// What one broker reports about a group.
+struct Part {
+    stats: Result<ConsumeStats, Error>,
+    members: Result<FullConsumerConnection, Error>,
+}
+
+/// What a member runs, ordered from old to new.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Software {
+    number: i32,
+    parts: Vec<u64>,
+    pub(crate) language: String,
+    pub(crate) version: String,
+}
+
+/// A group with the reports of all brokers.
+#[derive(Default)]
+pub(crate) struct GroupProgress {
+    pub(crate) group: String,
+    pub(crate) clients: BTreeSet<String>,
+    pub(crate) newest: Option<Software>,
+    pub(crate) consume_type: Option<ConsumeType>,
+    pub(crate) model: Option<MessageModel>,
+    pub(crate) tps: f64,
+    pub(crate) diff: i64,
+    pub(crate) queues: usize,
+    pub(crate) topics: BTreeSet<String>,
+}
+
+impl GroupProgress {
+    pub(crate) fn kind(&self) -> &'static str {
+        match self.consume_type {
+            Some(ConsumeType::ConsumeActively) => "PULL",
+            Some(ConsumeType::ConsumePop) => "POP",
+            Some(_) => "PUSH",
+            None => "",
+        }
+    }
+}
+
+/// All groups of all masters, and what could not be read. Each master is asked only for its own groups, which needs
+/// no routes.
+pub(crate) async fn all_groups(cx: &Context) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
+    let masters: Vec<String> = cx
+        .places(None)
+        .await?
+        .into_iter()
+        .filter(|place| place.id == 0)
+        .map(|place| place.addr)
+        .collect();
+    let (known, mut missing) = cx.each(&masters, |addr| cx.admin.groups(addr)).await?;
+    let mut asked = Vec::new();
+    for (addr, groups) in known {
+        let names = groups.subscription_group_table.into_keys();
+        asked.extend(
+            names
+                .filter(|group| is_shown(group))
+                .map(|group| (addr, group)),
+        );
+    }
+    let parts = cx
+        .all(&asked, |(addr, group)| async move {
+            Part {
+                stats: cx.admin.consume_stats_at(addr, group, None).await,
+                members: cx.admin.full_consumer_connections(group, Some(addr)).await,
+            }
+        })
+        .await;
+    let mut groups: BTreeMap<&str, GroupProgress> = BTreeMap::new();
+    for ((addr, group), part) in asked.iter().zip(parts) {
+        let one = groups.entry(group).or_default();
+        match part.stats {
+            Ok(stats) => {
+                one.tps += stats.consume_tps;
+                one.queues += stats.offset_table.len();
+                for (queue, offsets) in stats.offset_table {
+                    one.diff += offsets.broker_offset - offsets.consumer_offset;
+                    one.topics.insert(queue.topic);
+                }
+            }
+            Err(error) => missing.push(format!("{group} at {addr}: {error}")),
+        }
+        match part.members {
+            Ok(members) => {
+                for member in &members.connection_set {
+                    let version = members.extras.of(member);
+                    let software = Software {
+                        number: member.version,
+                        parts: version.split('.').map_while(|n| n.parse().ok()).collect(),
+                        language: member.language.clone().unwrap_or_default(),
+                        version,
+                    };
+                    one.newest = one.newest.take().max(Some(software));
+                    one.clients.insert(member.client_id.clone());
+                }
+                one.consume_type = one.consume_type.or(members.consume_type);
+                one.model = one.model.or(members.message_model);
+            }
+            // No member is connected to this broker.
+            Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => {}
+            Err(error) => missing.push(format!("{group} at {addr}: {error}")),
+        }
+    }
+    let groups = groups.into_iter().map(|(group, one)| GroupProgress {
+        group: group.to_owned(),
+        ..one
+    });
+    Ok((groups.collect(), missing))
+}

@@ -1,0 +1,64 @@
+//! The members of replica sets, as the name servers know them.
+
+use super::answers::is_foreign;
+use crate::context::Context;
+use crate::failure::Failure;
+
+/// The name server that leads the others.
+pub(crate) async fn leader(cx: &Context) -> Result<String, Failure> {
+    let servers = match cx.optional("controllerAddress") {
+        Some(list) => minimq_common::names::parse_list(list)
+            .map_err(|error| Failure::Usage(format!("--controllerAddress: {error}")))?,
+        None => cx.admin.name_servers(),
+    };
+    let mut reasons = Vec::new();
+    for server in servers {
+        match cx.admin.leading_name_server(&server).await {
+            Ok(Some(leader)) => return Ok(leader),
+            Ok(None) => reasons.push(format!("{server} knows no leader: fewer than half of controllerDLegerPeers agree")),
+            Err(error) if is_foreign(&error) => reasons.push(format!(
+                "{server} does not agree with others on masters: it has no enableControllerInNamesrv=true"
+            )),
+            Err(error) => reasons.push(Failure::describe_error_at(&server, &error)),
+        }
+    }
+    Err(Failure::Refused(reasons.join("; ")))
+}
+
+/// Describes the members of elected sets that are not registered. A set without any registered member counts for every
+/// cluster, because nobody knows to which it belongs.
+pub(crate) async fn absent_members(
+    cx: &Context,
+    cluster: Option<&str>,
+) -> Result<Vec<String>, Failure> {
+    let servers = cx.admin.name_servers();
+    let answers = cx
+        .all(&servers, |server| cx.admin.in_sync_sets(server, &[]))
+        .await;
+    let not_leader = Some(minimq_protocol::code::response::CONTROLLER_NOT_LEADER);
+    let elects = answers.iter().any(|answer| {
+        answer
+            .as_ref()
+            .is_err_and(|error| error.code() == not_leader)
+    });
+    let sets = match answers.into_iter().flatten().next() {
+        Some(sets) => sets,
+        None if elects => cx.admin.in_sync_sets(&leader(cx).await?, &[]).await?,
+        None => return Ok(Vec::new()),
+    };
+    let places = cx.places(None).await?;
+    let mut absent = Vec::new();
+    for (name, set) in &sets.replicas_info_table {
+        let registered = || places.iter().filter(|place| place.broker == *name);
+        if registered().any(|place| cluster.is_some_and(|wanted| wanted != place.cluster)) {
+            continue;
+        }
+        for member in set.in_sync_replicas.iter().chain(&set.not_in_sync_replicas) {
+            let (id, addr) = (member.broker_id, &member.broker_address);
+            if !registered().any(|place| place.addr == *addr) {
+                absent.push(format!("{name} ({id}) at {addr}"));
+            }
+        }
+    }
+    Ok(absent)
+}

@@ -1,0 +1,52 @@
+//! The rates of topics and groups.
+
+use minimq_client::Error;
+use minimq_protocol::body::BrokerStatsData;
+
+use crate::context::Context;
+
+/// A rate, and the number in the last day.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Rate {
+    pub(crate) tps: f64,
+    pub(crate) day: i64,
+}
+
+impl Rate {
+    fn add(self, data: &BrokerStatsData) -> Self {
+        // The longest period with a count.
+        let day = [&data.stats_day, &data.stats_hour, &data.stats_minute]
+            .into_iter()
+            .map(|item| item.sum)
+            .find(|sum| *sum != 0);
+        Self {
+            tps: self.tps + data.stats_minute.tps,
+            day: self.day + day.unwrap_or(0),
+        }
+    }
+}
+
+/// Adds up a statistic of all masters of a topic. A master without it counts as 0.
+pub(crate) async fn rate(cx: &Context, masters: &[String], kind: &str, key: &str) -> Rate {
+    let answers = cx
+        .all(masters, |addr| cx.admin.broker_stats(addr, kind, key))
+        .await;
+    answers
+        .iter()
+        .filter_map(|answer| answer.as_ref().ok())
+        .fold(Rate::default(), Rate::add)
+}
+
+pub(crate) async fn masters_of(cx: &Context, topic: &str) -> Result<Vec<String>, Error> {
+    let route = cx.admin.topic_route(topic).await?;
+    let brokers = route.data.broker_datas.iter();
+    Ok(brokers
+        .filter_map(|broker| broker.broker_addrs.get(&0).cloned())
+        .collect())
+}
+
+/// Messages per second that a topic has received in the last minute.
+pub(crate) async fn incoming_rate(cx: &Context, topic: &str) -> Result<f64, Error> {
+    let masters = masters_of(cx, topic).await?;
+    Ok(rate(cx, &masters, "TOPIC_PUT_NUMS", topic).await.tps)
+}
