@@ -9,18 +9,12 @@ use minimq_protocol::header::SdkCaller;
 use minimq_protocol::{Command, version};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::link::{Link, Seat};
+use crate::link::{ClientBinding, Link};
 use crate::routes::Route;
 use crate::server::State;
 use crate::session::{Identity, Session};
 use crate::status::{Refusal, Result, code, succeeded};
 
-/// The time of a call that names none, and the most that one gets.
-const LONGEST_CALL: Duration = Duration::from_secs(60);
-/// A call ends this long before the client gives up, so that the client learns the reason.
-const MARGIN: Duration = Duration::from_millis(100);
-/// The pause before a request is repeated.
-const PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_CLIENT_ID: usize = 255;
 
 /// A header, or nothing if it is missing or no text.
@@ -58,17 +52,19 @@ impl Call {
             access_key: credential.map(|(key, _)| key.to_owned()),
         };
         let time = timeout_of(header(headers, "grpc-timeout"))
-            .map_or(LONGEST_CALL, |time| time.min(LONGEST_CALL));
-        let Seat {
+            .map_or(link.state.timings.longest_call, |time| {
+                time.min(link.state.timings.longest_call)
+            });
+        let ClientBinding {
             session,
             has_renewed,
             ..
-        } = link.seat(identity, headers)?;
+        } = link.bind(identity, headers)?;
         Ok(Self {
             state: link.state.clone(),
             session,
             has_renewed,
-            deadline: Instant::now() + (time - MARGIN.min(time / 10)),
+            deadline: Instant::now() + (time - link.state.timings.deadline_margin.min(time / 10)),
             peer: link.peer_text.clone(),
             signed: credential.map(|(_, signature)| {
                 (
@@ -80,19 +76,19 @@ impl Call {
     }
 
     /// The same caller with another deadline.
-    pub(crate) fn within(&self, time: Duration) -> Self {
+    pub(crate) fn with_timeout(&self, time: Duration) -> Self {
         Self {
             deadline: Instant::now() + time,
             ..self.clone()
         }
     }
 
-    pub(crate) fn left(&self) -> Duration {
+    pub(crate) fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Adds who asks. Without these fields a broker would judge the request by the proxy's address.
-    pub(crate) fn in_its_name(&self, request: Command) -> Command {
+    /// Adds who asks. Without these fields a broker would authorize the request by the proxy's address.
+    pub(crate) fn with_caller(&self, request: Command) -> Command {
         let member = &self.session.member;
         let mut request = request.with_header(&SdkCaller {
             peer: &self.peer,
@@ -100,7 +96,8 @@ impl Call {
             date: self.signed.as_ref().map(|(date, _)| &**date),
             signature: self.signed.as_ref().map(|(_, signature)| &**signature),
         });
-        (request.language, request.version) = (member.language, version::V5_0_0);
+        request.language = member.language;
+        request.version = version::V5_0_0;
         request
     }
 
@@ -109,12 +106,12 @@ impl Call {
         let answer = self
             .session
             .brokers
-            .call(address, self.in_its_name(request), self.left())
+            .call(address, self.with_caller(request), self.time_left())
             .await;
         let result = answer.map_err(Refusal::from).and_then(succeeded);
         if result
             .as_ref()
-            .is_err_and(|refusal| refusal.is_passing() && refusal.code != code::TOPIC_NOT_FOUND)
+            .is_err_and(|refusal| refusal.is_transient() && refusal.code != code::TOPIC_NOT_FOUND)
         {
             self.state.routes.suspect(address);
         }
@@ -122,9 +119,9 @@ impl Call {
     }
 
     /// Sends a request without an answer, if the broker is connected. Otherwise it has released this client's messages anyway.
-    pub(crate) fn tell(&self, address: &str, request: Command) {
+    pub(crate) fn send_oneway(&self, address: &str, request: Command) {
         if let Some(connection) = self.session.brokers.connection(address) {
-            let _ = connection.oneway(self.in_its_name(request));
+            let _ = connection.oneway(self.with_caller(request));
         }
     }
 
@@ -153,7 +150,7 @@ impl Call {
                 },
                 Err(refusal) => refusal,
             };
-            route = self.after(topic, refusal).await?;
+            route = self.retry_route(topic, refusal).await?;
         }
     }
 
@@ -168,16 +165,19 @@ impl Call {
     pub(crate) async fn fresh_route(&self, topic: &str) -> Result<Arc<Route>> {
         let fetched = timeout_at(self.deadline, self.state.routes.fetch(topic)).await;
         fetched.unwrap_or_else(|_| {
-            Err(Refusal::passing(
+            Err(Refusal::transient(
                 "no name server has answered the proxy in time",
             ))
         })
     }
 
     /// The route for the next attempt. Returns the refusal if that would be in vain, or too late.
-    pub(crate) async fn after(&self, topic: &str, refusal: Refusal) -> Result<Arc<Route>> {
-        if refusal.is_passing() && self.left() > 2 * PAUSE && !self.state.stopping.is_cancelled() {
-            sleep(PAUSE).await;
+    pub(crate) async fn retry_route(&self, topic: &str, refusal: Refusal) -> Result<Arc<Route>> {
+        if refusal.is_transient()
+            && self.time_left() > 2 * self.state.timings.retry_pause
+            && !self.state.stopping.is_cancelled()
+        {
+            sleep(self.state.timings.retry_pause).await;
             return Box::pin(self.fresh_route(topic)).await.map_err(|_| refusal);
         }
         if refusal.code > code::UNAUTHORIZED {

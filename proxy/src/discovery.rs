@@ -27,15 +27,16 @@ fn check(topic: &Option<Resource>, endpoints: &Option<Endpoints>) -> Result<()> 
         );
         return Err(Refusal::new(code::ILLEGAL_ACCESS_POINT, why));
     }
-    match topic
+    if topic
         .as_ref()
         .is_some_and(|topic| topic.namespace.len() > LONGEST_NAME)
     {
-        true => Err(Refusal::new(
+        Err(Refusal::new(
             code::ILLEGAL_TOPIC,
             format!("a namespace has at most {LONGEST_NAME} bytes"),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 
@@ -45,7 +46,8 @@ fn queue(
     broker: &routes::Broker,
     id: i32,
 ) -> MessageQueue {
-    let (reads, writes) = (id < broker.read_queues, id.max(0) < broker.write_queues);
+    let reads = id < broker.read_queues;
+    let writes = id.max(0) < broker.write_queues;
     MessageQueue {
         topic: topic.clone(),
         id,
@@ -91,21 +93,25 @@ pub(crate) async fn assignment(
     call: &Call,
     request: QueryAssignmentRequest,
 ) -> Result<QueryAssignmentResponse> {
-    let (topic, group) = (topic_of(&request.topic)?, group_of(&request.group)?);
+    let topic = topic_of(&request.topic)?;
+    let group = group_of(&request.group)?;
     check(&request.topic, &request.endpoints)?;
     let (route, _) = call
         .describe(topic, Some((group, filter_of(&None))))
         .await?;
     let readable = route.brokers.iter().filter(|broker| broker.read_queues > 0);
-    let assignments = Vec::from_iter(readable.map(|broker| Assignment {
-        message_queue: Some(queue(&request.topic, &request.endpoints, broker, -1)),
-    }));
-    match assignments.is_empty() {
-        true => Err(unreadable(topic)),
-        false => Ok(QueryAssignmentResponse {
+    let assignments: Vec<_> = readable
+        .map(|broker| Assignment {
+            message_queue: Some(queue(&request.topic, &request.endpoints, broker, -1)),
+        })
+        .collect();
+    if assignments.is_empty() {
+        Err(unreadable(topic))
+    } else {
+        Ok(QueryAssignmentResponse {
             status: ok(),
             assignments,
-        }),
+        })
     }
 }
 

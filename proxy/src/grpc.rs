@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::stream::{self, BoxStream, StreamExt};
@@ -26,8 +25,6 @@ use crate::{discovery, membership, receive, send, settle, telemetry};
 const SEND_OVERHEAD: usize = 1 << 20;
 /// The size of every other request.
 const LARGEST_REQUEST: usize = 256 << 10;
-/// The time in which a request has to arrive.
-const READ_TIME: Duration = Duration::from_secs(30);
 
 /// The encoded messages of a response. An error ends it with that status of gRPC.
 pub(crate) type Frames = BoxStream<'static, tonic::Result<Bytes>>;
@@ -68,10 +65,8 @@ pub(crate) async fn serve(link: Arc<Link>, request: Request<Incoming>) -> Respon
         Err(refusal) => {
             link.state.counts.add(method, refusal.code);
             if refusal.code != code::MESSAGE_NOT_FOUND {
-                let (client, request) = (
-                    header(&head.headers, "x-mq-client-id"),
-                    header(&head.headers, "x-mq-request-id"),
-                );
+                let client = header(&head.headers, "x-mq-client-id");
+                let request = header(&head.headers, "x-mq-request-id");
                 tracing::info!(
                     method,
                     client,
@@ -174,15 +169,14 @@ struct Pending(Arc<State>, usize);
 impl Pending {
     fn add(&mut self, len: usize) -> tonic::Result<()> {
         self.1 += len;
-        let (all, most) = (
-            self.0.pending_bytes.fetch_add(len, Ordering::Relaxed) + len,
-            self.0.config.grpc.max_pending_bytes.0,
-        );
-        match all as u64 <= most {
-            true => Ok(()),
-            false => Err(tonic::Status::resource_exhausted(format!(
+        let all = self.0.pending_bytes.fetch_add(len, Ordering::Relaxed) + len;
+        let most = self.0.config.grpc.max_pending_bytes.0;
+        if all as u64 <= most {
+            Ok(())
+        } else {
+            Err(tonic::Status::resource_exhausted(format!(
                 "the open requests of the proxy have {most} bytes, no more are allowed (grpcMaxPendingBytes)"
-            ))),
+            )))
         }
     }
 }
@@ -209,9 +203,14 @@ async fn read(
     let mut reader = Streaming::new_request(Raw, StreamBody::new(counted), None, Some(limit));
     let both = async { Ok((reader.message().await?, reader.message().await?)) };
     let bad = |why: &str| Refusal::new(code::BAD_REQUEST, format!("the request is damaged: {why}"));
-    let both: tonic::Result<_> = tokio::time::timeout(READ_TIME, both)
+    let both: tonic::Result<_> = tokio::time::timeout(state.timings.request_read, both)
         .await
-        .map_err(|_| bad("it has not ended in 30 s"))?;
+        .map_err(|_| {
+            bad(&format!(
+                "it has not ended in {} s",
+                state.timings.request_read.as_secs_f64()
+            ))
+        })?;
     match both {
         Ok((Some(bytes), None)) => Ok((bytes, reader)),
         Ok(_) => Err(bad("it must have exactly one message")),

@@ -12,14 +12,18 @@
 //! | `session`, `membership` | one producer or consumer, and how brokers learn of it |
 //! | `discovery`, `send`, `receive`, `settle`, `telemetry` | the handlers |
 //! | `message` | between a message of the protocol and a stored record |
+//! | `timings` | the periods and time limits that no key sets |
 //! | `config`, `command_line`, `metrics` | the program `mqproxy` |
 #![forbid(unsafe_code)]
+#![warn(clippy::match_bool, clippy::from_iter_instead_of_collect)]
 
 mod call;
 mod command_line;
 mod config;
 mod discovery;
 mod grpc;
+#[doc(hidden)]
+pub mod internal;
 mod link;
 mod membership;
 mod message;
@@ -32,6 +36,7 @@ mod session;
 mod settle;
 mod status;
 mod telemetry;
+mod timings;
 #[doc(hidden)]
 pub mod wire;
 

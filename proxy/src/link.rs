@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use futures_util::FutureExt;
 use hyper::server::conn::http2;
@@ -25,17 +24,8 @@ use crate::server::State;
 use crate::session::{Identity, Session};
 use crate::status::Result;
 
-/// The time for the first byte and the TLS handshake.
-const HANDSHAKE: Duration = Duration::from_secs(10);
-/// A connection is closed after so long without a call, and a client is forgotten. Both can take up to twice as long.
-const IDLE: Duration = Duration::from_secs(120);
-/// A silent connection gets a ping after this time, and has as long again to answer.
-const PING: Duration = Duration::from_secs(30);
-/// The time for open calls when a connection is to close. The SDKs give a call 3 s.
-const DRAIN: Duration = Duration::from_secs(3);
 /// HTTP/2 allows so many streams beyond the limit. At its own limit clients wait in silence, and do not learn why.
 const SURPLUS_STREAMS: usize = 100;
-const LOG_GAP: Duration = Duration::from_secs(60);
 
 pub(crate) struct Link {
     pub(crate) state: Arc<State>,
@@ -44,12 +34,12 @@ pub(crate) struct Link {
     permit: Option<OwnedSemaphorePermit>,
     calls: AtomicU64,
     open_calls: AtomicUsize,
-    seats: Mutex<HashMap<Identity, Seat>>,
+    bindings: Mutex<HashMap<Identity, ClientBinding>>,
 }
 
 /// One client on one connection.
 #[derive(Clone)]
-pub(crate) struct Seat {
+pub(crate) struct ClientBinding {
     pub(crate) session: Arc<Session>,
     /// Whether messages that brokers renew have gone out on this connection.
     pub(crate) has_renewed: Arc<AtomicBool>,
@@ -78,24 +68,32 @@ pub(crate) async fn serve(
         permit,
         calls: AtomicU64::new(0),
         open_calls: AtomicUsize::new(0),
-        seats: Mutex::default(),
+        bindings: Mutex::default(),
     });
-    if link.permit.is_none() && is_due(&link.state.limit_logged, LOG_GAP) {
+    if link.permit.is_none()
+        && is_due(
+            &link.state.limit_logged,
+            link.state.timings.warning_interval,
+        )
+    {
         tracing::warn!(%peer, "{}", link.too_many());
     }
     if let Err(error) = link.run(stream).await
         && link.calls.load(Ordering::Relaxed) == 0
-        && is_due(&link.state.stranger_logged, LOG_GAP)
+        && is_due(
+            &link.state.failure_logged,
+            link.state.timings.warning_interval,
+        )
     {
         tracing::warn!(
             %peer,
             "a connection to the proxy has failed before its first call: {error}. This port serves the gRPC SDKs; other clients need that of a name server"
         );
     }
-    for seat in std::mem::take(&mut *link.seats.lock()).into_values() {
+    for binding in std::mem::take(&mut *link.bindings.lock()).into_values() {
         // A response may have been lost with the connection, and the brokers would renew its messages for hours.
-        if seat.has_renewed.load(Ordering::Relaxed) {
-            seat.session.brokers.close_all();
+        if binding.has_renewed.load(Ordering::Relaxed) {
+            binding.session.brokers.close_all();
         }
     }
 }
@@ -105,7 +103,8 @@ impl Link {
         self: &Arc<Self>,
         stream: TcpStream,
     ) -> std::result::Result<(), Box<dyn Error + Send + Sync>> {
-        let (state, stopping) = (&self.state, &self.state.stopping);
+        let state = &self.state;
+        let stopping = &self.state.stopping;
         stream.set_nodelay(true)?;
         let secure = async {
             // A probe of the port says nothing, and is not worth a line in the log.
@@ -113,12 +112,15 @@ impl Link {
                 return Ok(None);
             }
             match &state.acceptor {
-                Some(acceptor) => acceptor.accept(stream, HANDSHAKE).await.map(Some),
+                Some(acceptor) => acceptor
+                    .accept(stream, state.timings.handshake)
+                    .await
+                    .map(Some),
                 None => Ok(Some(Stream::Plain(stream))),
             }
         };
         let secured = stopping
-            .run_until_cancelled(timeout(HANDSHAKE, secure))
+            .run_until_cancelled(timeout(state.timings.handshake, secure))
             .await;
         let Some(stream) = secured
             .and_then(|in_time| in_time.ok())
@@ -136,8 +138,8 @@ impl Link {
         let mut connection = pin!(
             http2::Builder::new(TokioExecutor::new())
                 .timer(TokioTimer::new())
-                .keep_alive_interval(PING)
-                .keep_alive_timeout(PING)
+                .keep_alive_interval(state.timings.ping)
+                .keep_alive_timeout(state.timings.ping)
                 .auto_date_header(false)
                 .max_concurrent_streams((state.config.grpc.max_streams + SURPLUS_STREAMS) as u32)
                 // A consumer that closes cancels all its calls at once.
@@ -150,20 +152,20 @@ impl Link {
             () = stopping.cancelled() => {}
         }
         connection.as_mut().graceful_shutdown();
-        let _ = timeout(DRAIN, connection).await;
+        let _ = timeout(self.state.timings.drain, connection).await;
         Ok(())
     }
 
     async fn until_unused(&self) {
         if self.permit.is_none() {
-            return sleep(DRAIN).await;
+            return sleep(self.state.timings.drain).await;
         }
         loop {
             let before = self.calls.load(Ordering::Relaxed);
-            sleep(IDLE).await;
-            self.seats
+            sleep(self.state.timings.idle).await;
+            self.bindings
                 .lock()
-                .retain(|_, seat| std::mem::take(&mut seat.is_used));
+                .retain(|_, binding| std::mem::take(&mut binding.is_used));
             if self.calls.load(Ordering::Relaxed) == before
                 && self.open_calls.load(Ordering::Relaxed) == 0
             {
@@ -181,7 +183,8 @@ impl Link {
     pub(crate) fn open_call(self: &Arc<Self>) -> std::result::Result<OpenCall, String> {
         self.calls.fetch_add(1, Ordering::Relaxed);
         let others = self.open_calls.fetch_add(1, Ordering::Relaxed);
-        let (call, most) = (OpenCall(self.clone()), self.state.config.grpc.max_streams);
+        let call = OpenCall(self.clone());
+        let most = self.state.config.grpc.max_streams;
         match &self.permit {
             None => Err(self.too_many()),
             Some(_) if others >= most => Err(format!(
@@ -191,23 +194,27 @@ impl Link {
         }
     }
 
-    pub(crate) fn seat(&self, identity: Identity, headers: &http::HeaderMap) -> Result<Seat> {
-        let mut seats = self.seats.lock();
-        let seat = match seats.entry(identity) {
+    pub(crate) fn bind(
+        &self,
+        identity: Identity,
+        headers: &http::HeaderMap,
+    ) -> Result<ClientBinding> {
+        let mut bindings = self.bindings.lock();
+        let binding = match bindings.entry(identity) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(place) => {
                 let session = self
                     .state
                     .sessions
                     .open(&self.state, place.key(), headers)?;
-                place.insert(Seat {
+                place.insert(ClientBinding {
                     session,
                     has_renewed: Arc::default(),
                     is_used: true,
                 })
             }
         };
-        seat.is_used = true;
-        Ok(seat.clone())
+        binding.is_used = true;
+        Ok(binding.clone())
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_common::clock::Clock;
@@ -20,11 +19,8 @@ use minimq_protocol::{Command, name};
 use crate::call::Call;
 use crate::routes::Route;
 use crate::session::Activity;
-use crate::status::{Refusal, Result, code, done};
+use crate::status::{Refusal, Result, code, success};
 use crate::wire::{FILTER_SQL, FilterExpression, HeartbeatRequest, Outcome, message_type};
-
-/// The time of one broker for a request that others can answer too, or that is repeated anyway.
-const BRIEF: Duration = Duration::from_secs(1);
 
 /// A filter as brokers name it: its type and its text.
 pub(crate) type Filter<'a> = (&'static str, &'a str);
@@ -67,8 +63,8 @@ impl Description {
 }
 
 impl Call {
-    fn briefly(&self) -> Self {
-        self.within(self.left().min(BRIEF))
+    fn with_short_timeout(&self) -> Self {
+        self.with_timeout(self.time_left().min(self.state.timings.short_request))
     }
 
     /// Asks the first of these masters that answers. Its access control decides whether the client may know.
@@ -77,11 +73,11 @@ impl Call {
         mut masters: Vec<Arc<str>>,
         about: &DescribeForSdkRequest<'_>,
     ) -> Result<Description> {
-        let mut refusal = Refusal::passing("no broker has a master now");
+        let mut refusal = Refusal::transient("no broker has a master now");
         masters.sort_by_cached_key(|address| self.state.routes.is_suspect(address));
         for (at, address) in masters.iter().enumerate() {
             let call = if at + 1 < masters.len() {
-                self.briefly()
+                self.with_short_timeout()
             } else {
                 self.clone()
             };
@@ -92,7 +88,7 @@ impl Call {
                 )
                 .await
             {
-                Err(failed) if failed.is_passing() => refusal = failed,
+                Err(failed) if failed.is_transient() => refusal = failed,
                 other => return other.map(|answer| Description::of(&answer)),
             }
         }
@@ -122,7 +118,7 @@ impl Call {
                 .await
             {
                 Ok(description) => return Ok((route, description)),
-                Err(refusal) => route = self.after(topic, refusal).await?,
+                Err(refusal) => route = self.retry_route(topic, refusal).await?,
             }
         }
     }
@@ -137,11 +133,12 @@ impl Call {
         let is_of_group = name::group_of_dlq_topic(topic)
             .or(name::group_of_retry_topic(topic))
             .is_some();
-        let mut why = match is_of_group {
-            true => "a broker creates it when its group needs it".to_owned(),
-            false => format!(
+        let mut why = if is_of_group {
+            "a broker creates it when its group needs it".to_owned()
+        } else {
+            format!(
                 "create it with `mqadmin updateTopic -t {topic}`, or set autoCreateTopicEnable=true at the brokers"
-            ),
+            )
         };
         if is_of_group || template.masters().next().is_none() {
             // Only a client with the permission learns that the topic is missing.
@@ -151,7 +148,7 @@ impl Call {
             about.creates = true;
             let request = Command::request_with(request::DESCRIBE_FOR_SDK, &about);
             // A silent broker must leave time to fetch the route.
-            let call = self.within(self.left() / 2);
+            let call = self.with_timeout(self.time_left() / 2);
             let answers = join_all(
                 template
                     .masters()
@@ -194,7 +191,7 @@ impl Call {
         loop {
             let (route, Description { only_type, .. }) = self.describe(topic, None).await?;
             // The description needs only the permission to subscribe. A heartbeat with this topic needs that to publish.
-            match self.beat_at(route.masters(), &data).await {
+            match self.heartbeat_at(route.masters(), &data).await {
                 Ok(()) => {
                     self.session
                         .member
@@ -204,7 +201,7 @@ impl Call {
                         .insert(topic.to_owned(), only_type);
                     return Ok(only_type);
                 }
-                Err(refusal) => self.after(topic, refusal).await?,
+                Err(refusal) => self.retry_route(topic, refusal).await?,
             };
         }
     }
@@ -238,7 +235,8 @@ impl Call {
             ..Default::default()
         };
         let mut activity = activity.lock();
-        (activity.group, activity.is_push) = (Some(group.to_owned()), is_push);
+        activity.group = Some(group.to_owned());
+        activity.is_push = is_push;
         activity
             .subscriptions
             .insert(topic.to_owned(), subscription);
@@ -251,9 +249,10 @@ impl Call {
         let activity = member.activity.lock();
         let consumer = activity.group.clone().map(|group_name| ConsumerData {
             consume_from_where: Some(ConsumeFromWhere::ConsumeFromLastOffset),
-            consume_type: Some(match activity.is_push {
-                true => ConsumeType::ConsumePassively,
-                false => ConsumeType::ConsumeActively,
+            consume_type: Some(if activity.is_push {
+                ConsumeType::ConsumePassively
+            } else {
+                ConsumeType::ConsumeActively
             }),
             group_name,
             message_model: Some(MessageModel::Clustering),
@@ -277,15 +276,14 @@ impl Call {
     async fn masters(&self) -> BTreeSet<Arc<str>> {
         let topics = {
             let activity = self.session.member.activity.lock();
-            Vec::from_iter(
-                activity
-                    .published
-                    .keys()
-                    .chain(activity.subscriptions.keys())
-                    .cloned(),
-            )
+            activity
+                .published
+                .keys()
+                .chain(activity.subscriptions.keys())
+                .cloned()
+                .collect::<Vec<_>>()
         };
-        let call = self.briefly();
+        let call = self.with_short_timeout();
         let routes = join_all(topics.iter().map(|topic| call.route(topic))).await;
         routes
             .iter()
@@ -300,7 +298,7 @@ impl Call {
         masters: impl Iterator<Item = &Arc<str>>,
         request: Command,
     ) -> Result<()> {
-        let call = self.briefly();
+        let call = self.with_short_timeout();
         let answers = join_all(masters.map(|address| call.ask(address, request.clone()))).await;
         let is_allowed = answers.iter().any(Result::is_ok);
         let refusals = answers.into_iter().filter_map(Result::err);
@@ -309,7 +307,7 @@ impl Call {
         counting.next().map_or(Ok(()), Err)
     }
 
-    async fn beat_at(
+    async fn heartbeat_at(
         &self,
         masters: impl Iterator<Item = &Arc<str>>,
         data: &HeartbeatData,
@@ -321,9 +319,9 @@ impl Call {
     }
 
     /// Tells the brokers that the client lives. One that does not hear it now will hear the next heartbeat.
-    pub(crate) async fn beat(&self) -> Result<()> {
+    pub(crate) async fn send_heartbeat(&self) -> Result<()> {
         only_if_forbidden(
-            self.beat_at(self.masters().await.iter(), &self.heartbeat_data())
+            self.heartbeat_at(self.masters().await.iter(), &self.heartbeat_data())
                 .await,
         )
     }
@@ -340,14 +338,15 @@ fn only_if_forbidden(result: Result<()>) -> Result<()> {
 }
 
 pub(crate) async fn heartbeat(call: &Call, _: HeartbeatRequest) -> Result<Outcome> {
-    call.beat().await.map(|()| done())
+    call.send_heartbeat().await.map(|()| success())
 }
 
 /// NotifyClientTermination.
 pub(crate) async fn leave(call: &Call, _: HeartbeatRequest) -> Result<Outcome> {
-    let (masters, data) = (call.masters().await, call.heartbeat_data());
+    let masters = call.masters().await;
+    let data = call.heartbeat_data();
     if masters.is_empty() {
-        return Ok(done());
+        return Ok(success());
     }
     let header = UnregisterClientRequest {
         client_id: &data.client_id,
@@ -360,7 +359,7 @@ pub(crate) async fn leave(call: &Call, _: HeartbeatRequest) -> Result<Outcome> {
     let request = Command::request_with(request::UNREGISTER_CLIENT, &header);
     // Without a broker's word, the caller may be anybody who knows the id. The client then leaves when its connection ends.
     if let Err(refusal) = call.ask_all(masters.iter(), request).await {
-        return only_if_forbidden(Err(refusal)).map(|()| done());
+        return only_if_forbidden(Err(refusal)).map(|()| success());
     }
     for producer in &data.producer_data_set {
         let header = UnregisterClientRequest {
@@ -369,7 +368,7 @@ pub(crate) async fn leave(call: &Call, _: HeartbeatRequest) -> Result<Outcome> {
             ..header
         };
         masters.iter().for_each(|address| {
-            call.tell(
+            call.send_oneway(
                 address,
                 Command::request_with(request::UNREGISTER_CLIENT, &header),
             )
@@ -380,5 +379,5 @@ pub(crate) async fn leave(call: &Call, _: HeartbeatRequest) -> Result<Outcome> {
         terminations: activity.terminations + 1,
         ..Default::default()
     };
-    Ok(done())
+    Ok(success())
 }

@@ -87,18 +87,17 @@ pub(crate) fn check(topic: &str, message: Message, largest_body: usize) -> Resul
     let system = message.system_properties.unwrap_or_default();
     let body = plain_body(message.body, system.body_encoding, largest_body)?;
     check_properties(&message.user_properties, &system)?;
-    let (kind, born_ms) = (
-        kind_of(&system)?,
-        system
-            .born_timestamp
-            .as_ref()
-            .map_or_else(|| Clock::system().now_ms(), Time::ms),
-    );
+    let kind = kind_of(&system)?;
+    let born_ms = system
+        .born_timestamp
+        .as_ref()
+        .map_or_else(|| Clock::system().now_ms(), Time::ms);
     let mut properties = PropertiesBuf::new();
     for Property { key, value } in &message.user_properties {
         properties.push(key, value);
     }
-    let (keys, born) = (system.keys.join(" "), born_ms.to_string());
+    let keys = system.keys.join(" ");
+    let born = born_ms.to_string();
     let due = system
         .delivery_timestamp
         .as_ref()
@@ -153,7 +152,8 @@ fn plain_body(body: Bytes, encoding: i32, largest: usize) -> Result<Bytes> {
     };
     let body = match (encoding, &*body) {
         (ENCODING_GZIP, packed @ [0x1F, 0x8B, ..]) => {
-            let (mut plain, unpacker) = (Vec::new(), flate2::read::MultiGzDecoder::new(packed));
+            let mut plain = Vec::new();
+            let unpacker = flate2::read::MultiGzDecoder::new(packed);
             unpacker
                 .take(largest as u64 + 1)
                 .read_to_end(&mut plain)
@@ -186,12 +186,12 @@ fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> 
         "a message has at most 128 properties",
     )?;
     for Property { key, value } in user {
-        let why = match () {
-            () if is_reserved(key) => "has a reserved name: choose another one",
-            () if !is_text(key) || value.is_empty() || value.contains(char::is_control) => {
-                "needs a name and a value, both without control characters"
-            }
-            () => continue,
+        let why = if is_reserved(key) {
+            "has a reserved name: choose another one"
+        } else if !is_text(key) || value.is_empty() || value.contains(char::is_control) {
+            "needs a name and a value, both without control characters"
+        } else {
+            continue;
         };
         return Err(Refusal::new(
             code::ILLEGAL_MESSAGE_PROPERTY_KEY,
@@ -264,11 +264,14 @@ fn kind_of(system: &SystemProperties) -> Result<i32> {
 }
 
 fn kind(is_transactional: bool, is_timed: bool, has_group: bool) -> i32 {
-    match () {
-        () if is_transactional => message_type::TRANSACTION,
-        () if is_timed => message_type::DELAY,
-        () if has_group => message_type::FIFO,
-        () => message_type::NORMAL,
+    if is_transactional {
+        message_type::TRANSACTION
+    } else if is_timed {
+        message_type::DELAY
+    } else if has_group {
+        message_type::FIFO
+    } else {
+        message_type::NORMAL
     }
 }
 
@@ -295,8 +298,10 @@ pub(crate) fn from_record(
         delivery_attempt: Some(record.reconsume_times().max(0).saturating_add(1)),
         ..Default::default()
     };
-    let (mut user_properties, mut is_transactional, mut is_delayed, mut origin) =
-        (Vec::new(), false, false, None);
+    let mut user_properties = Vec::new();
+    let mut is_transactional = false;
+    let mut is_delayed = false;
+    let mut origin = None;
     for (name, value) in record.properties().iter_lossy() {
         match &*name {
             property::TAGS => system.tag = Some(value.into()),

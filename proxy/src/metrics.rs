@@ -24,8 +24,9 @@ impl Monitored for State {
         if self.stopping.is_cancelled() {
             return Err("the proxy is stopping".to_owned());
         }
-        let trouble = minimq_common::tls::trouble(&*self.config).or_else(|| self.routes.trouble());
-        trouble.map_or(Ok(()), Err)
+        let unready_reason =
+            minimq_common::tls::trouble(&*self.config).or_else(|| self.routes.unready_reason());
+        unready_reason.map_or(Ok(()), Err)
     }
 
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {

@@ -27,22 +27,12 @@ use crate::settle::{RENEWED, Receipt};
 use crate::status::{Refusal, Result, code, group_of, ok, topic_of};
 use crate::wire::{ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time};
 
-pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(20);
-/// What is left of the client's time when the wait ends.
-const RESERVE: Duration = Duration::from_secs(1);
-/// One poll at the only broker, and one at each of several.
-const POLL: Duration = Duration::from_secs(3);
-const SHORT_POLL: Duration = Duration::from_millis(200);
-/// A broker that is so late with its answer counts as failed.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// An answer is still expected for so long, because its messages have to be given back.
-const LATEST_ANSWER: Duration = Duration::from_secs(30);
 /// The invisible time after which a broker first renews a message.
 const RENEWED_MS: i64 = 30_000;
 const SHORTEST_INVISIBLE_MS: i64 = 1_000;
 
 /// A call that has passed its checks.
-struct Wish {
+struct ReceiveRequest {
     call: Call,
     group: String,
     topic: String,
@@ -59,32 +49,33 @@ struct Wish {
 
 pub(crate) async fn receive(call: Call, mut request: ReceiveMessageRequest) -> Result<Frames> {
     let queue = request.message_queue.take().unwrap_or_default();
-    let wished = request
+    let requested = request
         .long_polling_timeout
         .as_ref()
         .map(|time| Duration::from_millis(time.ms().max(0) as u64));
-    let wait = wished
-        .unwrap_or(LONGEST_WAIT)
-        .min(LONGEST_WAIT)
-        .min(call.left() - RESERVE.min(call.left() / 2));
+    let wait = requested
+        .unwrap_or(call.state.timings.longest_receive)
+        .min(call.state.timings.longest_receive)
+        .min(call.time_left() - call.state.timings.receive_margin.min(call.time_left() / 2));
     let until = Instant::now() + wait;
-    let wish = Arc::new(check(call, &request, queue.topic)?);
-    let (call, filter) = (&wish.call, filter_of(&request.filter_expression));
+    let receive = Arc::new(check(call, &request, queue.topic)?);
+    let call = &receive.call;
+    let filter = filter_of(&request.filter_expression);
     if call
-        .subscribes(&wish.group, &wish.topic, filter, wish.renews)
+        .subscribes(&receive.group, &receive.topic, filter, receive.renews)
         .await?
     {
-        call.beat().await?;
+        call.send_heartbeat().await?;
     }
     let broker = queue.broker.unwrap_or_default().name;
-    let taken = call
+    let batch = call
         .state
         .stopping
-        .run_until_cancelled(wait_for_messages(&wish, &broker, until))
+        .run_until_cancelled(wait_for_messages(&receive, &broker, until))
         .await;
-    match taken.transpose()?.flatten() {
-        Some(taken) => {
-            call.has_renewed.fetch_or(wish.renews, Ordering::Relaxed);
+    match batch.transpose()?.flatten() {
+        Some(batch) => {
+            call.has_renewed.fetch_or(receive.renews, Ordering::Relaxed);
             let status = ReceiveMessageResponse {
                 status: ok(),
                 ..Default::default()
@@ -92,21 +83,27 @@ pub(crate) async fn receive(call: Call, mut request: ReceiveMessageRequest) -> R
             // The push consumer for Python fails without this frame. The SDK for Rust takes it for the due time of each message.
             let time =
                 (call.session.member.language != Language::Rust).then(|| ReceiveMessageResponse {
-                    delivery_timestamp: Some(Time::of_ms(taken.pop_time)),
+                    delivery_timestamp: Some(Time::of_ms(batch.pop_time)),
                     ..Default::default()
                 });
-            let frames = std::iter::once(status).chain(taken).chain(time);
+            let frames = std::iter::once(status).chain(batch).chain(time);
             Ok(stream::iter(frames.map(|frame| encode(&frame))).boxed())
         }
         None => Err(Refusal::new(code::MESSAGE_NOT_FOUND, "no new message")),
     }
 }
 
-fn check(call: Call, request: &ReceiveMessageRequest, resource: Option<Resource>) -> Result<Wish> {
-    let (topic, group) = (topic_of(&resource)?, group_of(&request.group)?);
-    let invisible_ms = match request.auto_renew {
-        true => RENEWED_MS,
-        false => request.invisible_duration.as_ref().map_or(0, Time::ms),
+fn check(
+    call: Call,
+    request: &ReceiveMessageRequest,
+    resource: Option<Resource>,
+) -> Result<ReceiveRequest> {
+    let topic = topic_of(&resource)?;
+    let group = group_of(&request.group)?;
+    let invisible_ms = if request.auto_renew {
+        RENEWED_MS
+    } else {
+        request.invisible_duration.as_ref().map_or(0, Time::ms)
     };
     if !(SHORTEST_INVISIBLE_MS..=LONGEST_INVISIBLE_MS).contains(&invisible_ms) {
         return Err(Refusal::new(
@@ -147,7 +144,7 @@ fn check(call: Call, request: &ReceiveMessageRequest, resource: Option<Resource>
         auto_renew: request.auto_renew,
         ..Default::default()
     };
-    Ok(Wish {
+    Ok(ReceiveRequest {
         pop: Command::request_with(request::POP_MESSAGE, &header),
         group: group.to_owned(),
         topic: topic.to_owned(),
@@ -162,46 +159,57 @@ fn check(call: Call, request: &ReceiveMessageRequest, resource: Option<Resource>
 
 /// A push consumer has a call for each broker. A simple consumer has one, which must not wait at an empty broker while another one
 /// has messages. So it asks them in turn, beginning with the one that the client has named.
-async fn wait_for_messages(wish: &Arc<Wish>, named: &str, until: Instant) -> Result<Option<Taken>> {
-    let (call, topic) = (&wish.call, &*wish.topic);
+async fn wait_for_messages(
+    receive: &Arc<ReceiveRequest>,
+    named: &str,
+    until: Instant,
+) -> Result<Option<ReceivedBatch>> {
+    let call = &receive.call;
+    let topic = &*receive.topic;
     let terminations = || call.session.member.activity.lock().terminations;
-    let (mut route, before, mut is_first_round) = (call.route(topic).await?, terminations(), true);
+    let mut route = call.route(topic).await?;
+    let before = terminations();
+    let mut is_first_round = true;
     loop {
         if route.brokers.is_empty() {
             (route, _) = call.describe(topic, None).await?;
         }
-        let mut brokers =
-            Vec::from_iter(route.brokers.iter().filter(|broker| broker.read_queues > 0));
+        let mut brokers: Vec<_> = route
+            .brokers
+            .iter()
+            .filter(|broker| broker.read_queues > 0)
+            .collect();
         if let Some(at) = brokers.iter().position(|broker| broker.name == named) {
             brokers.rotate_left(at);
-            brokers.truncate(if wish.renews { 1 } else { brokers.len() });
+            brokers.truncate(if receive.renews { 1 } else { brokers.len() });
         }
-        let is_sound = |broker: &&Broker| {
+        let is_healthy = |broker: &&Broker| {
             broker
                 .master()
                 .is_ok_and(|address| !call.state.routes.is_suspect(address))
         };
         let poll = match brokers.len() {
-            1 => POLL,
+            1 => call.state.timings.poll,
             _ if is_first_round => Duration::ZERO,
-            _ => SHORT_POLL,
+            _ => call.state.timings.short_poll,
         };
-        if brokers.iter().any(is_sound) {
-            brokers.retain(is_sound);
+        if brokers.iter().any(is_healthy) {
+            brokers.retain(is_healthy);
         }
-        let (mut refusal, mut has_answer) = (None, false);
+        let mut refusal = None;
+        let mut has_answer = false;
         for broker in brokers {
             if terminations() != before {
                 return Ok(None);
             }
             match pop(
-                wish,
+                receive,
                 broker,
                 poll.min(until.saturating_duration_since(Instant::now())),
             )
             .await
             {
-                Ok(Some(taken)) => return Ok(Some(taken)),
+                Ok(Some(batch)) => return Ok(Some(batch)),
                 Ok(None) => has_answer = true,
                 Err(failed) => refusal = Some(failed),
             }
@@ -212,11 +220,11 @@ async fn wait_for_messages(wish: &Arc<Wish>, named: &str, until: Instant) -> Res
             // A broker that refuses for good must not look like an empty one.
             (true, false) => {
                 return refusal
-                    .filter(|refusal| !refusal.is_passing())
+                    .filter(|refusal| !refusal.is_transient())
                     .map_or(Ok(None), Err);
             }
             (false, true) => {
-                call.after(topic, refusal.unwrap_or_else(|| unreadable(topic)))
+                call.retry_route(topic, refusal.unwrap_or_else(|| unreadable(topic)))
                     .await?
             }
             (false, false) => return Err(refusal.unwrap_or_else(|| unreadable(topic))),
@@ -224,20 +232,29 @@ async fn wait_for_messages(wish: &Arc<Wish>, named: &str, until: Instant) -> Res
     }
 }
 
-async fn pop(wish: &Arc<Wish>, broker: &Broker, poll: Duration) -> Result<Option<Taken>> {
+async fn pop(
+    receive: &Arc<ReceiveRequest>,
+    broker: &Broker,
+    poll: Duration,
+) -> Result<Option<ReceivedBatch>> {
     let address = broker.master()?;
     // A task of its own gets the answer even if the client has gone. Its result is then dropped, which gives the messages back.
-    let asking = tokio::spawn(take(
-        wish.clone(),
+    let asking = tokio::spawn(fetch_batch(
+        receive.clone(),
         broker.name.clone(),
         address.clone(),
         poll,
     ));
-    match timeout((poll + PATIENCE).min(wish.call.left()), asking).await {
+    match timeout(
+        (poll + receive.call.state.timings.poll_grace).min(receive.call.time_left()),
+        asking,
+    )
+    .await
+    {
         Ok(Ok(result)) => result,
         _ => {
-            wish.call.state.routes.suspect(address);
-            Err(Refusal::passing(format!(
+            receive.call.state.routes.suspect(address);
+            Err(Refusal::transient(format!(
                 "broker {} has not answered the proxy in time",
                 broker.name
             )))
@@ -245,23 +262,28 @@ async fn pop(wish: &Arc<Wish>, broker: &Broker, poll: Duration) -> Result<Option
     }
 }
 
-async fn take(
-    wish: Arc<Wish>,
+async fn fetch_batch(
+    receive: Arc<ReceiveRequest>,
     broker: String,
     address: Arc<str>,
     poll: Duration,
-) -> Result<Option<Taken>> {
-    let mut request = wish.pop.clone();
+) -> Result<Option<ReceivedBatch>> {
+    let mut request = receive.pop.clone();
     request
         .ext
         .set("pollTime", &poll.as_micros().div_ceil(1000).to_string());
-    let answer = match wish.call.within(LATEST_ANSWER).ask(&address, request).await {
+    let answer = match receive
+        .call
+        .with_timeout(receive.call.state.timings.late_poll_answer)
+        .ask(&address, request)
+        .await
+    {
         Ok(answer) => answer,
         Err(refusal) if refusal.remoting == Some(POLLING_TIMEOUT) => return Ok(None),
         Err(refusal) => {
             if refusal.code == code::PROXY_TIMEOUT {
                 // The broker must not renew messages that nobody has got.
-                wish.call.session.brokers.close(&address);
+                receive.call.session.brokers.close(&address);
             }
             return Err(refusal);
         }
@@ -278,12 +300,12 @@ async fn take(
     let is_wanted = |record: &MessageView| {
         let matches = |tags: &TagExpression| tags.takes_all() || tags.matches(record.tags());
         // The group gets its retries and its replayed dead letters whatever it subscribes now.
-        wish.tags.as_ref().is_none_or(matches)
+        receive.tags.as_ref().is_none_or(matches)
             || record.properties().get(property::RETRY_TOPIC) == Some(record.topic())
     };
     let (records, others): (Vec<_>, Vec<_>) = records.into_iter().partition(is_wanted);
-    let taken = Taken {
-        wish,
+    let batch = ReceivedBatch {
+        receive,
         broker,
         address,
         pop_time: header.pop_time,
@@ -292,15 +314,15 @@ async fn take(
         next: 0,
     };
     for record in others {
-        taken.tell(taken.receipt(&record).acknowledgement());
+        batch.send_oneway(batch.receipt(&record).acknowledgement());
     }
-    Ok(Some(taken).filter(|taken| !taken.records.is_empty()))
+    Ok(Some(batch).filter(|batch| !batch.records.is_empty()))
 }
 
 /// The messages of one answer. They are converted one by one as the client reads, because a body may be unpacked to many times its
 /// size. If the client does not read them all, they are given back.
-struct Taken {
-    wish: Arc<Wish>,
+struct ReceivedBatch {
+    receive: Arc<ReceiveRequest>,
     broker: String,
     address: Arc<str>,
     pop_time: i64,
@@ -309,44 +331,44 @@ struct Taken {
     next: usize,
 }
 
-impl Taken {
+impl ReceivedBatch {
     fn receipt(&self, record: &MessageView) -> Receipt<'_> {
         let handle = ReceiptHandle {
             pop_time: self.pop_time,
-            invisible_time: self.wish.invisible_ms,
+            invisible_time: self.receive.invisible_ms,
             revive_qid: self.checksum,
             broker_name: &self.broker,
             queue_id: record.queue_id(),
             offset: record.queue_offset(),
         };
         Receipt {
-            group: &self.wish.group,
-            topic: &self.wish.topic,
+            group: &self.receive.group,
+            topic: &self.receive.topic,
             handle,
         }
     }
 
-    fn tell(&self, request: Command) {
-        self.wish.call.tell(&self.address, request);
+    fn send_oneway(&self, request: Command) {
+        self.receive.call.send_oneway(&self.address, request);
     }
 }
 
-impl Iterator for Taken {
+impl Iterator for ReceivedBatch {
     type Item = ReceiveMessageResponse;
 
     fn next(&mut self) -> Option<Self::Item> {
         while let Some(record) = self.records.get(self.next) {
             self.next += 1;
             let receipt = self.receipt(record);
-            match message::from_record(record, &self.wish.resource) {
+            match message::from_record(record, &self.receive.resource) {
                 Ok(mut message) => {
                     let system = message.system_properties.get_or_insert_default();
                     system.receipt_handle = Some(format!(
                         "{}{}",
                         receipt.handle,
-                        if self.wish.renews { RENEWED } else { "" }
+                        if self.receive.renews { RENEWED } else { "" }
                     ));
-                    system.invisible_duration = Some(Time::of_ms(self.wish.invisible_ms));
+                    system.invisible_duration = Some(Time::of_ms(self.receive.invisible_ms));
                     return Some(ReceiveMessageResponse {
                         message: Some(message),
                         ..Default::default()
@@ -361,12 +383,13 @@ impl Iterator for Taken {
                         "a dead letter, since {why}"
                     );
                     // A group that reads its own dead letters would otherwise copy this one for ever.
-                    self.tell(
-                        match name::group_of_dlq_topic(receipt.topic) == Some(receipt.group) {
-                            true => receipt.acknowledgement(),
-                            false => receipt
+                    self.send_oneway(
+                        if name::group_of_dlq_topic(receipt.topic) == Some(receipt.group) {
+                            receipt.acknowledgement()
+                        } else {
+                            receipt
                                 .change(0, false, Some("reject"))
-                                .with_ext(LAST_ERROR, &why),
+                                .with_ext(LAST_ERROR, &why)
                         },
                     );
                 }
@@ -377,11 +400,11 @@ impl Iterator for Taken {
     }
 }
 
-impl Drop for Taken {
+impl Drop for ReceivedBatch {
     fn drop(&mut self) {
         // An SDK hands messages to its program only when the whole response has come.
         for record in &self.records {
-            self.tell(self.receipt(record).change(0, true, None));
+            self.send_oneway(self.receipt(record).change(0, true, None));
         }
     }
 }

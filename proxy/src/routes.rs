@@ -3,27 +3,18 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use minimq_protocol::body::{ClusterInfo, TopicRouteData};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::{Command, perm};
+use minimq_remoting::internal::call_in_turn;
 use minimq_remoting::{Client, ClientConfig, ClientTls, TlsError};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use crate::status::{Refusal, Result};
+use crate::timings::Timings;
 
-/// A route in use is fetched again after this time, and so is the list of all masters.
-const REFRESH: Duration = Duration::from_secs(5);
-/// All calls that fail within this time share one fetch.
-const SHARED: Duration = Duration::from_millis(100);
-/// The time of one name server to answer.
-const ANSWER: Duration = Duration::from_secs(1);
-/// A broker that has failed is avoided for this long, where there is a choice.
-const SUSPICION: Duration = Duration::from_secs(5);
-/// A broker that has left the cluster keeps its place in routes for this long, and an unused route is kept as long.
-const AWAY: Duration = Duration::from_secs(600);
 /// Protects the memory from a wrong answer.
 const MOST_QUEUES: i32 = 65_536;
 
@@ -40,7 +31,7 @@ pub(crate) struct Broker {
 
 impl Broker {
     pub(crate) fn master(&self) -> Result<&Arc<str>> {
-        let none = || Refusal::passing(format!("broker {} has no master now", self.name));
+        let none = || Refusal::transient(format!("broker {} has no master now", self.name));
         self.master.as_ref().ok_or_else(none)
     }
 }
@@ -101,18 +92,20 @@ struct Topic {
 
 pub(crate) struct Routes {
     client: Client,
+    timings: Timings,
     name_servers: Vec<String>,
     /// The name server that has answered last.
     chosen: AtomicUsize,
     topics: RwLock<HashMap<String, Arc<Topic>>>,
     suspects: RwLock<HashMap<Arc<str>, Instant>>,
-    trouble: Mutex<Option<String>>,
+    unready_reason: Mutex<Option<String>>,
 }
 
 impl Routes {
     pub(crate) fn new(
         name_servers: Vec<String>,
         tls: ClientTls,
+        timings: Timings,
     ) -> std::result::Result<Self, TlsError> {
         Ok(Self {
             client: Client::new(ClientConfig {
@@ -121,9 +114,10 @@ impl Routes {
             })?,
             chosen: AtomicUsize::new(fastrand::usize(..name_servers.len())),
             name_servers,
+            timings,
             topics: RwLock::default(),
             suspects: RwLock::default(),
-            trouble: Mutex::new(Some("no name server has answered yet".to_owned())),
+            unready_reason: Mutex::new(Some("no name server has answered yet".to_owned())),
         })
     }
 
@@ -132,7 +126,7 @@ impl Routes {
         let topic = self.topics.read().get(name)?.clone();
         let mut known = topic.known.lock();
         let (route, asked) = known.as_mut()?;
-        if asked.elapsed() >= REFRESH {
+        if asked.elapsed() >= self.timings.route_refresh {
             *asked = Instant::now();
             self.fetch_later(name);
         }
@@ -140,7 +134,8 @@ impl Routes {
     }
 
     pub(crate) fn fetch_later(self: &Arc<Self>, name: &str) {
-        let (routes, name) = (self.clone(), name.to_owned());
+        let routes = self.clone();
+        let name = name.to_owned();
         tokio::spawn(async move { routes.fetch(&name).await });
     }
 
@@ -155,10 +150,11 @@ impl Routes {
         let begun = Instant::now();
         let mut ended = topic.fetching.lock().await;
         let last = topic.known.lock().as_ref().map(|(route, _)| route.clone());
-        if let Some(last) = last
-            .clone()
-            .filter(|_| ended.as_ref().is_some_and(|(at, _)| at.elapsed() < SHARED))
-        {
+        if let Some(last) = last.clone().filter(|_| {
+            ended
+                .as_ref()
+                .is_some_and(|(at, _)| at.elapsed() < self.timings.shared_fetch)
+        }) {
             return Ok(last);
         }
         // Calls that have waited for silent name servers together do not wait again, one after the other.
@@ -210,13 +206,17 @@ impl Routes {
                     && !cluster
                         .get(&broker.name)
                         .is_some_and(|known| known.broker_addrs.contains_key(&0))
-                    && broker.away_since.is_none_or(|since| since.elapsed() < AWAY)
+                    && broker
+                        .away_since
+                        .is_none_or(|since| since.elapsed() < self.timings.route_retention)
             });
-            let away = Vec::from_iter(away.map(|broker| Broker {
-                master: None,
-                away_since: broker.away_since.or(Some(Instant::now())),
-                ..broker.clone()
-            }));
+            let away: Vec<_> = away
+                .map(|broker| Broker {
+                    master: None,
+                    away_since: broker.away_since.or(Some(Instant::now())),
+                    ..broker.clone()
+                })
+                .collect();
             route.brokers.extend(away);
         }
         route.brokers.sort_by(|a, b| a.name.cmp(&b.name));
@@ -239,29 +239,36 @@ impl Routes {
     }
 
     async fn ask(&self, request: Command) -> Result<Command> {
-        let (first, count, mut why) = (
-            self.chosen.load(Ordering::Relaxed),
-            self.name_servers.len(),
-            String::new(),
-        );
-        for at in (first..count).chain(0..first) {
-            // The caller may give up before a silent name server has timed out. The next caller then begins with another one.
-            self.chosen.store((at + 1) % count, Ordering::Relaxed);
-            match self
-                .client
-                .call(&self.name_servers[at], request.clone(), ANSWER)
-                .await
-            {
-                Ok(answer) => {
-                    self.chosen.store(at, Ordering::Relaxed);
-                    return Ok(answer);
-                }
-                Err(error) => why = error.to_string(),
+        let first = self.chosen.load(Ordering::Relaxed);
+        let timeout = self.timings.name_server_answer;
+        // The caller may give up before a silent name server has timed out. The next caller then begins with another one.
+        let choose_next = |at: usize| {
+            self.chosen
+                .store((at + 1) % self.name_servers.len(), Ordering::Relaxed);
+        };
+        match call_in_turn(
+            &self.client,
+            &self.name_servers,
+            first,
+            &request,
+            timeout,
+            choose_next,
+        )
+        .await
+        {
+            Ok((at, answer)) => {
+                self.chosen.store(at, Ordering::Relaxed);
+                Ok(answer)
+            }
+            Err(last_error) => {
+                let why = last_error
+                    .map(|error| error.to_string())
+                    .unwrap_or_default();
+                Err(Refusal::transient(format!(
+                    "the proxy reaches no name server (namesrvAddr): {why}"
+                )))
             }
         }
-        Err(Refusal::passing(format!(
-            "the proxy reaches no name server (namesrvAddr): {why}"
-        )))
     }
 
     pub(crate) fn suspect(&self, address: &Arc<str>) {
@@ -274,38 +281,42 @@ impl Routes {
         self.suspects
             .read()
             .get(address)
-            .is_some_and(|since| since.elapsed() < SUSPICION)
+            .is_some_and(|since| since.elapsed() < self.timings.broker_avoidance)
     }
 
     /// Why the proxy cannot serve anybody.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        self.trouble.lock().clone()
+    pub(crate) fn unready_reason(&self) -> Option<String> {
+        self.unready_reason.lock().clone()
     }
 
     /// Watches whether the cluster can be reached, and forgets what is not in use.
-    pub(crate) async fn keep(self: Arc<Self>) {
+    pub(crate) async fn maintain(self: Arc<Self>) {
         loop {
-            let trouble = match self.all_masters().await {
+            let unready_reason = match self.all_masters().await {
                 Ok(masters) => masters
                     .is_empty()
                     .then(|| "the name servers know no master".to_owned()),
                 Err(refusal) => Some(refusal.message),
             };
-            let pause = if trouble.is_some() { ANSWER } else { REFRESH };
-            if std::mem::replace(&mut *self.trouble.lock(), trouble.clone()).is_none()
-                && let Some(trouble) = trouble
+            let pause = if unready_reason.is_some() {
+                self.timings.name_server_answer
+            } else {
+                self.timings.route_refresh
+            };
+            if std::mem::replace(&mut *self.unready_reason.lock(), unready_reason.clone()).is_none()
+                && let Some(unready_reason) = unready_reason
             {
-                tracing::warn!("{trouble}");
+                tracing::warn!("{unready_reason}");
             }
             self.suspects
                 .write()
-                .retain(|_, since| since.elapsed() < SUSPICION);
+                .retain(|_, since| since.elapsed() < self.timings.broker_avoidance);
             let is_used = |topic: &Topic| {
                 topic
                     .known
                     .lock()
                     .as_ref()
-                    .is_some_and(|(_, asked)| asked.elapsed() < AWAY)
+                    .is_some_and(|(_, asked)| asked.elapsed() < self.timings.route_retention)
             };
             self.topics
                 .write()
@@ -316,7 +327,7 @@ impl Routes {
 }
 
 fn unexpected(answer: &Command) -> Refusal {
-    Refusal::passing(format!(
+    Refusal::transient(format!(
         "the server of namesrvAddr has answered with code {} ({}): is it a name server?",
         answer.code,
         answer.remark().trim()

@@ -17,7 +17,7 @@ use crate::call::Call;
 use crate::grpc::decode;
 use crate::message::{self, Checked};
 use crate::routes::{Broker, Route};
-use crate::status::{Refusal, Result, Retry, code, done, ok, topic_of};
+use crate::status::{Refusal, Result, Retry, code, ok, success, topic_of};
 use crate::wire::{
     COMMIT, EndTransactionRequest, Message, Outcome, ROLLBACK, RecallMessageRequest,
     RecallMessageResponse, SOURCE_CHECK, SendMessageRequest, SendMessageResponse, SendResult,
@@ -57,7 +57,8 @@ impl fmt::Display for TransactionId<'_> {
 pub(crate) async fn send(call: &Call, request: SendMessageRequest) -> Result<SendMessageResponse> {
     let (topic, messages) = check(request, call.state.config.max_message_size)
         .map_err(|refusal| with_known_code(call, refusal))?;
-    let (first, only_type) = (&messages[0], call.publishes(&topic).await?);
+    let first = &messages[0];
+    let only_type = call.publishes(&topic).await?;
     if let Some((_, name)) = message_type::ALL
         .iter()
         .find(|(kind, _)| Some(*kind) == only_type && *kind != first.kind)
@@ -123,7 +124,9 @@ fn check(request: SendMessageRequest, largest_body: usize) -> Result<(String, Ve
             format!("a send has 1 to {LARGEST_BATCH} messages"),
         ));
     }
-    let (mut topic, mut messages, mut bytes) = (String::new(), Vec::<Checked>::new(), 0);
+    let mut topic = String::new();
+    let mut messages = Vec::<Checked>::new();
+    let mut bytes = 0;
     for encoded in request.messages {
         let message: Message = decode(encoded)?;
         let named = topic_of(&message.topic)?;
@@ -157,7 +160,8 @@ fn check(request: SendMessageRequest, largest_body: usize) -> Result<(String, Ve
 
 /// Tries until a broker has the messages, or the client's time is over. Returns that broker's name and its answer.
 async fn store(call: &Call, topic: &str, messages: &[Checked]) -> Result<(String, Command)> {
-    let (first, mut route) = (&messages[0], call.route(topic).await?);
+    let first = &messages[0];
+    let mut route = call.route(topic).await?;
     // The brokers that have refused for a reason of their own, such as a full disk.
     let mut refusing = Vec::new();
     loop {
@@ -204,7 +208,7 @@ async fn store(call: &Call, topic: &str, messages: &[Checked]) -> Result<(String
             }
             Ok((_, Err(refusal))) | Err(refusal) => refusal,
         };
-        route = call.after(topic, refusal).await?;
+        route = call.retry_route(topic, refusal).await?;
     }
 }
 
@@ -230,7 +234,9 @@ fn queue_of_group<'r>(route: &'r Route, group: &str) -> Option<(&'r Broker, i32)
 
 /// The consistent hash of Lamping and Veach (arXiv:1406.2294). When queues are added at the end, few groups move.
 fn jump_hash(key: i32, count: i32) -> i32 {
-    let (mut key, mut bucket, mut next) = (i64::from(key) as u64, 0, 0);
+    let mut key = i64::from(key) as u64;
+    let mut bucket = 0;
+    let mut next = 0;
     while next < i64::from(count) {
         bucket = next;
         key = key.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
@@ -247,11 +253,11 @@ fn next_queue<'r>(call: &Call, route: &'r Route, refusing: &[String]) -> Option<
         .brokers
         .iter()
         .filter(|broker| !refusing.contains(&broker.name));
-    let is_sound = |address: &Arc<str>| !call.state.routes.is_suspect(address);
+    let is_healthy = |address: &Arc<str>| !call.state.routes.is_suspect(address);
     let led = willing.clone().filter(|broker| broker.master().is_ok());
     nth_queue(
         led.clone()
-            .filter(|broker| broker.master().is_ok_and(is_sound)),
+            .filter(|broker| broker.master().is_ok_and(is_healthy)),
         number,
     )
     .or_else(|| nth_queue(led, number))
@@ -259,7 +265,8 @@ fn next_queue<'r>(call: &Call, route: &'r Route, refusing: &[String]) -> Option<
 }
 
 fn command(topic: &str, queue_id: i32, messages: &[Checked]) -> Result<Command> {
-    let (first, batch) = (&messages[0], messages.len() > 1);
+    let first = &messages[0];
+    let batch = messages.len() > 1;
     let header = SendMessageRequestV2(header::SendMessageRequest {
         producer_group: topic,
         topic,
@@ -303,7 +310,7 @@ pub(crate) async fn end_transaction(
         COMMIT => TRANSACTION_COMMIT,
         ROLLBACK => TRANSACTION_ROLLBACK,
         // The broker asks again later.
-        _ => return Ok(done()),
+        _ => return Ok(success()),
     };
     let header = header::EndTransactionRequest {
         producer_group: topic,
@@ -321,7 +328,7 @@ pub(crate) async fn end_transaction(
         Command::request_with(request::END_TRANSACTION, &header),
     )
     .await?;
-    Ok(done())
+    Ok(success())
 }
 
 pub(crate) async fn recall(
@@ -359,8 +366,9 @@ mod tests {
 
     #[test]
     fn message_groups_spread_evenly_and_a_new_queue_takes_only_its_share() {
-        let hashes =
-            Vec::from_iter((0..8000).map(|group| java_string_hash(&format!("order-{group}"))));
+        let hashes: Vec<_> = (0..8000)
+            .map(|group| java_string_hash(&format!("order-{group}")))
+            .collect();
         for queue in 0..8 {
             let share = hashes
                 .iter()

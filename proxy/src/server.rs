@@ -4,11 +4,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::time::Duration;
 
 use minimq_common::config::{Config, Invalid};
+use minimq_common::internal::UnidentifiedConnections;
 use minimq_common::monitoring::{Monitored, Monitoring, Node};
-use minimq_common::strangers::Strangers;
 use minimq_remoting::tls::Acceptor;
 use minimq_remoting::{TlsError, grpc_client, listen};
 use parking_lot::Mutex;
@@ -23,9 +22,7 @@ use crate::link;
 use crate::metrics::Counts;
 use crate::routes::Routes;
 use crate::session::Sessions;
-
-/// The pause after accepting has failed, for example because the process has no file descriptors left.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
+use crate::timings::Timings;
 
 /// Why a proxy did not start.
 #[derive(Debug, thiserror::Error)]
@@ -56,6 +53,7 @@ pub struct Running {
 
 pub(crate) struct State {
     pub(crate) config: Arc<ProxyConfig>,
+    pub(crate) timings: Timings,
     pub(crate) acceptor: Option<Arc<Acceptor>>,
     pub(crate) routes: Arc<Routes>,
     pub(crate) sessions: Sessions,
@@ -66,7 +64,7 @@ pub(crate) struct State {
     pub(crate) pending_bytes: AtomicUsize,
     pub(crate) counts: Counts,
     /// When a connection without a call, and one beyond the limit, was last logged.
-    pub(crate) stranger_logged: Mutex<Option<Instant>>,
+    pub(crate) failure_logged: Mutex<Option<Instant>>,
     pub(crate) limit_logged: Mutex<Option<Instant>>,
     pub(crate) stopping: CancellationToken,
 }
@@ -77,19 +75,31 @@ impl Proxy {
     /// # Errors
     /// [`StartError`]. It is no error if the name servers cannot be reached.
     pub fn start(config: &Config<ProxyConfig>) -> Result<Running, StartError> {
+        Self::start_with_timings(config, Timings::default())
+    }
+
+    pub(crate) fn start_with_timings(
+        config: &Config<ProxyConfig>,
+        timings: Timings,
+    ) -> Result<Running, StartError> {
         let keys = config.to_arc();
         let state = Arc::new(State {
-            routes: Arc::new(Routes::new(keys.name_servers()?, keys.client_tls())?),
+            routes: Arc::new(Routes::new(
+                keys.name_servers()?,
+                keys.client_tls(),
+                timings,
+            )?),
             acceptor: Acceptor::for_grpc(keys.tls())?,
             sessions: Sessions::new(keys.client_tls()),
             connections: Arc::new(Semaphore::new(keys.grpc.max_connections)),
             receives: Arc::new(Semaphore::new(keys.grpc.max_waiting)),
             pending_bytes: AtomicUsize::new(0),
             counts: Counts::default(),
-            stranger_logged: Mutex::default(),
+            failure_logged: Mutex::default(),
             limit_logged: Mutex::default(),
             stopping: CancellationToken::new(),
             config: keys.clone(),
+            timings,
         });
         let listener = listen(keys.listen_addr()?)?;
         let address = listener.local_addr()?;
@@ -106,7 +116,8 @@ impl Proxy {
         );
         let monitoring = monitoring.map_err(io::Error::other)?;
         grpc_client::name_proxy_port(address.port());
-        let (tasks, stopping) = (TaskTracker::new(), &state.stopping);
+        let tasks = TaskTracker::new();
+        let stopping = &state.stopping;
         tasks.spawn(stopping.clone().run_until_cancelled_owned(accept(
             state.clone(),
             listener,
@@ -115,7 +126,7 @@ impl Proxy {
         tasks.spawn(
             stopping
                 .clone()
-                .run_until_cancelled_owned(state.routes.clone().keep()),
+                .run_until_cancelled_owned(state.routes.clone().maintain()),
         );
         Ok(Running {
             address,
@@ -127,18 +138,18 @@ impl Proxy {
 }
 
 async fn accept(state: Arc<State>, listener: TcpListener, tasks: TaskTracker) {
-    let mut surplus = Strangers::default();
+    let mut surplus = UnidentifiedConnections::default();
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
                 let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                 let permit = state.connections.clone().try_acquire_owned().ok();
                 // A connection beyond the limit stays for a moment, so that its client learns the reason.
-                let stranger = permit.is_none().then(|| surplus.add());
+                let eviction = permit.is_none().then(|| surplus.add());
                 let serve = link::serve(state.clone(), stream, peer, permit);
                 tasks.spawn(async move {
-                    match stranger {
-                        Some(stranger) => _ = stranger.run_until_cancelled(serve).await,
+                    match eviction {
+                        Some(eviction) => _ = eviction.run_until_cancelled(serve).await,
                         None => serve.await,
                     }
                 });
@@ -146,7 +157,7 @@ async fn accept(state: Arc<State>, listener: TcpListener, tasks: TaskTracker) {
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
                 tracing::warn!(%error, "the proxy cannot accept connections");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(state.timings.accept_pause).await;
             }
         }
     }

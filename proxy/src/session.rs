@@ -91,7 +91,8 @@ impl Sessions {
         identity: &Identity,
         headers: &HeaderMap,
     ) -> Result<Arc<Session>> {
-        let (mut all, most) = (self.all.lock(), state.config.grpc.max_connections);
+        let mut all = self.all.lock();
+        let most = state.config.grpc.max_connections;
         if let Some(session) = all.get(identity).and_then(Weak::upgrade) {
             return Ok(session);
         }
@@ -132,7 +133,7 @@ impl Sessions {
 
     pub(crate) fn members(&self) -> Vec<Arc<Member>> {
         // A session that ends takes the lock, so none is dropped under it.
-        let all = Vec::from_iter(self.all.lock().values().cloned());
+        let all: Vec<_> = self.all.lock().values().cloned().collect();
         all.iter()
             .filter_map(|session| Some(session.upgrade()?.member.clone()))
             .collect()

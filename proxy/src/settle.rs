@@ -8,7 +8,7 @@ use minimq_protocol::header::{
 use minimq_protocol::{Command, Language};
 
 use crate::call::Call;
-use crate::status::{Refusal, Result, code, code_of, done, group_of, ok, topic_of};
+use crate::status::{Refusal, Result, code, code_of, group_of, ok, success, topic_of};
 use crate::wire::{
     AckMessageRequest, AckMessageResponse, AckResult, ChangeInvisibleDurationRequest,
     ChangeInvisibleDurationResponse, ForwardMessageToDeadLetterQueueRequest, Outcome, Resource,
@@ -123,7 +123,8 @@ pub(crate) async fn acknowledge(
             format!("one call acknowledges 1 to {MOST_ACKNOWLEDGED} messages"),
         ));
     }
-    let (group, topic) = (&group, &topic);
+    let group = &group;
+    let topic = &topic;
     let entries = join_all(entries.into_iter().map(|entry| async move {
         let result = match Receipt::new(group, topic, &entry.receipt_handle) {
             Ok(receipt) => receipt.ask(call, receipt.acknowledgement()).await,
@@ -136,12 +137,13 @@ pub(crate) async fn acknowledge(
         }
     }))
     .await;
-    let status = match entries
+    let status = if entries
         .iter()
         .all(|entry| code_of(&entry.status) == code_of(&entries[0].status))
     {
-        true => entries[0].status.clone(),
-        false => Refusal::new(code::MULTIPLE_RESULTS, "each message has its own result").status(),
+        entries[0].status.clone()
+    } else {
+        Refusal::new(code::MULTIPLE_RESULTS, "each message has its own result").status()
     };
     Ok(AckMessageResponse { status, entries })
 }
@@ -153,10 +155,8 @@ pub(crate) async fn change(
 ) -> ChangeInvisibleDurationResponse {
     let changed = async {
         let receipt = Receipt::new(&request.group, &request.topic, &request.receipt_handle)?;
-        let (ms, suspends) = (
-            request.invisible_duration.as_ref().map_or(0, Time::ms),
-            request.suspend == Some(true),
-        );
+        let ms = request.invisible_duration.as_ref().map_or(0, Time::ms);
+        let suspends = request.suspend == Some(true);
         let has_failed = request.receipt_handle.ends_with(RENEWED) && !suspends;
         let command = match (has_failed, call.session.member.language) {
             // That SDK takes the seconds of a pause for ms, so the broker chooses the pause.
@@ -194,6 +194,6 @@ pub(crate) async fn forward(
     match forwarded.await {
         // Push consumers repeat this call after every failure. The message is acknowledged, or comes again.
         Err(refusal) if refusal.code != code::INVALID_RECEIPT_HANDLE => Err(refusal),
-        _ => Ok(done()),
+        _ => Ok(success()),
     }
 }

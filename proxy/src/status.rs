@@ -86,15 +86,15 @@ impl Refusal {
         }
     }
 
-    /// For a failure that passes, such as a broker without a master.
-    pub(crate) fn passing(message: impl Into<String>) -> Self {
+    /// For a temporary failure, such as a broker without a master.
+    pub(crate) fn transient(message: impl Into<String>) -> Self {
         Self {
             retry: Retry::Soon,
             ..Self::new(code::INTERNAL_SERVER_ERROR, message)
         }
     }
 
-    pub(crate) fn is_passing(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         matches!(self.retry, Retry::Soon | Retry::Unsure)
     }
 
@@ -184,7 +184,7 @@ pub(crate) fn code_of(status: &Option<Status>) -> i32 {
     status.as_ref().map_or(code::OK, |status| status.code)
 }
 
-pub(crate) fn done() -> Outcome {
+pub(crate) fn success() -> Outcome {
     Outcome { status: ok() }
 }
 

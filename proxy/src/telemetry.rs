@@ -15,7 +15,6 @@ use crate::call::Call;
 use crate::grpc::{Frames, decode, encode};
 use crate::membership::{Description, filter_of};
 use crate::message;
-use crate::receive::LONGEST_WAIT;
 use crate::send::TransactionId;
 use crate::server::State;
 use crate::session::Member;
@@ -27,11 +26,6 @@ use crate::wire::{
 
 /// So many commands wait for a client that does not read. Brokers repeat the check-backs that find no room.
 const BACKLOG: usize = 1024;
-/// The time for one attempt to answer settings, and the pause before the next one.
-const ATTEMPT: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(500);
-/// The SDK for Node.js misses an answer that comes before its last route. So it gets the first one again after these pauses.
-const REPEATS_MS: [u64; 3] = [200, 800, 2000];
 
 type Sender = mpsc::Sender<tonic::Result<TelemetryCommand>>;
 
@@ -40,7 +34,7 @@ pub(crate) fn open(call: Call, commands: Streaming<Bytes>) -> Frames {
     let (sender, mut receiver) = mpsc::channel(BACKLOG);
     tokio::spawn(async move {
         let ended = tokio::select! {
-            ended = converse(&call, commands, &sender) => ended,
+            ended = answer_commands(&call, commands, &sender) => ended,
             () = sender.closed() => Ok(()),
             () = call.state.stopping.cancelled() => Err(tonic::Status::unavailable("the proxy stops")),
         };
@@ -59,7 +53,7 @@ pub(crate) fn open(call: Call, commands: Streaming<Bytes>) -> Frames {
         .boxed()
 }
 
-async fn converse(
+async fn answer_commands(
     call: &Call,
     mut commands: Streaming<Bytes>,
     sender: &Sender,
@@ -72,9 +66,16 @@ async fn converse(
             continue;
         };
         let answer = loop {
-            match answer(&call.within(ATTEMPT), settings.clone()).await {
+            match answer(
+                &call.with_timeout(call.state.timings.settings_attempt),
+                settings.clone(),
+            )
+            .await
+            {
                 // A guess could make a consumer ignore its group's order for good, so the answer waits for a broker.
-                Err(refusal) if refusal.is_passing() => sleep(PAUSE).await,
+                Err(refusal) if refusal.is_transient() => {
+                    sleep(call.state.timings.settings_pause).await
+                }
                 answer => break answer,
             }
         };
@@ -111,7 +112,11 @@ async fn converse(
         call.session.member.activity.lock().stream = Some(sender.clone());
         let _ = sender.send(Ok(command.clone())).await;
         if std::mem::take(&mut is_first) && call.session.member.language == Language::NodeJs {
-            tokio::spawn(repeat(sender.downgrade(), command));
+            tokio::spawn(repeat(
+                sender.downgrade(),
+                command,
+                call.state.timings.settings_repeats,
+            ));
         }
     }
     Ok(())
@@ -120,9 +125,10 @@ async fn converse(
 async fn repeat(
     sender: mpsc::WeakSender<tonic::Result<TelemetryCommand>>,
     command: TelemetryCommand,
+    pauses: [Duration; 3],
 ) {
-    for pause_ms in REPEATS_MS {
-        sleep(Duration::from_millis(pause_ms)).await;
+    for pause in pauses {
+        sleep(pause).await;
         if let Some(sender) = sender.upgrade() {
             let _ = sender.try_send(Ok(command.clone()));
         }
@@ -174,7 +180,12 @@ async fn describe(
     consumer_group: Option<&str>,
 ) -> Result<Description> {
     let mut masters = match topic {
-        Some(topic) => Vec::from_iter(call.route(topic).await?.masters().cloned()),
+        Some(topic) => call
+            .route(topic)
+            .await?
+            .masters()
+            .cloned()
+            .collect::<Vec<_>>(),
         None => Vec::new(),
     };
     if masters.is_empty() {
@@ -195,8 +206,8 @@ async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<Ret
     for topic in &publishing.topics {
         unless_missing(call.publishes(topic_of(&Some(topic.clone()))?).await)?;
     }
-    (publishing.max_body_size, publishing.validate_message_type) =
-        (call.state.config.max_message_size as i32, true);
+    publishing.max_body_size = call.state.config.max_message_size as i32;
+    publishing.validate_message_type = true;
     Ok(exponential(3, 10, 1000))
 }
 
@@ -205,7 +216,8 @@ async fn answer_consumer(
     subscription: &mut Subscription,
     is_push: bool,
 ) -> Result<RetryPolicy> {
-    let (group, mut topics) = (group_of(&subscription.group)?, Vec::new());
+    let group = group_of(&subscription.group)?;
+    let mut topics = Vec::new();
     for entry in &subscription.subscriptions {
         let topic = topic_of(&entry.topic)?;
         unless_missing(
@@ -226,10 +238,12 @@ async fn answer_consumer(
         .lock()
         .subscriptions
         .retain(|topic, _| topics.contains(&&**topic));
-    call.beat().await?;
+    call.send_heartbeat().await?;
     subscription.fifo = Some(in_order);
     subscription.receive_batch_size = Some(MOST_RECEIVED);
-    subscription.long_polling_timeout = Some(Time::of_ms(LONGEST_WAIT.as_millis() as i64));
+    subscription.long_polling_timeout = Some(Time::of_ms(
+        call.state.timings.longest_receive.as_millis() as i64,
+    ));
     Ok(
         match (
             call.session.member.language,

@@ -28,10 +28,8 @@ async fn guarded(folder: &tempfile::TempDir) -> (Lab, [Sdk; 3]) {
             .set("aclFile", file.to_str().unwrap()),
     )
     .await;
-    let (seller, reader) = (
-        nobody.signed("the-seller", "seller-secret"),
-        nobody.signed("the-reader", "reader-secret"),
-    );
+    let seller = nobody.signed("the-seller", "seller-secret");
+    let reader = nobody.signed("the-reader", "reader-secret");
     (lab, [nobody, seller, reader])
 }
 
@@ -45,7 +43,10 @@ async fn each_call_needs_the_clients_own_signature_and_permission() {
             system.message_type = message_type::TRANSACTION
         }))
         .await;
-    let got = reader.receive(&wish("G", "T"), 1).await.remove(0);
+    let got = reader
+        .receive(&receive_request("G", "T"), 1)
+        .await
+        .remove(0);
     for (stranger, why) in [
         (nobody.clone(), "No accessKey"),
         (nobody.signed("", ""), "No accessKey"),
@@ -63,7 +64,7 @@ async fn each_call_needs_the_clients_own_signature_and_permission() {
             stranger.route("Missing").await.status,
             stranger.try_send(&[message("T", "x")]).await.status,
             stranger.end("T", &open, COMMIT).await,
-            stranger.try_receive(&wish("G", "T")).await.0,
+            stranger.try_receive(&receive_request("G", "T")).await.0,
             stranger.ack("G", &got).await,
             stranger.change("G", &got, 0).await,
             stranger.forward("G", &got).await,
@@ -82,13 +83,13 @@ async fn each_call_needs_the_clients_own_signature_and_permission() {
         reader.end("T", &open, COMMIT).await,
         // It would get the messages of open transactions.
         reader.telemetry(producer_settings(&["T"])).await.1.status,
-        reader.try_receive(&wish("Other", "T")).await.0,
+        reader.try_receive(&receive_request("Other", "T")).await.0,
         reader
             .telemetry(consumer_settings("Other", "T"))
             .await
             .1
             .status,
-        seller.try_receive(&wish("G", "T")).await.0,
+        seller.try_receive(&receive_request("G", "T")).await.0,
         seller.ack("G", &got).await,
         seller.route("Missing").await.status,
     ] {
@@ -107,7 +108,7 @@ async fn each_call_needs_the_clients_own_signature_and_permission() {
     is_ok(&reader.route("T").await.status);
     is_ok(&reader.ack("G", &got).await);
     is_ok(&seller.end("T", &open, COMMIT).await);
-    reader.receive(&wish("G", "T"), 1).await;
+    reader.receive(&receive_request("G", "T"), 1).await;
 
     lab.ok("deleteAccessConfig -c DefaultCluster -a the-seller");
     is(

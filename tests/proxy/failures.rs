@@ -2,14 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use minimq::Role;
 use minimq_proxy::Proxy;
 use minimq_proxy::code::*;
+use minimq_proxy::internal::Timings;
 use minimq_store::io::SimulatedDisk;
 use minimq_testkit::{Keys, LocalBroker, name_server};
 
 use super::sdk::*;
+use super::timeouts::proxy_with_silent_name_server;
 use super::{WAIT, cluster, start};
 use crate::replication::elections::{elected_set, name_servers};
 
@@ -32,7 +35,7 @@ async fn calls_wait_through_a_failover_and_any_proxy_serves_any_of_them() {
         .await
         .with("grpc-timeout", "60S");
     one.send(message("T", "acknowledged")).await;
-    let acknowledged = one.receive(&wish("G", "T"), 1).await.remove(0);
+    let acknowledged = one.receive(&receive_request("G", "T"), 1).await.remove(0);
     is_ok(&other.ack("G", &acknowledged).await);
     let open = one
         .send(with(message("T", "committed"), |system| {
@@ -48,7 +51,7 @@ async fn calls_wait_through_a_failover_and_any_proxy_serves_any_of_them() {
     WAIT.until_async("both messages", async || {
         bodies.extend(
             other
-                .try_receive(&wish("G", "T"))
+                .try_receive(&receive_request("G", "T"))
                 .await
                 .1
                 .into_iter()
@@ -57,7 +60,10 @@ async fn calls_wait_through_a_failover_and_any_proxy_serves_any_of_them() {
         bodies.len() >= 2
     })
     .await;
-    assert_eq!(Vec::from_iter(bodies), ["after", "committed"]);
+    assert_eq!(
+        bodies.into_iter().collect::<Vec<_>>(),
+        ["after", "committed"]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,7 +71,8 @@ async fn sends_avoid_a_full_disk_and_consumers_still_empty_it() {
     let folder = tempfile::tempdir().unwrap();
     let name_server = name_server(&Keys::name_server(folder.path()));
     let named = |keys: Keys| keys.set("namesrvAddr", name_server.local_addr());
-    let (disks, mut brokers) = ([SimulatedDisk::new(), SimulatedDisk::new()], Vec::new());
+    let disks = [SimulatedDisk::new(), SimulatedDisk::new()];
+    let mut brokers = Vec::new();
     for (name, disk) in ["a", "b"].into_iter().zip(&disks) {
         let keys = named(Keys::broker(&folder.path().join(name))).set("brokerName", name);
         let mut broker = LocalBroker::new(keys.set("diskSpaceWarningLevelRatio", 90));
@@ -80,7 +87,7 @@ async fn sends_avoid_a_full_disk_and_consumers_still_empty_it() {
         brokers[at].state().store.cleaner().check_disks();
     };
     sdk.send(message("T", "x")).await;
-    sdk.receive(&wish("G", "T"), 1).await;
+    sdk.receive(&receive_request("G", "T"), 1).await;
     fill(0);
     for _ in 0..8 {
         sdk.send(message("T", "x")).await;
@@ -91,7 +98,7 @@ async fn sends_avoid_a_full_disk_and_consumers_still_empty_it() {
         INTERNAL_SERVER_ERROR,
         "disk",
     );
-    for got in sdk.receive(&wish("G", "T"), 8).await {
+    for got in sdk.receive(&receive_request("G", "T"), 8).await {
         assert_eq!(system(&got).store_host, brokers[1].addr().to_string());
         is_ok(&sdk.ack("G", &got).await);
     }
@@ -109,20 +116,22 @@ async fn known_topics_need_no_name_server() {
     );
     lab.cluster.restart_role(Role::Broker(0)).await.unwrap();
     sdk.send(message("T", "x")).await;
-    sdk.receive(&wish("G", "T"), 2).await;
+    sdk.receive(&receive_request("G", "T"), 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_wait_for_a_silent_name_server_together() {
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let keys = Keys::proxy().set("namesrvAddr", silent.local_addr().unwrap().to_string());
-    let proxy = Proxy::start(&keys.config()).unwrap();
+    let timings = Timings {
+        name_server_answer: Duration::from_millis(250),
+        ..Timings::default()
+    };
+    let (proxy, _name_server) = proxy_with_silent_name_server(timings);
     // One after the other, they would need 30 s.
-    let sdk = Sdk::connect(&proxy.local_addr().to_string(), "first")
+    let sdk = Sdk::connect(&proxy, "first")
         .await
         .with("grpc-timeout", "15S");
     let mut calls = tokio::task::JoinSet::new();
-    for _ in 0..30 {
+    for _ in 0..120 {
         let sdk = sdk.clone();
         calls.spawn(async move { sdk.route("T").await });
     }

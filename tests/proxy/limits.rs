@@ -70,14 +70,13 @@ async fn waiting_receives_and_bytes_are_limited() {
     .await;
     let long = ReceiveMessageRequest {
         long_polling_timeout: Some(Time::of_ms(20_000)),
-        ..wish("G", "T")
+        ..receive_request("G", "T")
     };
-    let (a, b) = (
-        std::pin::pin!(sdk.try_receive(&long)),
-        std::pin::pin!(sdk.try_receive(&long)),
-    );
+    let a = std::pin::pin!(sdk.try_receive(&long));
+    let b = std::pin::pin!(sdk.try_receive(&long));
     let (refused, waiting) = {
-        let (mut a, mut b) = (a, b);
+        let mut a = a;
+        let mut b = b;
         tokio::select! {
             (status, _) = &mut a => (status, b),
             (status, _) = &mut b => (status, a),
@@ -151,12 +150,10 @@ async fn damaged_requests_get_a_status_and_the_proxy_goes_on() {
     }
 
     sdk.send(message("T", "x")).await;
-    let got = sdk.receive(&wish("G", "T"), 1).await.remove(0);
-    let (group, topic, receipt_handle) = (
-        Resource::named("G"),
-        Resource::named("T"),
-        system(&got).receipt_handle.clone().unwrap(),
-    );
+    let got = sdk.receive(&receive_request("G", "T"), 1).await.remove(0);
+    let group = Resource::named("G");
+    let topic = Resource::named("T");
+    let receipt_handle = system(&got).receipt_handle.clone().unwrap();
     let invisible_duration = Some(Time::of_ms(1500));
     let sound = [
         (
@@ -166,7 +163,7 @@ async fn damaged_requests_get_a_status_and_the_proxy_goes_on() {
             }
             .encode_to_vec(),
         ),
-        ("ReceiveMessage", wish("G", "T").encode_to_vec()),
+        ("ReceiveMessage", receive_request("G", "T").encode_to_vec()),
         (
             "QueryRoute",
             QueryRouteRequest {
@@ -187,7 +184,8 @@ async fn damaged_requests_get_a_status_and_the_proxy_goes_on() {
             .encode_to_vec(),
         ),
     ];
-    let (mut random, impatient) = (Random::new(37), sdk.with("grpc-timeout", "200m"));
+    let mut random = Random::new(37);
+    let impatient = sdk.with("grpc-timeout", "200m");
     for _ in 0..600 {
         let (method, mut request) = random.one_of(&sound).clone();
         let at = random.below(request.len());

@@ -8,6 +8,7 @@ mod programs;
 mod receiving;
 mod sdk;
 mod sending;
+mod timeouts;
 
 use minimq::{Cluster, ClusterBuilder};
 use minimq_testkit::wait::Within;

@@ -149,7 +149,8 @@ async fn a_broker_runs_a_proxy_and_a_grpc_client_at_another_port_is_told_where_t
     let folder = tempfile::tempdir().unwrap();
     let name_server =
         Program::start(Keys::name_server(folder.path()).command(env!("CARGO_BIN_EXE_mqnamesrv")));
-    let (port, metrics) = (ports::free(1), ports::free(1));
+    let port = ports::free(1);
+    let metrics = ports::free(1);
     let keys = [
         &format!("grpcServerPort={port}"),
         &format!("metricsPromExporterPort={metrics}"),
@@ -160,7 +161,7 @@ async fn a_broker_runs_a_proxy_and_a_grpc_client_at_another_port_is_told_where_t
     let mut broker = Program::start(command);
     let sdk = Sdk::connect(&format!("127.0.0.1:{port}"), "one").await;
     sdk.send(message("T", "x")).await;
-    sdk.receive(&wish("G", "T"), 1).await;
+    sdk.receive(&receive_request("G", "T"), 1).await;
     figures_show(&format!("127.0.0.1:{metrics}"), |text| {
         values(text, "minimq_proxy_connections", &[]) == [1.0]
     })
@@ -190,10 +191,8 @@ async fn a_broker_runs_a_proxy_and_a_grpc_client_at_another_port_is_told_where_t
 async fn one_port_takes_tls_and_plain_text_unless_tls_is_enforced() {
     let folder = tempfile::tempdir().unwrap();
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let (certificate, key) = (
-        folder.path().join("cert.pem"),
-        folder.path().join("key.pem"),
-    );
+    let certificate = folder.path().join("cert.pem");
+    let key = folder.path().join("key.pem");
     std::fs::write(&certificate, made.cert.pem()).unwrap();
     std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
     for mode in ["permissive", "enforcing"] {
@@ -209,7 +208,7 @@ async fn one_port_takes_tls_and_plain_text_unless_tls_is_enforced() {
         assert_eq!(socket.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
         let sdk = Sdk::over(socket, "secure").await;
         sdk.send(message("T", "x")).await;
-        sdk.receive(&wish("G", "T"), 1).await;
+        sdk.receive(&receive_request("G", "T"), 1).await;
         let mut plain = TcpStream::connect(address).await.unwrap();
         plain.write_all(PREFACE).await.unwrap();
         assert_eq!(plain.read_u8().await.is_ok(), mode == "permissive");

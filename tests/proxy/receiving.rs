@@ -21,7 +21,7 @@ fn filtered(group: &str, kind: i32, expression: &str) -> ReceiveMessageRequest {
     });
     ReceiveMessageRequest {
         filter_expression,
-        ..wish(group, "T")
+        ..receive_request(group, "T")
     }
 }
 
@@ -42,10 +42,10 @@ async fn a_simple_consumer_acknowledges_and_puts_off() {
     sdk.send(message("T", "x")).await;
     let brief = ReceiveMessageRequest {
         invisible_duration: Some(Time::of_ms(1000)),
-        ..wish("G", "T")
+        ..receive_request("G", "T")
     };
     let first = sdk.receive(&brief, 1).await.remove(0);
-    let second = sdk.receive(&wish("G", "T"), 1).await.remove(0);
+    let second = sdk.receive(&receive_request("G", "T"), 1).await.remove(0);
     is(&sdk.ack("G", &first).await, INVALID_RECEIPT_HANDLE, "stale");
     is(
         &sdk.change("G", &second, 13 * 3_600_000).await,
@@ -53,7 +53,7 @@ async fn a_simple_consumer_acknowledges_and_puts_off() {
         "12 h",
     );
     is_ok(&sdk.change("G", &second, 0).await);
-    let third = sdk.receive(&wish("G", "T"), 1).await.remove(0);
+    let third = sdk.receive(&receive_request("G", "T"), 1).await.remove(0);
     assert_eq!([&first, &second, &third].map(attempt), [1, 2, 3]);
     is_ok(&sdk.change("G", &third, 60_000).await);
     is(
@@ -67,7 +67,7 @@ async fn a_simple_consumer_acknowledges_and_puts_off() {
         INVALID_RECEIPT_HANDLE,
         "acknowledged",
     );
-    sdk.gets_nothing(&wish("G", "T")).await;
+    sdk.gets_nothing(&receive_request("G", "T")).await;
 
     for handle in ["", "0 1 1 1 0 broker-z 0 0"] {
         let damaged = with(third.clone(), |system| {
@@ -78,7 +78,7 @@ async fn a_simple_consumer_acknowledges_and_puts_off() {
     }
     let short = ReceiveMessageRequest {
         invisible_duration: Some(Time::of_ms(999)),
-        ..wish("G", "T")
+        ..receive_request("G", "T")
     };
     is(
         &sdk.try_receive(&short).await.0,
@@ -86,7 +86,9 @@ async fn a_simple_consumer_acknowledges_and_puts_off() {
         "1 s",
     );
     is(
-        &sdk.try_receive(&wish("CID_RMQ_SYS_TRANS", "T")).await.0,
+        &sdk.try_receive(&receive_request("CID_RMQ_SYS_TRANS", "T"))
+            .await
+            .0,
         ILLEGAL_CONSUMER_GROUP,
         "",
     );
@@ -95,12 +97,12 @@ async fn a_simple_consumer_acknowledges_and_puts_off() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_simple_consumer_that_waits_at_one_broker_gets_the_messages_of_another() {
     let (lab, sdk) = start(cluster().brokers(2)).await;
-    let mut request = waiting(wish("G", "T"));
+    let mut request = waiting(receive_request("G", "T"));
     request.message_queue.as_mut().unwrap().broker = Some(Broker {
         name: "broker-a".to_owned(),
         endpoints: None,
     });
-    sdk.gets_nothing(&wish("G", "T")).await;
+    sdk.gets_nothing(&receive_request("G", "T")).await;
     let mut stream = sdk.begin("ReceiveMessage", &request.encode_to_vec()).await;
     lab.send("T", "x", "-b broker-b -i 1");
     is_ok(
@@ -127,10 +129,8 @@ async fn a_push_consumer_gets_the_groups_settings_and_its_failures_end_as_dead_l
         .1
         .settings
         .unwrap();
-    let (subscription, policy) = (
-        settings.subscription.unwrap(),
-        settings.backoff_policy.unwrap(),
-    );
+    let subscription = settings.subscription.unwrap();
+    let policy = settings.backoff_policy.unwrap();
     assert_eq!(
         (
             subscription.fifo,
@@ -155,17 +155,17 @@ async fn a_push_consumer_gets_the_groups_settings_and_its_failures_end_as_dead_l
         sdk.send(grouped("for node")).await,
     ];
     for expected in 1..=3 {
-        let got = sdk.receive(&push_wish("G", "T"), 1).await.remove(0);
+        let got = sdk.receive(&push_request("G", "T"), 1).await.remove(0);
         assert_eq!((&got.body[..], attempt(&got)), (&b"fails"[..], expected));
         is_ok(
             &sdk.change("G", &got, if expected < 3 { 0 } else { 3_600_000 })
                 .await,
         );
     }
-    let got = sdk.receive(&push_wish("G", "T"), 1).await.remove(0);
+    let got = sdk.receive(&push_request("G", "T"), 1).await.remove(0);
     is_ok(&sdk.forward("G", &got).await);
     for (letter, sent) in sdk
-        .receive(&wish("Reader", "%DLQ%G"), 2)
+        .receive(&receive_request("Reader", "%DLQ%G"), 2)
         .await
         .iter()
         .zip(sent)
@@ -202,10 +202,10 @@ async fn a_push_consumer_gets_the_groups_settings_and_its_failures_end_as_dead_l
             .is_some()
     );
     assert_eq!(stream.next().await, Some(first));
-    let got = node.receive(&push_wish("G", "T"), 1).await.remove(0);
+    let got = node.receive(&push_request("G", "T"), 1).await.remove(0);
     is_ok(&node.change("G", &got, 3_600_000).await);
     assert_eq!(
-        attempt(&node.receive(&push_wish("G", "T"), 1).await[0]),
+        attempt(&node.receive(&push_request("G", "T"), 1).await[0]),
         2,
         "the group's pause of 10 ms holds"
     );
@@ -218,7 +218,7 @@ async fn messages_come_again_when_their_push_consumer_ends_or_loses_them() {
     sdk.send(message("T", "x")).await;
     let named = ReceiveMessageRequest {
         attempt_id: Some("1".to_owned()),
-        ..push_wish("G", "T")
+        ..push_request("G", "T")
     };
     let leaving = sdk.with("x-mq-client-id", "leaving");
     for _ in 0..2 {
@@ -228,7 +228,7 @@ async fn messages_come_again_when_their_push_consumer_ends_or_loses_them() {
             "a repeated request repairs a lost response"
         );
     }
-    sdk.gets_nothing(&wish("G", "T")).await;
+    sdk.gets_nothing(&receive_request("G", "T")).await;
     is_ok(
         &leaving
             .outcome("NotifyClientTermination", &HeartbeatRequest::default())
@@ -239,7 +239,7 @@ async fn messages_come_again_when_their_push_consumer_ends_or_loses_them() {
     // Without a release, the message would be renewed, or come only after 30 s.
     let soon = ReceiveMessageRequest {
         long_polling_timeout: Some(Time::of_ms(20_000)),
-        ..push_wish("G", "T")
+        ..push_request("G", "T")
     };
     assert_eq!(attempt(&dying.try_receive(&soon).await.1[0]), 2);
     drop(dying);
@@ -252,11 +252,11 @@ async fn messages_come_again_when_their_push_consumer_ends_or_loses_them() {
 async fn what_a_cancelled_call_has_taken_is_given_back_and_does_not_count() {
     let (lab, sdk) = start(cluster()).await;
     // The response is larger than the client's window, so its last messages are still at the proxy.
-    let messages = Vec::from_iter((0..20).map(|_| message("T", vec![7; 50_000])));
+    let messages: Vec<_> = (0..20).map(|_| message("T", vec![7; 50_000])).collect();
     is_ok(&sdk.try_send(&messages).await.status);
     lab.stored("T", 20);
     let mut stream = sdk
-        .begin("ReceiveMessage", &wish("G", "T").encode_to_vec())
+        .begin("ReceiveMessage", &receive_request("G", "T").encode_to_vec())
         .await;
     is_ok(
         &stream
@@ -267,7 +267,7 @@ async fn what_a_cancelled_call_has_taken_is_given_back_and_does_not_count() {
     );
     stream.requests.send_reset(h2::Reason::CANCEL);
     assert!(
-        sdk.receive(&wish("G", "T"), 20)
+        sdk.receive(&receive_request("G", "T"), 20)
             .await
             .iter()
             .all(|got| attempt(got) == 1)
@@ -299,9 +299,10 @@ async fn tags_sql_and_deployed_filters_choose_the_messages() {
             filtered("Sql", FILTER_SQL, "SequenceId BETWEEN 1 AND 2"),
             ["BB", "C"],
         ),
-        (wish("Deployed", "T"), ["Aa", "D"]),
+        (receive_request("Deployed", "T"), ["Aa", "D"]),
     ] {
-        let (got, group) = (sdk.receive(&request, 2).await, request.group.unwrap().name);
+        let got = sdk.receive(&request, 2).await;
+        let group = request.group.unwrap().name;
         assert_eq!([&got[0].body, &got[1].body], bodies);
         for one in &got {
             is_ok(&sdk.ack(&group, one).await);
@@ -338,7 +339,10 @@ async fn a_body_that_cannot_be_unpacked_becomes_a_dead_letter_with_the_reason() 
     let mut wire = Wire::connect(lab.broker(0)).unwrap();
     assert_eq!(wire.call(&damaged).code, 0);
     sdk.send(message("T", "sound")).await;
-    assert_eq!(sdk.receive(&wish("G", "T"), 1).await[0].body, "sound");
+    assert_eq!(
+        sdk.receive(&receive_request("G", "T"), 1).await[0].body,
+        "sound"
+    );
     let pull = PullMessageRequest {
         consumer_group: "Reader",
         topic: "%DLQ%G",
@@ -361,7 +365,7 @@ async fn tools_show_sdk_clients_with_language_and_version_while_they_live() {
         .with("x-mq-language", "HTTP")
         .with("x-mq-client-version", "1.0.8");
     node.send(message("T", "x")).await;
-    let got = sdk.receive(&wish("G", "T"), 1).await.remove(0);
+    let got = sdk.receive(&receive_request("G", "T"), 1).await.remove(0);
     let has = |text: String, words: [&str; 3]| {
         assert!(words.iter().all(|word| text.contains(word)), "{text}")
     };
@@ -430,10 +434,10 @@ async fn running_consumers_of_both_kinds_get_replayed_dead_letters() {
     for (group, first, later) in [
         (
             "Simple",
-            wish("Simple", "T"),
+            receive_request("Simple", "T"),
             filtered("Simple", 1, "other"),
         ),
-        ("Push", push_wish("Push", "T"), push_wish("Push", "T")),
+        ("Push", push_request("Push", "T"), push_request("Push", "T")),
     ] {
         let sdk = sdk.with("x-mq-client-id", group);
         let got = sdk.receive(&first, 1).await.remove(0);

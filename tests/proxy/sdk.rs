@@ -96,7 +96,7 @@ pub(super) fn system(message: &Message) -> &SystemProperties {
 }
 
 /// The request of a simple consumer that does not wait.
-pub(super) fn wish(group: &str, topic: &str) -> ReceiveMessageRequest {
+pub(super) fn receive_request(group: &str, topic: &str) -> ReceiveMessageRequest {
     ReceiveMessageRequest {
         group: Resource::named(group),
         message_queue: Some(MessageQueue {
@@ -110,11 +110,11 @@ pub(super) fn wish(group: &str, topic: &str) -> ReceiveMessageRequest {
     }
 }
 
-pub(super) fn push_wish(group: &str, topic: &str) -> ReceiveMessageRequest {
+pub(super) fn push_request(group: &str, topic: &str) -> ReceiveMessageRequest {
     ReceiveMessageRequest {
         auto_renew: true,
         invisible_duration: None,
-        ..wish(group, topic)
+        ..receive_request(group, topic)
     }
 }
 
@@ -305,7 +305,8 @@ impl Sdk {
         sent: &SendResult,
         resolution: i32,
     ) -> Option<Status> {
-        let (message_id, transaction_id) = (sent.message_id.clone(), sent.transaction_id.clone());
+        let message_id = sent.message_id.clone();
+        let transaction_id = sent.transaction_id.clone();
         let request = EndTransactionRequest {
             topic: Resource::named(topic),
             message_id,
@@ -320,11 +321,9 @@ impl Sdk {
         &self,
         request: &ReceiveMessageRequest,
     ) -> (Option<Status>, Vec<Message>) {
-        let (mut stream, mut status, mut messages) = (
-            self.begin("ReceiveMessage", &request.encode_to_vec()).await,
-            None,
-            Vec::new(),
-        );
+        let mut stream = self.begin("ReceiveMessage", &request.encode_to_vec()).await;
+        let mut status = None;
+        let mut messages = Vec::new();
         let mut has_time = false;
         while let Some(frame) = stream.next::<ReceiveMessageResponse>().await {
             assert!(status.is_none() || frame.status.is_none());
@@ -390,7 +389,8 @@ impl Sdk {
     }
 
     pub(super) async fn forward(&self, group: &str, message: &Message) -> Option<Status> {
-        let (group, topic) = (Resource::named(group), message.topic.clone());
+        let group = Resource::named(group);
+        let topic = message.topic.clone();
         let request = ForwardMessageToDeadLetterQueueRequest {
             group,
             topic,

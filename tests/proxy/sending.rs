@@ -45,7 +45,7 @@ async fn a_route_creates_its_topic_at_all_brokers_and_has_the_address_that_the_c
         format!("{} {}", broker.name, queue.id)
     });
     assert_eq!(
-        Vec::from_iter(queues),
+        queues.into_iter().collect::<Vec<_>>(),
         ["a 0", "a 1", "a 2", "a 3", "b 0", "b 1", "b 2", "b 3"].map(|end| format!("broker-{end}"))
     );
     let request = QueryAssignmentRequest {
@@ -59,7 +59,7 @@ async fn a_route_creates_its_topic_at_all_brokers_and_has_the_address_that_the_c
             .as_ref()
             .map(|queue| (queue.id, queue.permission))
     });
-    assert_eq!(Vec::from_iter(ids), [Some((-1, 4)); 2]);
+    assert_eq!(ids.into_iter().collect::<Vec<_>>(), [Some((-1, 4)); 2]);
 
     is(
         &sdk.route("%DLQ%G").await.status,
@@ -106,7 +106,7 @@ async fn brokers_that_create_nothing_are_obeyed() {
     lab.topic("T", 1);
     sdk.send(message("T", "x")).await;
     is(
-        &sdk.try_receive(&wish("G", "T")).await.0,
+        &sdk.try_receive(&receive_request("G", "T")).await.0,
         CONSUMER_GROUP_NOT_FOUND,
         "updateSubGroup -g G",
     );
@@ -123,21 +123,20 @@ async fn clients_of_both_protocols_read_each_others_messages_with_all_fields() {
     let (lab, sdk) = start(cluster()).await;
     let plain = "Grüße ".repeat(2000);
     let mut sent = with(message("T", gzip(plain.as_bytes())), |system| {
-        (system.tag, system.keys) = (
-            Some("tag".to_owned()),
-            vec!["k1".to_owned(), "k2".to_owned()],
-        );
-        (system.message_group, system.trace_context) =
-            (Some("group".to_owned()), Some("00-trace".to_owned()));
-        (system.born_host, system.born_timestamp) =
-            ("laptop".to_owned(), Some(Time::of_ms(1_234_567)));
+        system.tag = Some("tag".to_owned());
+        system.keys = vec!["k1".to_owned(), "k2".to_owned()];
+        system.message_group = Some("group".to_owned());
+        system.trace_context = Some("00-trace".to_owned());
+        system.born_host = "laptop".to_owned();
+        system.born_timestamp = Some(Time::of_ms(1_234_567));
         system.body_encoding = ENCODING_GZIP;
     });
     sent.user_properties = vec![property("städte", "Köln")];
     sdk.send(sent.clone()).await;
 
-    let got = sdk.receive(&wish("G", "T"), 1).await.remove(0);
-    let (theirs, ours) = (system(&got), system(&sent));
+    let got = sdk.receive(&receive_request("G", "T"), 1).await.remove(0);
+    let theirs = system(&got);
+    let ours = system(&sent);
     assert_eq!(
         (&got.body[..], &got.user_properties, &got.topic),
         (plain.as_bytes(), &sent.user_properties, &sent.topic)
@@ -196,7 +195,7 @@ async fn clients_of_both_protocols_read_each_others_messages_with_all_fields() {
         ),
         (Some("tag"), Some("group"), Some("Köln"))
     );
-    assert_eq!(Vec::from_iter(pulled.keys()), ["k1", "k2"]);
+    assert_eq!(pulled.keys().collect::<Vec<_>>(), ["k1", "k2"]);
     WAIT.until("the index", || {
         lab.line(&format!("queryMsgByUniqueKey -t T -i {}", ours.message_id))
             .out
@@ -219,7 +218,7 @@ async fn clients_of_both_protocols_read_each_others_messages_with_all_fields() {
             .key("k")
             .property("n", "1");
         let id = producer.send(classic).await.unwrap().id.to_string();
-        let got = sdk.receive(&wish("G", "T"), 1).await.remove(0);
+        let got = sdk.receive(&receive_request("G", "T"), 1).await.remove(0);
         let theirs = system(&got);
         assert_eq!(
             (&got.body[..], &got.user_properties[..]),
@@ -241,7 +240,7 @@ async fn clients_of_both_protocols_read_each_others_messages_with_all_fields() {
         checksum: "A9993E364706816ABA3E25717850C26C9CD0D89D".to_owned(),
     };
     assert_eq!(
-        system(&sdk.receive(&wish("G", "T"), 1).await[0]).body_digest,
+        system(&sdk.receive(&receive_request("G", "T"), 1).await[0]).body_digest,
         Some(digest)
     );
 }
@@ -263,9 +262,11 @@ async fn a_wrong_message_is_refused_with_its_own_code_and_the_limits_themselves_
         ..message("T", "x")
     };
     let numbered = |count| {
-        having(Vec::from_iter(
-            (0..count).map(|n: u32| property(&format!("p{n}"), "v")),
-        ))
+        having(
+            (0..count)
+                .map(|n: u32| property(&format!("p{n}"), "v"))
+                .collect::<Vec<_>>(),
+        )
     };
     let packed = |body: Vec<u8>| {
         with(message("T", body), |system| {
@@ -351,7 +352,7 @@ async fn a_wrong_message_is_refused_with_its_own_code_and_the_limits_themselves_
     ] {
         is(&sdk.try_send(&wrong).await.status, code, "");
     }
-    sdk.gets_nothing(&wish("G", "T")).await;
+    sdk.gets_nothing(&receive_request("G", "T")).await;
     for right in [
         message("T", vec![1; 100_000]),
         numbered(128),
@@ -364,7 +365,7 @@ async fn a_wrong_message_is_refused_with_its_own_code_and_the_limits_themselves_
     ))
     .await;
     assert!(
-        sdk.receive(&wish("G", "T"), 4)
+        sdk.receive(&receive_request("G", "T"), 4)
             .await
             .iter()
             .any(|got| got.body == "from C++")
@@ -389,7 +390,7 @@ async fn a_message_group_has_one_queue_and_other_messages_use_all() {
     );
     let mut places = BTreeMap::<_, BTreeSet<_>>::new();
     let place = |got: &Message| (system(got).store_host.clone(), system(got).queue_id);
-    for got in sdk.receive(&wish("G", "T"), 34).await {
+    for got in sdk.receive(&receive_request("G", "T"), 34).await {
         places
             .entry(system(&got).message_group.clone().unwrap())
             .or_default()
@@ -403,7 +404,12 @@ async fn a_message_group_has_one_queue_and_other_messages_use_all() {
         sdk.send(message("T", "x")).await;
     }
     assert_eq!(
-        BTreeSet::from_iter(sdk.receive(&wish("G", "T"), 8).await.iter().map(place)).len(),
+        sdk.receive(&receive_request("G", "T"), 8)
+            .await
+            .iter()
+            .map(place)
+            .collect::<BTreeSet<_>>()
+            .len(),
         8
     );
 
@@ -468,7 +474,7 @@ async fn a_timed_message_comes_at_its_time_unless_it_is_recalled() {
     );
     let due_ms = Clock::system().now_ms() + 1500;
     let sent = sdk.send(timed("kept", due_ms)).await;
-    let got = sdk.receive(&wish("G", "T"), 1).await.remove(0);
+    let got = sdk.receive(&receive_request("G", "T"), 1).await.remove(0);
     assert!(Clock::system().now_ms() >= due_ms);
     assert_eq!(
         (system(&got).message_type, &system(&got).delivery_timestamp),
@@ -480,10 +486,8 @@ async fn a_timed_message_comes_at_its_time_unless_it_is_recalled() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_ends_at_a_restarted_proxy() {
     let (lab, sdk) = start(cluster().brokers(2)).await;
-    let (kept, dropped) = (
-        sdk.send(half("T", "kept")).await,
-        sdk.send(half("T", "dropped")).await,
-    );
+    let kept = sdk.send(half("T", "kept")).await;
+    let dropped = sdk.send(half("T", "dropped")).await;
     drop(sdk);
     lab.cluster.restart_role(Role::Proxy).await.unwrap();
     let sdk = Sdk::connect(lab.cluster.proxy().unwrap(), "first").await;
@@ -502,10 +506,10 @@ async fn a_transaction_ends_at_a_restarted_proxy() {
         INVALID_TRANSACTION_ID,
         "",
     );
-    sdk.gets_nothing(&wish("G", "T")).await;
+    sdk.gets_nothing(&receive_request("G", "T")).await;
     is_ok(&sdk.end("T", &dropped, ROLLBACK).await);
     is_ok(&sdk.end("T", &kept, COMMIT).await);
-    let got = sdk.receive(&wish("G", "T"), 1).await.remove(0);
+    let got = sdk.receive(&receive_request("G", "T"), 1).await.remove(0);
     assert_eq!(
         (&got.body[..], system(&got).message_type),
         (&b"kept"[..], message_type::TRANSACTION)
@@ -569,5 +573,5 @@ async fn every_check_back_goes_to_a_producer_that_can_answer_it() {
             .await,
         );
     }
-    sdk.receive(&wish("G", "T"), 7).await;
+    sdk.receive(&receive_request("G", "T"), 7).await;
 }
