@@ -429,7 +429,7 @@ async fn the_disk_of_the_log_is_reported_first_and_another_one_with_its_path() {
     let device = |folder: &tempfile::TempDir| folder.path().metadata().unwrap().dev();
     let log = tempfile::tempdir_in("/dev/shm").ok();
     let Some(log) = log.filter(|log| device(log) != device(&store)) else {
-        return eprintln!("skipped: /dev/shm is not a second disk");
+        return minimq_testkit::skip("/dev/shm is not a second disk");
     };
     let keys = Keys::broker(store.path()).set("storePathCommitLog", log.path().display());
     let (keys, address) = monitored(keys);

@@ -2,7 +2,6 @@
 //! panel of the dashboard. Skipped with a message if `prometheus` is not installed.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -24,7 +23,7 @@ fn at_root(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(file)
 }
 
-/// Whether Prometheus and its tool are installed. If not, prints a line that is visible although the test passes.
+/// Whether Prometheus and its tool are installed. If not, reports the test as skipped.
 fn is_installed() -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
@@ -32,8 +31,9 @@ fn is_installed() -> bool {
         .into_iter()
         .find(|program| !folders.iter().any(|folder| folder.join(program).is_file()));
     if let Some(program) = missing {
-        let line = format!("skipped: {program} is not installed (apt-get install prometheus)\n");
-        std::io::stderr().write_all(line.as_bytes()).unwrap();
+        minimq_testkit::skip(&format!(
+            "{program} is not installed (apt-get install prometheus)"
+        ));
     }
     missing.is_none()
 }

@@ -333,7 +333,7 @@ fn files_that_are_mounted_singly_are_changed_in_place() {
         .output()
         .is_ok_and(|output| output.status.success())
     {
-        return println!("skipped: mounting is not allowed here");
+        return minimq_testkit::skip("mounting is not allowed here");
     }
     let keys = Keys::broker(&folder.path().join("store"));
     let broker = Program::start(keys.pass_to(mounted(&[BROKER, "-c", "broker.conf"])));

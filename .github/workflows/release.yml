@@ -7,6 +7,10 @@ on:
 permissions:
   contents: read
 
+env:
+  # A test or check that lacks a tool or a right fails.
+  MINIMQ_NO_SKIPS: "1"
+
 jobs:
   build:
     runs-on: ubuntu-24.04

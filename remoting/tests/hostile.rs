@@ -41,7 +41,9 @@ fn affordable(wanted: usize) -> usize {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) as usize;
     let affordable = wanted.min(files.saturating_sub(300) / 2);
     if affordable < wanted {
-        eprintln!("{files} open files allow {affordable} connections instead of {wanted}");
+        minimq_testkit::skip(&format!(
+            "{files} open files allow {affordable} connections instead of {wanted}"
+        ));
     }
     affordable
 }

@@ -496,7 +496,7 @@ fn the_error_for_an_unreadable_file_names_a_command_that_converts_it() {
     if !shell("openssl list -providers -provider legacy")
         .is_ok_and(|output| output.status.success())
     {
-        return println!("skipped: it needs bash and OpenSSL 3");
+        return minimq_testkit::skip("it needs bash and OpenSSL 3");
     }
     let run = |script: &str| {
         let output = shell(script).unwrap();

@@ -8,6 +8,7 @@
 //! | waiting for a condition | [`wait`] |
 //! | a port that stays free while its role is down | [`ports`] |
 //! | a test that measures or changes the whole process | [`alone`] |
+//! | a test whose tool or right is missing | [`skip`] |
 //!
 //! A test of a whole cluster in one process uses `minimq::Cluster`, as users do.
 #![forbid(unsafe_code)]
@@ -18,6 +19,7 @@ mod local;
 pub mod ports;
 mod program;
 mod random;
+mod skip;
 pub mod wait;
 
 pub use keys::{Keys, ON_A_FULL_DISK};
@@ -25,3 +27,4 @@ pub use local::{LocalBroker, name_server};
 pub use program::Program;
 pub use random::Random;
 pub use rustix::process::Signal;
+pub use skip::skip;

@@ -13,7 +13,7 @@ java4=4.9.8 java5=5.5.0
 # A tool that is missing is a reason to skip at home and a failure in CI.
 missing() {
   echo "skipped: $1 not found, so no $2 clients"
-  [ "${CI:-}" != true ] || { echo "FAILED: $1 is needed in CI"; exit 1; }
+  [[ ${CI:-} != true && -z ${MINIMQ_NO_SKIPS:-} ]] || { echo "FAILED: $1 is needed in CI"; exit 1; }
 }
 have_java=1 have_go=1
 [[ $clients != *java* ]] || { command -v java >/dev/null && command -v mvn >/dev/null; } || { missing "java or mvn" Java; have_java=0; }

@@ -1,6 +1,5 @@
 //! Mistakes of operators are named, and cost no message: the store of another broker set, and clocks that are an hour apart.
 
-use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 
@@ -31,8 +30,7 @@ fn spawn(store: &Path, name_servers: &str, settings: &str, hours: i32) -> Progra
 fn faketime() -> Option<String> {
     let arguments = ["-m", "-f", "+0", "printenv", "LD_PRELOAD"];
     let Ok(output) = Command::new("faketime").args(arguments).output() else {
-        let line = b"skipped: faketime is not installed (apt-get install faketime)\n";
-        std::io::stderr().write_all(line).unwrap();
+        minimq_testkit::skip("faketime is not installed (apt-get install faketime)");
         return None;
     };
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
@@ -152,8 +150,9 @@ async fn a_master_whose_disk_is_over_its_limit_hands_over_and_can_be_removed() {
     let disk = rustix::fs::statvfs(folder.path()).unwrap();
     let used = disk.f_blocks - disk.f_bfree;
     if used * 100 < (used + disk.f_bavail) * 12 {
-        let line = b"skipped: the disk is too empty for the lowest diskSpaceWarningLevelRatio\n";
-        return std::io::stderr().write_all(line).unwrap();
+        return minimq_testkit::skip(
+            "the disk is too empty for the lowest diskSpaceWarningLevelRatio",
+        );
     }
     let (_servers, at) = name_servers(folder.path());
     let start = |id: usize, limit: u8| {

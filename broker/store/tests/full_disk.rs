@@ -227,6 +227,7 @@ fn a_store_on_a_full_file_system_refuses_messages_and_loses_none() {
     if let Some(mount) = Mount::tmpfs() {
         return fill_mount(&mount, OpensFull::Yes).unwrap();
     }
+    minimq_testkit::skip("no right to mount a tmpfs, so only the simulated disk is filled");
     let disk = SimulatedDisk::new();
     let handle = disk.clone();
     fill_it(
@@ -243,7 +244,7 @@ fn fill_image(make: fn(&Path) -> Option<Mount>, opens: OpensFull) -> Synced {
     match make(&folder.path().join("image")) {
         Some(mount) => fill_mount(&mount, opens),
         None => {
-            println!("not root, or no mkfs for this file system: not tried");
+            minimq_testkit::skip("not root, or no mkfs for this file system");
             Ok(())
         }
     }
@@ -260,7 +261,7 @@ fn a_flush_brings_all_messages_to_the_device() {
     let folder = tempfile::tempdir().unwrap();
     let image = folder.path().join("image");
     let Some(mount) = Mount::ext4(&image) else {
-        return println!("not root, or no mkfs.ext4: not tried");
+        return minimq_testkit::skip("not root, or no mkfs.ext4");
     };
     let store = Store::open(&config(&mount.0.path().join("store")), |_| {}).unwrap();
     // Some of them begin in the middle of a page, and one begins a new file.

@@ -198,7 +198,7 @@ fn the_examples_built_from_source_work_as_described() {
     keeps_every_third_above_ten(&find("sequence_id_c.wasm"));
     // Its compiler comes from npm, which not every machine has.
     if left_out.contains("left out: AssemblyScript") {
-        eprintln!("{left_out}");
+        minimq_testkit::skip(&left_out);
     } else {
         keeps_every_third_above_ten(&find("sequence_id_assemblyscript.wasm"));
     }

@@ -72,7 +72,7 @@ impl Fault {
             Self::StandsStill(host) => nodes[*host].program.signal(Signal::STOP),
             Self::IsSlow(host) => {
                 if let Err(error) = network.slow_down(*host) {
-                    println!("no slow hosts here: {error}");
+                    minimq_testkit::skip(&format!("no slow hosts here: {error}"));
                 }
             }
             Self::Divided(_) => {}

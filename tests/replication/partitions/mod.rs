@@ -9,7 +9,7 @@ mod faults;
 mod network;
 mod node;
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -53,8 +53,9 @@ fn whatever_clients_were_told_is_true_after_all_faults() {
         }
         _ => {
             if let Some(reason) = network::why_not() {
-                let line = format!("skipped: no network namespaces with a bridge: {reason}\n");
-                return std::io::stderr().write_all(line.as_bytes()).unwrap();
+                return minimq_testkit::skip(&format!(
+                    "no network namespaces with a bridge: {reason}"
+                ));
             }
             let seed = std::env::var("MINIMQ_SOAK_SEED");
             let seed = seed.unwrap_or_else(|_| (now().as_micros() % 1_000_000).to_string());
