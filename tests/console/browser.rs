@@ -16,6 +16,8 @@ use super::pages::{away, link};
 use super::scene::{Console, HOSTILE, Scene, ask, crowd, form};
 
 const PATIENCE: Duration = Duration::from_secs(30);
+/// What the driver says when the page is replaced during a command.
+const INTERRUPTIONS: [&str; 2] = ["no such execution context", "by navigation"];
 /// Keys in the notation of the WebDriver protocol.
 const TAB: &str = "\u{e004}";
 const ENTER: &str = "\u{e007}";
@@ -103,7 +105,10 @@ impl Browser {
         let answer = loop {
             let answer = ask(&self.address, &request, &[], &text).await;
             // The driver gives up on a command when pages that reload themselves interrupt it. Keys are never pressed twice.
-            let is_interrupted = answer.status != 200 && answer.body.contains("by navigation");
+            let is_interrupted = answer.status != 200
+                && INTERRUPTIONS
+                    .iter()
+                    .any(|words| answer.body.contains(words));
             if !is_interrupted || path == "/actions" || begin.elapsed() > PATIENCE {
                 break answer;
             }
@@ -338,7 +343,7 @@ async fn every_page_is_complete_in_all_widths_and_colours() {
 #[ignore = "needs Chromium and ChromeDriver"]
 async fn every_page_is_complete_with_a_thousand_topics_and_groups() {
     let cluster = crowd().await;
-    let console = Console::start(cluster.name_server(), &[]);
+    let console = Console::for_crowd(cluster.name_server());
     console.until("/", "<svg").await;
     let browser = Browser::open(&console.address).await;
     browser

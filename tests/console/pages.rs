@@ -303,7 +303,7 @@ async fn a_slave_is_shown_with_its_lag() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_topics_and_groups_are_divided_into_pages() {
     let cluster = crowd().await;
-    let console = Console::start(cluster.name_server(), &[]);
+    let console = Console::for_crowd(cluster.name_server());
     let first = console.until("/topics", "1,000 topics").await;
     assert!(first.contains("topic-0049") && !first.contains("topic-0050"));
     let second = console.page(&link(&first, "/topics?page=2")).await;

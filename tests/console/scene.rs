@@ -42,6 +42,12 @@ pub(crate) fn tool(name_server: &str) -> Command {
 }
 
 impl Console {
+    /// A console for the [`crowd`]. It has one thread, which decodes the progress of a thousand groups for each sample. Without
+    /// optimisation that takes seconds on a busy machine, and the usual 3 s of another request would pass with its answer unread.
+    pub(crate) fn for_crowd(name_server: &str) -> Self {
+        Self::start(name_server, &["--timeout", "60"])
+    }
+
     pub(crate) fn start(name_server: &str, options: &[&str]) -> Self {
         let mut command = tool(name_server);
         command.args(["console", "--port", "0", "--interval", "1", "-o", "json"]);
