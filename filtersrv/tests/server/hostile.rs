@@ -68,17 +68,38 @@ fn refused() -> Vec<(Vec<u8>, &'static str)> {
     ]
 }
 
+/// Uploads until the module has had its turn at the only compiler thread, as consumers do. Each answer must come in time.
+async fn upload_until_compiled(member: &Member, body: &[u8]) -> (i32, String) {
+    let deadline = Instant::now() + WAIT.0;
+    loop {
+        let begin = Instant::now();
+        let (code, remark) = member.upload(body).await;
+        assert!(
+            begin.elapsed() < Duration::from_secs(5),
+            "{remark}: {:?}",
+            begin.elapsed()
+        );
+        if !remark.starts_with("compiling, upload again") {
+            return (code, remark);
+        }
+        assert!(Instant::now() < deadline, "{remark}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn hostile_modules_are_answered_in_bounded_time_while_others_are_served() {
-    let s = Setting::start(&[]).await;
+    // The usual wait of 4 s would leave a busy machine only 1 s for the rest of an upload.
+    let s = Setting::start(&["filterCompileWait=2500"]).await;
     s.send_sequence("TopicA", 200).await;
     let good = s.member("Good", "TopicA");
-    good.uploaded(SEQUENCE_ID).await;
+    let (code, remark) = upload_until_compiled(&good, SEQUENCE_ID.as_bytes()).await;
+    assert_eq!(code, 0, "{remark}");
     let mut attacks = tokio::task::JoinSet::new();
     for (group, text, reason) in harmful() {
         let member = s.member(group, "TopicA");
         attacks.spawn(async move {
-            member.uploaded(text).await;
+            let (code, remark) = upload_until_compiled(&member, text.as_bytes()).await;
+            assert_eq!(code, 0, "{group}: {remark}");
             for _ in 0..5 {
                 let begin = Instant::now();
                 let pulled = member.pull(0).await;
@@ -95,13 +116,7 @@ async fn hostile_modules_are_answered_in_bounded_time_while_others_are_served() 
     for (n, (body, reason)) in refused().into_iter().enumerate() {
         let member = s.member(&format!("Refused{n}"), "TopicA");
         attacks.spawn(async move {
-            let begin = Instant::now();
-            let (code, remark) = member.upload(body).await;
-            assert!(
-                begin.elapsed() < Duration::from_secs(5),
-                "{reason}: {:?}",
-                begin.elapsed()
-            );
+            let (code, remark) = upload_until_compiled(&member, &body).await;
             assert_eq!(code, 1);
             assert!(remark.contains(reason), "{remark}");
         });
