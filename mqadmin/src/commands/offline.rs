@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use indicatif::ProgressBar;
 use minimq_broker::internal::JournalCheck;
 use minimq_protocol::message::RecordRef;
+use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::internal::verify_and_show;
 use minimq_store::verify::{ReaderOptions, StoreReader};
 use minimq_store::{RecoveryProgress, StoreError};
@@ -202,9 +203,10 @@ fn verify(cx: &Context) -> Outcome {
     if more > 0 {
         out = out.line(format!("and {more} more"));
     }
-    if of_journal.is_empty() && !report.log.damaged.is_empty() {
+    let mut damaged_records = report.log.damaged.iter().flat_map(|range| &range.record);
+    if of_journal.is_empty() && damaged_records.any(|record| record.topic == JOURNAL_TOPIC) {
         out = out.line(
-            "a broker can start with this store. It never serves the damaged parts, which stay until retention deletes their files",
+            "a broker can start with this store: the journal no longer needs its damaged records. They stay until retention deletes their files",
         );
     }
     Ok(out.partly(format!("{damage_total} findings")))
