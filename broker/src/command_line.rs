@@ -13,9 +13,9 @@ use minimq_common::shutdown::Shutdown;
 use minimq_common::{logging, names, program, ready};
 use minimq_store::RecoveryProgress;
 
-use crate::broker::Broker;
 use crate::config::{BrokerConfig, help};
 use crate::opening::repair_journal;
+use crate::services::Broker;
 use crate::start_check;
 
 /// The mini-MQ broker: stores messages and hands them to consumers.

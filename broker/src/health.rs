@@ -1,31 +1,14 @@
 //! Whether this broker can do its job. `/readyz`, the metrics, `mqadmin` and the console all get the answer from here.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use minimq_common::monitoring::Trouble;
 use minimq_protocol::perm;
 use minimq_store::Shut;
-use parking_lot::Mutex;
 
-use crate::broker::Broker;
-
-/// What the tasks of a broker have found out about its health.
-#[derive(Debug, Default)]
-pub(crate) struct Health {
-    /// Whether its set has worked since this start.
-    has_worked: AtomicBool,
-    /// Another master with the same name.
-    pub(crate) rival: Mutex<Option<String>>,
-    /// Why it cannot take part in elections.
-    pub(crate) elections: Mutex<Option<String>>,
-}
-
-pub(crate) fn rival_text(other: &str) -> String {
-    format!(
-        "the broker at {other} has the name of this one and is master too: clients reach now one, now the other. Give them \
-         different brokerNames, or make one the slave of the other"
-    )
-}
+use crate::base::name_servers_of;
+use crate::ha::rival_text;
+use crate::services::Broker;
 
 impl Broker {
     /// Why this broker cannot do its job, if it cannot.
@@ -33,33 +16,37 @@ impl Broker {
         if self.stopping.is_cancelled() {
             return Some(Trouble::new("the broker is stopping"));
         }
-        if let Some(gap) = self.journal.gap() {
+        if let Some(gap) = self.log.journal.gap() {
             return Some(Trouble::new(gap.trouble()));
         }
-        match (self.why_no_messages(), self.why_behind()) {
+        match (self.why_no_messages(), self.replication.why_behind()) {
             (Some(trouble), _) if !trouble.is_waiting => return Some(trouble),
             (_, Some(behind)) => return Some(Trouble::new(behind)),
             (Some(waiting), None) => return Some(waiting),
             (None, None) => {}
         }
-        self.health.has_worked.store(true, Ordering::Relaxed);
-        let rival = self.health.rival.lock().as_deref().map(rival_text);
+        self.has_worked.store(true, Ordering::Relaxed);
+        let rival = self.role.rival.lock().as_deref().map(rival_text);
         let permission = self.config.get().broker.broker_permission;
         let unreadable = (!perm::is_readable(permission))
             .then(|| format!("consumers are refused (brokerPermission={permission})"));
-        let timers = self.waits.trouble();
-        let reason = self.journal_trouble().or(timers).or(rival).or(unreadable);
+        let timers = self.waiting.waits.trouble();
+        let reason = self.log.trouble().or(timers).or(rival).or(unreadable);
         reason
             .or_else(|| minimq_common::tls::trouble(&*self.config.to_arc()))
-            .or_else(|| self.registration.trouble(&self.name_servers()))
+            .or_else(|| {
+                self.registration
+                    .trouble(&name_servers_of(&self.config.get()))
+            })
             .map(Trouble::new)
             // A filter server may be started only when its broker is ready.
-            .or_else(|| Some(Trouble::new(self.deployed_trouble()?).waiting()))
+            .or_else(|| Some(Trouble::new(self.filters.trouble()?).waiting()))
     }
 
     /// Why this broker takes no messages: from producers, or as a slave from its master.
     pub(crate) fn why_no_messages(&self) -> Option<Trouble> {
-        let (config, gate) = (self.config.get(), self.store.log_store().gate());
+        let config = self.config.get();
+        let gate = self.store.log_store().gate();
         let refused =
             |why: &dyn std::fmt::Display| Trouble::new(format!("no messages are taken: {why}"));
         if config.is_slave() {
@@ -75,10 +62,8 @@ impl Broker {
                 _ => refused(&error),
             });
         }
-        let (permission, opens) = (
-            config.broker.broker_permission,
-            config.broker.start_accept_send_request_time_stamp,
-        );
+        let permission = config.broker.broker_permission;
+        let opens = config.broker.start_accept_send_request_time_stamp;
         if !perm::is_writable(permission) {
             return Some(refused(&format!(
                 "routes say that the broker is read-only (brokerPermission={permission})"
@@ -93,7 +78,7 @@ impl Broker {
 
     fn why_no_copy(&self) -> Option<Trouble> {
         if !self.role.is_known() {
-            if let Some(reason) = self.health.elections.lock().clone() {
+            if let Some(reason) = self.role.election_trouble.lock().clone() {
                 return Some(Trouble::new(reason));
             }
             let trouble = Trouble::new(
@@ -116,16 +101,17 @@ impl Broker {
 
     /// Members may be started one at a time, each when the one before is ready. So lacking the others does not make it unready.
     fn while_the_set_starts(&self, trouble: Trouble) -> Trouble {
-        match self.health.has_worked.load(Ordering::Relaxed) {
-            true => trouble,
-            false => trouble.waiting(),
+        if self.has_worked.load(Ordering::Relaxed) {
+            trouble
+        } else {
+            trouble.waiting()
         }
     }
 
     /// To be called from time to time.
     pub(crate) fn note_health(&self) {
-        if !self.health.has_worked.load(Ordering::Relaxed) && self.why_no_messages().is_none() {
-            self.health.has_worked.store(true, Ordering::Relaxed);
+        if !self.has_worked.load(Ordering::Relaxed) && self.why_no_messages().is_none() {
+            self.has_worked.store(true, Ordering::Relaxed);
         }
     }
 }

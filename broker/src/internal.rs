@@ -1,3 +1,3 @@
 //! What `mqadmin` needs of the broker. No promise covers it.
 
-pub use crate::journal::JournalCheck;
+pub use crate::log::journal::JournalCheck;

@@ -1,83 +1,56 @@
 //! The mini-MQ broker as a library.
 //!
-//! Start reading here: `broker` has the state, `server` calls the handler of each request code, and the handlers
-//! are in the folders `topic/`, `send/`, `pull/`, …. Whatever they change goes through `journal` and `durable`. `start` starts
-//! and stops a broker.
+//! It is built in floors, and a module imports only those below it. `docs/architecture.md` has the picture. From the bottom:
+//!
+//! 0. `base`, `config`, `statistics`, `filter` and `state`, which has the tables;
+//! 1. `log`, through which every change goes;
+//! 2. the services: `clients`, `catalog`, `waiting`, `transaction`, `produce` and `consume`;
+//! 3. `ha` and `registration`;
+//! 4. `requests`, which calls the handler of each request code;
+//! 5. `start`, which starts and stops a broker, and what it needs for that.
 #![recursion_limit = "256"]
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
-pub mod access;
-#[doc(hidden)]
-pub mod admin;
-#[doc(hidden)]
-pub mod broker;
-#[doc(hidden)]
-pub mod client_registry;
+mod arrivals;
+mod assembly;
+mod base;
+mod catalog;
+mod clients;
 mod command_line;
+mod compat;
 #[doc(hidden)]
 pub mod config;
-#[doc(hidden)]
-pub mod delay;
-mod deployed;
-mod durable;
-mod environment;
+mod consume;
 #[doc(hidden)]
 pub mod filter;
-#[doc(hidden)]
-pub mod filter_server_registry;
-mod forward;
-#[doc(hidden)]
-pub mod ha;
+mod ha;
 mod health;
 #[doc(hidden)]
 pub mod internal;
-mod journal;
+mod log;
 mod metrics;
-#[doc(hidden)]
-pub mod offset;
 mod opening;
-#[doc(hidden)]
-pub mod pull;
-#[doc(hidden)]
-pub mod query;
-#[doc(hidden)]
-pub mod queue_lock;
-mod ranges;
-mod receive;
-mod refusal;
-#[doc(hidden)]
-pub mod registration;
-#[doc(hidden)]
-pub mod request;
-mod saved;
-mod sdk;
-#[doc(hidden)]
-pub mod send;
-#[doc(hidden)]
-pub mod server;
-mod session;
+mod produce;
+mod registration;
+mod requests;
+mod services;
 mod settle;
 mod start;
 mod start_check;
-#[doc(hidden)]
-pub mod stats;
-#[doc(hidden)]
-pub mod subscription_group;
-#[doc(hidden)]
-pub mod table;
-mod timer;
-#[doc(hidden)]
-pub mod topic;
-#[doc(hidden)]
-pub mod transaction;
+mod state;
+mod statistics;
+mod tasks;
+mod transaction;
 mod waiting;
 
-pub use broker::{Broker, Running, StartError};
+pub use base::StartError;
 #[doc(hidden)]
+pub use base::{Environment, Timings};
 #[doc(hidden)]
 pub use command_line::{InnerProxy, StartProxy, run_with_proxy};
 pub use command_line::{run, run_with};
-pub use config::BrokerConfig;
 #[doc(hidden)]
-pub use environment::{Environment, Timings};
+pub use compat::{access, broker, client_registry, request, stats, topic};
+pub use config::BrokerConfig;
+pub use services::Broker;
+pub use start::Running;

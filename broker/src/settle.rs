@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::Broker;
+use crate::services::Broker;
 
 /// How often a thread that waits for the store looks whether the broker stops.
 const STOP_CHECK: Duration = Duration::from_millis(100);
@@ -24,7 +24,7 @@ impl Broker {
             self.delay.next_round().await;
             let broker = self.clone();
             // What fails here is logged by the next tick.
-            let _ = tokio::task::spawn_blocking(move || broker.tend_journal()).await;
+            let _ = tokio::task::spawn_blocking(move || broker.replication.tend_journal()).await;
             self.dispatched_and_indexed().await;
             self.registration.all_told().await;
         };

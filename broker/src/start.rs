@@ -3,73 +3,31 @@
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use minimq_common::acl::AclFileError;
-use minimq_common::atomic_file::AtomicFileError;
 use minimq_common::config::Config;
 use minimq_common::memory;
 use minimq_common::monitoring::{Monitoring, Served};
 use minimq_protocol::delay_level::DelayLevels;
 use minimq_remoting::tls::Acceptor;
-use minimq_remoting::{
-    Client, ClientConfig, Credentials, Latencies, Limits, Server, ServerConfig, ServerHandle,
-    TlsError, address,
-};
+use minimq_remoting::{Latencies, Limits, Server, ServerConfig, ServerHandle, address};
 use minimq_store::{RecoveryProgress, StoreError};
-use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use crate::access;
-use crate::broker::{Broker, Identity};
-use crate::client_registry::{ClientRegistry, Notices};
+use crate::assembly::{Others, Parts, assemble};
+use crate::base::{Environment, Identity, StartError, bracketed, client_of};
 use crate::config::BrokerConfig;
-use crate::environment::Environment;
-use crate::filter_server_registry::FilterServerRegistry;
-use crate::forward::Forwarding;
-use crate::ha::{self, Role, RoleFiles, Slaves};
-use crate::health::Health;
-use crate::metrics::{self, Starting};
-use crate::offset::{NewQueues, Rewinds};
-use crate::opening::{Opened, Opener};
-use crate::pull::{ArrivalListener, HeldPulls, OldReads};
-use crate::registration::Registration;
-use crate::server::BrokerService;
-use crate::start_check;
-use crate::stats::Stats;
-use crate::transaction::{Asker, CopiesWaiting};
+use crate::ha::{Role, RoleFiles};
+use crate::metrics::Starting;
+use crate::opening::Opener;
+use crate::requests::{BrokerService, access};
+use crate::services::Broker;
+use crate::{ha, metrics, start_check};
 
 /// How long in-flight requests may take when the broker stops.
 const DRAIN: Duration = Duration::from_secs(5);
 /// How long sends may still wait for a slave during that time. The rest must be more than the 2 s that a producer gets
 /// to read its last answers, or its connection would count as cut off.
 const SLAVE_PATIENCE: Duration = Duration::from_secs(2);
-
-/// Why a broker did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The store does not open.
-    #[error("cannot open the store: {0}")]
-    Store(#[from] StoreError),
-    /// A file of `config/` is damaged.
-    #[error("{0}")]
-    State(#[from] AtomicFileError),
-    /// The files of access control are not in order.
-    #[error("access control: {0}")]
-    Access(#[from] AclFileError),
-    /// A socket cannot be bound.
-    #[error("{0}")]
-    Listen(std::io::Error),
-    /// Settings contradict each other, or the machine does not support one.
-    #[error("{0}")]
-    Setting(String),
-    /// Certificates.
-    #[error("TLS: {0}")]
-    Tls(#[from] TlsError),
-}
 
 /// A started broker: its state and its sockets.
 pub struct Running {
@@ -87,7 +45,7 @@ impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.stopping.cancel();
         self.0.slaves.end_all();
-        self.0.stop_delivery();
+        self.0.waiting.stop_delivery();
     }
 }
 
@@ -142,7 +100,7 @@ impl Broker {
         let slaves_tls = Acceptor::new(config.get().server_tls())?;
         let role_files = RoleFiles::open(&config.to_arc())
             .map_err(|error| StartError::Setting(error.to_string()))?;
-        Role::show_first(&role_files, &config);
+        Role::apply_first(&role_files, &config);
         let keys = config.to_arc();
         let delay_levels = DelayLevels::parse(&keys.store.message_delay_level)
             .map_err(|error| StartError::Setting(format!("messageDelayLevel: {error}")))?;
@@ -153,8 +111,10 @@ impl Broker {
             starting.recovers(now);
             progress(now);
         };
-        let (clock, timings) = (environment.clock.clone(), environment.timings);
-        let (now_ms, own_keys) = (clock.now_ms(), keys.clone());
+        let clock = environment.clock.clone();
+        let timings = environment.timings;
+        let now_ms = clock.now_ms();
+        let own_keys = keys.clone();
         let opened = tokio::task::spawn_blocking(move || {
             let mut opener = Opener {
                 keys: &own_keys,
@@ -167,84 +127,41 @@ impl Broker {
         let opened = opened
             .await
             .map_err(|e| StartError::Setting(format!("opening the store failed: {e}")));
-        let Opened { store, journal } = opened??;
+        let opened = opened??;
         let access = access::open(&keys, clock.clone())?;
-        let newest_epoch = store
-            .log_store()
-            .epochs()
-            .map_or(0, |part| part.newest_seen);
 
         let listeners = Listeners::bind(&keys, port)?;
         let (ha_port, slaves_port) = ha::port::listen(&keys, listeners.port);
         let identity = identity(&keys, listeners.port, ha_port).await?;
-        let broker = Arc::new(Self {
+        let parts = Parts {
+            client: client_of(&keys)?,
+            started_ms: now_ms,
+            config,
             identity,
             clock,
             timings,
-            started_ms: now_ms,
-            slaves: Slaves::new(&store, &keys),
-            master: role_files.master(keys.store.ha_master_address.clone()),
-            role: Role::new(role_files, &keys, newest_epoch),
-            store,
-            topics: journal.tables().topics.clone(),
-            groups: journal.tables().groups.clone(),
-            offsets: journal.tables().offsets.clone(),
-            locks: journal.tables().locks.clone(),
-            delay: journal.tables().delay.clone(),
-            deployed: journal.tables().deployed.clone(),
-            registered_filters: journal.tables().filters.clone(),
-            journal,
-            journal_trouble: Mutex::default(),
-            journal_applied: Default::default(),
-            desks: Default::default(),
-            snapshot_wanted: AtomicBool::new(false),
-            lacks_system_items: AtomicBool::new(false),
-            rewinds: Rewinds::default(),
-            new_queues: NewQueues::default(),
-            remedy_turn: Mutex::default(),
-            recent_letters: Default::default(),
-            health: Health::default(),
-            timers: crate::timer::Timers::default(),
-            waits: crate::waiting::Waits::default(),
-            forwarding: Forwarding::default(),
-            clients: ClientRegistry::default(),
-            notices: Notices::default(),
-            held: HeldPulls::default(),
-            old_reads: OldReads::default(),
-            asker: Asker::default(),
-            copies_waiting: CopiesWaiting,
-            stats: Stats::new(&keys.broker.broker_cluster_name, &delay_levels, now_ms),
-            access,
             delay_levels,
-            filter_servers: FilterServerRegistry::default(),
-            registration: Registration::default(),
-            client: client_of(&keys)?,
-            account: account_of(&keys),
-            admin_permits: Arc::new(Semaphore::new(keys.admin_concurrency)),
-            peer_turns: crate::request::PeerTurns::new(keys.admin_concurrency),
-            settings_changed: Notify::new(),
-            stopping: CancellationToken::new(),
-            proxy: Default::default(),
-            start_again: CancellationToken::new(),
-            tasks: TaskTracker::new(),
-            config,
-        });
+            opened,
+            role_files,
+            access,
+        };
+        let broker = assemble(parts, Others::default());
         let latencies = monitoring.is_some().then(Arc::<Latencies>::default);
-        let other_master = broker.other_master().await;
+        let other_master = broker.replication.other_master().await;
         for addr in &listeners.addrs {
             ha::port::request_release(*addr).await;
         }
         let starting = broker.clone();
         // What cannot be written now is reported, and tried again, by the journal's first tick.
-        let _ = tokio::task::spawn_blocking(move || starting.tend_journal()).await;
+        let _ = tokio::task::spawn_blocking(move || starting.replication.tend_journal()).await;
         let server = listeners.serve(&broker, &keys, latencies.clone())?;
         let stop_on_drop = StopOnDrop(broker.clone());
         if broker.config.get().is_slave() {
-            broker.start_following();
+            broker.replication.start_following();
         }
-        broker.tasks.spawn(broker.clone().keep_role());
+        broker.tasks.spawn(broker.replication.clone().keep_role());
         if let Some(other) = other_master {
-            broker.give_way(&other).await;
+            broker.replication.give_way(&other).await;
         }
         broker.registration.changed();
         broker.start_tasks();
@@ -252,11 +169,11 @@ impl Broker {
             Ok(listener) => {
                 _ = broker
                     .tasks
-                    .spawn(broker.clone().feed_slaves(listener, slaves_tls))
+                    .spawn(broker.replication.clone().feed_slaves(listener, slaves_tls))
             }
-            Err(reason) => broker.report_no_slave_port(reason),
+            Err(reason) => broker.replication.report_no_slave_port(reason),
         }
-        broker.registered_at_start().await;
+        broker.registrar.registered_at_start().await;
         if let (Some(monitoring), Some(latencies)) = (&monitoring, latencies) {
             monitoring.show(Served::new(&broker, latencies));
         }
@@ -267,51 +184,6 @@ impl Broker {
             server,
         })
     }
-
-    fn start_tasks(self: &Arc<Self>) {
-        // Boxed, so that the code of a task is compiled once for all of them.
-        let tasks: [Pin<Box<dyn Future<Output = ()> + Send>>; _] = [
-            Box::pin(self.clone().keep_registered()),
-            Box::pin(self.clone().expire_filter_servers()),
-            Box::pin(self.clone().send_notices()),
-            Box::pin(self.clone().expire_clients()),
-            Box::pin(self.clone().answer_due_pulls()),
-            Box::pin(self.clone().keep_journal()),
-            Box::pin(self.clone().export_periodically()),
-            Box::pin(self.clone().tell_replaced_master()),
-            Box::pin(self.clone().sample_stats()),
-            Box::pin(self.clone().check_transactions()),
-            Box::pin(self.clone().watch_access()),
-            Box::pin(self.clone().watch_slaves()),
-            Box::pin(self.clone().take_part_in_elections()),
-        ];
-        for task in tasks {
-            self.tasks.spawn(task);
-        }
-        if self.config.get().broker.enable_calc_filter_bit_map {
-            let filters = self.registered_filters.clone();
-            self.store.set_filter_bits(Some(filters));
-        }
-        let runtime = tokio::runtime::Handle::current();
-        self.store
-            .on_dispatch(Some(Arc::new(ArrivalListener::new(self, runtime))));
-        let broker = self.clone();
-        self.tasks.spawn_blocking(move || broker.deliver_delayed());
-    }
-}
-
-fn account_of(keys: &BrokerConfig) -> Option<Credentials> {
-    let account = keys.access_key.as_ref().zip(keys.secret_key.as_ref());
-    account.map(|(key, secret)| Credentials::new(key, secret))
-}
-
-/// The client with which a broker calls name servers and other brokers.
-pub(crate) fn client_of(keys: &BrokerConfig) -> Result<Client, TlsError> {
-    Client::new(ClientConfig {
-        signer: account_of(keys).map(|account| Arc::new(account) as _),
-        tls: keys.client_tls(),
-        ..ClientConfig::default()
-    })
 }
 
 impl Running {
@@ -341,12 +213,12 @@ impl Running {
         if !broker.start_again.is_cancelled() {
             broker.forwarding.until_unused().await;
         }
-        broker.leave_master().await;
+        broker.replication.leave_master().await;
         broker.stopping.cancel();
-        broker.stop_delivery();
-        broker.leave_set().await;
-        broker.unregister().await;
-        broker.release_pulls();
+        broker.waiting.stop_delivery();
+        broker.replication.leave_set().await;
+        broker.registrar.unregister().await;
+        broker.pulls.release_pulls();
         let cut_off = tokio::select! {
             cut_off = self.server.shutdown(DRAIN) => cut_off,
             never = broker.slaves.hurry(SLAVE_PATIENCE) => match never {},
@@ -359,14 +231,15 @@ impl Running {
         }
         let last = broker.clone();
         // If this fails, consumers get their last messages again.
-        let _ = tokio::task::spawn_blocking(move || last.journal.writer()?.write_gathered()).await;
-        broker.slaves.finish(broker.log_end()).await;
+        let _ =
+            tokio::task::spawn_blocking(move || last.log.journal.writer()?.write_gathered()).await;
+        broker.slaves.finish(broker.log.end()).await;
         broker.tasks.close();
         broker.tasks.wait().await;
         let root = broker.config.get().store.store_path_root_dir.clone();
         let closed = tokio::task::spawn_blocking(move || {
-            let _ = broker.tend_journal();
-            broker.export_all();
+            let _ = broker.replication.tend_journal();
+            broker.log.export_all();
             broker.store.on_dispatch(None);
             broker.store.close()
         });
@@ -434,15 +307,6 @@ impl Listeners {
             server.measure(latencies);
         }
         Ok(server.spawn())
-    }
-}
-
-/// A host as it stands before a port.
-pub(crate) fn bracketed(host: &str) -> String {
-    if host.contains(':') {
-        format!("[{host}]")
-    } else {
-        host.to_owned()
     }
 }
 

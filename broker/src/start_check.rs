@@ -3,7 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use minimq_common::atomic_file::{self, AtomicFileError};
+use minimq_common::atomic_file;
+use minimq_common::atomic_file::AtomicFileError;
 use minimq_common::config::Config;
 use minimq_common::program::{check_address, check_folder};
 use minimq_protocol::body::{
@@ -12,10 +13,11 @@ use minimq_protocol::body::{
 };
 use minimq_store::StoreError;
 
-use crate::access;
+use crate::base::StartError;
 use crate::config::BrokerConfig;
 use crate::ha;
-use crate::start::{Listeners, StartError, identity};
+use crate::requests::access;
+use crate::start::{Listeners, identity};
 
 /// Runs the checks of a start without starting anything.
 ///

@@ -22,7 +22,8 @@ minimq_common::config! {
 impl BrokerConfig {
     /// Refuses a key that asks for more copies than this broker would wait for.
     pub(crate) fn check_replica_keys(&self) -> Result<(), String> {
-        let (keys, role) = (&self.replicas, self.store.broker_role);
+        let keys = &self.replicas;
+        let role = self.store.broker_role;
         let counted = if keys.may_shrink {
             1
         } else {

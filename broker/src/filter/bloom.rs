@@ -42,7 +42,8 @@ impl BloomParameters {
     /// The bit positions of `name` (a filter's name is `GROUP#TOPIC`), in the order RocketMQ computes them.
     pub fn positions(&self, name: &str) -> Vec<u32> {
         let hash = murmur3_low64(name.as_bytes());
-        let (h1, h2) = (hash as u32 as i32, (hash >> 32) as u32 as i32);
+        let h1 = hash as u32 as i32;
+        let h2 = (hash >> 32) as u32 as i32;
         (1..=self.k as i32)
             .map(|i| {
                 let combined = h1.wrapping_add(i.wrapping_mul(h2));
@@ -86,7 +87,8 @@ fn murmur3_low64(data: &[u8]) -> u64 {
             .rev()
             .fold(0u64, |sum, &b| (sum << 8) | u64::from(b))
     };
-    let (mut h1, mut h2) = (0u64, 0u64);
+    let mut h1 = 0u64;
+    let mut h2 = 0u64;
     let blocks = data.chunks_exact(16);
     let tail = blocks.remainder();
     for block in blocks {

@@ -5,7 +5,8 @@ use std::sync::{Arc, LazyLock};
 
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::subscription::{ALL, TYPE_SQL92, TagExpression, is_tag_type};
-use parking_lot::Mutex;
+
+use crate::base::Mutex;
 
 use super::sql::{Selector, SelectorError};
 

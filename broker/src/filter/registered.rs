@@ -14,10 +14,9 @@ use minimq_protocol::json::Flavour;
 use minimq_protocol::properties::Properties;
 use minimq_protocol::subscription::is_tag_type;
 use minimq_store::{DispatchRecord, FilterBits};
-use parking_lot::RwLock;
 
+use crate::base::{RwLock, SavedFile, rank};
 use crate::config::BrokerConfig;
-use crate::saved::SavedFile;
 
 use super::bloom::{BloomParameters, set_bits};
 use super::pull_filter::selector_of;
@@ -44,7 +43,7 @@ type Topics = HashMap<String, HashMap<String, Registered>>;
 /// All registered filters.
 #[derive(Debug)]
 pub struct RegisteredFilters {
-    topics: RwLock<Topics>,
+    topics: RwLock<Topics, { rank::TABLE }>,
     bloom: Option<BloomParameters>,
     file: SavedFile,
     /// Latest store time of any message whose bits were computed, or that was there before.
@@ -259,7 +258,8 @@ impl RegisteredFilters {
         if wanted.clone().next().is_none() && self.is_empty() {
             return Vec::new();
         }
-        let (mut topics, mut changed) = (self.topics.write(), Vec::new());
+        let mut topics = self.topics.write();
+        let mut changed = Vec::new();
         for subscription in wanted {
             let before = version_of(&topics, group, subscription);
             self.register(&mut topics, group, subscription, now_ms);

@@ -13,15 +13,14 @@ use minimq_store::{
 use tokio::io::AsyncReadExt;
 use tokio::sync::oneshot;
 
-use crate::broker::Broker;
+use crate::log::journal::Gap;
 
-use super::blocking;
 use super::exchange::{ConnectionError, send, send_offset};
 use super::frame::{Frame, MasterLog};
 use super::join::JoinError;
 use super::plain::{BadBlock, Blocks, Part};
 use super::range::{CopyStart, LogMismatch};
-use super::{CHUNK_LEN, read_log};
+use super::{CHUNK_LEN, Replication, blocking, read_log};
 
 /// No record is longer than this.
 const LONGEST_RECORD: usize = 20 << 20;
@@ -44,7 +43,7 @@ pub(super) enum CopyError {
     #[error("another broker was elected master")]
     OtherMaster,
     #[error("{0}: this slave asks for a snapshot of the tables")]
-    NeedsSnapshot(crate::journal::Gap),
+    NeedsSnapshot(Gap),
     #[error("it closed the connection; if it refuses this slave, its log says why")]
     Closed,
     #[error(transparent)]
@@ -101,8 +100,10 @@ impl Protocol {
             Self::Frames { confirmed, time } => {
                 match Frame::decode(received).map_err(ConnectionError::from)? {
                     Some(Frame::Data(data)) => {
-                        (*confirmed, *time) = (data.confirmed, data.time);
-                        let (at, bytes) = (data.at, data.bytes);
+                        *confirmed = data.confirmed;
+                        *time = data.time;
+                        let at = data.at;
+                        let bytes = data.bytes;
                         Ok(Some(Part { at, bytes }))
                     }
                     Some(Frame::Refuse(why)) => Err(JoinError::Refused(why).into()),
@@ -146,7 +147,7 @@ impl Protocol {
 }
 
 pub(super) struct LogCopy<'b> {
-    broker: &'b Broker,
+    ha: &'b Replication,
     start: CopyStart,
     /// Where the master's log ended when the slave connected.
     master_end: i64,
@@ -173,20 +174,20 @@ pub(super) struct LogCopy<'b> {
 impl<'b> LogCopy<'b> {
     /// `master_end`: where the master's log ends; `log`: what a mini-MQ master says about its log.
     pub(super) fn new(
-        broker: &'b Broker,
+        ha: &'b Replication,
         start: CopyStart,
         master_end: i64,
         log: Option<MasterLog>,
     ) -> Self {
         let now = Instant::now();
         Self {
-            broker,
+            ha,
             start,
             master_end,
             may_leave: log
                 .as_ref()
                 .is_some_and(|log| log.journaling_role.is_some())
-                && broker.config.get().is_slave(),
+                && ha.config.get().is_slave(),
             protocol: match &log {
                 Some(_) => Protocol::Frames {
                     confirmed: 0,
@@ -215,7 +216,7 @@ impl<'b> LogCopy<'b> {
         let mut received = BytesMut::new();
         let from = self.start.from;
         // A master that restores its log decides by itself what its consumers see, and when it is intact.
-        let is_slave = self.broker.config.get().is_slave();
+        let is_slave = self.ha.config.get().is_slave();
         self.protocol.request_log(&mut stream, from).await?;
         loop {
             self.read(&mut stream, &mut received).await?;
@@ -230,12 +231,10 @@ impl<'b> LogCopy<'b> {
             if !self.is_compared && self.at >= self.start.own.end {
                 self.adopt_epochs().await?;
                 self.is_compared = true;
-                self.broker.master.set_trouble(None);
+                self.ha.master.set_trouble(None);
             }
             if self.is_compared && is_slave {
-                self.broker
-                    .slaves
-                    .master_confirms(self.protocol.confirmed());
+                self.ha.slaves.master_confirms(self.protocol.confirmed());
             }
             self.append().await?;
             decoded?;
@@ -251,7 +250,7 @@ impl<'b> LogCopy<'b> {
                 self.log_progress(end);
             }
             if was_behind && self.has_caught_up {
-                let store = self.broker.store.clone();
+                let store = self.ha.store.clone();
                 blocking(move || store.log_store().note_intact()).await?;
             }
         }
@@ -259,7 +258,8 @@ impl<'b> LogCopy<'b> {
 
     /// End of the slave's log; with `SYNC_FLUSH`, of the part that is on disk.
     async fn safe_end(&self) -> i64 {
-        let (store, end) = (&self.broker.store, self.broker.store.log().max_offset());
+        let store = &self.ha.store;
+        let end = self.ha.store.log().max_offset();
         if !store.log_store().is_sync_flush() || store.log().flushed_offset() >= end {
             return end.get();
         }
@@ -280,7 +280,7 @@ impl<'b> LogCopy<'b> {
         loop {
             let ms = |setting: i64| Duration::from_millis(setting.max(1) as u64);
             let (heartbeat, limit) = {
-                let keys = &self.broker.config.get().store;
+                let keys = &self.ha.config.get().store;
                 (
                     ms(keys.ha_send_heartbeat_interval),
                     ms(keys.ha_housekeeping_interval),
@@ -290,7 +290,7 @@ impl<'b> LogCopy<'b> {
             received.reserve(CHUNK_LEN as usize);
             let read = tokio::select! {
                 biased;
-                () = self.broker.master.leaving.cancelled(), if self.may_leave => {
+                () = self.ha.master.leaving.cancelled(), if self.may_leave => {
                     self.may_leave = false;
                     send(stream, &Frame::Leave).await.map_err(ConnectionError::from)?;
                     continue;
@@ -301,8 +301,8 @@ impl<'b> LogCopy<'b> {
                 Ok(Ok(0)) => return Err(CopyError::Closed),
                 Ok(read) => {
                     let read = read.map_err(ConnectionError::from)?;
-                    let progress = &self.broker.master.progress;
-                    progress.received(read, self.broker.clock.now_ms());
+                    let progress = &self.ha.master.progress;
+                    progress.received(read, self.ha.clock.now_ms());
                     self.last_received = Instant::now();
                     return Ok(());
                 }
@@ -315,17 +315,17 @@ impl<'b> LogCopy<'b> {
     }
 
     async fn acknowledge(&mut self, stream: &mut Stream, end: i64) -> Result<(), CopyError> {
-        self.broker.role.grant_lease();
+        self.ha.role.grant_lease();
         self.protocol.acknowledge(stream, end).await?;
         self.last_ack = (end, Instant::now());
-        let progress = &self.broker.master.progress;
-        progress.acknowledged(self.broker.clock.now_ms());
+        let progress = &self.ha.master.progress;
+        progress.acknowledged(self.ha.clock.now_ms());
         Ok(())
     }
 
     /// Saves the epochs of the master's log as the slave's own, before the slave appends more of that log.
     async fn adopt_epochs(&mut self) -> Result<(), CopyError> {
-        let store = self.broker.store.clone();
+        let store = self.ha.store.clone();
         let (newest, epochs) = std::mem::take(&mut self.epochs);
         blocking(move || store.log_store().adopt_epochs(newest, &epochs)).await?;
         Ok(())
@@ -339,22 +339,24 @@ impl<'b> LogCopy<'b> {
             self.at = at;
         }
         if at != self.at {
-            let (got, expected) = (at, self.at);
+            let got = at;
+            let expected = self.at;
             return Err(CopyError::WrongOffset { got, expected });
         }
         self.note_backlog(at, bytes.len() as i64);
         if bytes.is_empty() {
             self.heartbeats += 1;
             // The master may have sent the first heartbeat before it got the slave's request.
-            return match self.heartbeats > 1 && self.at < self.master_end {
-                true => Err(CopyError::NothingSent(at)),
-                false => Ok(()),
+            return if self.heartbeats > 1 && self.at < self.master_end {
+                Err(CopyError::NothingSent(at))
+            } else {
+                Ok(())
             };
         }
         self.heartbeats = 0;
         while self.at < own_end && !bytes.is_empty() {
             let most = (own_end - self.at).min(bytes.len() as i64);
-            let own = read_log(self.broker.store.log(), self.at, most).await?;
+            let own = read_log(self.ha.store.log(), self.at, most).await?;
             let own = own.ok_or(CopyError::Deleted(self.at))?;
             let theirs = bytes.split_to(own.len());
             self.start.compare(self.at, &own, &theirs)?;
@@ -369,9 +371,9 @@ impl<'b> LogCopy<'b> {
     /// that is in sync has all that is confirmed.
     fn note_backlog(&self, at: i64, len: i64) {
         if let Protocol::Frames { confirmed, .. } = self.protocol {
-            let ends_file = len > 0 && (at + len) % self.broker.store.log().file_size() == 0;
+            let ends_file = len > 0 && (at + len) % self.ha.store.log().file_size() == 0;
             let has_more = (len == CHUNK_LEN || ends_file) && confirmed > at + len;
-            self.broker.master.progress.master_has_more(has_more);
+            self.ha.master.progress.master_has_more(has_more);
         }
     }
 
@@ -380,18 +382,20 @@ impl<'b> LogCopy<'b> {
         let whole = whole_len(&self.partial);
         if whole == 0 {
             let len = self.partial.len();
-            return match len > LONGEST_RECORD {
-                true => Err(CopyError::NoRecord {
-                    at: self.broker.store.log().max_offset().get(),
+            return if len > LONGEST_RECORD {
+                Err(CopyError::NoRecord {
+                    at: self.ha.store.log().max_offset().get(),
                     len,
-                }),
-                false => Ok(()),
+                })
+            } else {
+                Ok(())
             };
         }
         let begin = self.at - self.partial.len() as i64;
         let records = self.partial.split_to(whole);
-        let _growing = self.broker.master.growing.lock().await;
-        let (log, log_store) = (self.broker.store.log(), self.broker.store.log_store());
+        let _growing = self.ha.master.growing.lock().await;
+        let log = self.ha.store.log();
+        let log_store = self.ha.store.log_store();
         // Offset and length of a record that is damaged in the master's own log.
         let mut damaged = None;
         loop {
@@ -416,7 +420,7 @@ impl<'b> LogCopy<'b> {
                 }
                 _ => match log_store.append_records(end, good) {
                     Err(ReplicaError::Damaged { at, size, reason }) => {
-                        if !self.broker.master.has_damaged(at.get()) {
+                        if !self.ha.master.has_damaged(at.get()) {
                             // The network may have damaged it: the slave connects again and requests it once more.
                             return Err(ReplicaError::Damaged { at, size, reason }.into());
                         }
@@ -441,7 +445,7 @@ impl<'b> LogCopy<'b> {
     /// Waits until the next log file is ready.
     async fn wait_for_room(&self, ticket: RoomTicket) {
         std::future::poll_fn(|cx| {
-            if self.broker.store.log_store().poll_room(ticket, cx.waker()) {
+            if self.ha.store.log_store().poll_room(ticket, cx.waker()) {
                 std::task::Poll::Ready(())
             } else {
                 std::task::Poll::Pending
@@ -452,7 +456,8 @@ impl<'b> LogCopy<'b> {
 
     /// Writes progress to the broker's log until the slave has everything that the master had when the slave connected.
     fn log_progress(&mut self, end: i64) {
-        let ((before, when), missing) = (self.last_progress, self.master_end - end);
+        let (before, when) = self.last_progress;
+        let missing = self.master_end - end;
         if self.has_caught_up {
             return;
         }

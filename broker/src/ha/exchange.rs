@@ -1,6 +1,7 @@
 //! Reads and writes frames on a connection between a slave and its master.
 
-use std::io::{self, IoSlice};
+use std::io;
+use std::io::IoSlice;
 use std::time::Duration;
 
 use bytes::BytesMut;

@@ -2,13 +2,14 @@
 //! from where the slave's copy ends.
 
 use std::convert::Infallible;
-use std::io::{self, IoSlice};
+use std::io;
+use std::io::IoSlice;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use minimq_common::strangers::{Stranger, Strangers};
+use minimq_common::internal::{EvictionToken, UnidentifiedConnections};
 use minimq_remoting::Stream;
 use minimq_remoting::tls::Acceptor;
 use minimq_store::{CommitLog, StoreError};
@@ -16,16 +17,15 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-use crate::broker::Broker;
+use crate::base::boot_time;
+use crate::log::slaves::Crowded;
 
-use super::exchange::{self, ConnectionError, FrameReader, WriteHalf, send, write_all};
+use super::exchange::{ConnectionError, FrameReader, WriteHalf, send, write_all};
 use super::frame::{Data, Frame};
 use super::join::JoinError;
-use super::plain::{self, BadOffset, LogState, Offsets};
-use super::port;
+use super::plain::{BadOffset, LogState, Offsets};
 use super::restore::Offers;
-use super::slaves::Crowded;
-use super::{CHUNK_LEN, blocking, boot_time, read_log};
+use super::{CHUNK_LEN, Replication, exchange, plain, port, read_log};
 
 /// Interval of heartbeats while the slave waits for a higher confirmed offset: its consumers get a message at most this much
 /// later than those of the master.
@@ -71,7 +71,7 @@ impl FeedError {
     }
 }
 
-impl Broker {
+impl Replication {
     /// Serves slaves until the broker has stopped and they have the end of its log.
     pub(crate) async fn feed_slaves(
         self: Arc<Self>,
@@ -101,39 +101,13 @@ impl Broker {
         }
     }
 
-    /// Removes slaves that fall behind from the in-sync set, and answers held pulls as soon as consumers may read messages that
-    /// were hidden after a restart. Ends when the broker stops.
-    pub(crate) async fn watch_slaves(self: Arc<Self>) {
-        let mut hides = self.store.hides_messages();
-        loop {
-            let max_lag = self.config.get().store.ha_max_time_slave_not_catchup;
-            tokio::select! {
-                () = self.slaves.ended.cancelled() => return,
-                () = tokio::time::sleep(Duration::from_millis((max_lag / 8).min(500))) => {}
-            }
-            self.slaves.pass(&self.config.get());
-            self.note_health();
-            if std::mem::replace(&mut hides, self.store.hides_messages()) && !hides {
-                self.release_pulls();
-            }
-            let broker = self.clone();
-            // If this fails, the next round tries again.
-            let _ = blocking(move || {
-                if !hides {
-                    broker.store.log_store().forget_shown()?;
-                }
-                broker.save_in_sync_set()
-            })
-            .await;
-        }
-    }
-
     async fn accept_slaves(
         self: &Arc<Self>,
         listener: &TcpListener,
         tls: Option<Arc<Acceptor>>,
     ) -> Infallible {
-        let (offers, mut strangers) = (Arc::<Offers>::default(), Strangers::default());
+        let offers = Arc::<Offers>::default();
+        let mut unidentified = UnidentifiedConnections::default();
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
@@ -142,7 +116,7 @@ impl Broker {
                         (stream, tls.clone()),
                         peer,
                         offers.clone(),
-                        strangers.add(),
+                        unidentified.add(),
                     ));
                 }
                 Err(error) => {
@@ -158,13 +132,13 @@ impl Broker {
         stream: (TcpStream, Option<Arc<Acceptor>>),
         peer: SocketAddr,
         offers: Arc<Offers>,
-        stranger: Stranger,
+        eviction: EvictionToken,
     ) {
-        let evicted = CancellationToken::clone(&stranger);
+        let evicted = CancellationToken::clone(&eviction);
         let ended = tokio::select! {
             () = evicted.cancelled() => return,
             () = self.slaves.ended.cancelled() => return,
-            ended = self.serve_slave(stream, peer, &offers, stranger) => ended,
+            ended = self.serve_slave(stream, peer, &offers, eviction) => ended,
         };
         let was_connected = self.slaves.end(peer);
         match ended {
@@ -198,7 +172,7 @@ impl Broker {
         (stream, tls): (TcpStream, Option<Arc<Acceptor>>),
         peer: SocketAddr,
         offers: &Offers,
-        stranger: Stranger,
+        eviction: EvictionToken,
     ) -> Result<Infallible, FeedError> {
         // Taken before the role is checked, so that it fires for every connection that a master has admitted.
         let steps_down = self.slaves.steps_down();
@@ -225,7 +199,7 @@ impl Broker {
                 let connection = (&mut reading, &mut writing);
                 match self.admit(peer, connection, frames).await {
                     Err(restores @ JoinError::MasterRestores) => {
-                        drop(stranger);
+                        drop(eviction);
                         if let Err(error) = self.restore(stream, offers).await {
                             tracing::error!(
                                 "cannot copy the end of the log back from a slave after a power cut: {error}. Trying again; with \
@@ -248,7 +222,7 @@ impl Broker {
                 at
             }
         };
-        drop(stranger);
+        drop(eviction);
         let behind = self.store.log().max_offset().get() - at;
         tracing::info!("the slave at {peer} copies the log from {at} on, {behind} bytes");
         let framed = frames.is_some();
@@ -298,7 +272,8 @@ impl Broker {
         mut reading: impl AsyncRead + Unpin,
         offsets: &mut Offsets,
     ) -> Result<i64, ConnectionError> {
-        let (mut received, limit) = (BytesMut::new(), self.receive_limit());
+        let mut received = BytesMut::new();
+        let limit = self.receive_limit();
         let until = tokio::time::Instant::now() + limit;
         loop {
             exchange::read(&mut reading, &mut received, (until, limit)).await?;
@@ -342,14 +317,16 @@ impl Broker {
         loop {
             if log.max_offset().get() > at {
                 let Some(bytes) = read_log(log, at, CHUNK_LEN).await? else {
-                    let (requested, first) = (at, log.min_offset().get());
+                    let requested = at;
+                    let first = log.min_offset().get();
                     return Err(BadOffset::Deleted { requested, first }.into());
                 };
                 let end = at + bytes.len() as i64;
                 // Noted before the write, since the acknowledgement may arrive before the write returns.
                 self.slaves.sends(peer, end);
                 confirmed = self.write(&mut writing, at, bytes, framed).await?;
-                (at, last_write) = (end, Instant::now());
+                at = end;
+                last_write = Instant::now();
                 continue;
             }
             if std::mem::take(&mut is_catching_up) {
@@ -412,9 +389,12 @@ impl Broker {
 /// Returns when the log is longer than `at`.
 async fn growth(log: &CommitLog, at: i64) {
     let is_longer = || log.max_offset().get() > at;
-    std::future::poll_fn(|cx| match log.extended().poll(cx.waker(), is_longer) {
-        true => std::task::Poll::Ready(()),
-        false => std::task::Poll::Pending,
+    std::future::poll_fn(|cx| {
+        if log.extended().poll(cx.waker(), is_longer) {
+            std::task::Poll::Ready(())
+        } else {
+            std::task::Poll::Pending
+        }
     })
     .await
 }

@@ -9,25 +9,21 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use minimq_protocol::Command;
-use minimq_protocol::body::KvTable;
-use minimq_protocol::code::request;
 use minimq_store::commit_log::scanner::{LogScanner, Step};
 use minimq_store::{PhysicalOffset, Store};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use crate::broker::Broker;
-use crate::journal::Gap;
-use crate::refusal::Refusal;
+use crate::base::{Refusal, Target};
+use crate::log::journal::Gap;
 
-use super::blocking;
 use super::copy::{CopyError, LogCopy, TIMEOUT};
 use super::exchange::ConnectionError;
 use super::frame::MasterLog;
 use super::join::JoinError;
 use super::master::Places;
-use super::range::{self, CopyStart, LogMismatch, Range};
+use super::range::{CopyStart, LogMismatch, Range};
+use super::{Replication, blocking, range};
 
 /// Pause before the slave connects again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -68,18 +64,17 @@ fn cut_at_next_start(store: &Store, at: i64, most: i64) -> Result<(), CopyError>
     Ok(())
 }
 
-impl Broker {
+impl Replication {
     /// Starts the tasks that copy the master. They end when this broker stops or becomes master.
     pub(crate) fn start_following(self: &Arc<Self>) {
         let left = self.stopping.child_token();
         *self.master.left.lock() = left.clone();
-        let (copying, broker) = (&self.master.copying, self.clone());
+        let copying = &self.master.copying;
+        let ha = self.clone();
         copying.reopen();
         self.tasks.spawn(copying.track_future(async move {
-            left.run_until_cancelled(async {
-                tokio::join!(broker.follow_master(), broker.copy_tables())
-            })
-            .await;
+            left.run_until_cancelled(async { tokio::join!(ha.follow_master(), ha.copy_tables()) })
+                .await;
         }));
     }
 
@@ -106,7 +101,7 @@ impl Broker {
 
     async fn follow_master(self: &Arc<Self>) -> Infallible {
         let mut follower = Follower {
-            broker: self,
+            ha: self,
             compared: range::COMPARED,
             last_lookup: None,
             failing: (Instant::now(), false),
@@ -136,15 +131,14 @@ impl Broker {
 }
 
 /// Says for as long as it lives that a connection exists on which the slave can leave.
-struct Leavable<'b>(&'b Broker);
+struct Leavable<'b>(&'b Replication);
 
 impl<'b> Leavable<'b> {
-    fn new(broker: &'b Broker) -> Self {
-        broker
-            .master
+    fn new(ha: &'b Replication) -> Self {
+        ha.master
             .is_leavable
-            .send_replace(broker.master.writes_journal());
-        Self(broker)
+            .send_replace(ha.master.writes_journal());
+        Self(ha)
     }
 }
 
@@ -165,7 +159,7 @@ async fn next_gap(mut gaps: watch::Receiver<Option<Gap>>) -> Option<Gap> {
 }
 
 struct Follower<'b> {
-    broker: &'b Arc<Broker>,
+    ha: &'b Arc<Replication>,
     /// How many bytes that both logs have are compared.
     compared: i64,
     /// When the name servers were last asked for the master.
@@ -180,13 +174,13 @@ struct Follower<'b> {
 impl Follower<'_> {
     async fn run(&mut self) -> Infallible {
         loop {
-            let master = self.broker.master_places().await;
+            let master = self.ha.master_places().await;
             let Err(ended) = self.follow(&master).await;
             // A connection that breaks does not show that the master is away, and a slave that is behind must not seem ready until the next one.
             if !std::mem::take(&mut self.has_connected) {
-                self.broker.master.progress.master_is_away();
+                self.ha.master.progress.master_is_away();
             }
-            let compared_all = self.compared >= self.broker.store.log().max_offset().get();
+            let compared_all = self.compared >= self.ha.store.log().max_offset().get();
             let ended = match ended {
                 // The master has deleted what lies before.
                 CopyError::Mismatch(LogMismatch::CompareMore(_)) if compared_all => {
@@ -206,12 +200,12 @@ impl Follower<'_> {
                 ended => ended,
             };
             if matches!(ended, CopyError::SteppedDown) {
-                if !self.broker.master.writes_journal() {
-                    self.broker.copy_last_tables(&master.clients).await;
+                if !self.ha.master.writes_journal() {
+                    self.ha.copy_last_tables(&master.clients).await;
                 }
-                self.broker.role.release();
+                self.ha.role.release();
             }
-            if self.broker.master.leaving.is_cancelled() {
+            if self.ha.master.leaving.is_cancelled() {
                 return std::future::pending().await;
             }
             let trouble = format!("cannot copy the master at {}: {ended}", master.log);
@@ -221,7 +215,7 @@ impl Follower<'_> {
                 .is_none_or(|last| last.elapsed() >= LOOKUP_INTERVAL)
             {
                 self.last_lookup = Some(Instant::now());
-                self.broker.registration.changed();
+                self.ha.registration.changed();
             }
             // Soon after an election, it is worth trying often.
             let is_new = self.failing.0.elapsed() < ELECTION;
@@ -230,7 +224,7 @@ impl Follower<'_> {
             } else {
                 RETRY
             };
-            let mut known = self.broker.master.watch();
+            let mut known = self.ha.master.watch();
             let _ =
                 tokio::time::timeout(pause, known.wait_for(|now| now.as_ref() != Some(&master)))
                     .await;
@@ -239,18 +233,18 @@ impl Follower<'_> {
 
     /// Whether the master may be one that is just taking over.
     fn expects_changes(&self) -> bool {
-        self.broker.role.is_elected()
-            || self.begun.elapsed() < ELECTION && self.broker.role.files.assigned().is_some()
+        self.ha.role.is_elected()
+            || self.begun.elapsed() < ELECTION && self.ha.role.files.assigned().is_some()
     }
 
     /// Logs why copying fails, once for each error.
     fn tell(&mut self, trouble: String, needs_operator: bool) {
-        self.broker
+        self.ha
             .master
             .needs_operator
             .store(needs_operator, std::sync::atomic::Ordering::Relaxed);
-        if self.broker.master.trouble().as_ref() != Some(&trouble) {
-            self.broker.master.set_trouble(Some(trouble.clone()));
+        if self.ha.master.trouble().as_ref() != Some(&trouble) {
+            self.ha.master.set_trouble(Some(trouble.clone()));
             self.failing = (Instant::now(), false);
         }
         let (since, logged) = self.failing;
@@ -267,40 +261,37 @@ impl Follower<'_> {
     }
 
     async fn follow(&mut self, master: &Places) -> Result<Infallible, CopyError> {
-        if master.log == self.broker.identity.ha_address {
+        if master.log == self.ha.identity.ha_address {
             return Err(CopyError::OwnAddress);
         }
         let connecting = async {
             let stream = TcpStream::connect(&master.log).await?;
             stream.set_nodelay(true)?;
-            self.broker.client.secure(&master.log, stream).await
+            self.ha.client.secure(&master.log, stream).await
         };
         let stream = tokio::time::timeout(TIMEOUT, connecting)
             .await
             .map_err(|_| CopyError::ConnectTimeout)?;
         let mut stream = stream.map_err(ConnectionError::from)?;
         // The handshake asks for a snapshot if the journal has a gap by then.
-        let new_gap = next_gap(self.broker.journal.watch_gap());
-        let joined = self.broker.join(&mut stream).await;
+        let new_gap = next_gap(self.ha.log.journal.watch_gap());
+        let joined = self.ha.join(&mut stream).await;
         if matches!(joined, Err(JoinError::MasterRestores)) {
-            self.broker.offer_log(&mut stream).await?;
+            self.ha.offer_log(&mut stream).await?;
         }
         let master_log = joined?;
-        let log = self.broker.store.log();
+        let log = self.ha.store.log();
         let own = Range {
             first: log.min_offset().get().max(0),
             end: log.max_offset().get(),
         };
         let (start, master_end) = match &master_log {
             Some(master_log) => {
-                let part = self.broker.store.log_store().epochs();
+                let part = self.ha.store.log_store().epochs();
                 let epochs = part.map_or_else(Vec::new, |part| part.epochs);
                 let start = CopyStart::by_epochs(own, &epochs, master_log, self.compared);
                 if own.is_empty() || range::share_an_epoch(&epochs, master_log) {
-                    self.broker
-                        .role
-                        .files
-                        .belongs_to(&self.broker.identity.name);
+                    self.ha.role.files.belongs_to(&self.ha.identity.name);
                 }
                 (start, master_log.end)
             }
@@ -309,7 +300,7 @@ impl Follower<'_> {
                 (CopyStart::by_range(own, theirs, self.compared), theirs.end)
             }
         };
-        self.broker.master.progress.connected(master_end);
+        self.ha.master.progress.connected(master_end);
         self.has_connected = true;
         let start = start?;
         tracing::info!(
@@ -318,14 +309,14 @@ impl Follower<'_> {
             own.end
         );
         self.learn_of(master, master_log.as_ref()).await?;
-        let _leavable = Leavable::new(self.broker);
-        let mut copy = LogCopy::new(self.broker, start, master_end, master_log);
-        let mut known = self.broker.master.watch();
+        let _leavable = Leavable::new(self.ha);
+        let mut copy = LogCopy::new(self.ha, start, master_end, master_log);
+        let mut known = self.ha.master.watch();
         let other_master = known.wait_for(|now| now.as_ref() != Some(master));
         let ended = tokio::select! {
             Err(ended) = copy.run(stream) => ended,
             Some(gap) = new_gap => CopyError::NeedsSnapshot(gap),
-            _ = other_master, if self.broker.role.is_elected() => CopyError::OtherMaster,
+            _ = other_master, if self.ha.role.is_elected() => CopyError::OtherMaster,
         };
         if copy.is_compared() {
             self.compared = range::COMPARED;
@@ -339,15 +330,16 @@ impl Follower<'_> {
     /// Notes what kind of master this is. If it writes a journal, the tables come from the log from now on.
     async fn learn_of(&self, master: &Places, log: Option<&MasterLog>) -> Result<(), CopyError> {
         let role = log.and_then(|log| log.journaling_role);
-        self.broker
+        self.ha
             .master
             .has_journal
             .send_replace(Some(role.is_some()));
-        let (broker, address) = (self.broker.clone(), master.clients.clone());
+        let ha = self.ha.clone();
+        let address = master.clients.clone();
         if role.is_some() {
             blocking(move || {
-                broker.role.files.master_is(&address, role);
-                broker.journal.reload()
+                ha.role.files.master_is(&address, role);
+                ha.log.journal.reload()
             })
             .await?;
         }
@@ -356,8 +348,8 @@ impl Follower<'_> {
 
     /// Removes from the slave's log what the master's does not have, which takes a restart of the broker. Starts that restart.
     async fn cut_log(&self, mismatch: LogMismatch) -> Result<(), CopyError> {
-        let store = self.broker.store.clone();
-        let cutting = self.broker.master.copying.spawn_blocking(move || match mismatch {
+        let store = self.ha.store.clone();
+        let cutting = self.ha.master.copying.spawn_blocking(move || match mismatch {
             LogMismatch::Differs(at) => cut_at_next_start(&store, at, store.log().file_size()),
             LogMismatch::Lost(at) => cut_at_next_start(&store, at, i64::MAX),
             LogMismatch::Deleted { first, end } => {
@@ -370,17 +362,18 @@ impl Follower<'_> {
             mismatch => Err(mismatch.into()),
         });
         cutting.await.unwrap_or(Err(CopyError::Closed))?;
-        self.broker.start_again.cancel();
+        self.ha.start_again.cancel();
         Ok(())
     }
 
     /// Asks a broker where its log begins and ends.
     async fn range_of(&self, clients: &str) -> Result<Range, CopyError> {
-        let request = Command::request(request::GET_BROKER_RUNTIME_INFO);
-        let answer = self.broker.client.call(clients, request, TIMEOUT).await;
-        let answer =
-            answer.map_err(|error| CopyError::NoLogRange(format!("{clients}: {error}")))?;
-        let table = KvTable::from_json(&answer.body).unwrap_or_default().table;
+        let answer = self
+            .ha
+            .peers
+            .runtime_info(Target::new(clients, TIMEOUT))
+            .await;
+        let table = answer.map_err(|error| CopyError::NoLogRange(format!("{clients}: {error}")))?;
         let number = |key: &str| table.get(key)?.parse::<i64>().ok();
         match number("commitLogMinOffset").zip(number("commitLogMaxOffset")) {
             // A log without any file reports -1.
@@ -388,12 +381,9 @@ impl Follower<'_> {
                 first: first.max(0),
                 end,
             }),
-            None => {
-                let (code, remark) = (answer.code, answer.remark());
-                Err(CopyError::NoLogRange(format!(
-                    "{clients}: code {code} {remark}"
-                )))
-            }
+            None => Err(CopyError::NoLogRange(format!(
+                "{clients}: its answer has no offsets of its log"
+            ))),
         }
     }
 }

@@ -225,9 +225,11 @@ impl Frame {
             return Ok(None);
         };
         let mut fields = &head[..];
-        let (len, kind) = (fields.get_u32() as usize, fields.get_u32());
+        let len = fields.get_u32() as usize;
+        let kind = fields.get_u32();
         let numbers = [(); 3].map(|()| fields.get_i64());
-        let (payload_sum, sum) = (fields.get_u32(), fields.get_u32());
+        let payload_sum = fields.get_u32();
+        let sum = fields.get_u32();
         if sum != crc32fast::hash(&head[..HEADER_LEN - 4]) {
             return Err(BadFrame::Checksum("header"));
         }

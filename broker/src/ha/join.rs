@@ -12,13 +12,11 @@ use minimq_remoting::Stream;
 use minimq_store::{Member, StoreError, StoreRole};
 use tokio::io::AsyncReadExt;
 
-use crate::broker::Broker;
-
-use super::blocking;
 use super::exchange::{
     ConnectionError, FrameReader, ReadHalf, WriteHalf, send, send_offset, write_all,
 };
 use super::frame::{Challenge, Frame, Greeting, Join, MasterLog};
+use super::{Replication, blocking};
 
 /// A mini-MQ master answers the offset −1 at once, a RocketMQ 4.9.8 master never. After this time the slave assumes the latter.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -53,7 +51,7 @@ fn challenge() -> Challenge {
     challenge
 }
 
-impl Broker {
+impl Replication {
     /// The slave's side. Returns what the master says about its log; `None`: it is a RocketMQ 4.9.8 master, which waits for an
     /// offset.
     pub(super) async fn join(
@@ -76,10 +74,10 @@ impl Broker {
             .map_err(|_| ConnectionError::Silent(self.timings.handshake_step))??;
         let greeting =
             Greeting::decode(&greeting).ok_or(ConnectionError::Unexpected("a greeting"))?;
-        let broker = self.clone();
+        let ha = self.clone();
         let (part, needs_snapshot) = blocking(move || {
-            let part = broker.store.log_store().take_part(StoreRole::Slave)?;
-            Ok((part, broker.log_end() > 0 && !broker.journal.has_snapshot()))
+            let part = ha.store.log_store().take_part(StoreRole::Slave)?;
+            Ok((part, ha.log.end() > 0 && !ha.log.journal.has_snapshot()))
         })
         .await?;
         let account = self.account.as_ref();
@@ -143,9 +141,10 @@ impl Broker {
             .map_err(JoinError::Refused)?;
         let store = self.store.clone();
         let part = blocking(move || store.log_store().take_part(StoreRole::Master)).await?;
-        let is_outdated = match self.role.is_elected() {
-            true => join.newest_epoch > part.newest_seen,
-            false => part.is_outdated_by(join.newest_epoch),
+        let is_outdated = if self.role.is_elected() {
+            join.newest_epoch > part.newest_seen
+        } else {
+            part.is_outdated_by(join.newest_epoch)
         };
         if is_outdated && self.role.is_elected() {
             return Err(JoinError::Refused(format!(
@@ -161,7 +160,7 @@ impl Broker {
                 self.identity.address, part.newest_seen, join.newest_epoch
             )));
         }
-        if self.must_restore() {
+        if self.log.must_restore() {
             let is_it = |member: &Member| member.store_id == join.member.store_id;
             if part.in_sync.is_empty() || part.in_sync.iter().any(is_it) {
                 return Err(JoinError::MasterRestores);
@@ -178,7 +177,8 @@ impl Broker {
         let Frame::StartAt(at) = received.next(reading, self.timings.handshake_step).await? else {
             return Err(ConnectionError::Unexpected("the offset to begin with").into());
         };
-        let (first, end) = (log.min_offset().get().max(0), log.max_offset().get());
+        let first = log.min_offset().get().max(0);
+        let end = log.max_offset().get();
         if !(first..=end).contains(&at) {
             return Err(JoinError::Refused(format!(
                 "the slave requests offset {at}, but the master's log goes from {first} to {end}"
@@ -186,7 +186,7 @@ impl Broker {
         }
         self.role.files.belongs_to(&self.identity.name);
         if join.needs_snapshot {
-            self.want_snapshot();
+            self.log.want_snapshot();
         }
         self.slaves
             .begin(peer, Some(join.member), at, at)
@@ -196,7 +196,8 @@ impl Broker {
 
     /// The range and the epochs of this broker's log.
     pub(super) async fn describe_log(&self, role: StoreRole) -> Result<MasterLog, StoreError> {
-        let (store, log) = (self.store.clone(), self.store.log());
+        let store = self.store.clone();
+        let log = self.store.log();
         let part = blocking(move || store.log_store().take_part(role)).await?;
         Ok(MasterLog {
             first: log.min_offset().get().max(0),

@@ -3,12 +3,11 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use minimq_common::monitoring::Trouble;
-use minimq_protocol::Command;
-use minimq_protocol::header::RegisterBrokerResponse;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+use crate::base::{Mutex, Registered};
 
 use super::status::Progress;
 
@@ -32,6 +31,7 @@ pub struct Master {
     /// Whether the last master that this broker has copied writes a journal. `None`: it has copied none since its start.
     pub(super) has_journal: watch::Sender<Option<bool>>,
     places: watch::Sender<Option<Places>>,
+    is_away: watch::Sender<bool>,
     /// Held while the log grows: no message arrives while queues are deleted.
     pub(super) growing: tokio::sync::Mutex<()>,
     /// Offset of the last record that arrived damaged.
@@ -58,12 +58,14 @@ impl Master {
         let places = set.as_ref().and_then(|log| {
             let (host, port) = log.rsplit_once(':')?;
             let port = port.parse::<u16>().ok()?.checked_sub(1)?;
-            let (log, clients) = (log.clone(), format!("{host}:{port}"));
+            let log = log.clone();
+            let clients = format!("{host}:{port}");
             Some(Places { log, clients })
         });
         Self {
             set: Mutex::new(set),
             has_journal: watch::Sender::new(None),
+            is_away: watch::Sender::new(places.is_none()),
             places: watch::Sender::new(places),
             growing: tokio::sync::Mutex::default(),
             damaged: AtomicI64::new(-1),
@@ -80,6 +82,7 @@ impl Master {
     /// Uses the addresses from `mqadmin electMaster`.
     pub(super) fn at(places: Places) -> Self {
         Self {
+            is_away: watch::Sender::new(false),
             places: watch::Sender::new(Some(places)),
             ..Self::new(None)
         }
@@ -92,6 +95,7 @@ impl Master {
         self.connection.send_replace(None);
         self.has_journal.send_replace(None);
         self.progress.master_is_away();
+        self.note_whether_away();
     }
 
     pub(super) fn writes_journal(&self) -> bool {
@@ -100,38 +104,37 @@ impl Master {
 
     /// Sets the addresses of the elected master. Returns whether they changed.
     pub(super) fn is_at(&self, elected: &Places) -> bool {
-        self.places.send_if_modified(|places| {
-            let is_new = places.as_ref() != Some(elected);
-            if is_new {
-                *places = Some(elected.clone());
-            }
-            is_new
-        })
+        let is_new = self
+            .places
+            .send_if_modified(|places| places.replace(elected.clone()).as_ref() != Some(elected));
+        self.note_whether_away();
+        is_new
     }
 
     /// Reads the master's addresses from a name server's answer to a registration. It may still name this broker, at `own`.
-    pub(crate) fn heard(&self, answer: &Command, own: &str) {
-        let Ok(header) = answer.header::<RegisterBrokerResponse<'_>>() else {
-            return;
-        };
+    pub(crate) fn heard(&self, answer: &Registered, own: &str) {
         let told = |address: Option<&str>| address.filter(|a| !a.is_empty()).map(str::to_owned);
         let log = self
             .set
             .lock()
             .clone()
-            .or_else(|| told(header.ha_server_addr));
-        let Some((log, clients)) = log.zip(told(header.master_addr).filter(|master| master != own))
+            .or_else(|| told(answer.ha_server_addr.as_deref()));
+        let Some((log, clients)) =
+            log.zip(told(answer.master_addr.as_deref()).filter(|master| master != own))
         else {
             return;
         };
-        let heard = Some(Places { log, clients });
-        self.places.send_if_modified(|places| {
-            let is_new = *places != heard;
-            if is_new {
-                *places = heard;
-            }
-            is_new
-        });
+        self.is_at(&Places { log, clients });
+    }
+
+    fn note_whether_away(&self) {
+        self.is_away
+            .send_modify(|is_away| *is_away = self.trouble().is_some() || self.places().is_none());
+    }
+
+    /// Tells whether this slave has no master that it can reach.
+    pub(crate) fn watch_away(&self) -> watch::Receiver<bool> {
+        self.is_away.subscribe()
     }
 
     /// Notes a damaged record. Returns whether it also arrived damaged last time, which means the master's copy is
@@ -161,6 +164,7 @@ impl Master {
     pub(super) fn set_trouble(&self, trouble: Option<String>) {
         self.connection
             .send_replace(Some(trouble.map_or(Ok(()), Err)));
+        self.note_whether_away();
     }
 
     /// Returns when the slave has compared its log with the master's, and copies it.
@@ -184,16 +188,17 @@ impl Master {
 mod tests {
     use super::*;
 
-    fn answer(log: &str, clients: &str) -> Command {
-        let header = RegisterBrokerResponse {
-            ha_server_addr: Some(log),
-            master_addr: Some(clients),
-        };
-        Command::response_to(&Command::request(103), 0).with_header(&header)
+    fn answer(log: &str, clients: &str) -> Registered {
+        Registered {
+            ha_server_addr: Some(log.to_owned()),
+            master_addr: Some(clients.to_owned()),
+            ..Registered::default()
+        }
     }
 
     fn places(log: &str, clients: &str) -> Option<Places> {
-        let (log, clients) = (log.to_owned(), clients.to_owned());
+        let log = log.to_owned();
+        let clients = clients.to_owned();
         Some(Places { log, clients })
     }
 
@@ -201,12 +206,16 @@ mod tests {
     fn the_masters_address_comes_from_the_configuration_or_the_name_servers() {
         let told = Master::new(None);
         assert_eq!(told.places(), None);
-        told.heard(&Command::response_to(&Command::request(103), 0), "own:1");
+        assert!(*told.watch_away().borrow());
+        told.heard(&Registered::default(), "own:1");
         assert_eq!(told.places(), None, "they know none yet");
         told.heard(&answer("m:2", "m:1"), "own:1");
         assert_eq!(told.places(), places("m:2", "m:1"));
-        told.heard(&Command::response_to(&Command::request(103), 0), "own:1");
+        told.heard(&Registered::default(), "own:1");
         assert_eq!(told.places(), places("m:2", "m:1"), "it may come back");
+        assert!(!*told.watch_away().borrow());
+        told.set_trouble(Some("it does not answer".to_owned()));
+        assert!(*told.watch_away().borrow());
 
         let set = Master::new(Some("s:10912".into()));
         assert_eq!(set.places(), places("s:10912", "s:10911"));

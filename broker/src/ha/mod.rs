@@ -6,8 +6,6 @@
 //! | `plain` | the replication protocol of RocketMQ 4.9.8, as pure functions |
 //! | `frame` | the replication protocol between mini-MQ brokers, as pure functions |
 //! | `exchange`, `join` | reads and writes its frames; the handshake |
-//! | `slaves` | the connected slaves, and the sends that wait for them |
-//! | `in_sync` | the in-sync set: the slaves that have every acknowledged message; pure functions |
 //! | `port` | the port from which slaves copy the log |
 //! | `feed` | sends them the log |
 //! | `master` | a slave's master: its addresses and state |
@@ -19,15 +17,15 @@
 //! | `role` | whether this broker is master or slave: a pure state machine |
 //! | `transition` | carries out its actions |
 //! | `role_files` | keeps a role that a command has assigned |
-//! | `report`, `promotion`, `hand_over` | its events: from name servers, from `mqadmin electMaster`, from a successor |
+//! | `report`, `promotion` | its events: from name servers, and from `mqadmin electMaster` |
+//! | `forwarding` | whether a former master passes requests on |
 
 mod copy;
 mod exchange;
 mod feed;
 mod follow;
+mod forwarding;
 mod frame;
-mod hand_over;
-mod in_sync;
 mod join;
 mod master;
 mod plain;
@@ -42,7 +40,6 @@ mod role_files;
 mod simulated_elections;
 #[cfg(test)]
 mod simulation;
-mod slaves;
 mod status;
 mod tables;
 mod transition;
@@ -50,25 +47,67 @@ mod transition;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minimq_store::{CommitLog, LogRead, PhysicalOffset, StoreError};
+use minimq_common::acl::AccessControl;
+use minimq_common::clock::Clock;
+use minimq_common::config::Config;
+use minimq_remoting::{Client, Credentials};
+use minimq_store::{CommitLog, LogRead, PhysicalOffset, Store, StoreError};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
-pub(crate) use hand_over::hand_over;
-pub use master::{Master, Places};
-pub(crate) use promotion::{elect_master, members_of_set};
-pub(crate) use role_files::RoleFiles;
-pub use slaves::{Slave, Slaves};
-pub use status::get as status;
-pub(crate) use transition::{Role, boot_time};
+use crate::base::{Identity, Peers, Timings, in_thread};
+use crate::catalog::{Catalog, Registration};
+use crate::config::BrokerConfig;
+use crate::consume::positions::Positions;
+use crate::log::Log;
+use crate::log::slaves::Slaves;
+use crate::state::{DelayQueue, GroupTable, OffsetTable, TopicTable};
+use crate::waiting::Waiting;
+
+pub(crate) use forwarding::Forwarding;
+pub(crate) use master::{Master, Places};
+pub(crate) use promotion::{CATCH_UP, members_of_set};
+pub(crate) use role::Event;
+pub(crate) use role_files::{AssignedRole, RoleFiles};
+pub(crate) use transition::{Role, rival_text};
 
 /// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
 const CHUNK_LEN: i64 = 256 << 10;
+
+/// Keeps this broker's role, and copies the log from its master or to its slaves.
+pub(crate) struct Replication {
+    pub(crate) config: Arc<Config<BrokerConfig>>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) clock: Clock,
+    pub(crate) timings: Timings,
+    pub(crate) store: Arc<Store>,
+    pub(crate) log: Arc<Log>,
+    pub(crate) topics: Arc<TopicTable>,
+    pub(crate) groups: Arc<GroupTable>,
+    pub(crate) offsets: Arc<OffsetTable>,
+    pub(crate) delay: Arc<DelayQueue>,
+    pub(crate) slaves: Arc<Slaves>,
+    pub(crate) master: Arc<Master>,
+    pub(crate) role: Arc<Role>,
+    pub(crate) forwarding: Arc<Forwarding>,
+    pub(crate) registration: Arc<Registration>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) waiting: Arc<Waiting>,
+    pub(crate) positions: Arc<Positions>,
+    pub(crate) peers: Arc<dyn Peers>,
+    pub(crate) client: Client,
+    pub(crate) account: Option<Credentials>,
+    pub(crate) access: Option<Arc<AccessControl>>,
+    pub(crate) stopping: CancellationToken,
+    pub(crate) start_again: CancellationToken,
+    pub(crate) tasks: TaskTracker,
+}
 
 /// Runs work that waits for the disk on a thread for blocking work.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
-    let working = tokio::task::spawn_blocking(work);
-    working.await.unwrap_or(Err(StoreError::Closed))
+    in_thread(work).await.unwrap_or(Err(StoreError::Closed))
 }
 
 /// Reads at most `most` bytes of the log from offset `at` on, all from one file; `None`: they are deleted.

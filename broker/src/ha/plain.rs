@@ -138,7 +138,8 @@ impl Blocks {
             if received.starts_with(&Greeting::BEGIN) {
                 return Err(BadBlock::LateGreeting);
             }
-            let (at, len) = (received.get_i64(), received.get_i32());
+            let at = received.get_i64();
+            let len = received.get_i32();
             self.at = at;
             self.left = usize::try_from(len)
                 .ok()
@@ -191,15 +192,18 @@ mod tests {
         for (requested, unfit) in [
             (-2, BadOffset::Negative(-2)),
             (1 << 40, {
-                let (requested, end) = (1 << 40, 950);
+                let requested = 1 << 40;
+                let end = 950;
                 BadOffset::Beyond { requested, end }
             }),
             (99, {
-                let (requested, first) = (99, 100);
+                let requested = 99;
+                let first = 100;
                 BadOffset::Deleted { requested, first }
             }),
             (501, {
-                let (requested, end_at_start) = (501, 500);
+                let requested = 501;
+                let end_at_start = 500;
                 BadOffset::MaybeLostHere {
                     requested,
                     end_at_start,
@@ -228,8 +232,10 @@ mod tests {
             sent.extend(bytes);
         }
         for step in 1..=sent.len() {
-            let (mut blocks, mut received) = (Blocks::default(), BytesMut::new());
-            let (mut log, mut heartbeats) = (Vec::new(), 0);
+            let mut blocks = Blocks::default();
+            let mut received = BytesMut::new();
+            let mut log = Vec::new();
+            let mut heartbeats = 0;
             for bytes in sent.chunks(step) {
                 received.extend_from_slice(bytes);
                 while let Some(part) = blocks.next(&mut received).unwrap() {

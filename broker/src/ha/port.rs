@@ -13,8 +13,9 @@ use minimq_remoting::address::reserve;
 use tokio::io::AsyncReadExt;
 use tokio::net::{UnixListener, UnixStream};
 
-use crate::broker::Broker;
 use crate::config::{BrokerConfig, BrokerRole};
+
+use super::Replication;
 
 /// How long another broker may take to release its port for slaves.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -70,7 +71,7 @@ pub(crate) async fn request_release(addr: SocketAddr) {
 }
 
 /// Returns when another broker requests this port and no slave has used it. That broker waits until the stream is dropped.
-pub(super) async fn requested_by_other_broker(broker: &Broker, port: u16) -> UnixStream {
+pub(super) async fn requested_by_other_broker(ha: &Replication, port: u16) -> UnixStream {
     let listen = || {
         let listener = unix::UnixListener::bind_addr(&release_socket(port)?)?;
         listener.set_nonblocking(true)?;
@@ -86,7 +87,7 @@ pub(super) async fn requested_by_other_broker(broker: &Broker, port: u16) -> Uni
                 let is_own = stream
                     .peer_cred()
                     .is_ok_and(|peer| [0, own].contains(&peer.uid()));
-                if is_own && !broker.slaves.has_served() {
+                if is_own && !ha.slaves.has_served() {
                     return stream;
                 }
             }
@@ -100,7 +101,7 @@ pub(super) fn released(port: u16) -> String {
     no_port(port, &"another broker on this machine uses it for clients")
 }
 
-impl Broker {
+impl Replication {
     /// Logs why no slave can connect, and keeps the reason for `haStatus`.
     pub(crate) fn report_no_slave_port(&self, reason: String) {
         let answers = match self.config.get().store.broker_role {

@@ -8,30 +8,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::health::rival_text;
-use minimq_protocol::Command;
-use minimq_protocol::body::{ClusterInfo, KvTable};
-use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{
-    ElectMasterRequest, ElectMasterResponse, HandOverRequest, HandOverResponse,
-};
-use minimq_remoting::{CallError, Client};
-use tokio::task::JoinSet;
+use minimq_protocol::code::response;
+use minimq_protocol::header::HandOverRequest;
+use minimq_remoting::CallError;
 
-use crate::broker::Broker;
+use crate::base::{PeerError, Peers, Refusal, Target, name_servers_of};
 use crate::config::BrokerRole;
-use crate::request::{Refusal, RequestContext, success};
 
+use super::Replication;
 use super::master::NO_MASTER;
 use super::role::{Event, Phase};
 use super::role_files::{AssignedRole, Replaced};
+use super::transition::rival_text;
 
 /// How long another broker may take for an answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of a request to a name server. It is short, because it delays the start and the others have the same routes.
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a master waits for its slave to catch up.
-pub(super) const CATCH_UP: Duration = Duration::from_secs(5);
+pub(crate) const CATCH_UP: Duration = Duration::from_secs(5);
 /// How long the old master may be unreachable after it was told to step down. Up to 0.1.1 it restarts then.
 const RESTART: Duration = Duration::from_secs(15);
 /// Pause between attempts to notify an unreachable old master.
@@ -40,60 +35,24 @@ const RETRY: Duration = Duration::from_secs(1);
 const GIVE_WAY: Duration = Duration::from_secs(5);
 
 /// A new master.
-struct Elected {
-    role: BrokerRole,
-    log_end: i64,
-    old_master: Option<String>,
-    handed_over: bool,
-}
-
-/// Code 31022.
-pub(crate) fn elect_master(cx: &mut RequestContext<'_, '_>, command: Command) {
-    let force = match command.header::<ElectMasterRequest>() {
-        Ok(header) => header.force,
-        Err(error) => return cx.reply(command.id(), Err(error.into())),
-    };
-    let responder = cx.answers.later(command.id());
-    let broker = cx.broker.clone();
-    // The promotion continues even if the caller disconnects.
-    tokio::spawn(async move {
-        match broker.become_master(force).await {
-            Ok(elected) => {
-                let header = ElectMasterResponse {
-                    broker_role: elected.role.text(),
-                    log_end: elected.log_end,
-                    old_master: elected.old_master.as_deref(),
-                    handed_over: elected.handed_over,
-                };
-                responder.respond(success(&command).with_header(&header));
-            }
-            Err(refusal) => {
-                tracing::warn!("this broker does not become master: {}", refusal.remark);
-                responder.refuse(refusal.code, &refusal.remark);
-            }
-        }
-    });
+pub(crate) struct Elected {
+    pub(crate) role: BrokerRole,
+    pub(crate) log_end: i64,
+    pub(crate) old_master: Option<String>,
+    pub(crate) handed_over: bool,
 }
 
 /// The addresses of the brokers with this name that name servers know, by `brokerId`.
 pub(crate) async fn members_of_set(
-    client: &Client,
+    peers: &dyn Peers,
     name_servers: Vec<String>,
     name: &str,
 ) -> BTreeMap<i64, String> {
-    let mut calls = JoinSet::new();
-    for server in name_servers {
-        let client = client.clone();
-        let request = Command::request(request::GET_BROKER_CLUSTER_INFO);
-        calls.spawn(async move { client.call(&server, request, NAME_SERVER_TIMEOUT).await });
-    }
-    let mut members = BTreeMap::new();
-    for answer in calls.join_all().await.into_iter().flatten() {
-        let mut info = ClusterInfo::from_json(&answer.body).unwrap_or_default();
-        let broker = info.broker_addr_table.remove(name);
-        members.extend(broker.into_iter().flat_map(|broker| broker.broker_addrs));
-    }
-    members
+    let calls = name_servers
+        .iter()
+        .map(|server| peers.members(Target::new(server, NAME_SERVER_TIMEOUT), name));
+    let answers = futures_util::future::join_all(calls).await;
+    answers.into_iter().flatten().flatten().collect()
 }
 
 /// The state that another broker of the set reports.
@@ -104,8 +63,8 @@ struct Other {
     is_master: bool,
 }
 
-impl Broker {
-    async fn become_master(self: &Arc<Self>, force: bool) -> Result<Elected, Refusal> {
+impl Replication {
+    pub(crate) async fn become_master(self: &Arc<Self>, force: bool) -> Result<Elected, Refusal> {
         if self.role.is_elected() {
             return Err(Refusal::error(
                 "the name servers elect the master of this broker's set (enableControllerMode): ask them, with mqadmin electMaster \
@@ -121,12 +80,12 @@ impl Broker {
         if own_role != BrokerRole::Slave {
             return Ok(Elected {
                 role: own_role,
-                log_end: self.log_end(),
+                log_end: self.log.end(),
                 old_master: None,
                 handed_over: false,
             });
         }
-        self.journal.refuse_with_gap()?;
+        self.log.journal.refuse_with_gap()?;
         let elected = self.election_time();
         let own_id = self.config.get().broker.broker_id;
         let master = self.master.places().map(|places| places.clients);
@@ -137,7 +96,8 @@ impl Broker {
                  come back, use --force"
             )));
         }
-        let master = master.filter(|address| *address != self.address_in_routes());
+        let master = master
+            .filter(|address| *address != self.identity.address_in_routes(&self.config.get()));
         let mut handed_over = false;
         match &master {
             Some(address) if self.ask(address).await.is_some_and(|other| other.is_master) => {
@@ -197,9 +157,11 @@ impl Broker {
 
     /// Requests the state of the broker at `address`; `None` if there is no valid answer.
     async fn ask(&self, address: &str) -> Option<Other> {
-        let request = Command::request(request::GET_BROKER_RUNTIME_INFO);
-        let answer = self.client.call(address, request, TIMEOUT).await.ok()?;
-        let table = KvTable::from_json(&answer.body).ok()?.table;
+        let table = self
+            .peers
+            .runtime_info(Target::new(address, TIMEOUT))
+            .await
+            .ok()?;
         Some(Other {
             epoch: table
                 .get("commitLogEpoch")
@@ -225,14 +187,14 @@ impl Broker {
         let end = call("pause").await.map_err(|error| error.to_string())?;
         let begun = Instant::now();
         // The length alone is not enough: a diverged log may be just as long.
-        while self.log_end() < end || self.master.trouble().is_some() {
+        while self.log.end() < end || self.master.trouble().is_some() {
             if begun.elapsed() >= CATCH_UP {
                 // If this request is lost, the master resumes when its pause expires.
                 let _ = call("resume").await;
                 return Err(self.master.trouble().unwrap_or_else(|| {
                     format!(
                         "this slave lacks {} bytes of its log, and did not get them within {CATCH_UP:?}",
-                        end - self.log_end()
+                        end - self.log.end()
                     )
                 }));
             }
@@ -276,29 +238,36 @@ impl Broker {
             ha_server_addr: &self.identity.ha_address,
             elected,
         };
-        let request = Command::request_with(request::HAND_OVER, &header);
-        let answer = self.client.call(master, request, TIMEOUT).await?;
-        if answer.code == response::REQUEST_CODE_NOT_SUPPORTED {
-            return Err(NoHandOver::Refused(
+        let answer = self
+            .peers
+            .hand_over(Target::new(master, TIMEOUT), &header)
+            .await;
+        answer.map_err(|error| match error {
+            PeerError::Call(error) => NoHandOver::Call(error),
+            PeerError::Refused {
+                code: response::REQUEST_CODE_NOT_SUPPORTED,
+                ..
+            } => NoHandOver::Refused(
                 "it is no mini-MQ broker, or an old one, and does not know how".to_owned(),
-            ));
-        }
-        match answer.header::<HandOverResponse>() {
-            Ok(header) if answer.code == response::SUCCESS => Ok(header.log_end),
-            _ => Err(NoHandOver::Refused(answer.remark().to_owned())),
-        }
+            ),
+            PeerError::Refused { remark, .. } => NoHandOver::Refused(remark),
+        })
     }
 
     /// The other brokers of this name that name servers know, by `brokerId`.
     async fn others(&self) -> BTreeMap<i64, String> {
-        let mut others =
-            members_of_set(&self.client, self.name_servers(), &self.identity.name).await;
-        others.retain(|_, address| *address != self.address_in_routes());
+        let mut others = members_of_set(
+            &*self.peers,
+            name_servers_of(&self.config.get()),
+            &self.identity.name,
+        )
+        .await;
+        others.retain(|_, address| *address != self.identity.address_in_routes(&self.config.get()));
         others
     }
 
     /// Called when a master starts. Returns the broker that has replaced it, if the name servers know one. In that case
-    /// sends are refused until [`Broker::give_way`] returns.
+    /// sends are refused until [`Replication::give_way`] returns.
     pub(crate) async fn other_master(self: &Arc<Self>) -> Option<String> {
         if self.config.get().is_slave() {
             return None;
@@ -319,7 +288,7 @@ impl Broker {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         if phase() == Phase::Leading {
-            *self.health.rival.lock() = Some(other.to_owned());
+            *self.role.rival.lock() = Some(other.to_owned());
             tracing::error!("{}", rival_text(other));
         }
         self.role.settled().await;

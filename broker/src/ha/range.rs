@@ -66,11 +66,13 @@ fn first_offset_to_request(own: Range, theirs: Range, compared: i64) -> Result<i
         });
     }
     if own.end < theirs.first {
-        let (first, end) = (theirs.first, own.end);
+        let first = theirs.first;
+        let end = own.end;
         return Err(LogMismatch::Deleted { first, end });
     }
     if theirs.end <= own.first {
-        let (theirs, first) = (theirs.end, own.first);
+        let theirs = theirs.end;
+        let first = own.first;
         return Err(LogMismatch::Emptied { theirs, first });
     }
     Ok((own.end.min(theirs.end) - compared).max(lowest))
@@ -110,14 +112,16 @@ impl CopyStart {
         master: &MasterLog,
         compared: i64,
     ) -> Result<Self, LogMismatch> {
-        let (first, end) = (master.first, master.end);
+        let first = master.first;
+        let end = master.end;
         // If no bytes can be compared, only the epochs tell a slave that was away for long from one of another set.
         let epochs_tell = !epochs.is_empty() && master.epochs.len() < MOST_EPOCHS;
         if !own.is_empty() && own.end <= first && epochs_tell && !share_an_epoch(epochs, master) {
             return Err(LogMismatch::Unrelated);
         }
         let begin = Self::by_range(own, Range { first, end }, compared)?;
-        let (own_end, end) = (PhysicalOffset(own.end), PhysicalOffset(end));
+        let own_end = PhysicalOffset(own.end);
+        let end = PhysicalOffset(end);
         match common_point((epochs, own_end), (&master.epochs, end)) {
             Some(point) if point < own_end => Err(LogMismatch::Lost(point.get())),
             _ => Ok(begin),
@@ -126,9 +130,10 @@ impl CopyStart {
 
     /// What an empty log gets before the first byte that the master sends: see [`first_offset_to_request`].
     pub(super) fn first_bytes(&self) -> &'static [u8] {
-        match self.from == 1 && self.own.end == 0 {
-            true => &[0],
-            false => &[],
+        if self.from == 1 && self.own.end == 0 {
+            &[0]
+        } else {
+            &[]
         }
     }
 
@@ -230,7 +235,8 @@ mod tests {
 
     #[test]
     fn a_difference_counts_as_the_first_only_after_enough_equal_bytes() {
-        let (ours, theirs) = (b"same-ours", b"same-its");
+        let ours = b"same-ours";
+        let theirs = b"same-its";
         let compare = |from, compared, at| {
             let own = range(0, 1000);
             let begin = CopyStart {

@@ -5,18 +5,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_protocol::Command;
-use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{CANNOT_WRITE, ReportMemberRequest, ReportMemberResponse};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use minimq_protocol::code::response;
+use minimq_protocol::header::{ReportMemberRequest, ReportMemberResponse};
 use minimq_store::{StoreError, StoreRole};
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::broker::Broker;
+use crate::base::{PeerError, Target, boot_time, name_servers_of};
 
 use super::master::Places;
 use super::role::{Agreed, Event, Phase};
-use super::{blocking, boot_time};
+use super::{Replication, blocking};
 
 /// How long a name server may take for an answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,8 +24,9 @@ const SOON: Duration = Duration::from_millis(100);
 /// Clocks that differ by more are named in the log, ms. `mqadmin clusterDiagnose` allows the same.
 const CLOCKS_APART_MS: u64 = 5_000;
 
-fn agreed_in(answer: &Command) -> Option<Agreed> {
-    let header: ReportMemberResponse<'_> = answer.header().ok()?;
+type ReportAnswer = Result<Option<ReportMemberResponse<'static>>, PeerError>;
+
+fn agreed_in(header: ReportMemberResponse<'_>) -> Option<Agreed> {
     let places = header.ha_server_addr.zip(header.master_addr);
     let places = places.map(|(log, clients)| Places {
         log: log.into_owned(),
@@ -81,7 +81,7 @@ impl Logged {
     }
 }
 
-impl Broker {
+impl Replication {
     /// Reports to the name servers until the broker stops.
     pub(crate) async fn take_part_in_elections(self: Arc<Self>) {
         if !self.role.is_elected() {
@@ -92,11 +92,10 @@ impl Broker {
             loop {
                 let begun = Instant::now();
                 self.report(&mut logged, false).await;
-                let pause = match self.changes_soon() {
-                    true => SOON,
-                    false => {
-                        Duration::from_millis(self.config.get().store.broker_heartbeat_interval)
-                    }
+                let pause = if self.changes_soon() {
+                    SOON
+                } else {
+                    Duration::from_millis(self.config.get().store.broker_heartbeat_interval)
                 };
                 tokio::select! {
                     () = tokio::time::sleep_until(begun + pause) => {}
@@ -114,64 +113,58 @@ impl Broker {
 
     /// Whether the in-sync set or the master is likely to change.
     fn changes_soon(&self) -> bool {
-        match self.config.get().is_slave() {
-            true => self.master.trouble().is_some() || !self.role.is_known(),
-            false => self.slaves.proposes_change(),
+        if self.config.get().is_slave() {
+            self.master.trouble().is_some() || !self.role.is_known()
+        } else {
+            self.slaves.proposes_change()
         }
     }
 
     /// Reports this broker's state to all name servers, and posts their answers.
     async fn report(self: &Arc<Self>, logged: &mut Logged, leaving: bool) {
-        let (command, epoch) = match self.member_report(leaving).await {
-            Ok(report) => report,
+        let asked = self.clock.now_ms();
+        let (mut calls, epoch) = match self.send_reports(leaving).await {
+            Ok(sent) => sent,
             Err(error) => {
                 return logged.tell(Some(format!(
                     "this broker takes no part in elections: {error}"
                 )));
             }
         };
-        let asked = self.clock.now_ms();
-        let mut calls = JoinSet::new();
-        for server in self.name_servers() {
-            let (client, command) = (self.client.clone(), command.clone());
-            calls.spawn(async move {
-                let answer = client.call(&server, command, TIMEOUT).await;
-                (server, answer)
-            });
-        }
         // Of several errors, always pick the same one, so that it is logged only once.
         let mut troubles = BTreeSet::new();
         let mut answered = false;
-        while let Some(called) = calls.join_next().await {
-            answered |= matches!(called, Ok((_, Ok(_))));
-            match called {
-                Ok((server, Ok(answer))) if answer.code == response::SUCCESS => {
-                    let header = answer.header::<ReportMemberResponse<'_>>();
-                    if let Some(time) = header.as_ref().ok().and_then(|header| header.time) {
+        while let Some((server, answer)) = calls.next().await {
+            answered |= !matches!(answer, Err(PeerError::Call(_)));
+            match answer {
+                Ok(Some(header)) => {
+                    if let Some(time) = header.time {
                         logged.compare_clocks(&server, time, (asked, self.clock.now_ms()));
                     }
-                    if header.is_ok_and(|header| header.step_down) && !leaving {
+                    if header.step_down && !leaving {
                         self.role.post(Event::StepDown { epoch });
                     }
-                    if let Some(agreed) = agreed_in(&answer) {
+                    if let Some(agreed) = agreed_in(header) {
                         self.role.post(Event::Agreed(agreed));
                     }
                 }
-                Ok((server, Ok(answer))) if answer.code == response::REQUEST_CODE_NOT_SUPPORTED => {
+                Err(PeerError::Refused {
+                    code: response::REQUEST_CODE_NOT_SUPPORTED,
+                    ..
+                }) => {
                     troubles.insert(format!(
                         "enableControllerMode=true, but the name server {server} elects no masters: start it with \
                          enableControllerInNamesrv=true"
                     ));
                 }
-                Ok((server, Ok(answer))) => {
+                Err(PeerError::Refused { remark, .. }) => {
                     troubles.insert(format!(
                         "the name server {server} refuses this broker as a member of {}: {}",
-                        self.identity.name,
-                        answer.remark()
+                        self.identity.name, remark
                     ));
                 }
                 // Registrations log that a name server does not answer.
-                Ok((_, Err(_))) | Err(_) => {}
+                Ok(None) | Err(PeerError::Call(_)) => {}
             }
         }
         if !answered && !leaving {
@@ -180,12 +173,21 @@ impl Broker {
             );
         }
         let trouble = troubles.pop_first();
-        self.health.elections.lock().clone_from(&trouble);
+        self.role.election_trouble.lock().clone_from(&trouble);
         logged.tell(trouble);
     }
 
-    /// The report, and the epoch that it names.
-    async fn member_report(&self, leaving: bool) -> Result<(Command, i64), StoreError> {
+    /// Returns the answers to come, each with its name server, and the epoch that the report names.
+    async fn send_reports(
+        &self,
+        leaving: bool,
+    ) -> Result<
+        (
+            FuturesUnordered<impl Future<Output = (String, ReportAnswer)> + use<>>,
+            i64,
+        ),
+        StoreError,
+    > {
         let store = self.store.clone();
         let part = blocking(move || store.log_store().take_part(StoreRole::Slave)).await?;
         let end = self.store.log().max_offset();
@@ -218,15 +220,19 @@ impl Broker {
             log_epoch: part.last_epoch(end),
             log_end: end.get(),
             intact: part.intact,
-            electable: self.role.files.is_electable() && self.journal.gap().is_none(),
+            electable: self.role.files.is_electable() && self.log.journal.gap().is_none(),
             leaving: leaving || stands_back,
             in_sync,
             version: proposal.map(|(version, _)| version),
         };
-        let mut report = Command::request_with(request::REPORT_MEMBER, &header);
-        if self.store.log_store().gate().cannot_write() {
-            report.ext.push(CANNOT_WRITE, "true");
-        }
-        Ok((report, epoch))
+        let cannot_write = self.store.log_store().gate().cannot_write();
+        let call = |server: String| {
+            let answer = self
+                .peers
+                .report(Target::new(&server, TIMEOUT), &header, cannot_write);
+            async move { (server, answer.await) }
+        };
+        let servers = name_servers_of(&self.config.get());
+        Ok((servers.into_iter().map(call).collect(), epoch))
     }
 }

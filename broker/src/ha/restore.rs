@@ -11,16 +11,14 @@ use std::time::Duration;
 
 use minimq_remoting::Stream;
 use minimq_store::{Beginning, Epoch, PhysicalOffset, StoreError, StoreRole, common_point};
-use parking_lot::Mutex;
 
-use crate::broker::Broker;
-use crate::config::BrokerRole;
+use crate::base::Mutex;
 
 use super::copy::{CopyError, LogCopy, TIMEOUT};
 use super::exchange::{ConnectionError, FrameReader, send};
 use super::frame::{Data, Frame, MasterLog};
 use super::range::{COMPARED, CopyStart, Range};
-use super::{CHUNK_LEN, blocking, read_log};
+use super::{CHUNK_LEN, Replication, blocking, read_log};
 
 /// After the first slave has connected, the master waits this long for others, which try once a second. The first one may
 /// have lost power too. Shorter than [`TIMEOUT`], for which a slave waits.
@@ -44,28 +42,10 @@ fn rank(own: (&[Epoch], PhysicalOffset), theirs: &MasterLog) -> Option<(i64, i64
     continues.then_some((last.number, theirs.end))
 }
 
-impl Broker {
-    /// Whether this master has to ask its slaves for the end of its log before it admits them.
-    pub(super) fn must_restore(&self) -> bool {
-        let keys = &self.config.get().store;
-        !keys.enable_controller_mode
-            && keys.broker_role == BrokerRole::SyncMaster
-            && keys.min_in_sync_replicas > 1
-            && self
-                .store
-                .log_store()
-                .epochs()
-                .is_some_and(|own| !own.intact)
-    }
-
-    /// Whether consumers may already have read messages that are not in the queues of this master yet.
-    pub(crate) fn awaits_messages(&self) -> bool {
-        self.must_restore() || self.store.dispatcher().position().get() < self.slaves.end_at_start()
-    }
-
+impl Replication {
     /// Saves which slaves are in sync: after a power cut, only they are sure to have all acknowledged messages. Waits for the disk.
-    pub(super) fn save_in_sync_set(&self) -> Result<(), StoreError> {
-        if self.role.is_elected() || self.config.get().is_slave() || self.must_restore() {
+    pub(crate) fn save_in_sync_set(&self) -> Result<(), StoreError> {
+        if self.role.is_elected() || self.config.get().is_slave() || self.log.must_restore() {
             return Ok(());
         }
         let log_store = self.store.log_store();
@@ -105,13 +85,13 @@ impl Broker {
             return Ok(());
         };
         // Another task may have finished since this slave's handshake. Waiting again would keep the slave out of sync.
-        if !self.must_restore() {
+        if !self.log.must_restore() {
             offers.best.lock().take();
             return Ok(());
         }
         tokio::time::sleep(GATHER).await;
         let best = offers.best.lock().take();
-        if let Some((theirs, stream)) = best.filter(|_| self.must_restore()) {
+        if let Some((theirs, stream)) = best.filter(|_| self.log.must_restore()) {
             self.copy_back(theirs, stream).await?;
         }
         let store = self.store.clone();

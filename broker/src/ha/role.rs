@@ -21,19 +21,17 @@ use std::time::Duration;
 
 use minimq_store::Beginning;
 
+use crate::log::slaves::LEASE;
+
 use super::master::Places;
 use super::role_files::AssignedRole;
 
-/// A slave does not become master within this time after an acknowledgement.
-pub(super) const LEASE: Duration = Duration::from_secs(6);
-/// A master relies on a lease for nine tenths of that, since clocks differ in speed.
-pub(super) const RELIED_ON: Duration = Duration::from_millis(5_400);
 /// A master that has stepped down asks not to be elected for this long, unless another one is elected sooner.
 const STANDS_BACK: Duration = Duration::from_secs(2);
 
 /// What the name servers agree on for a set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Agreed {
+pub(crate) struct Agreed {
     pub(super) epoch: i64,
     /// Version of the in-sync set.
     pub(super) version: i64,
@@ -60,7 +58,7 @@ pub(super) enum Phase {
 
 /// What happens to a broker.
 #[derive(Clone, Debug)]
-pub(super) enum Event {
+pub(crate) enum Event {
     /// Time has passed.
     Tick,
     /// A name server has answered. Its epoch must be saved first: see [`Machine::unsaved_epoch`].
@@ -252,10 +250,12 @@ impl Machine {
         event: Event,
         now: Duration,
     ) -> Result<Vec<Action>, &'static str> {
-        let (was_master, newest) = (self.is_master(), self.newest);
-        let actions = match self.is_elected {
-            true => self.step_elected(event, now)?,
-            false => self.step_configured(event, now)?,
+        let was_master = self.is_master();
+        let newest = self.newest;
+        let actions = if self.is_elected {
+            self.step_elected(event, now)?
+        } else {
+            self.step_configured(event, now)?
         };
         assert!(self.newest >= newest, "no epoch is forgotten");
         let has = |wanted: fn(&Action) -> bool| actions.iter().any(wanted);
@@ -281,7 +281,8 @@ impl Machine {
         Ok(match (self.phase, event) {
             (_, Event::Agreed(agreed)) if self.is_news(&agreed) => self.adopt(agreed),
             (Phase::Elected { is_clean }, Event::Tick) if self.deadline() <= Some(now) => {
-                (self.phase, self.lease_granted) = (Phase::Leading, None);
+                self.phase = Phase::Leading;
+                self.lease_granted = None;
                 vec![
                     Action::BeginEpoch(Beginning::Elected(self.term)),
                     Action::Lead { is_clean },
@@ -292,8 +293,9 @@ impl Machine {
                 vec![Action::Shut(None), Action::Drain]
             }
             (Phase::Leaving, Event::Drained) => {
-                (self.phase, self.term, self.stands_back) =
-                    (Phase::Following, 0, now + STANDS_BACK);
+                self.phase = Phase::Following;
+                self.term = 0;
+                self.stands_back = now + STANDS_BACK;
                 vec![Action::Demote]
             }
             // Perhaps the master before this one still accepts messages.
@@ -304,7 +306,8 @@ impl Machine {
                 return Err("this broker was elected later");
             }
             (_, Event::Replaced { id, master, .. }) => {
-                (self.phase, self.term) = (Phase::Following, 0);
+                self.phase = Phase::Following;
+                self.term = 0;
                 vec![
                     Action::Shut(Some(master.clients.clone())),
                     Action::Demote,
@@ -325,7 +328,8 @@ impl Machine {
     }
 
     fn adopt(&mut self, agreed: Agreed) -> Vec<Action> {
-        let (is_own, mut actions) = (self.is_own(&agreed), Vec::new());
+        let is_own = self.is_own(&agreed);
+        let mut actions = Vec::new();
         if agreed.epoch > self.agreed.epoch {
             self.stands_back = Duration::ZERO;
         }
@@ -373,7 +377,8 @@ impl Machine {
                     .map(|(id, master)| self.follow(id, master)),
             );
         }
-        (self.term, self.newest) = (agreed.epoch, self.newest.max(agreed.epoch));
+        self.term = agreed.epoch;
+        self.newest = self.newest.max(agreed.epoch);
         self.agreed = agreed;
         actions
     }
@@ -393,7 +398,8 @@ impl Machine {
     ) -> Result<Vec<Action>, &'static str> {
         Ok(match (self.phase, event) {
             (Phase::Following, Event::Promote { role, is_clean }) => {
-                (self.phase, self.term) = (Phase::Leading, role.elected);
+                self.phase = Phase::Leading;
+                self.term = role.elected;
                 let epoch = Action::BeginEpoch(Beginning::Promotion(role.elected));
                 vec![
                     Action::StopFollowing,
@@ -427,11 +433,10 @@ impl Machine {
                 },
             ) if role.elected <= self.term => return Err("it was elected later"),
             (_, Event::Yield { role, .. }) => {
-                let (master, id) = (
-                    role.master.clone().ok_or("the new master has no address")?,
-                    role.id,
-                );
-                (self.phase, self.term) = (Phase::Following, role.elected);
+                let master = role.master.clone().ok_or("the new master has no address")?;
+                let id = role.id;
+                self.phase = Phase::Following;
+                self.term = role.elected;
                 let shut = Action::Shut(Some(master.clients.clone()));
                 vec![
                     shut,

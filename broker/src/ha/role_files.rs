@@ -4,11 +4,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
-use minimq_common::atomic_file::{self, AtomicFileError};
+use minimq_common::atomic_file;
+use minimq_common::atomic_file::AtomicFileError;
 use minimq_common::config::{Reading, Value};
 use minimq_common::properties_file::{PropertiesFile, append_pair};
-use parking_lot::Mutex;
 
+use crate::base::Mutex;
 use crate::config::{BrokerConfig, BrokerRole};
 
 use super::master::{Master, Places};
@@ -55,21 +56,21 @@ pub(crate) enum RoleError {
 
 /// A role that `mqadmin electMaster` assigned.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct AssignedRole {
+pub(crate) struct AssignedRole {
     /// Time of the election, ms since 1970. Of two masters, the later one wins.
-    pub(super) elected: i64,
-    pub(super) role: BrokerRole,
+    pub(crate) elected: i64,
+    pub(crate) role: BrokerRole,
     /// `brokerId`.
-    pub(super) id: i64,
+    pub(crate) id: i64,
     /// On a slave: the master's addresses, until name servers report others.
-    pub(super) master: Option<Places>,
+    pub(crate) master: Option<Places>,
     /// On a master: the old master, if it has not been notified yet.
-    pub(super) replaced: Option<Replaced>,
+    pub(crate) replaced: Option<Replaced>,
 }
 
 /// A master that an election has replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Replaced {
+pub(crate) struct Replaced {
     /// Where clients reach it.
     pub(super) address: String,
     /// Its `brokerId` as a slave.
@@ -355,7 +356,7 @@ mod tests {
     /// As a start does.
     fn take_up(config: &Config<BrokerConfig>) -> Result<RoleFiles, RoleError> {
         let files = RoleFiles::open(&config.to_arc())?;
-        Role::show_first(&files, config);
+        Role::apply_first(&files, config);
         Ok(files)
     }
 

@@ -26,13 +26,12 @@ use minimq_namesrv::consensus::state::{BrokerSet, Command, Sets};
 use minimq_protocol::header::ReportMemberRequest;
 use minimq_store::{Beginning, Member};
 
-use crate::journal::memory::{Entry, MemoryLog};
-use crate::journal::{Journal, Log};
+use crate::log::journal::memory::{Entry, MemoryLog};
+use crate::log::journal::{Journal, JournalLog};
+use crate::log::slaves::{InSync, Now, RELIED_ON};
 
-use super::in_sync::{InSync, Now};
 use super::master::Places;
-use super::role::{Action, Agreed, Event, Machine, Phase, RELIED_ON};
-
+use super::role::{Action, Agreed, Event, Machine, Phase};
 use clients::{Clients, Request};
 
 const MEMBERS: usize = 3;
@@ -139,7 +138,8 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let (mut rng, time) = (Rng::with_seed(seed), Duration::from_secs(1));
+        let mut rng = Rng::with_seed(seed);
+        let time = Duration::from_secs(1);
         let longest_body = rng.usize(40..600);
         let broker = |id| {
             let disk = Disk::default();
@@ -164,7 +164,8 @@ impl World {
     }
 
     fn step(&mut self, has_faults: bool) {
-        let (one, other) = (self.rng.usize(0..MEMBERS), self.rng.usize(0..MEMBERS));
+        let one = self.rng.usize(0..MEMBERS);
+        let other = self.rng.usize(0..MEMBERS);
         match self.rng.u16(..1000) {
             0..180 => self.request(one),
             180..400 => self.copy(one),
@@ -312,7 +313,8 @@ impl World {
         let broker = &mut self.brokers[id];
         let epoch = std::mem::take(&mut broker.is_master).then(|| broker.epoch());
         broker.journal.follow();
-        (broker.in_sync, broker.master) = (InSync::default(), None);
+        broker.in_sync = InSync::default();
+        broker.master = None;
         broker.leases.clear();
         broker.waiting.clear();
         for slave in 0..MEMBERS {
@@ -327,7 +329,8 @@ impl World {
     }
 
     fn begin_as_master(&mut self, id: usize) {
-        let (now, now_ms) = (self.now(id), self.time_ms());
+        let now = self.now(id);
+        let now_ms = self.time_ms();
         let broker = &mut self.brokers[id];
         broker.journal.lead(now_ms).unwrap();
         broker.disk.log.0.borrow_mut().limit = usize::MAX;
@@ -369,7 +372,8 @@ impl World {
 
     /// Answers the requests whose records are on all brokers in sync.
     fn answer(&mut self, id: usize) {
-        let (now, now_ms) = (self.now(id), self.time_ms());
+        let now = self.now(id);
+        let now_ms = self.time_ms();
         let master = &mut self.brokers[id];
         if !master.is_up || !master.is_master {
             return;
@@ -428,12 +432,11 @@ impl World {
         if !master.is_up || !master.is_master || !is_admitted {
             return;
         }
-        let (epoch, source, own) = (
-            master.epoch(),
-            master.disk.log.clone(),
-            slave.disk.log.clone(),
-        );
-        let (source, confirmed) = (&source.0.borrow().entries, master.in_sync.limit(self.least));
+        let epoch = master.epoch();
+        let source = master.disk.log.clone();
+        let own = slave.disk.log.clone();
+        let source = &source.0.borrow().entries;
+        let confirmed = master.in_sync.limit(self.least);
         let equal = common(source, &own.0.borrow().entries);
         if equal < slave.end() {
             own.0.borrow_mut().entries.truncate(equal);
@@ -554,7 +557,8 @@ impl World {
 
     /// Ends the process, or cuts the power.
     fn kill(&mut self, id: usize) {
-        let (end, broker) = (self.brokers[id].end(), &mut self.brokers[id]);
+        let end = self.brokers[id].end();
+        let broker = &mut self.brokers[id];
         broker.is_up = false;
         if self.rng.bool() && broker.disk.flushed < end {
             broker
@@ -599,7 +603,8 @@ fn places(id: i64) -> Places {
 #[test]
 fn elected_masters_never_acknowledge_beside_each_other_and_lose_nothing() {
     let schedules = std::env::var("MINIMQ_SCHEDULES").map_or(300, |text| text.parse().unwrap());
-    let (mut elected, mut acknowledged) = (0, 0);
+    let mut elected = 0;
+    let mut acknowledged = 0;
     for seed in 0..schedules {
         let run = std::panic::catch_unwind(|| {
             let mut world = World::new(seed);
@@ -608,7 +613,8 @@ fn elected_masters_never_acknowledge_beside_each_other_and_lose_nothing() {
             (world.masters.len(), world.acknowledged.len())
         });
         let (masters, records) = run.unwrap_or_else(|_| panic!("seed {seed}"));
-        (elected, acknowledged) = (elected + masters, acknowledged + records);
+        elected = elected + masters;
+        acknowledged = acknowledged + records;
     }
     println!(
         "{schedules} schedules: {acknowledged} records acknowledged, {elected} masters elected"

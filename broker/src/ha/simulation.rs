@@ -22,8 +22,9 @@ use fastrand::Rng;
 use minimq_protocol::acl_signature::Proof;
 use minimq_store::{Beginning, EpochsContent, Member, PhysicalOffset};
 
+use crate::log::slaves::{InSync, Now};
+
 use super::frame::{Data, Frame, Join, MasterLog};
-use super::in_sync::{InSync, Now};
 use super::range::{CopyStart, LogMismatch, Range};
 
 const BROKERS: usize = 3;
@@ -217,7 +218,8 @@ impl World {
     }
 
     fn connect(&mut self, slave: usize) {
-        let (link, broker) = (&mut self.links[slave], &self.brokers[slave]);
+        let link = &mut self.links[slave];
+        let broker = &self.brokers[slave];
         let is_possible = slave != self.master && broker.is_up && self.brokers[self.master].is_up;
         if link.is_open || !is_possible {
             return;
@@ -248,7 +250,8 @@ impl World {
 
     /// The master sends a slave some of its log, or a sign of life.
     fn feed(&mut self, slave: usize) {
-        let (link, master) = (&mut self.links[slave], &self.brokers[self.master]);
+        let link = &mut self.links[slave];
+        let master = &self.brokers[self.master];
         let Some(at) = link.sent else { return };
         let rest = &master.log[at as usize..];
         let len = self.rng.usize(..=rest.len().min(8 * RECORD));
@@ -265,7 +268,8 @@ impl World {
     /// The master gets the next frame of a slave.
     fn master_receives(&mut self, slave: usize) {
         let now = self.now();
-        let (link, master) = (&mut self.links[slave], &mut self.brokers[self.master]);
+        let link = &mut self.links[slave];
+        let master = &mut self.brokers[self.master];
         let Some(mut bytes) = link.to_master.pop_front() else {
             return;
         };
@@ -303,7 +307,8 @@ impl World {
 
     /// A slave gets the next frame of its master.
     fn slave_receives(&mut self, slave: usize) {
-        let (link, broker) = (&mut self.links[slave], &mut self.brokers[slave]);
+        let link = &mut self.links[slave];
+        let broker = &mut self.brokers[slave];
         let Some(mut bytes) = link.to_slave.pop_front() else {
             return;
         };
@@ -502,7 +507,8 @@ impl Copying {
             return Ok(());
         }
         if !self.is_compared {
-            let (before, follow) = (broker.epochs.newest_seen, &self.follow);
+            let before = broker.epochs.newest_seen;
+            let follow = &self.follow;
             broker.epochs.adopt(follow.newest_epoch, &follow.epochs);
             assert!(broker.epochs.newest_seen >= before);
             self.is_compared = true;
@@ -520,11 +526,13 @@ impl Copying {
 #[test]
 fn nothing_acknowledged_or_seen_is_lost_whatever_fails_when() {
     let schedules = std::env::var("MINIMQ_SCHEDULES").map_or(500, |text| text.parse().unwrap());
-    let (mut elected, mut acknowledged) = (0, 0);
+    let mut elected = 0;
+    let mut acknowledged = 0;
     for seed in 0..schedules {
         let mut world = World::new(seed);
         for _ in 0..STEPS {
-            let (master, before) = (world.master, world.acknowledged.len());
+            let master = world.master;
+            let before = world.acknowledged.len();
             world.step();
             elected += usize::from(world.master != master);
             acknowledged += world.acknowledged.len().saturating_sub(before) / RECORD;

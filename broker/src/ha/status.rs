@@ -1,70 +1,13 @@
-//! The state of replication for operators: request code 907 (`DefaultHAService` of RocketMQ 5.x) and metrics.
+//! The state of replication for operators: `mqadmin haStatus` (`DefaultHAService` of RocketMQ 5.x) and metrics.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use minimq_protocol::Command;
 use minimq_protocol::body::{HaClientRuntimeInfo, HaConnectionRuntimeInfo, HaRuntimeInfo};
-use parking_lot::Mutex;
 
-use crate::broker::Broker;
-use crate::request::{Handled, success};
+use crate::base::Mutex;
+use crate::log::slaves::Flow;
 
-const SECOND: Duration = Duration::from_secs(1);
-
-/// Answers request code 907.
-pub fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
-    Ok(success(request).with_body(broker.replication().to_wire()))
-}
-
-/// Measures a transfer rate, second by second.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Flow {
-    /// Begin of the current second.
-    since: Instant,
-    /// Bytes since then.
-    bytes: u64,
-    /// Bytes in the second before.
-    rate: u64,
-}
-
-impl Default for Flow {
-    fn default() -> Self {
-        let since = Instant::now();
-        Self {
-            since,
-            bytes: 0,
-            rate: 0,
-        }
-    }
-}
-
-impl Flow {
-    pub(super) fn add(&mut self, bytes: u64, now: Instant) {
-        if now.duration_since(self.since) >= SECOND {
-            let rate = self.rate(now);
-            (self.since, self.bytes, self.rate) = (now, 0, rate);
-        }
-        self.bytes += bytes;
-    }
-
-    fn rate(&self, now: Instant) -> u64 {
-        let counted = now.duration_since(self.since);
-        if counted < SECOND {
-            self.rate
-        } else if counted < 2 * SECOND {
-            (self.bytes as f64 / counted.as_secs_f64()) as u64
-        } else {
-            // Any byte after the first second would have begun a new one.
-            0
-        }
-    }
-
-    /// Bytes in the last full second.
-    pub(crate) fn per_second(&self) -> i64 {
-        i64::try_from(self.rate(Instant::now())).unwrap_or(i64::MAX)
-    }
-}
+use super::Replication;
 
 /// How far a slave has copied its master.
 #[derive(Debug, Default)]
@@ -117,7 +60,7 @@ impl Progress {
     }
 }
 
-impl Broker {
+impl Replication {
     /// Why this slave cannot stand in for its living master yet, if it cannot.
     pub(crate) fn why_behind(&self) -> Option<String> {
         let config = self.config.get();
@@ -141,7 +84,7 @@ impl Broker {
     }
 
     /// A master's view of its slaves, or a slave's view of its own copy.
-    pub(crate) fn replication(&self) -> HaRuntimeInfo {
+    pub(crate) fn status(&self) -> HaRuntimeInfo {
         let end = self.store.log().max_offset().get();
         if self.config.get().is_slave() {
             let state = *self.master.progress.0.lock();
@@ -160,7 +103,7 @@ impl Broker {
                     .master
                     .trouble()
                     .or_else(|| no_master.then(|| super::master::NO_MASTER.to_owned()))
-                    .or_else(|| self.journal_trouble()),
+                    .or_else(|| self.log.trouble()),
                 ..HaRuntimeInfo::default()
             };
         }
@@ -185,25 +128,8 @@ impl Broker {
             in_sync_slave_nums: i32::try_from(in_sync).unwrap_or(i32::MAX),
             master: true,
             master_commit_log_max_offset: end,
-            trouble: self.slaves.trouble().or_else(|| self.journal_trouble()),
+            trouble: self.slaves.trouble().or_else(|| self.log.trouble()),
             ..HaRuntimeInfo::default()
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_rate_is_that_of_the_last_second_and_falls_to_zero() {
-        let mut flow = Flow::default();
-        let at = |ms| flow.since + Duration::from_millis(ms);
-        let (early, next, late) = (at(400), at(1000), at(5000));
-        flow.add(500, early);
-        assert_eq!(flow.rate(early), 0, "the second is not over");
-        flow.add(70, next);
-        assert_eq!(flow.rate(next), 500);
-        assert_eq!(flow.rate(late), 0, "nothing came for seconds");
     }
 }

@@ -5,21 +5,19 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::body::{
-    BodyError, ConsumerOffsetWrapper, DelayOffsetWrapper, KvTable, SubscriptionGroupConfig,
-    TopicConfig,
+    BodyError, ConsumerOffsetWrapper, DelayOffsetWrapper, SubscriptionGroupConfig, TopicConfig,
 };
-use minimq_protocol::code::{request, response};
-use minimq_protocol::{Command, name};
-use minimq_remoting::CallError;
+use minimq_protocol::name;
 use minimq_store::StoreError;
 
-use crate::broker::Broker;
-use crate::durable::may_block;
-use crate::table::Item;
+use crate::base::{MasterTable, PeerError, Target, may_block};
+use crate::state::Item;
 
+use super::Replication;
 use super::role_files::role_in;
 
 /// Pause after a failure, and interval at which the slave looks for messages of new topics.
@@ -35,9 +33,7 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 enum TableError {
     #[error(transparent)]
-    Call(#[from] CallError),
-    #[error("code {0}: {1}")]
-    Refused(i32, String),
+    Peer(#[from] PeerError),
     #[error("the answer cannot be read: {0}")]
     Body(#[from] BodyError),
     #[error("cannot delete the queues of deleted topics: {0}")]
@@ -52,7 +48,7 @@ enum TableError {
 
 type Copied<T> = Result<T, TableError>;
 
-impl Broker {
+impl Replication {
     /// Copies the tables repeatedly while the master writes no journal.
     pub(super) async fn copy_tables(self: &Arc<Self>) -> Infallible {
         // Of several failures in a row, only the first is logged.
@@ -81,7 +77,7 @@ impl Broker {
             loop {
                 tokio::time::sleep(RETRY).await;
                 let has_new = self.store.queues().topic_count() > topics;
-                let has_caught_up = lacked.is_some_and(|end| self.log_end() >= end);
+                let has_caught_up = lacked.is_some_and(|end| self.log.end() >= end);
                 if failed || has_new || has_caught_up || begun.elapsed() >= self.timings.table_copy
                 {
                     break;
@@ -128,8 +124,9 @@ impl Broker {
     /// A group with such an offset would skip the next messages.
     pub(super) fn lower_offsets_beyond_ends(&self) {
         // Copied tables may be ahead of the log. The journal never is, so there the queue has begun again, and all its messages are new.
-        let has_begun_again = self.journal.is_source();
-        let (log_store, reader) = (self.store.log_store(), self.store.reader());
+        let has_begun_again = self.log.journal.is_source();
+        let log_store = self.store.log_store();
+        let reader = self.store.reader();
         let lowered = self.offsets.correct(|topic, queue_id, offset| {
             let end = log_store.next_queue_offset(topic, queue_id).get();
             let first = || reader.min_offset(topic, queue_id).get().min(end);
@@ -147,8 +144,8 @@ impl Broker {
         if self.master.writes_journal() {
             return Ok(());
         }
-        Ok(self.journal.replace_tables(|| {
-            may_block(|| self.journal.log().exports.release()).map(|()| replace())
+        Ok(self.log.journal.replace_tables(|| {
+            may_block(|| self.log.journal.log().exports.release()).map(|()| replace())
         })?)
     }
 
@@ -197,12 +194,12 @@ impl Broker {
     async fn fetch_tables(
         self: &Arc<Self>,
         master: &str,
-    ) -> (Copied<()>, Copied<()>, Copied<Command>, Copied<Command>) {
+    ) -> (Copied<()>, Copied<()>, Copied<Bytes>, Copied<Bytes>) {
         tokio::join!(
             self.copy_topics(master),
             self.copy_groups(master),
-            self.table(master, request::GET_ALL_CONSUMER_OFFSET),
-            self.table(master, request::GET_ALL_DELAY_OFFSET),
+            self.table(master, MasterTable::Offsets),
+            self.table(master, MasterTable::DelayOffsets),
         )
     }
 
@@ -218,17 +215,18 @@ impl Broker {
         }
     }
 
-    async fn table(&self, master: &str, code: i32) -> Result<Command, TableError> {
-        let answer = self.client.call(master, Command::request(code), TIMEOUT);
-        match answer.await? {
-            answer if answer.code == response::SUCCESS => Ok(answer),
-            answer => Err(TableError::Refused(answer.code, answer.remark().to_owned())),
-        }
+    async fn table(&self, master: &str, table: MasterTable) -> Result<Bytes, TableError> {
+        Ok(self
+            .peers
+            .table(Target::new(master, TIMEOUT), table)
+            .await?)
     }
 
     async fn log_end_of(&self, master: &str) -> Result<Option<i64>, TableError> {
-        let answer = self.table(master, request::GET_BROKER_RUNTIME_INFO).await?;
-        let figures = KvTable::from_json(&answer.body)?.table;
+        let figures = self
+            .peers
+            .runtime_info(Target::new(master, TIMEOUT))
+            .await?;
         let end = figures.get("commitLogMaxOffset");
         Ok(end.and_then(|end| end.parse().ok()))
     }
@@ -238,7 +236,7 @@ impl Broker {
         let Ok(end) = self.log_end_of(master).await else {
             return Some(i64::MAX);
         };
-        let lacked = || end.filter(|end| self.log_end() < *end);
+        let lacked = || end.filter(|end| self.log.end() < *end);
         let begun = Instant::now();
         while lacked().is_some() && begun.elapsed() < LOG_LAG {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -250,7 +248,8 @@ impl Broker {
     async fn copy_log_end(&self, master: &str) -> Result<(), TableError> {
         // Before the question, because new messages may overtake the answer.
         let log = self.store.log();
-        let (first, own_end) = (log.min_offset().get().max(0), log.max_offset().get());
+        let first = log.min_offset().get().max(0);
+        let own_end = log.max_offset().get();
         if let Some(end) = self.log_end_of(master).await? {
             self.master.progress.master_ends_at(end);
             if own_end > first && end <= first {
@@ -263,8 +262,8 @@ impl Broker {
     async fn copy_topics(self: &Arc<Self>, master: &str) -> Result<(), TableError> {
         // Messages of a deleted topic lie before this offset. If the topic was created again, its new messages lie after it.
         let end = self.store.log().max_offset().get();
-        let answer = self.table(master, request::GET_ALL_TOPIC_CONFIG).await?;
-        let (version, topics) = TopicConfig::read(&answer.body)?;
+        let answer = self.table(master, MasterTable::Topics).await?;
+        let (version, topics) = TopicConfig::read(&answer)?;
         let (before, known) = self.topics.snapshot();
         if version == before {
             return Ok(());
@@ -306,10 +305,8 @@ impl Broker {
     }
 
     async fn copy_groups(self: &Arc<Self>, master: &str) -> Result<(), TableError> {
-        let answer = self
-            .table(master, request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG)
-            .await?;
-        let (version, groups) = SubscriptionGroupConfig::read(&answer.body)?;
+        let answer = self.table(master, MasterTable::Groups).await?;
+        let (version, groups) = SubscriptionGroupConfig::read(&answer)?;
         if version != self.groups.version() {
             self.replace_tables(|| self.groups.replace(version, groups))?;
         }
@@ -317,8 +314,8 @@ impl Broker {
     }
 
     /// Without the master's whole log, the check of transactions keeps its offsets.
-    fn take_offsets(&self, answer: &Command, has_log: bool) -> Result<(), TableError> {
-        let mut table = ConsumerOffsetWrapper::from_json(&answer.body)?;
+    fn take_offsets(&self, answer: &[u8], has_log: bool) -> Result<(), TableError> {
+        let mut table = ConsumerOffsetWrapper::from_json(answer)?;
         if !has_log {
             let suffix = format!("@{}", name::TRANS_CONSUMER_GROUP);
             let mut own = self.offsets.to_wrapper().offset_table;
@@ -326,15 +323,15 @@ impl Broker {
             table.offset_table.retain(|key, _| !key.ends_with(&suffix));
             table.offset_table.extend(own);
         }
-        self.replace_tables(|| self.journal.tables().replace_offsets(table))
+        self.replace_tables(|| self.log.tables().replace_offsets(table))
     }
 
     fn take_delay_offsets(
         self: &Arc<Self>,
-        answer: &Command,
+        answer: &[u8],
         has_log: bool,
     ) -> Result<(), TableError> {
-        let table = DelayOffsetWrapper::from_json(&answer.body)?;
+        let table = DelayOffsetWrapper::from_json(answer)?;
         if has_log {
             self.replace_tables(|| self.delay.replace(table))?;
         }
@@ -343,10 +340,10 @@ impl Broker {
 
     /// Copies the master's `brokerRole`. If this slave is elected, it answers sends in the same way.
     async fn copy_role(&self, master: &str) -> Result<(), TableError> {
-        let answer = self.table(master, request::GET_BROKER_CONFIG).await?;
+        let answer = self.table(master, MasterTable::Settings).await?;
         self.role.files.master_is(
             master,
-            role_in(&PropertiesFile::parse(&answer.body).unwrap_or_default()),
+            role_in(&PropertiesFile::parse(&answer).unwrap_or_default()),
         );
         Ok(())
     }

@@ -3,34 +3,25 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use minimq_common::config::Config;
 use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
-use minimq_store::QueueOffset;
-use minimq_store::{Refusal as Shut, StoreError};
-use parking_lot::Mutex;
+use minimq_store::{QueueOffset, Refusal as Shut, StoreError};
 use tokio::sync::{Notify, watch};
 
-use crate::broker::Broker;
+use crate::base::{Mutex, Refusal, boot_time, may_block};
 use crate::config::{BrokerConfig, BrokerRole};
-use crate::durable::may_block;
-use crate::journal::Tables;
-use crate::refusal::Refusal;
+use crate::state::Tables;
 
-use super::blocking;
 use super::master::Places;
 use super::role::{Action, Event, Machine, Phase};
 use super::role_files::RoleFiles;
+use super::{Replication, blocking};
 
 /// How long the old master may take to answer its successor.
 const PREDECESSOR: Duration = Duration::from_secs(1);
-
-/// Monotonic time since boot, including time in suspend.
-pub(crate) fn boot_time() -> Duration {
-    minimq_common::system::time_since_boot()
-}
 
 /// The role of a running broker.
 #[derive(Debug)]
@@ -49,34 +40,36 @@ pub(crate) struct Role {
     pub(super) hurry: Notify,
     /// Whether it is master, or knows under which `brokerId` it is a slave.
     is_known: watch::Sender<bool>,
-    /// Where the log of a master without a journal ended, if this broker has replaced one.
-    inherited_end: AtomicI64,
+    /// Another master with the same name.
+    pub(crate) rival: Mutex<Option<String>>,
+    /// Why this broker cannot take part in elections.
+    pub(crate) election_trouble: Mutex<Option<String>>,
 }
 
 impl Role {
     /// Applies the role with which the broker starts to its configuration. To be called before the store opens.
-    pub(crate) fn show_first(files: &RoleFiles, config: &Config<BrokerConfig>) {
-        let (is_elected, id) = (
-            config.get().store.enable_controller_mode,
-            config.get().broker.broker_id,
-        );
+    pub(crate) fn apply_first(files: &RoleFiles, config: &Config<BrokerConfig>) {
+        let is_elected = config.get().store.enable_controller_mode;
+        let id = config.get().broker.broker_id;
         match files.assigned() {
-            Some(assigned) => show(config, assigned.role, assigned.id),
-            None if is_elected => show(config, BrokerRole::Slave, id),
+            Some(assigned) => apply_role(config, assigned.role, assigned.id),
+            None if is_elected => apply_role(config, BrokerRole::Slave, id),
             None => {}
         }
     }
 
     /// `newest_epoch`: the newest that the store knows.
     pub(crate) fn new(files: RoleFiles, keys: &BrokerConfig, newest_epoch: i64) -> Self {
-        let (id, is_elected) = (keys.broker.broker_id, keys.store.enable_controller_mode);
-        let machine = match is_elected {
-            true => Machine::elected(id, newest_epoch, boot_time()),
-            false => Machine::configured(
+        let id = keys.broker.broker_id;
+        let is_elected = keys.store.enable_controller_mode;
+        let machine = if is_elected {
+            Machine::elected(id, newest_epoch, boot_time())
+        } else {
+            Machine::configured(
                 id,
                 !keys.is_slave(),
                 files.assigned().map_or(0, |role| role.elected),
-            ),
+            )
         };
         Self {
             machine: Mutex::new(machine),
@@ -87,7 +80,8 @@ impl Role {
             woken: Notify::new(),
             hurry: Notify::new(),
             is_known: watch::Sender::new(!is_elected),
-            inherited_end: AtomicI64::new(0),
+            rival: Mutex::default(),
+            election_trouble: Mutex::default(),
         }
     }
 
@@ -120,11 +114,7 @@ impl Role {
         *self.is_known.borrow()
     }
 
-    pub(crate) fn inherited_end(&self) -> i64 {
-        self.inherited_end.load(Ordering::Relaxed)
-    }
-
-    /// Hands an event to [`Broker::keep_role`].
+    /// Hands an event to [`Replication::keep_role`].
     pub(super) fn post(&self, event: Event) {
         self.inbox.lock().push_back(event);
         self.woken.notify_one();
@@ -143,11 +133,11 @@ impl Role {
     }
 }
 
-fn show(config: &Config<BrokerConfig>, role: BrokerRole, id: i64) {
+fn apply_role(config: &Config<BrokerConfig>, role: BrokerRole, id: i64) {
     config.override_with(|keys| (keys.store.broker_role, keys.broker.broker_id) = (role, id));
 }
 
-impl Broker {
+impl Replication {
     /// Takes posted events and the passing of time, until the broker stops.
     pub(crate) async fn keep_role(self: Arc<Self>) {
         while !self.stopping.is_cancelled() {
@@ -175,7 +165,7 @@ impl Broker {
     }
 
     /// Has the state machine take an event, and carries out its actions. Must not be cancelled.
-    pub(super) async fn change_role(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
+    pub(crate) async fn change_role(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let _one_at_a_time = self.role.changing.lock().await;
         if let Event::Agreed(agreed) = &event {
             let unsaved = self.role.machine.lock().unsaved_epoch(agreed);
@@ -249,6 +239,7 @@ impl Broker {
         // From here on commits go to the successor. Those that came before are in the log that it gets.
         self.forwarding.begin();
         let _ = self
+            .log
             .journal
             .writer()
             .and_then(|mut writer| writer.write_gathered());
@@ -269,8 +260,8 @@ impl Broker {
             tracing::warn!("this broker is no longer master: it becomes a slave");
             self.forwarding.demoted();
         }
-        show(&self.config, BrokerRole::Slave, self.identity.id);
-        self.journal.follow();
+        apply_role(&self.config, BrokerRole::Slave, self.identity.id);
+        self.log.journal.follow();
         self.slaves.dismiss().await;
         self.store.reconfigure(&self.config.get().store_config());
         self.master.forget();
@@ -281,7 +272,7 @@ impl Broker {
     fn follow(&self, master: &Places, id: i64) {
         let is_new = self.master.is_at(master) | (self.config.get().broker.broker_id != id);
         if is_new {
-            show(&self.config, BrokerRole::Slave, id);
+            apply_role(&self.config, BrokerRole::Slave, id);
             tracing::info!(
                 "the master of {} is at {}",
                 self.identity.name,
@@ -307,23 +298,25 @@ impl Broker {
     }
 
     async fn lead(self: &Arc<Self>, is_clean: bool) -> Result<(), Refusal> {
-        let (broker, log_end, role) = (self.clone(), self.log_end(), self.role.files.own_kind());
-        blocking(move || broker.take_over_tables(is_clean)).await?;
+        let ha = self.clone();
+        let log_end = self.log.end();
+        let role = self.role.files.own_kind();
+        blocking(move || ha.take_over_tables(is_clean)).await?;
         self.forwarding.end();
         self.slaves.lead(role, log_end);
-        show(&self.config, role, 0);
+        apply_role(&self.config, role, 0);
         self.slaves.pass(&self.config.get());
         self.store.reconfigure(&self.config.get().store_config());
         self.store.log_store().gate().set_slave(None);
-        let broker = self.clone();
+        let ha = self.clone();
         // What cannot be written now is reported, and tried again, by the journal's next tick.
         let _ = tokio::task::spawn_blocking(move || {
-            broker.register_topics_anew().and(broker.tend_journal())
+            ha.catalog.register_topics_anew().and(ha.tend_journal())
         })
         .await;
         self.role.is_known.send_replace(true);
         self.tasks.spawn(self.clone().tell_replaced_master());
-        self.name_servers_told().await;
+        self.registration.soon_told(&self.stopping).await;
         tracing::warn!(
             "this broker is master now ({}), its log goes on at {log_end}",
             role.text()
@@ -338,23 +331,33 @@ impl Broker {
             self.role.files.belongs_to(&self.identity.name);
         }
         if !is_clean {
-            self.rewinds.begin(log_store);
+            self.positions.rewinds.begin(log_store);
         }
-        self.journal.catch_up()?;
-        if !self.journal.is_source() && self.log_end() > 0 && !self.master.writes_journal() {
-            self.role
+        self.log.journal.catch_up()?;
+        if !self.log.journal.is_source() && self.log.end() > 0 && !self.master.writes_journal() {
+            self.catalog
                 .inherited_end
-                .store(self.log_end(), Ordering::Relaxed);
+                .store(self.log.end(), Ordering::Relaxed);
             self.complete_copied_tables();
         }
         self.lead_journal()?;
-        self.adopt_commits_of_slave();
+        self.positions.adopt_commits_of_slave();
         Ok(())
     }
 
+    /// One tick of the journal, on a master or a slave. Waits for the disk.
+    pub(crate) fn tend_journal(&self) -> Result<(), Refusal> {
+        self.lead_journal_if_master()?;
+        self.log
+            .tend(|writer| self.catalog.add_system_items(writer))
+    }
+
     /// Lets the journal of a master accept changes. One that has to get its log back from a slave does that first.
-    pub(crate) fn lead_journal_if_master(&self) -> Result<(), StoreError> {
-        if self.config.get().is_slave() || self.must_restore() || self.journal.writer().is_ok() {
+    fn lead_journal_if_master(&self) -> Result<(), StoreError> {
+        if self.config.get().is_slave()
+            || self.log.must_restore()
+            || self.log.journal.writer().is_ok()
+        {
             return Ok(());
         }
         // A transition decides by itself.
@@ -365,7 +368,7 @@ impl Broker {
     }
 
     fn lead_journal(&self) -> Result<(), StoreError> {
-        if !self.journal.is_source() {
+        if !self.log.journal.is_source() {
             self.delay.lower_to_ends(|queue_id| {
                 self.store
                     .log_store()
@@ -374,14 +377,16 @@ impl Broker {
             });
         }
         // The tables may have been replaced since this broker was last master.
-        self.forget_timers();
-        self.journal.lead(self.clock.now_ms())?;
-        self.continue_numbering(self.journal.tables());
+        self.waiting.forget_timers();
+        self.log.journal.lead(self.clock.now_ms())?;
+        self.continue_numbering(self.log.tables());
         // An earlier release may have lost the numbering of a queue whose messages had expired.
         if self.store.log().min_offset().get() > 0 {
             self.lower_offsets_beyond_ends();
         }
-        self.lacks_system_items.store(true, Ordering::Release);
+        self.catalog
+            .lacks_system_items
+            .store(true, Ordering::Release);
         self.delay.arrived();
         Ok(())
     }
@@ -414,4 +419,11 @@ impl Broker {
             self.report_leaving().await;
         }
     }
+}
+
+pub(crate) fn rival_text(other: &str) -> String {
+    format!(
+        "the broker at {other} has the name of this one and is master too: clients reach now one, now the other. Give them \
+         different brokerNames, or make one the slave of the other"
+    )
 }

@@ -8,8 +8,8 @@ use minimq_common::monitoring::Series;
 use minimq_protocol::body::ConsumeType;
 use minimq_protocol::{name, version};
 
-use crate::broker::Broker;
-use crate::client_registry::Member;
+use crate::clients::Member;
+use crate::services::Broker;
 
 use super::flag;
 

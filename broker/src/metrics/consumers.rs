@@ -9,8 +9,8 @@ use minimq_common::monitoring::Series;
 use minimq_protocol::name;
 use minimq_store::QueueOffset;
 
-use crate::broker::Broker;
-use crate::topic::MAX_QUEUES;
+use crate::services::Broker;
+use crate::state::MAX_QUEUES;
 
 use super::{flag, is_system};
 
@@ -86,7 +86,7 @@ fn pairs(broker: &Broker) -> BTreeSet<(String, String)> {
         pairs.extend(topics.map(|topic| (topic, group.clone())));
     }
     for group in broker.groups.snapshot().1 {
-        let retry_topic = broker.unfinished_retry_topic(&group.group_name);
+        let retry_topic = broker.receives.unfinished_retry_topic(&group.group_name);
         pairs.extend(retry_topic.map(|topic| (topic, group.group_name.clone())));
     }
     pairs
@@ -97,17 +97,20 @@ fn places(broker: &Broker, topic: &str, group: &str, queues: i32, timely: bool) 
     let reader = broker.store.reader();
     let place = |queue_id| {
         let max = reader.max_offset(topic, queue_id).get().max(0);
-        let known = broker.known_position(group, topic, queue_id);
-        let consumed = known.unwrap_or_else(|| match timely {
-            true => broker.begin(group, topic, queue_id),
-            false => max,
+        let known = broker.positions.known_position(group, topic, queue_id);
+        let consumed = known.unwrap_or_else(|| {
+            if timely {
+                broker.positions.begin(group, topic, queue_id)
+            } else {
+                max
+            }
         });
-        let received = broker.received_figures(group, topic, queue_id);
+        let received = broker.positions.received_figures(group, topic, queue_id);
         Place {
             queue_id,
             consumed,
             pulled: received.as_ref().map_or_else(
-                || broker.pulled(group, topic, queue_id, consumed),
+                || broker.positions.pulled(group, topic, queue_id, consumed),
                 |figures| figures.cursor,
             ),
             received: received.map(|figures| (figures.in_flight, figures.waiting)),
@@ -145,7 +148,11 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     series.one(
         "minimq_consumer_lost_messages",
         "Messages that were deleted while a group had not acknowledged them",
-        broker.desks.lost.load(std::sync::atomic::Ordering::Relaxed),
+        broker
+            .receives
+            .workers
+            .lost
+            .load(std::sync::atomic::Ordering::Relaxed),
     )?;
     let begun = Instant::now();
     let all: Vec<Progress> = pairs(broker)

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use minimq_common::monitoring::{Histogram, Series};
 use minimq_protocol::name;
 
-use crate::broker::Broker;
-use crate::stats::{FINISH_ENDS_S, Kind, SIZE_ENDS, Sizes};
+use crate::services::Broker;
+use crate::statistics::{FINISH_ENDS_S, Kind, SIZE_ENDS, Sizes, Transactions};
 
 use super::{belongs_to_group, flag, is_system};
 
@@ -125,7 +125,7 @@ fn out(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
 
 pub(super) fn transactions(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let topics = broker.stats.transactions.all();
-    let committed = |of: &crate::stats::Transactions| -> Vec<u64> {
+    let committed = |of: &Transactions| -> Vec<u64> {
         let counts = of.committed.iter();
         counts.map(|count| count.load(Ordering::Relaxed)).collect()
     };

@@ -18,7 +18,7 @@ use std::fmt;
 use minimq_common::monitoring::{Monitored, Series, Trouble};
 use minimq_protocol::name;
 
-use crate::broker::Broker;
+use crate::services::Broker;
 
 pub(crate) use start::{Starting, monitor};
 

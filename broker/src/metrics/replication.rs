@@ -6,7 +6,7 @@ use std::fmt;
 
 use minimq_common::monitoring::Series;
 
-use crate::broker::Broker;
+use crate::services::Broker;
 
 use super::count;
 
@@ -14,7 +14,7 @@ const LACKS: &str = "minimq_replication_missing_bytes";
 const LACKS_HELP: &str = "Bytes of the master's log that a slave lacks";
 
 pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
-    let status = broker.replication();
+    let status = broker.replication.status();
     if !status.master {
         let copy = status.ha_client_runtime_info;
         let missing = copy.master_flush_offset - copy.max_offset;

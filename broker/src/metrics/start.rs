@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use minimq_common::monitoring::{Monitored, Monitoring, MonitoringError, Node, Series};
 use minimq_store::RecoveryProgress;
-use parking_lot::Mutex;
 
+use crate::base::Mutex;
 use crate::config::BrokerConfig;
 
 /// How far the start is.

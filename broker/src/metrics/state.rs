@@ -4,7 +4,7 @@ use std::fmt;
 
 use minimq_common::monitoring::Series;
 
-use crate::broker::Broker;
+use crate::services::Broker;
 
 use super::count;
 

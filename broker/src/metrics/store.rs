@@ -9,7 +9,7 @@ use minimq_common::monitoring::Series;
 use minimq_protocol::name;
 use minimq_store::io::Space;
 
-use crate::broker::Broker;
+use crate::services::Broker;
 
 use super::{count, flag};
 
@@ -17,7 +17,8 @@ use super::{count, flag};
 const KIND: [(&str, &str); 2] = [("storage_type", "local"), ("storage_medium", "disk")];
 
 pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
-    let (store, log) = (&broker.store, broker.store.log());
+    let store = &broker.store;
+    let log = broker.store.log();
     disks(broker, series)?;
     let mut gauge = |name, help, value| series.family(name, help)?.add(KIND, value);
     let behind = (log.max_offset().get() - log.flushed_offset().get()).max(0);

@@ -5,19 +5,19 @@ use std::sync::atomic::Ordering;
 
 use minimq_common::monitoring::{Histogram, Series};
 
-use crate::broker::Broker;
-use crate::timer::LATE_ENDS_MS;
+use crate::services::Broker;
+use crate::waiting::LATE_ENDS_MS;
 
 pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     // Dashboards add up the series of all brokers.
     if broker.config.get().is_slave() {
         return Ok(());
     }
-    let timers = &broker.timers;
+    let timers = &broker.waiting.timers;
     series.one(
         "minimq_timer_waiting_messages",
         "Timed messages that wait",
-        broker.waiting_timers(),
+        broker.waiting.waiting_timers(),
     )?;
     series.one(
         "minimq_timer_recalled_messages",

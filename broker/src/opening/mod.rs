@@ -1,25 +1,27 @@
 //! Opens the store and builds the tables. If the journal has gaps, the first of these that applies is done:
 //!
-//! 1. The damaged records are copied from another member of the set (`peers`).
+//! 1. The damaged records are copied from another member of the set (`members`).
 //! 2. If an operator has accepted their loss (`repair`), the broker goes on with what is left.
 //! 3. A broker that may become a slave starts, and waits for its master's tables.
 //! 4. The start is refused.
 
-mod peers;
+mod members;
 mod repair;
 
 use std::sync::Arc;
 
 use minimq_store::{RecoveryProgress, Store, StoreConfig, StoreError, internal};
 
+use crate::base::{Environment, StartError};
 use crate::config::BrokerConfig;
-use crate::environment::Environment;
 use crate::filter::registered::{RegisteredFilters, StoredBefore};
-use crate::journal::{Cause, Gap, Journal, StoreLog, Tables};
-use crate::saved::{Exports, complete_from_exports, take_files};
-use crate::start::StartError;
+use crate::log::exports::Exports;
+use crate::log::journal::{Cause, Gap, Journal, StoreLog};
+use crate::log::{complete_from_exports, take_files};
+use crate::state::Tables;
 
-use peers::Peers;
+use members::Members;
+
 pub(crate) use repair::repair_journal;
 
 /// How often a start copies records and opens the store again. A copied record may point to another one that is missing.
@@ -44,8 +46,10 @@ pub(crate) struct Opener<'a> {
 impl Opener<'_> {
     /// Opens the store for a broker that starts.
     pub(crate) fn open(&mut self) -> Result<Opened, StartError> {
-        let (opened, keys) = (self.open_mended()?, self.keys);
-        let (journal, gaps) = (&opened.journal, opened.journal.gaps());
+        let opened = self.open_mended()?;
+        let keys = self.keys;
+        let journal = &opened.journal;
+        let gaps = opened.journal.gaps();
         let may_follow = keys.is_slave() || keys.store.enable_controller_mode;
         if gaps.is_empty() {
             take_files(journal, keys, self.environment.clock.now_ms())?;
@@ -73,19 +77,21 @@ impl Opener<'_> {
             if gaps.is_empty() || gaps == tried {
                 break;
             }
-            let patches = Peers::find(self.keys)?.patches(&opened, &gaps);
+            let patches = Members::find(self.keys)?.patches(&opened, &gaps);
             if patches.is_empty() {
                 break;
             }
             opened.close()?;
             internal::mend(&self.store_config, &*self.environment.disk, &patches)?;
-            (opened, tried) = (self.open_once()?, gaps);
+            opened = self.open_once()?;
+            tried = gaps;
         }
         Ok(opened)
     }
 
     fn open_once(&mut self) -> Result<Opened, StartError> {
-        let (keys, Environment { clock, disk, .. }) = (self.keys, self.environment);
+        let keys = self.keys;
+        let Environment { clock, disk, .. } = self.environment;
         let store = Arc::new(Store::open_on(
             &self.store_config,
             disk.clone(),
@@ -138,7 +144,8 @@ impl Opener<'_> {
 impl Opened {
     /// A power cut may leave holes in what was not flushed. A broker without replicas has not promised to keep that.
     fn accept_loss_by_power_cut(&self) -> Result<(), StoreError> {
-        let (log, gaps) = (self.journal.log(), self.journal.gaps());
+        let log = self.journal.log();
+        let gaps = self.journal.gaps();
         let is_torn = |gap: &Gap| {
             gap.cause == Cause::Damaged
                 && log

@@ -3,9 +3,8 @@
 
 use minimq_store::{StoreConfig, StoreRole, internal};
 
+use crate::base::{Environment, StartError};
 use crate::config::BrokerConfig;
-use crate::environment::Environment;
-use crate::start::StartError;
 
 use super::{Opener, of_later_release};
 

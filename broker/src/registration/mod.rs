@@ -1,7 +1,6 @@
 //! Registers this broker and its topics at every name server: at start, every 30 s, at once after a change, and when a
 //! name server is back.
 
-pub(crate) mod changes;
 mod name_servers;
 mod rival;
 
@@ -9,29 +8,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use minimq_common::names;
-use minimq_protocol::Command;
+use bytes::Bytes;
+use minimq_common::clock::Clock;
+use minimq_common::config::Config;
 use minimq_protocol::body::{
-    DataVersion, FullRegistration, FullTopic, FullTopicTable, KvTable, TopicConfig, TopicFilterType,
+    FullRegistration, FullTopic, FullTopicTable, TopicConfig, TopicFilterType,
 };
-use minimq_protocol::code::{request, response};
 use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{
-    MASTER_EPOCH, QueryDataVersionRequest, QueryDataVersionResponse, REPLACED_MASTER,
-    RegisterBrokerRequest, TAKES_PARTS, UnRegisterBrokerRequest,
+    QueryDataVersionRequest, RegisterBrokerRequest, UnRegisterBrokerRequest,
 };
 use minimq_protocol::perm;
-use tokio::sync::OnceCell;
+use minimq_remoting::Client;
+use tokio::sync::{Notify, OnceCell};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
-use crate::broker::Broker;
+use crate::base::{Call, Identity, PeerError, Peers, Registered, Target, Timings, name_servers_of};
+use crate::catalog::Registration;
+use crate::clients::FilterServerRegistry;
 use crate::config::BrokerConfig;
-use crate::journal::Change;
-use crate::start::bracketed;
+use crate::ha::{Master, Role};
+use crate::log::Log;
+use crate::state::{Change, TopicTable};
 
-use name_servers::{End, FIRST_PATIENCE, NameServers, PATIENCE};
-
-pub use changes::Registration;
+use name_servers::{End, FIRST_PATIENCE, NameServers};
 
 /// How long the unregistration of a name server may take.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -40,54 +42,56 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 /// A longer registration is compressed. Name servers take frames of 16 MiB, which about 100,000 topics fill.
 const LONGEST_PLAIN: usize = 8 << 20;
 
-/// The name servers of the configuration, or else of the environment.
-pub(crate) fn name_servers_of(keys: &crate::config::BrokerConfig) -> Vec<String> {
-    let configured = keys.broker.namesrv_addr.clone();
-    let list = configured
-        .or_else(names::from_environment)
-        .unwrap_or_default();
-    names::parse_list(&list).unwrap_or_else(|error| {
-        if !list.trim().is_empty() {
-            tracing::warn!(%error, "namesrvAddr");
-        }
-        Vec::new()
-    })
+/// The topics and filter servers of a registration, encoded.
+#[derive(Clone)]
+struct Body {
+    bytes: Bytes,
+    crc: i32,
+    is_compressed: bool,
 }
 
-#[doc(hidden)]
-impl Broker {
-    /// Waits a short time until the reachable name servers know all changes so far. So a client that has created a
-    /// topic finds it in the next route, as with 4.9.8, which registers before it answers.
-    pub(crate) async fn name_servers_told(&self) {
-        self.told_within(PATIENCE).await;
-    }
+/// Registers this broker at the name servers.
+pub(crate) struct Registrar {
+    pub(crate) config: Arc<Config<BrokerConfig>>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) clock: Clock,
+    pub(crate) started_ms: i64,
+    pub(crate) timings: Timings,
+    pub(crate) log: Arc<Log>,
+    pub(crate) topics: Arc<TopicTable>,
+    pub(crate) filter_servers: Arc<FilterServerRegistry>,
+    pub(crate) registration: Arc<Registration>,
+    pub(crate) role: Arc<Role>,
+    pub(crate) master: Arc<Master>,
+    pub(crate) peers: Arc<dyn Peers>,
+    pub(crate) client: Client,
+    pub(crate) settings_changed: Arc<Notify>,
+    pub(crate) stopping: CancellationToken,
+    pub(crate) tasks: TaskTracker,
+}
 
-    async fn told_within(&self, patience: Duration) {
-        tokio::select! {
-            () = self.stopping.cancelled() => {}
-            _ = tokio::time::timeout(patience, self.registration.all_told()) => {}
-        }
-    }
-
+impl Registrar {
     /// Waits until the broker is registered for the first time, but only briefly for a name server that hangs.
     /// Afterwards clients find this broker.
     pub(crate) async fn registered_at_start(self: &Arc<Self>) {
-        if self.name_servers().is_empty() {
+        if name_servers_of(&self.config.get()).is_empty() {
             tracing::warn!(
                 "no name server is configured (namesrvAddr): clients cannot find this broker"
             );
             return;
         }
-        let broker = self.clone();
+        let registrar = self.clone();
         self.tasks.spawn(async move {
             tokio::select! {
-                () = broker.stopping.cancelled() => {}
-                () = broker.check_advertised_address() => {}
+                () = registrar.stopping.cancelled() => {}
+                () = registrar.check_advertised_address() => {}
             }
         });
         // With elections, the broker registers when the name servers have decided on its role.
         if !self.role.is_elected() {
-            self.told_within(FIRST_PATIENCE).await;
+            self.registration
+                .told_within(FIRST_PATIENCE, &self.stopping)
+                .await;
         }
     }
 
@@ -115,9 +119,10 @@ impl Broker {
     pub(crate) async fn keep_registered(self: Arc<Self>) {
         let mut servers = NameServers::default();
         let mut calls = JoinSet::new();
-        let (mut watched, mut returns) = (BTreeSet::new(), JoinSet::new());
+        let mut watched = BTreeSet::new();
+        let mut returns = JoinSet::new();
         let mut last_period = Instant::now();
-        servers.set(self.name_servers());
+        servers.set(name_servers_of(&self.config.get()));
         loop {
             // Its number in the route depends on its role.
             if self
@@ -162,7 +167,7 @@ impl Broker {
                     servers.forgot(&server);
                 }
                 () = self.registration.changed.notified() => {}
-                () = self.settings_changed.notified() => servers.set(self.name_servers()),
+                () = self.settings_changed.notified() => servers.set(name_servers_of(&self.config.get())),
                 () = tokio::time::sleep_until(next_period.into()) => {
                     last_period = Instant::now();
                     if self.config.get().broker.force_register {
@@ -184,7 +189,8 @@ impl Broker {
         }
         loop {
             tokio::time::sleep(RECONNECT_PAUSE).await;
-            if !self.name_servers().contains(&server) || self.client.connect(&server).await.is_ok()
+            if !name_servers_of(&self.config.get()).contains(&server)
+                || self.client.connect(&server).await.is_ok()
             {
                 return server;
             }
@@ -207,44 +213,19 @@ impl Broker {
         }
     }
 
-    /// The address that the name servers get. A container learns its mapped port only when it runs, so the keys may have changed.
-    pub(crate) fn address_in_routes(&self) -> String {
-        let keys = self.config.get();
-        let (host, port) = self.identity.address.rsplit_once(':').unwrap_or_default();
-        let host = keys
-            .broker
-            .broker_ip1
-            .as_deref()
-            .map_or_else(|| host.to_owned(), bracketed);
-        match keys.server.listen_port {
-            0 => format!("{host}:{port}"),
-            port => format!("{host}:{port}"),
-        }
-    }
-
-    /// The configured name servers.
-    pub fn name_servers(&self) -> Vec<String> {
-        name_servers_of(&self.config.get())
-    }
-
-    /// Calls a name server for at most `registerBrokerTimeoutMills`.
-    async fn call_name_server(&self, server: &str, command: Command) -> Option<Command> {
+    /// A name server, which may take `registerBrokerTimeoutMills` for an answer.
+    fn target<'a>(&self, server: &'a str) -> Target<'a> {
         let timeout = self.config.get().broker.register_broker_timeout_mills;
-        let timeout = Duration::from_millis(timeout.max(100) as u64);
-        let answer = self.client.call(server, command, timeout).await;
-        answer
-            .inspect_err(|error| tracing::warn!(server, %error, "the name server does not answer"))
-            .ok()
+        Target::new(server, Duration::from_millis(timeout.max(100) as u64))
     }
 
-    /// Calls every name server at once and returns the answers.
-    async fn call_name_servers(self: &Arc<Self>, command: &Command) -> Vec<Command> {
-        let mut calls = JoinSet::new();
-        for server in self.name_servers() {
-            let (broker, command) = (self.clone(), command.clone());
-            calls.spawn(async move { broker.call_name_server(&server, command).await });
-        }
-        calls.join_all().await.into_iter().flatten().collect()
+    /// Calls every name server at once, and returns the outcomes.
+    async fn call_all<T>(&self, call: impl Fn(Target<'_>) -> Call<T>) -> Vec<Result<T, PeerError>> {
+        let servers = name_servers_of(&self.config.get());
+        let calls = servers
+            .iter()
+            .map(|server| log_silence(server, call(self.target(server))));
+        futures_util::future::join_all(calls).await
     }
 
     /// Sends a name server these topics one by one; without any, the whole table.
@@ -252,7 +233,7 @@ impl Broker {
         self: Arc<Self>,
         mut server: String,
         mut topics: Vec<Arc<TopicConfig>>,
-        whole: Arc<OnceCell<Command>>,
+        whole: Arc<OnceCell<Body>>,
     ) -> (String, End) {
         loop {
             let end;
@@ -268,63 +249,56 @@ impl Broker {
         self: Arc<Self>,
         server: String,
         topic: Option<Arc<TopicConfig>>,
-        whole: Arc<OnceCell<Command>>,
+        whole: Arc<OnceCell<Body>>,
     ) -> (String, End) {
         // Uses the present state of the topic, so that a deleted topic does not come back.
         let topic = topic.and_then(|topic| self.topics.get(&topic.topic_name));
-        let command = match &topic {
-            Some(topic) => self.registration_command(self.topics.part(topic)),
+        let body = match &topic {
+            Some(topic) => self.encode(self.topics.part(topic)),
             None => {
                 // With many topics, this takes some time.
                 let make = async || {
-                    let broker = self.clone();
-                    let make = move || broker.registration_command(broker.topics.to_body());
+                    let registrar = self.clone();
+                    let make = move || registrar.encode(registrar.topics.to_body());
                     tokio::task::spawn_blocking(make).await
                 };
                 match whole.get_or_try_init(make).await {
-                    Ok(command) => command.clone(),
+                    Ok(body) => body.clone(),
                     Err(_) => return (server, End::Silence),
                 }
             }
         };
-        let Some(answer) = self.call_name_server(&server, command).await else {
+        let Ok(answer) = log_silence(&server, self.register(&server, body)).await else {
             self.registration
                 .note(&server, Some("it does not answer".to_owned()));
             return (server, End::Silence);
         };
-        if answer.code != response::SUCCESS && topic.is_some() {
+        if answer.refusal.is_some() && topic.is_some() {
             return (server, End::PartRefused);
         }
-        let refusal = (answer.code != response::SUCCESS).then(|| answer.remark().to_owned());
+        let refusal = answer.refusal.as_ref().map(|(_, remark)| remark.clone());
         self.registration.note(&server, refusal);
-        let (broker, replaced) = (
-            self.clone(),
-            answer.ext.get(REPLACED_MASTER).map(str::to_owned),
-        );
+        let registrar = self.clone();
+        let replaced = answer.replaced_master.clone();
         if topic.is_none() && !self.role.is_elected() {
             self.tasks.spawn(async move {
-                broker
+                registrar
                     .stopping
-                    .run_until_cancelled(broker.look_for_rival(replaced))
+                    .run_until_cancelled(registrar.look_for_rival(replaced))
                     .await
             });
         }
-        if answer.code != response::SUCCESS {
-            tracing::warn!(
-                server,
-                code = answer.code,
-                remark = answer.remark(),
-                "registration refused"
-            );
+        if let Some((code, remark)) = &answer.refusal {
+            tracing::warn!(server, code, remark, "registration refused");
         } else if self.config.get().is_slave() {
             // Its topics are a copy of its master's, ordered or not.
             if !self.role.is_elected() {
                 self.master.heard(&answer, &self.identity.address);
             }
-        } else if let Ok(table) = KvTable::from_json(&answer.body) {
-            self.take_over_order(topic.as_deref(), &table.table);
+        } else if let Some(ordered) = &answer.ordered {
+            self.take_over_order(topic.as_deref(), ordered);
         }
-        let takes_parts = answer.ext.get(TAKES_PARTS).is_some();
+        let takes_parts = answer.takes_parts;
         (server, End::Answered { takes_parts })
     }
 
@@ -337,14 +311,18 @@ impl Broker {
         let differs =
             |topic: &Arc<TopicConfig>| topic.order != ordered.contains_key(&topic.topic_name);
         let mut topics = match told {
-            Some(topic) => Vec::from_iter(self.topics.get(&topic.topic_name)),
+            Some(topic) => self
+                .topics
+                .get(&topic.topic_name)
+                .into_iter()
+                .collect::<Vec<_>>(),
             None => self.topics.snapshot().1,
         };
         topics.retain(differs);
         if topics.is_empty() {
             return;
         }
-        let written = self.journal_writer().and_then(|mut writer| {
+        let written = self.log.writer().and_then(|mut writer| {
             let version = self.topics.version().next(self.clock.now_ms());
             let now = topics
                 .iter()
@@ -363,7 +341,7 @@ impl Broker {
         }
     }
 
-    fn registration_command(&self, mut topics: FullTopicTable) -> Command {
+    fn encode(&self, mut topics: FullTopicTable) -> Body {
         let config = self.config.to_arc();
         // A single topic is not compressed.
         let is_asked = config.broker.compressed_register && topics.topic_config_table.len() > 1;
@@ -374,66 +352,64 @@ impl Broker {
         };
         let plain = (!is_asked).then(|| body.to_wire());
         let plain = plain.filter(|bytes| bytes.len() <= LONGEST_PLAIN);
-        let compressed = plain.is_none();
+        let is_compressed = plain.is_none();
         let bytes = plain.unwrap_or_else(|| body.to_compressed());
-        let (identity, address) = (&self.identity, self.address_in_routes());
+        Body {
+            crc: body_crc(&bytes),
+            bytes: bytes.into(),
+            is_compressed,
+        }
+    }
+
+    fn register(&self, server: &str, body: Body) -> Call<Registered> {
+        let identity = &self.identity;
+        let address = self.identity.address_in_routes(&self.config.get());
         let header = RegisterBrokerRequest {
             broker_name: &identity.name,
             broker_addr: &address,
             cluster_name: &identity.cluster,
             ha_server_addr: &identity.ha_address,
             broker_id: self.config.get().broker.broker_id,
-            compressed,
-            body_crc32: body_crc(&bytes),
+            compressed: body.is_compressed,
+            body_crc32: body.crc,
         };
-        let mut command = Command::request_with(request::REGISTER_BROKER, &header)
-            .with_ext(TAKES_PARTS, "?")
-            .with_body(bytes);
-        if self.role.is_elected() && header.broker_id == 0 {
-            command = command.with_ext(MASTER_EPOCH, &self.role.epoch().to_string());
-        }
-        command
+        let master_epoch =
+            (self.role.is_elected() && header.broker_id == 0).then(|| self.role.epoch());
+        self.peers
+            .register(self.target(server), &header, master_epoch, body.bytes)
     }
 
     /// Whether a name server has other versions of this broker's topics.
     async fn version_differs(self: &Arc<Self>) -> bool {
         let own = self.topics.version();
-        let (identity, address) = (&self.identity, self.address_in_routes());
+        let identity = &self.identity;
+        let address = self.identity.address_in_routes(&self.config.get());
         let header = QueryDataVersionRequest {
             broker_name: &identity.name,
             broker_addr: &address,
             cluster_name: &identity.cluster,
             broker_id: self.config.get().broker.broker_id,
         };
-        let command =
-            Command::request_with(request::QUERY_DATA_VERSION, &header).with_body(own.to_wire());
-        let answers = self.call_name_servers(&command).await;
+        let outcomes = self
+            .call_all(|server| self.peers.version_differs(server, &header, own))
+            .await;
         // A server that did not answer may have been restarted.
-        answers.len() < self.name_servers().len()
-            || answers
-                .iter()
-                .filter(|answer| answer.code == response::SUCCESS)
-                .any(|answer| {
-                    let changed = answer
-                        .header::<QueryDataVersionResponse>()
-                        .map_or(true, |header| header.changed);
-                    let other =
-                        DataVersion::from_json(&answer.body).is_ok_and(|version| version != own);
-                    changed || (!answer.body.is_empty() && other)
-                })
+        outcomes
+            .iter()
+            .any(|outcome| matches!(outcome, Ok(true) | Err(PeerError::Call(_))))
     }
 
     /// Removes this broker from every name server.
     pub(crate) async fn unregister(self: &Arc<Self>) {
-        let (identity, address) = (&self.identity, self.address_in_routes());
+        let identity = &self.identity;
+        let address = self.identity.address_in_routes(&self.config.get());
         let header = UnRegisterBrokerRequest {
             broker_name: &identity.name,
             broker_addr: &address,
             cluster_name: &identity.cluster,
             broker_id: self.config.get().broker.broker_id,
         };
-        let command = Command::request_with(request::UNREGISTER_BROKER, &header);
-        let all = self.call_name_servers(&command);
+        let all = self.call_all(|server| self.peers.unregister(server, &header));
         if tokio::time::timeout(UNREGISTER_TIMEOUT, all).await.is_err() {
             tracing::warn!("not every name server has taken the unregistration");
         }
@@ -442,17 +418,26 @@ impl Broker {
 
 /// Removes the permissions that the broker itself lacks from each topic.
 fn mask_permissions(topics: &mut BTreeMap<String, FullTopic>, config: &BrokerConfig) {
-    let broker = config.broker.broker_permission;
-    if perm::is_readable(broker) && perm::is_writable(broker) {
+    let registrar = config.broker.broker_permission;
+    if perm::is_readable(registrar) && perm::is_writable(registrar) {
         return;
     }
     for topic in topics.values_mut() {
         topic.base = Arc::new(TopicConfig {
-            perm: broker,
+            perm: registrar,
             topic_filter_type: TopicFilterType::SingleTag,
             topic_sys_flag: 0,
             order: false,
             ..(*topic.base).clone()
         });
     }
+}
+
+/// Waits for a call to a name server.
+async fn log_silence<T>(server: &str, call: Call<T>) -> Result<T, PeerError> {
+    let outcome = call.await;
+    if let Err(PeerError::Call(error)) = &outcome {
+        tracing::warn!(server, %error, "the name server does not answer");
+    }
+    outcome
 }

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long a change waits for the answer of a name server.
-pub(super) const PATIENCE: Duration = Duration::from_millis(300);
+use crate::catalog::PATIENCE;
+
 /// The same for a name server that has not answered yet: a start waits longer.
 pub(super) const FIRST_PATIENCE: Duration = Duration::from_secs(3);
 

@@ -1,34 +1,29 @@
-//! A producer ends its transactions: code 37 (`EndTransactionProcessor` of RocketMQ 4.9.8). The message of a commit and its op
+//! A producer ends its transactions (`EndTransactionProcessor` of RocketMQ 4.9.8). The message of a commit and its op
 //! message are appended together. The first end of a transaction counts. A later one changes nothing, and is refused if it
 //! contradicts the first. The journal only knows that a transaction has ended, so the op message of a rollback has a key in the index.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{
-    EndTransactionRequest, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK, sdk_peer,
-};
+use minimq_protocol::code::response;
+use minimq_protocol::header::{EndTransactionRequest, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
 use minimq_protocol::message::MessageView;
 use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::name;
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::sys_flag::message as message_flag;
-use minimq_protocol::{Command, name};
-use minimq_remoting::Answers;
 use minimq_store::{AppendMessage, Blocking, PhysicalOffset, ReadError, Store};
+use tokio::sync::Semaphore;
 
-use crate::broker::Broker;
+use crate::base::{Refusal, may_block};
 use crate::config::BrokerConfig;
-use crate::durable::{Durability, may_block};
-use crate::journal::{Origin, first_half};
-use crate::request::{Done, Refusal, success, success_default_remark};
-use crate::send::{append_refusal, copy_of, with_properties};
-use crate::stats::{Ending, MessageType};
+use crate::log::journal::{Origin, first_half};
+use crate::log::records::{append_refusal, copy_of, delay_place, with_properties};
+use crate::log::{Durability, PendingChange};
+use crate::statistics::{Ending, MessageType};
 use crate::waiting::is_topic_deleted;
 
-use super::half;
-use super::state::Ends;
+use super::{Transactions, half};
 
 /// How long a repeated end waits until the index has the first one.
 const INDEX_WAIT: Duration = Duration::from_secs(2);
@@ -52,55 +47,50 @@ enum Stored {
     Before,
 }
 
-/// Whether a request commits or rolls back.
-pub(crate) fn decides(command: &Command) -> bool {
-    let how = command
-        .ext
-        .get("commitOrRollback")
-        .and_then(|how| how.parse().ok());
-    matches!(how, Some(TRANSACTION_COMMIT | TRANSACTION_ROLLBACK))
+/// What came of a request to end a transaction.
+pub(crate) enum EndOutcome {
+    /// The producer does not know the outcome yet.
+    Undecided,
+    Stored(PendingChange),
+    Repeated(RepeatedEnd),
 }
 
-/// Executes and answers the collected requests. Blocks this thread if the log has to wait for its next file.
-pub fn end_collected(broker: &Arc<Broker>, ends: &mut Ends, answers: &mut Answers<'_>) {
-    answers.answers_to(request::END_TRANSACTION);
-    let (durability, config) = (broker.begin_change(), broker.config.to_arc());
-    for command in std::mem::take(&mut ends.commands) {
-        let id = command.id();
-        let end = match plan(broker, &config, &command) {
-            Ok(Some(end)) => end,
-            // Not decided: there is nothing to do and nothing to answer.
-            Ok(None) => continue,
-            Err(refusal) => {
-                answers.answer(id, refusal.to_answer(id));
-                continue;
-            }
+/// The end of a transaction that has ended before.
+pub(crate) struct RepeatedEnd {
+    half: MessageView,
+    commit: bool,
+    durability: Durability,
+}
+
+impl Transactions {
+    /// Blocks this thread if the log has to wait for its next file.
+    pub(crate) fn end(
+        &self,
+        header: &EndTransactionRequest<'_>,
+        is_sdk: bool,
+    ) -> Result<EndOutcome, Refusal> {
+        let durability = self.log.begin_change();
+        let config = self.config.to_arc();
+        let Some(end) = plan(self, &config, header, is_sdk)? else {
+            return Ok(EndOutcome::Undecided);
         };
-        let answer = if end.commit {
-            success(&command)
-        } else {
-            success_default_remark(&command)
-        };
-        match end.store(broker, &config) {
-            Ok(Stored::Now) => {
-                Done::when(durability.clone(), broker.log_end(), answer).send(broker, id, answers)
-            }
-            Ok(Stored::Before) => {
-                let (responder, broker, durability) =
-                    (answers.later(id), broker.clone(), durability.clone());
-                tokio::spawn(async move {
-                    let checked = end.check_repeated(broker, durability).await;
-                    responder
-                        .respond(checked.map_or_else(|refusal| refusal.to_answer(id), |()| answer));
-                });
-            }
-            Err(refusal) => answers.answer(id, refusal.to_answer(id)),
-        }
+        Ok(match end.store(self, &config)? {
+            Stored::Now => EndOutcome::Stored(durability.until(self.log.end())),
+            Stored::Before => EndOutcome::Repeated(RepeatedEnd {
+                half: end.half,
+                commit: end.commit,
+                durability,
+            }),
+        })
     }
 }
 
-fn plan(broker: &Broker, config: &BrokerConfig, command: &Command) -> Result<Option<End>, Refusal> {
-    let header: EndTransactionRequest<'_> = command.header()?;
+fn plan(
+    transactions: &Transactions,
+    config: &BrokerConfig,
+    header: &EndTransactionRequest<'_>,
+    is_sdk: bool,
+) -> Result<Option<End>, Refusal> {
     if config.is_slave() {
         let remark = "Message store is slave mode, so end transaction is forbidden. ";
         return Err(
@@ -112,10 +102,11 @@ fn plan(broker: &Broker, config: &BrokerConfig, command: &Command) -> Result<Opt
         TRANSACTION_ROLLBACK => false,
         _ => return Ok(None),
     };
-    let (at, offset) = (header.commit_log_offset, header.tran_state_table_offset);
-    let moved = half::moved_copy(broker, at, offset)?;
+    let at = header.commit_log_offset;
+    let offset = header.tran_state_table_offset;
+    let moved = half::moved_copy(transactions, at, offset)?;
     let is_moved = moved.is_some();
-    let half = moved.map_or_else(|| read(broker, at), Ok)?;
+    let half = moved.map_or_else(|| read(transactions, at), Ok)?;
     let properties = half.properties();
     if properties.get(property::PGROUP).unwrap_or_default() != header.producer_group {
         return Err(Refusal::error("The producer group wrong"));
@@ -126,7 +117,7 @@ fn plan(broker: &Broker, config: &BrokerConfig, command: &Command) -> Result<Opt
     if !is_moved && half.physical_offset() != at {
         return Err(Refusal::error("The commit log offset wrong"));
     }
-    if !is_named(&half, at, header.msg_id, sdk_peer(command).is_some()) {
+    if !is_named(&half, at, header.msg_id, is_sdk) {
         return Err(Refusal::error(
             "The transaction id is that of another message",
         ));
@@ -139,7 +130,7 @@ fn plan(broker: &Broker, config: &BrokerConfig, command: &Command) -> Result<Opt
         half,
     };
     if commit {
-        end.plan_commit(broker)?;
+        end.plan_commit(transactions)?;
     }
     Ok(Some(end))
 }
@@ -187,7 +178,8 @@ fn is_rolled_back(store: &Store, first: i64, log_end: i64) -> Result<bool, Refus
     if !indexer.wait_for(PhysicalOffset(log_end), INDEX_WAIT) {
         return Err(unknown("the index lacks the newest messages, so try again"));
     }
-    let (topic, key) = (name::TRANS_OP_HALF_TOPIC, rollback_key(first));
+    let topic = name::TRANS_OP_HALF_TOPIC;
+    let key = rollback_key(first);
     let found = store
         .reader()
         .query_unlimited(topic, &key, MOST_RECORDS, 0, i64::MAX)?
@@ -206,9 +198,9 @@ fn is_rolled_back(store: &Store, first: i64, log_end: i64) -> Result<bool, Refus
 }
 
 /// Reads the half message at an offset of the log. Refuses other messages.
-fn read(broker: &Broker, at: i64) -> Result<MessageView, Refusal> {
+fn read(transactions: &Transactions, at: i64) -> Result<MessageView, Refusal> {
     let missing = || Refusal::error("Find prepared transaction message failed");
-    let reader = broker.store.reader();
+    let reader = transactions.store.reader();
     let record = match reader.record(PhysicalOffset(at), Blocking::Refused) {
         Err(ReadError::WouldBlock) => {
             may_block(|| reader.record(PhysicalOffset(at), Blocking::Allowed))
@@ -227,25 +219,32 @@ fn read(broker: &Broker, at: i64) -> Result<MessageView, Refusal> {
 
 impl End {
     /// The message is stored under its own topic; a delay level counts from now on.
-    fn plan_commit(&mut self, broker: &Broker) -> Result<(), Refusal> {
+    fn plan_commit(&mut self, transactions: &Transactions) -> Result<(), Refusal> {
         let properties = self.half.properties();
         let (topic, queue_id) = half::real_queue(properties).ok_or_else(|| {
             Refusal::error("the half message names no topic and queue it is meant for")
         })?;
-        if !is_topic_deleted(&self.half, &broker.store) {
-            broker.keep_topic_of_lost_master(&self.half, topic, queue_id);
+        if !is_topic_deleted(&self.half, &transactions.store) {
+            transactions
+                .catalog
+                .keep_topic_of_lost_master(&self.half, topic, queue_id);
         }
         let level = half::number(properties, property::DELAY).unwrap_or(0);
-        (self.topic, self.queue_id) = (topic.to_owned(), queue_id);
-        let Some(place) = broker.delay_place(level.clamp(0, i32::MAX.into()) as i32) else {
-            self.queue_id = broker.queue_now(topic, queue_id);
+        self.topic = topic.to_owned();
+        self.queue_id = queue_id;
+        let Some(place) = delay_place(
+            &transactions.delay_levels,
+            level.clamp(0, i32::MAX.into()) as i32,
+        ) else {
+            self.queue_id = transactions.catalog.queue_now(topic, queue_id);
             self.properties = properties.as_bytes().to_vec();
             return Ok(());
         };
         let text = place.level.to_string();
         let delayed = with_properties(properties, &[(property::DELAY, &text)]);
         self.properties = delayed.into_string().into_bytes();
-        (self.topic, self.queue_id) = (place.topic.to_owned(), place.queue_id);
+        self.topic = place.topic.to_owned();
+        self.queue_id = place.queue_id;
         Ok(())
     }
 
@@ -260,16 +259,71 @@ impl End {
         }
     }
 
-    /// For a transaction that has ended before: refuses this end if the first one was the opposite.
-    async fn check_repeated(
+    /// Ends the transaction unless it has ended.
+    fn store(&self, transactions: &Transactions, config: &BrokerConfig) -> Result<Stored, Refusal> {
+        let first = first_half(&self.half);
+        let body = self.half.queue_offset().to_string();
+        let properties = if self.commit {
+            half::op_properties()
+        } else {
+            rollback_properties(first)
+        };
+        let op = AppendMessage {
+            prepared_transaction_offset: Origin::Ends(first).mark(),
+            joins_previous: self.commit,
+            ..half::op(
+                &body,
+                self.half.queue_id(),
+                transactions.clock.now_ms(),
+                transactions.identity.store_host,
+                &properties,
+            )
+        };
+        let records = [self.message(), op];
+        let records = &records[usize::from(!self.commit)..];
+        let mut writer = transactions.log.copier()?;
+        if transactions.log.tables().ended.contains(first) {
+            return Ok(Stored::Before);
+        }
+        if self.commit {
+            half::refuse_deleted_topic(transactions, &self.half)?;
+        }
+        let outcomes = transactions.log.append_copies(&mut writer, records)?;
+        if let Some(Err(error)) = outcomes.first() {
+            return Err(append_refusal(&transactions.store, config, error));
+        }
+        if self.commit {
+            transactions.stats.stored_by_broker_as(
+                MessageType::Transaction,
+                &records[..1],
+                &outcomes[..1],
+            );
+        }
+        half::ended(
+            transactions,
+            &self.half,
+            if self.commit {
+                Ending::Commit
+            } else {
+                Ending::Rollback
+            },
+        );
+        Ok(Stored::Now)
+    }
+}
+
+impl RepeatedEnd {
+    /// Refuses this end if the first one was the opposite. Searching the index takes one of the `permits`.
+    pub(crate) async fn check(
         self,
-        broker: Arc<Broker>,
-        durability: Durability,
+        transactions: &Transactions,
+        permits: &Semaphore,
     ) -> Result<(), Refusal> {
-        let (first, log_end) = (first_half(&self.half), broker.log_end());
-        durability.wait(&broker, log_end).await?;
-        let _permit = broker.admin_permits.acquire().await;
-        let store = broker.store.clone();
+        let first = first_half(&self.half);
+        let log_end = transactions.log.end();
+        self.durability.wait(&transactions.log, log_end).await?;
+        let _permit = permits.acquire().await;
+        let store = transactions.store.clone();
         let searched =
             tokio::task::spawn_blocking(move || is_rolled_back(&store, first, log_end)).await;
         let is_rolled_back = searched.map_err(|error| Refusal::error(error.to_string()))??;
@@ -289,56 +343,5 @@ impl End {
             "the end of a transaction is refused. {why}"
         );
         Err(Refusal::new(response::ILLEGAL_OPERATION, why))
-    }
-
-    /// Ends the transaction unless it has ended.
-    fn store(&self, broker: &Broker, config: &BrokerConfig) -> Result<Stored, Refusal> {
-        let (first, body) = (first_half(&self.half), self.half.queue_offset().to_string());
-        let properties = if self.commit {
-            half::op_properties()
-        } else {
-            rollback_properties(first)
-        };
-        let op = AppendMessage {
-            prepared_transaction_offset: Origin::Ends(first).mark(),
-            joins_previous: self.commit,
-            ..half::op(
-                &body,
-                self.half.queue_id(),
-                broker.clock.now_ms(),
-                broker.identity.store_host,
-                &properties,
-            )
-        };
-        let records = [self.message(), op];
-        let records = &records[usize::from(!self.commit)..];
-        let mut writer = broker.copier()?;
-        if broker.journal.tables().ended.contains(first) {
-            return Ok(Stored::Before);
-        }
-        if self.commit {
-            half::refuse_deleted_topic(broker, &self.half)?;
-        }
-        let outcomes = broker.append_copies(&mut writer, records)?;
-        if let Some(Err(error)) = outcomes.first() {
-            return Err(append_refusal(broker, config, error));
-        }
-        if self.commit {
-            broker.stats.stored_by_broker_as(
-                MessageType::Transaction,
-                &records[..1],
-                &outcomes[..1],
-            );
-        }
-        half::ended(
-            broker,
-            &self.half,
-            if self.commit {
-                Ending::Commit
-            } else {
-                Ending::Rollback
-            },
-        );
-        Ok(Stored::Now)
     }
 }

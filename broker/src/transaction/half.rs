@@ -8,17 +8,17 @@ use minimq_protocol::name;
 use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
 use minimq_store::{AppendError, AppendMessage, AppendResult};
 
-use crate::broker::Broker;
-use crate::durable::may_block;
-use crate::journal::{CopyRoom, Origin, first_half};
-use crate::refusal::Refusal;
-use crate::send::own_message;
-use crate::stats::Ending;
-use crate::waiting::{Queue, is_topic_deleted};
+use crate::base::{Refusal, may_block};
+use crate::log::CopyRoom;
+use crate::log::journal::{Origin, first_half};
+use crate::log::records::own_message;
+use crate::statistics::Ending;
+use crate::waiting::{WaitQueue, is_topic_deleted};
 
+use super::Transactions;
 use super::end::rollback_properties;
 
-/// Queue of all half messages, op messages and messages put aside.
+/// WaitQueue of all half messages, op messages and messages put aside.
 pub(super) const QUEUE: i32 = 0;
 /// Tag of an op message.
 const OP_TAG: &str = "d";
@@ -33,7 +33,7 @@ pub(super) fn number(properties: Properties<'_>, name: &str) -> Option<i64> {
 }
 
 /// The topic and queue to which a half message will be committed.
-pub(super) fn real_queue<'m>(properties: Properties<'m>) -> Option<(&'m str, i32)> {
+pub(crate) fn real_queue<'m>(properties: Properties<'m>) -> Option<(&'m str, i32)> {
     let topic = properties.get(property::REAL_TOPIC)?;
     Some((topic, properties.get(property::REAL_QID)?.parse().ok()?))
 }
@@ -74,8 +74,11 @@ pub(super) fn begun_ms(half: &MessageView) -> i64 {
 }
 
 /// Refuses to commit or copy a half message whose topic was deleted. See [`is_topic_deleted`].
-pub(super) fn refuse_deleted_topic(broker: &Broker, half: &MessageView) -> Result<(), Refusal> {
-    if !is_topic_deleted(half, &broker.store) {
+pub(super) fn refuse_deleted_topic(
+    transactions: &Transactions,
+    half: &MessageView,
+) -> Result<(), Refusal> {
+    if !is_topic_deleted(half, &transactions.store) {
         return Ok(());
     }
     let (topic, _) = real_queue(half.properties()).unwrap_or_default();
@@ -87,15 +90,15 @@ pub(super) fn refuse_deleted_topic(broker: &Broker, half: &MessageView) -> Resul
 
 /// The copy that stands for the first half message of a transaction, if retention has deleted that one from log offset `at`.
 pub(super) fn moved_copy(
-    broker: &Broker,
+    transactions: &Transactions,
     at: i64,
     first: i64,
 ) -> Result<Option<MessageView>, Refusal> {
-    let is_deleted = (0..broker.store.log().min_offset().get()).contains(&at);
-    let Some(queue) = Queue::halves(&broker.store).filter(|_| is_deleted) else {
+    let is_deleted = (0..transactions.store.log().min_offset().get()).contains(&at);
+    let Some(queue) = WaitQueue::halves(&transactions.store).filter(|_| is_deleted) else {
         return Ok(None);
     };
-    let offsets = queue.waiting(broker.journal.tables());
+    let offsets = queue.waiting(transactions.log.tables());
     may_block(|| {
         for from in offsets.clone().step_by(BATCH) {
             let batch = queue.range(from..offsets.end.min(from + BATCH as i64))?;
@@ -110,7 +113,7 @@ pub(super) fn moved_copy(
     })
 }
 
-impl Broker {
+impl Transactions {
     /// Appends a copy of a half message, unless its topic was deleted.
     pub(super) fn append_half_copy(
         &self,
@@ -118,9 +121,9 @@ impl Broker {
         half: &MessageView,
         copy: AppendMessage<'_>,
     ) -> Result<AppendResult, Refusal> {
-        let mut writer = self.journal.writer()?;
+        let mut writer = self.log.journal.writer()?;
         refuse_deleted_topic(self, half)?;
-        let outcome = self.append_copies_as(room, &mut writer, &[copy])?.pop();
+        let outcome = self.log.append_copies_as(room, &mut writer, &[copy])?.pop();
         outcome
             .unwrap_or(Err(AppendError::Closed))
             .map_err(|error| Refusal::of_store(&self.store, &error))
@@ -128,17 +131,19 @@ impl Broker {
 
     /// Rolls back a transaction whose topic was deleted.
     pub(super) fn drop_half(&self, room: CopyRoom, half: &MessageView) -> Result<(), Refusal> {
-        let (first, body) = (first_half(half), half.queue_offset().to_string());
-        let (properties, host) = (rollback_properties(first), self.identity.store_host);
+        let first = first_half(half);
+        let body = half.queue_offset().to_string();
+        let properties = rollback_properties(first);
+        let host = self.identity.store_host;
         let op = AppendMessage {
             prepared_transaction_offset: Origin::Ends(first).mark(),
             ..op(&body, QUEUE, self.clock.now_ms(), host, &properties)
         };
-        let mut writer = self.journal.writer()?;
-        if self.journal.tables().ended.contains(first) {
+        let mut writer = self.log.journal.writer()?;
+        if self.log.tables().ended.contains(first) {
             return Ok(());
         }
-        if let Some(Err(error)) = self.append_copies_as(room, &mut writer, &[op])?.first() {
+        if let Some(Err(error)) = self.log.append_copies_as(room, &mut writer, &[op])?.first() {
             return Err(Refusal::of_store(&self.store, error));
         }
         drop(writer);
@@ -156,10 +161,10 @@ impl Broker {
 }
 
 /// Counts the end of a half message's transaction.
-pub(super) fn ended(broker: &Broker, half: &MessageView, ending: Ending) {
+pub(super) fn ended(transactions: &Transactions, half: &MessageView, ending: Ending) {
     let (topic, _) = real_queue(half.properties()).unwrap_or_default();
     let born_ms = half.born_timestamp();
-    let age_ms = broker.clock.now_ms() - born_ms;
-    let transactions = broker.stats.transactions.of(topic);
-    transactions.ended(ending, age_ms, born_ms >= broker.started_ms);
+    let age_ms = transactions.clock.now_ms() - born_ms;
+    let counted = transactions.stats.transactions.of(topic);
+    counted.ended(ending, age_ms, born_ms >= transactions.started_ms);
 }

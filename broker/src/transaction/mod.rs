@@ -6,16 +6,55 @@
 //!
 //! A transaction ends once: the journal knows which have ended, also if the producer answers for a copy of the half message.
 
-mod ask;
+mod asker;
 mod decide;
 mod end;
 mod half;
 mod resume;
 mod round;
-mod state;
 
-pub(crate) use end::decides;
-pub use end::end_collected;
-pub use resume::resume;
-pub(crate) use state::Ended;
-pub use state::{Asker, CopiesWaiting, Ends};
+use std::sync::Arc;
+
+use minimq_common::clock::Clock;
+use minimq_common::config::Config;
+use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::MessageView;
+use minimq_protocol::properties::PropertiesBuf;
+use minimq_store::{AppendResult, Store};
+use tokio_util::sync::CancellationToken;
+
+use crate::base::Identity;
+use crate::catalog::Catalog;
+use crate::config::BrokerConfig;
+use crate::log::Log;
+use crate::state::OffsetTable;
+use crate::statistics::Stats;
+use crate::waiting::Waiting;
+
+pub(crate) use asker::Asker;
+pub(crate) use end::EndOutcome;
+pub(crate) use half::real_queue;
+
+/// Ends and checks transactions.
+pub(crate) struct Transactions {
+    pub(crate) config: Arc<Config<BrokerConfig>>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) clock: Clock,
+    pub(crate) started_ms: i64,
+    pub(crate) store: Arc<Store>,
+    pub(crate) log: Arc<Log>,
+    pub(crate) offsets: Arc<OffsetTable>,
+    pub(crate) delay_levels: DelayLevels,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) waiting: Arc<Waiting>,
+    pub(crate) producers: Arc<dyn Producers>,
+    pub(crate) stopping: CancellationToken,
+}
+
+/// The producers that are asked about their transactions.
+pub(crate) trait Producers: Send + Sync {
+    /// Asks one producer of the message's group about the copy of a half message that was just stored, with these properties. If no
+    /// producer can be reached, the next round asks again.
+    fn ask(&self, half: &MessageView, properties: &PropertiesBuf, copy: &AppendResult);
+}

@@ -1,64 +1,59 @@
-//! Brings back a half message that was discarded: code 323 (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//! Brings back a half message that was discarded (`AdminBrokerProcessor` of RocketMQ 4.9.8).
 
-use std::sync::Arc;
-
-use minimq_protocol::header::ResumeCheckHalfMessageRequest;
 use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::name;
 use minimq_protocol::properties::name as property;
-use minimq_protocol::{Command, name};
 use minimq_store::AppendMessage;
 
-use crate::broker::Broker;
-use crate::journal::{CopyRoom, Origin, first_half};
-use crate::request::{Done, Refusal, success};
-use crate::send::{copy_of, with_properties};
+use crate::base::Refusal;
+use crate::log::journal::{Origin, first_half};
+use crate::log::records::{copy_of, message_at, with_properties};
+use crate::log::{CopyRoom, PendingChange};
 
-use super::half;
+use super::{Transactions, half};
 
-/// Code 323.
-pub fn resume(broker: &Arc<Broker>, request: &Command) -> Result<Done, Refusal> {
-    let durability = broker.begin_change();
-    broker.refuse_on_slave()?;
-    let failed = |why: String| {
-        Refusal::error(format!(
-            "Exception was thrown when putting message back to RMQ_SYS_TRANS_HALF_TOPIC. {why}"
-        ))
-    };
-    let header: ResumeCheckHalfMessageRequest<'_> = request.header()?;
-    let text = header
-        .msg_id
-        .ok_or_else(|| failed("msgId is missing".into()))?;
-    let id: OffsetId = text.parse().map_err(|error| failed(format!("{error}")))?;
-    let message = broker
-        .message_at(id.physical_offset)
-        .map_err(|error| failed(error.to_string()))?
-        .ok_or_else(|| failed(format!("there is no message {text}")))?;
-    if ![name::TRANS_CHECK_MAX_TIME_TOPIC, name::TRANS_HALF_TOPIC].contains(&message.topic()) {
-        return Err(failed(format!(
-            "message {text} lies in {}: it is not a discarded half message",
-            message.topic()
-        )));
+impl Transactions {
+    /// `id` is the offset id of the message.
+    pub(crate) fn resume(&self, id: Option<&str>) -> Result<PendingChange, Refusal> {
+        let durability = self.log.begin_change();
+
+        let failed = |why: String| {
+            Refusal::error(format!(
+                "Exception was thrown when putting message back to RMQ_SYS_TRANS_HALF_TOPIC. {why}"
+            ))
+        };
+        let text = id.ok_or_else(|| failed("msgId is missing".into()))?;
+        let id: OffsetId = text.parse().map_err(|error| failed(format!("{error}")))?;
+        let message = message_at(&self.store, id.physical_offset)
+            .map_err(|error| failed(error.to_string()))?
+            .ok_or_else(|| failed(format!("there is no message {text}")))?;
+        if ![name::TRANS_CHECK_MAX_TIME_TOPIC, name::TRANS_HALF_TOPIC].contains(&message.topic()) {
+            return Err(failed(format!(
+                "message {text} lies in {}: it is not a discarded half message",
+                message.topic()
+            )));
+        }
+        let unasked = [(property::TRANSACTION_CHECK_TIMES, "0")];
+        let properties = with_properties(message.properties(), &unasked);
+        let text = properties.as_str().as_bytes();
+        // What RocketMQ or an earlier release has discarded does not name its transaction, and begins a new one.
+        let is_known = message.topic() == name::TRANS_HALF_TOPIC || Origin::of(&message).is_some();
+        let copy = AppendMessage {
+            prepared_transaction_offset: if is_known {
+                Origin::Continues(first_half(&message)).mark()
+            } else {
+                0
+            },
+            ..copy_of(&message, name::TRANS_HALF_TOPIC, half::QUEUE, text)
+        };
+        let stored = self.append_half_copy(CopyRoom::AsForSends, &message, copy);
+        let stored = stored.map_err(|refusal| Refusal {
+            kind: refusal.kind,
+            ..Refusal::error(format!(
+                "Put message back to RMQ_SYS_TRANS_HALF_TOPIC failed. {}",
+                refusal.remark
+            ))
+        })?;
+        Ok(durability.until(stored.end().get()))
     }
-    let unasked = [(property::TRANSACTION_CHECK_TIMES, "0")];
-    let properties = with_properties(message.properties(), &unasked);
-    let text = properties.as_str().as_bytes();
-    // What RocketMQ or an earlier release has discarded does not name its transaction, and begins a new one.
-    let is_known = message.topic() == name::TRANS_HALF_TOPIC || Origin::of(&message).is_some();
-    let copy = AppendMessage {
-        prepared_transaction_offset: if is_known {
-            Origin::Continues(first_half(&message)).mark()
-        } else {
-            0
-        },
-        ..copy_of(&message, name::TRANS_HALF_TOPIC, half::QUEUE, text)
-    };
-    let stored = broker.append_half_copy(CopyRoom::AsForSends, &message, copy);
-    let stored = stored.map_err(|refusal| Refusal {
-        kind: refusal.kind,
-        ..Refusal::error(format!(
-            "Put message back to RMQ_SYS_TRANS_HALF_TOPIC failed. {}",
-            refusal.remark
-        ))
-    })?;
-    Ok(Done::when(durability, stored.end().get(), success(request)))
 }

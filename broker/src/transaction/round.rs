@@ -19,18 +19,19 @@ use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_store::{
     AppendMessage, AppendResult, Blocking, GetRequest, GetStatus, NoFilter, QueueOffset,
 };
+use tokio::task::JoinError;
 
-use crate::broker::Broker;
+use crate::base::{Refusal, in_thread};
 use crate::config::BrokerConfig;
-use crate::durable::Durability;
-use crate::journal::{CopyRoom, Origin, first_half};
-use crate::refusal::Refusal;
-use crate::send::{copy_of, with_properties};
-use crate::stats::Ending;
+use crate::log::journal::{Origin, first_half};
+use crate::log::records::{copy_of, with_properties};
+use crate::log::{CopyRoom, Durability};
+use crate::statistics::Ending;
 use crate::waiting::{Work, fits, is_topic_deleted};
 
 use super::decide::{Decision, Half, Rules};
-use super::half::{self, BATCH, QUEUE};
+use super::half::{BATCH, QUEUE};
+use super::{Transactions, half};
 
 /// Time limit for a round. The next one continues.
 const LONGEST: Duration = Duration::from_secs(60);
@@ -38,13 +39,15 @@ const LONGEST: Duration = Duration::from_secs(60);
 const AFTER_MOVING: Duration = Duration::from_millis(100);
 
 /// One round.
-struct Round<'b> {
-    broker: &'b Arc<Broker>,
+struct Round {
+    transactions: Arc<Transactions>,
     config: Arc<BrokerConfig>,
     /// The round checks nothing, and only moves the half messages below this log offset.
     moves_below: Option<i64>,
     start_ms: i64,
     begun: Instant,
+    /// The progress in half messages and in op messages at its start.
+    stored: (i64, i64),
     /// Half messages that are done.
     done: HashSet<i64>,
     /// Op messages in the order of their queue: own number, half message.
@@ -64,7 +67,7 @@ enum Step {
     End,
 }
 
-impl Broker {
+impl Transactions {
     /// Runs rounds until the broker stops.
     pub(crate) async fn check_transactions(self: Arc<Self>) {
         let mut last_check = tokio::time::Instant::now();
@@ -74,11 +77,9 @@ impl Broker {
             let moves_below = tokio::select! {
                 () = self.stopping.cancelled() => return,
                 () = tokio::time::sleep(next_check) => None,
-                () = self.waits.halves_hold_back.notified() => Some(self.moves_below().unwrap_or(0)),
+                () = self.waiting.waits.halves_hold_back.notified() => Some(self.waiting.moves_below().unwrap_or(0)),
             };
-            let broker = self.clone();
-            let round = tokio::task::spawn_blocking(move || broker.check_round(moves_below));
-            if round.await.is_err() {
+            if self.check_round(moves_below).await.is_err() {
                 tracing::error!("a round over half messages failed; the next one is tried in time");
             }
             match moves_below {
@@ -88,11 +89,30 @@ impl Broker {
         }
     }
 
-    fn check_round(self: &Arc<Self>, moves_below: Option<i64>) {
-        let (reader, durability) = (self.store.reader(), self.begin_change().even_alone());
-        if self.journal.writer().is_err() {
-            return;
+    /// An error: a step has panicked.
+    async fn check_round(self: &Arc<Self>, moves_below: Option<i64>) -> Result<(), JoinError> {
+        let transactions = self.clone();
+        let Some(mut round) = in_thread(move || transactions.begin_round(moves_below)).await?
+        else {
+            return Ok(());
+        };
+        let mut has_more = true;
+        while has_more {
+            (round, has_more) = in_thread(move || {
+                let has_more = round.next_batch();
+                (round, has_more)
+            })
+            .await?;
+            round.ask_producers().await;
         }
+        in_thread(move || round.finish()).await
+    }
+
+    /// `None`: this broker is no master, or has had no transaction.
+    fn begin_round(self: &Arc<Self>, moves_below: Option<i64>) -> Option<Round> {
+        let reader = self.store.reader();
+        let durability = self.log.begin_change().allow_without_slave();
+        drop(self.log.journal.writer().ok()?);
         let place = |topic: &str| {
             let min = reader.min_offset(topic, QUEUE).get();
             // Not the end of the queue: after a failover the progress may include messages that are not shown yet.
@@ -103,7 +123,7 @@ impl Broker {
         let (half_min, half_stored, half_max) = place(name::TRANS_HALF_TOPIC);
         let (op_min, op_stored, op_max) = place(name::TRANS_OP_HALF_TOPIC);
         if half_max == 0 {
-            return;
+            return None;
         }
         let (half, op) = if half_stored > half_max || op_stored > op_max {
             tracing::warn!(
@@ -118,7 +138,8 @@ impl Broker {
             (half_stored.max(half_min), op_stored.max(op_min))
         };
         let mut round = Round {
-            broker: self,
+            transactions: self.clone(),
+            stored: (half_stored, op_stored),
             config: self.config.to_arc(),
             moves_below,
             start_ms: self.clock.now_ms(),
@@ -133,36 +154,42 @@ impl Broker {
             discarded: 0,
             failure: None,
         };
-        round.run();
-        round.ask_producers();
-        round.commit(half_stored, op_stored);
-        if moves_below.is_some() {
-            self.waits
-                .report(Work::MovingHalves, round.failure.as_ref());
-        }
+        round.read_ops();
+        Some(round)
     }
 }
 
-impl Round<'_> {
-    fn run(&mut self) {
-        self.read_ops();
-        while self.begun.elapsed() < LONGEST && !self.broker.stopping.is_cancelled() {
-            let mut records = Vec::new();
-            let Some(next) = self.read(name::TRANS_HALF_TOPIC, self.half, &mut records) else {
-                return;
+impl Round {
+    /// Goes through the next half messages. Returns whether the round goes on.
+    fn next_batch(&mut self) -> bool {
+        if self.begun.elapsed() >= LONGEST || self.transactions.stopping.is_cancelled() {
+            return false;
+        }
+        let mut records = Vec::new();
+        let Some(next) = self.read(name::TRANS_HALF_TOPIC, self.half, &mut records) else {
+            return false;
+        };
+        for record in records {
+            let Ok(message) = MessageView::parse(record) else {
+                continue;
             };
-            for record in records {
-                let Ok(message) = MessageView::parse(record) else {
-                    continue;
-                };
-                self.half = message.queue_offset();
-                if let Step::End = self.step(&message) {
-                    return;
-                }
-                self.half += 1;
+            self.half = message.queue_offset();
+            if let Step::End = self.step(&message) {
+                return false;
             }
-            self.half = next.max(self.half);
-            self.ask_producers();
+            self.half += 1;
+        }
+        self.half = next.max(self.half);
+        true
+    }
+
+    fn finish(self) {
+        self.commit(self.stored.0, self.stored.1);
+        if self.moves_below.is_some() {
+            self.transactions
+                .waiting
+                .waits
+                .report(Work::MovingHalves, self.failure.as_ref());
         }
     }
 
@@ -175,7 +202,7 @@ impl Round<'_> {
             max_count: BATCH,
             max_bytes: usize::MAX,
         };
-        let reader = self.broker.store.reader();
+        let reader = self.transactions.store.reader();
         match reader.get(&request, &mut NoFilter, Blocking::Allowed, out) {
             Ok(got) => match got.status {
                 GetStatus::NoMessageInQueue
@@ -218,9 +245,12 @@ impl Round<'_> {
         if self.is_done(message) {
             return Step::Next;
         }
-        if is_topic_deleted(message, &self.broker.store) {
-            let room = self.broker.room_for_copy(message.physical_offset());
-            return match self.broker.drop_half(room, message) {
+        if is_topic_deleted(message, &self.transactions.store) {
+            let room = self
+                .transactions
+                .waiting
+                .room_for_copy(message.physical_offset());
+            return match self.transactions.drop_half(room, message) {
                 Ok(()) => Step::Next,
                 Err(error) => {
                     self.failed(error, "a transaction of a deleted topic could not be ended")
@@ -231,7 +261,7 @@ impl Round<'_> {
         let retention_s = self.config.store.file_reserved_time.saturating_mul(3_600);
         let rules = Rules {
             start_ms: self.start_ms,
-            now_ms: self.broker.clock.now_ms(),
+            now_ms: self.transactions.clock.now_ms(),
             immunity_ms: keys.transaction_time_out,
             max_checks: keys.transaction_check_max,
             // It may wait as long as a timer, however short the retention is.
@@ -256,7 +286,8 @@ impl Round<'_> {
         }
         // Now, because a copy of the message counts as taken by this master.
         if let Some((topic, queue_id)) = half::real_queue(message.properties()) {
-            self.broker
+            self.transactions
+                .catalog
                 .keep_topic_of_lost_master(message, topic, queue_id);
         }
         match decision {
@@ -270,8 +301,8 @@ impl Round<'_> {
     /// Op messages count too, because those of RocketMQ and of earlier releases are not in the journal.
     fn is_done(&self, message: &MessageView) -> bool {
         let original = half::number(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
-        self.broker
-            .journal
+        self.transactions
+            .log
             .tables()
             .ended
             .contains(first_half(message))
@@ -287,36 +318,46 @@ impl Round<'_> {
         topic: &str,
         added: &[(&str, &str)],
     ) -> Result<(PropertiesBuf, AppendResult), Refusal> {
-        let (broker, own) = (self.broker, message.properties());
-        let (begun_ms, mut added) = (half::begun_ms(message), added.to_vec());
+        let transactions = &self.transactions;
+        let own = message.properties();
+        let begun_ms = half::begun_ms(message);
+        let mut added = added.to_vec();
         let begun = begun_ms.to_string();
         // A producer may have sent the property on, with a message that it had received.
         if begun_ms != message.born_timestamp() || own.get(half::BEGUN_MS).is_some() {
             added.push((half::BEGUN_MS, &begun));
         }
         let mut properties = with_properties(own, &added);
-        if !fits(message, topic, properties.as_str().len(), &broker.store) {
+        if !fits(
+            message,
+            topic,
+            properties.as_str().len(),
+            &transactions.store,
+        ) {
             properties = with_properties(own, &[]);
         }
         let room = match self.moves_below {
-            Some(_) => broker.room_for_copy(message.physical_offset()),
+            Some(_) => transactions
+                .waiting
+                .room_for_copy(message.physical_offset()),
             // While commits are refused, a check would be used up for nothing.
-            None => broker.copier().map(|_| CopyRoom::AboveLimit)?,
+            None => transactions.log.copier().map(|_| CopyRoom::AboveLimit)?,
         };
         let copy = AppendMessage {
             prepared_transaction_offset: Origin::Continues(first_half(message)).mark(),
             ..copy_of(message, topic, QUEUE, properties.as_str().as_bytes())
         };
-        let stored = broker.append_half_copy(room, message, copy)?;
+        let stored = transactions.append_half_copy(room, message, copy)?;
         Ok((properties, stored))
     }
 
     fn discard(&mut self, message: &MessageView, half: &Half) -> Step {
-        let (topic, properties) = (name::TRANS_CHECK_MAX_TIME_TOPIC, message.properties());
+        let topic = name::TRANS_CHECK_MAX_TIME_TOPIC;
+        let properties = message.properties();
         match self.copy(message, topic, &[]) {
             Ok(_) => {
                 self.discarded += 1;
-                half::ended(self.broker, message, Ending::GivenUp);
+                half::ended(&self.transactions, message, Ending::GivenUp);
                 tracing::warn!(
                     topic = properties.get(property::REAL_TOPIC).unwrap_or_default(),
                     group = properties.get(property::PGROUP).unwrap_or_default(),
@@ -362,28 +403,31 @@ impl Round<'_> {
     }
 
     /// An answer names the place of the copy. If a failover could still remove the copy, another half message could take that place.
-    fn ask_producers(&mut self) {
+    async fn ask_producers(&mut self) {
         let questions = std::mem::take(&mut self.questions);
         let Some((.., last)) = questions.last() else {
             return;
         };
-        let durable = self.durability.wait(self.broker, last.end().get());
-        if let Err(refusal) = tokio::runtime::Handle::current().block_on(durable) {
+        let durable = self
+            .durability
+            .wait(&self.transactions.log, last.end().get());
+        if let Err(refusal) = durable.await {
             self.failed(refusal, "the copies of half messages are not confirmed");
             return;
         }
         for (message, properties, stored) in &questions {
             self.asked += 1;
-            self.broker.ask_producer(message, properties, stored);
+            self.transactions.producers.ask(message, properties, stored);
         }
     }
 
     /// Stores the progress of the round. The journal writes it after the copies that the round has made.
     fn commit(&self, half_before: i64, op_before: i64) {
-        let Ok(_still_master) = self.broker.journal.writer() else {
+        let Ok(_still_master) = self.transactions.log.journal.writer() else {
             return;
         };
-        let (group, offsets) = (name::TRANS_CONSUMER_GROUP, &self.broker.offsets);
+        let group = name::TRANS_CONSUMER_GROUP;
+        let offsets = &self.transactions.offsets;
         if self.half != half_before {
             offsets.commit(group, name::TRANS_HALF_TOPIC, QUEUE, self.half);
         }

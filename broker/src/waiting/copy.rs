@@ -7,14 +7,15 @@ use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC};
 use minimq_protocol::properties::{MAX_PROPERTIES_LEN, PropertiesBuf, name as property};
 use minimq_store::{AppendMessage, Store};
 
-use crate::broker::Broker;
-use crate::journal::{Origin, Tables};
-use crate::refusal::Refusal;
-use crate::send::{copy_of, with_properties};
-use crate::stats::MessageType;
-use crate::timer::Timer;
+use crate::base::Refusal;
+use crate::log::journal::Origin;
+use crate::log::records::{copy_of, with_properties};
+use crate::state::Tables;
+use crate::statistics::MessageType;
 
-use super::queue::{Kind, Queue, Waiting, is_topic_deleted};
+use super::Waiting;
+use super::queue::{Kind, WaitQueue, WaitingRecord, is_topic_deleted};
+use super::schedule::Timer;
 
 /// Where a message is copied to.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,17 +40,17 @@ pub(crate) fn fits(
 /// A message that is about to be copied.
 struct Found<'t> {
     timer: &'t Timer,
-    message: Waiting,
+    message: WaitingRecord,
     /// Its properties at the end of the log.
     moved: Option<PropertiesBuf>,
 }
 
-impl Broker {
+impl Waiting {
     /// Copies messages of a queue at once, and drops those that can never be delivered. Any of them may be refused, so those of a
     /// level, whose progress has no gaps, must come one by one.
     pub(crate) fn copy_waiting(
         &self,
-        queue: &Queue<'_>,
+        queue: &WaitQueue<'_>,
         timers: &[Timer],
         to: To,
     ) -> Result<(), Refusal> {
@@ -63,22 +64,27 @@ impl Broker {
         if level.is_none() {
             dequeued.push(property::TIMER_DEQUEUE_MS, &now_ms.to_string());
         }
-        let (mut found, mut dropped) = (Vec::with_capacity(timers.len()), Vec::new());
+        let mut found = Vec::with_capacity(timers.len());
+        let mut dropped = Vec::new();
         for (timer, message) in timers.iter().zip(queue.messages(timers)?) {
             let Some(message) = message else {
                 dropped.push(timer);
                 continue;
             };
-            self.keep_topic_of_lost_master(&message.record, &message.topic, message.queue_id);
+            self.catalog.keep_topic_of_lost_master(
+                &message.record,
+                &message.topic,
+                message.queue_id,
+            );
             found.push(Found {
                 timer,
                 moved: (to == To::EndOfLog).then(|| moved(level, timer, &message.record)),
                 message,
             });
         }
-        let mut writer = self.journal.writer()?;
+        let mut writer = self.log.journal.writer()?;
         // A recall, a deletion or another master may have come since they were read.
-        found.retain(|one| !is_done(level, one.timer, self.journal.tables()));
+        found.retain(|one| !is_done(level, one.timer, self.log.tables()));
         let is_deleted = |one: &mut Found<'_>| is_topic_deleted(&one.message.record, &self.store);
         dropped.extend(found.extract_if(.., is_deleted).map(|one| one.timer));
         if let Some(first) = dropped.first() {
@@ -99,7 +105,9 @@ impl Broker {
             })
             .collect();
         let newest = timers.iter().map(|timer| timer.at).max().unwrap_or(0);
-        let outcomes = self.append_copies_as(self.room_for_copy(newest), &mut writer, &copies)?;
+        let outcomes =
+            self.log
+                .append_copies_as(self.room_for_copy(newest), &mut writer, &copies)?;
         let mut failure = None;
         for (Found { timer, .. }, outcome) in found.iter().zip(&outcomes) {
             match outcome
@@ -135,19 +143,20 @@ impl Broker {
     /// A message without room for the added properties does without them.
     fn copy_in_topic<'m>(
         &self,
-        message: &'m Waiting,
+        message: &'m WaitingRecord,
         added: &'m PropertiesBuf,
     ) -> AppendMessage<'m> {
-        let Waiting {
+        let WaitingRecord {
             record,
             topic,
             queue_id,
         } = message;
-        let (own, added) = (record.properties().as_bytes(), added.as_str().as_bytes());
+        let own = record.properties().as_bytes();
+        let added = added.as_str().as_bytes();
         let has_room = fits(record, topic, own.len() + 1 + added.len(), &self.store);
         AppendMessage {
             appended_properties: if has_room { added } else { &[] },
-            ..copy_of(record, topic, self.queue_now(topic, *queue_id), own)
+            ..copy_of(record, topic, self.catalog.queue_now(topic, *queue_id), own)
         }
     }
 
@@ -158,7 +167,8 @@ impl Broker {
         record: &'m MessageView,
         moved: &'m PropertiesBuf,
     ) -> AppendMessage<'m> {
-        let (own, moved) = (record.properties().as_bytes(), moved.as_str().as_bytes());
+        let own = record.properties().as_bytes();
+        let moved = moved.as_str().as_bytes();
         if fits(record, TIMER_TOPIC, moved.len(), &self.store) {
             return copy_of(record, TIMER_TOPIC, 0, moved);
         }

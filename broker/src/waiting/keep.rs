@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use minimq_store::internal;
 
-use crate::broker::Broker;
-use crate::durable::may_block;
-use crate::journal::CopyRoom;
+use crate::base::may_block;
+use crate::log::CopyRoom;
 
-use super::queue::{Kind, Queue};
+use super::Waiting;
+use super::queue::{Kind, WaitQueue};
 
 /// A power cut or a failover may still remove the record by which a message is done. So the limit follows the tables only when the
 /// log is safe up to where it then ended.
@@ -18,13 +18,13 @@ pub(super) struct Kept {
     from: i64,
     /// The next limit, and the end of the log when it was found.
     next: Option<(i64, i64)>,
-    /// Queue offset and log offset of the first waiting message of each queue, so that an idle broker reads nothing.
+    /// WaitQueue offset and log offset of the first waiting message of each queue, so that an idle broker reads nothing.
     firsts: HashMap<Kind, (i64, i64)>,
 }
 
 impl Kept {
     /// The log offset of a queue's first waiting message. If that is not known, the limit stays where it is.
-    fn place(&mut self, queue: &Queue<'_>, first: i64) -> i64 {
+    fn place(&mut self, queue: &WaitQueue<'_>, first: i64) -> i64 {
         if let Some(&(known, at)) = self.firsts.get(&queue.kind)
             && known == first
         {
@@ -45,13 +45,21 @@ pub(super) struct Reserve {
     snapshot_len: AtomicI64,
 }
 
-impl Broker {
+impl Waiting {
+    /// Lets retention delete the log up to what the journal and the waiting messages need.
+    pub(crate) fn advance_retention(&self) {
+        self.log.advance_retention(
+            |len| self.reserve_for_snapshot(len),
+            |safe| self.keeps_from(safe),
+        );
+    }
+
     /// The log from this offset on has to be kept. It is on disk and confirmed up to `safe`.
-    pub(crate) fn waiting_keeps_from(&self, safe: i64) -> i64 {
+    fn keeps_from(&self, safe: i64) -> i64 {
         // Messages behind this offset may not be in their queues yet.
         let dispatched = self.store.dispatcher().position().get();
-        let queues: Vec<_> = Queue::all(&self.store)
-            .map(|queue| (queue.waiting(self.journal.tables()), queue))
+        let queues: Vec<_> = WaitQueue::all(&self.store)
+            .map(|queue| (queue.waiting(self.log.tables()), queue))
             .collect();
         if queues.is_empty() {
             return dispatched;
@@ -62,7 +70,7 @@ impl Broker {
         if kept.next.is_none() {
             let places = waiting().map(|(offsets, queue)| kept.place(queue, offsets.start));
             let from = places.fold(dispatched, i64::min);
-            kept.next = Some((from, self.log_end()));
+            kept.next = Some((from, self.log.end()));
         }
         if let Some((from, _)) = kept.next.take_if(|(_, end)| *end <= safe) {
             kept.from = from;
@@ -70,13 +78,13 @@ impl Broker {
         kept.from
     }
 
-    /// To be called before a message begins to wait, because a small disk can fill before [`Broker::waiting_keeps_from`] sees it.
+    /// To be called before a message begins to wait, because a small disk can fill before [`Waiting::keeps_from`] sees it.
     pub(crate) fn reserve_for_waiting(&self) {
         self.set_any_waiting(true);
     }
 
     /// The next snapshot of the journal takes at most so many bytes.
-    pub(crate) fn reserve_for_snapshot(&self, len: i64) {
+    fn reserve_for_snapshot(&self, len: i64) {
         let reserve = &self.waits.reserve;
         reserve.snapshot_len.store(len, Ordering::Relaxed);
         self.reserve_room();
@@ -91,7 +99,8 @@ impl Broker {
     }
 
     fn reserve_room(&self) {
-        let (reserve, file) = (&self.waits.reserve, self.store.log().file_size());
+        let reserve = &self.waits.reserve;
+        let file = self.store.log().file_size();
         // The oldest file may hold nothing but waiting messages, and their copies are longer.
         let moves = if reserve.is_any_waiting.load(Ordering::Relaxed) {
             file * 3 / 2

@@ -11,23 +11,63 @@
 //! | `copy` | copies timed and delayed messages to their topics, or to the end of the log |
 //! | `keep` | how much of the log and of the disk they need |
 //! | `run` | the master's thread that does what is due |
+//! | `accept` | which time a send asks for |
+//! | `schedule`, `timers`, `levels` | which message is delivered or moved next |
+//! | `recall`, `list` | recall and list timers |
 //!
-//! `timer`, `delay` and `transaction` decide which message is next.
+//! Each timer waits as a record in one internal queue, whose entries hold the due times. The journal says which are finished.
+//! `transaction` decides which half message is next.
 
+mod accept;
 mod copy;
 mod keep;
+mod levels;
+mod list;
 mod queue;
+mod recall;
 mod run;
+mod schedule;
+mod timers;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use parking_lot::Mutex;
+use minimq_common::clock::Clock;
+use minimq_common::config::Config;
+use minimq_protocol::delay_level::DelayLevels;
+use minimq_store::Store;
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
-use crate::refusal::Refusal;
+use crate::base::{Identity, Mutex, Refusal};
+use crate::catalog::Catalog;
+use crate::config::BrokerConfig;
+use crate::log::Log;
+use crate::state::{DelayQueue, TopicTable};
+use crate::statistics::Stats;
 
-pub(crate) use copy::{To, fits};
-pub(crate) use queue::{Queue, Waiting, is_topic_deleted};
+pub(crate) use accept::{due_of, no_number, refuse_timer};
+pub(crate) use copy::fits;
+pub(crate) use queue::{WaitQueue, is_topic_deleted};
+pub(crate) use schedule::{Entries, Schedule, Timer};
+pub(crate) use timers::{LATE_ENDS_MS, Timers};
+
+/// Keeps, delivers and moves the messages that wait.
+pub(crate) struct Waiting {
+    pub(crate) config: Arc<Config<BrokerConfig>>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) clock: Clock,
+    pub(crate) store: Arc<Store>,
+    pub(crate) log: Arc<Log>,
+    pub(crate) topics: Arc<TopicTable>,
+    pub(crate) delay: Arc<DelayQueue>,
+    pub(crate) delay_levels: DelayLevels,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) stopping: CancellationToken,
+    pub(crate) timers: Timers,
+    pub(crate) waits: Waits,
+}
 
 /// What a broker knows of waiting messages beside the journal.
 #[derive(Debug, Default)]

@@ -4,15 +4,17 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use minimq_protocol::message::MessageView;
-use minimq_protocol::name::{self, JOURNAL_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
+use minimq_protocol::name;
+use minimq_protocol::name::{JOURNAL_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
 use minimq_protocol::properties::name as property;
 use minimq_protocol::timer::{added, stored_due_ms};
 use minimq_store::consume_queue::ConsumeQueue;
 use minimq_store::consume_queue::entry::{ENTRY_LEN, QueueEntry, entries};
 use minimq_store::{Blocking, PhysicalOffset, ReadError, Store, StoreError};
 
-use crate::journal::Tables;
-use crate::timer::{BLOCK, Entries, Timer};
+use crate::state::{BLOCK, Tables};
+
+use super::schedule::{Entries, Timer};
 
 /// What the messages of a queue wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -23,20 +25,22 @@ pub(crate) enum Kind {
 }
 
 /// A queue that has had a waiting message.
-pub(crate) struct Queue<'s> {
+pub(crate) struct WaitQueue<'s> {
     pub(crate) kind: Kind,
     store: &'s Store,
     queue: Arc<ConsumeQueue>,
 }
 
-impl<'s> Queue<'s> {
+impl<'s> WaitQueue<'s> {
     pub(crate) fn timers(store: &'s Store) -> Option<Self> {
-        let (kind, queue) = (Kind::Timers, store.queues().get(TIMER_TOPIC, 0)?);
+        let kind = Kind::Timers;
+        let queue = store.queues().get(TIMER_TOPIC, 0)?;
         Some(Self { kind, store, queue })
     }
 
     pub(crate) fn halves(store: &'s Store) -> Option<Self> {
-        let (kind, queue) = (Kind::Halves, store.queues().get(TRANS_HALF_TOPIC, 0)?);
+        let kind = Kind::Halves;
+        let queue = store.queues().get(TRANS_HALF_TOPIC, 0)?;
         Some(Self { kind, store, queue })
     }
 
@@ -89,7 +93,10 @@ impl<'s> Queue<'s> {
     }
 
     /// The records of messages. `None` if one is lost, or if its topic was deleted.
-    pub(crate) fn messages(&self, timers: &[Timer]) -> Result<Vec<Option<Waiting>>, StoreError> {
+    pub(crate) fn messages(
+        &self,
+        timers: &[Timer],
+    ) -> Result<Vec<Option<WaitingRecord>>, StoreError> {
         let places = timers.iter().filter(|timer| timer.size > 0);
         let places: Vec<_> = places
             .map(|timer| (PhysicalOffset(timer.at), timer.size as usize))
@@ -97,13 +104,15 @@ impl<'s> Queue<'s> {
         let mut records = self.store.reader().records(&places)?.into_iter();
         let message = |timer: &Timer| {
             let record = (timer.size > 0).then(|| records.next())???;
-            Waiting::of(MessageView::parse(record).ok()?, self.store)
+            WaitingRecord::of(MessageView::parse(record).ok()?, self.store)
         };
         Ok(timers.iter().map(message).collect())
     }
 
     fn entries(&self, Range { start, end }: Range<i64>) -> Result<Vec<QueueEntry>, StoreError> {
-        let (mut all, mut bytes, mut from) = (Vec::new(), Vec::new(), start);
+        let mut all = Vec::new();
+        let mut bytes = Vec::new();
+        let mut from = start;
         while from < end {
             let read = self
                 .queue
@@ -152,7 +161,7 @@ impl<'s> Queue<'s> {
     }
 }
 
-impl Entries for Queue<'_> {
+impl Entries for WaitQueue<'_> {
     fn offsets(&self) -> Range<i64> {
         self.queue.min_offset()..self.queue.max_offset()
     }
@@ -171,13 +180,13 @@ impl Entries for Queue<'_> {
 }
 
 /// The record of a waiting message, and where it is to go.
-pub(crate) struct Waiting {
+pub(crate) struct WaitingRecord {
     pub(crate) record: MessageView,
     pub(crate) topic: String,
     pub(crate) queue_id: i32,
 }
 
-impl Waiting {
+impl WaitingRecord {
     /// `None` if it names no topic that could take it, or if that topic was deleted.
     pub(crate) fn of(record: MessageView, store: &Store) -> Option<Self> {
         let topic = added(record.properties(), property::REAL_TOPIC)?.to_owned();
@@ -198,10 +207,8 @@ impl Waiting {
 ///
 /// A copy of the record would hide the deletion. So ask with the journal's writer, and append the copy with the same one.
 pub(crate) fn is_topic_deleted(record: &MessageView, store: &Store) -> bool {
-    let (properties, at) = (
-        record.properties(),
-        PhysicalOffset(record.physical_offset()),
-    );
+    let properties = record.properties();
+    let at = PhysicalOffset(record.physical_offset());
     let is_deleted = |topic| store.is_deleted(topic, at);
     added(properties, property::REAL_TOPIC).is_some_and(|topic| {
         is_deleted(topic)

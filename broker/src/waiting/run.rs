@@ -3,33 +3,28 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::broker::Broker;
-use crate::refusal::Refusal;
+use crate::base::Refusal;
 
-use super::{Queue, Work};
+use super::queue::WaitQueue;
+use super::{Waiting, Work};
 
 /// Pause after a failure.
 const RETRY_MS: i64 = 100;
-/// Longest sleep, so that a change of the clock and a wish of the cleaner are noticed.
+/// Longest sleep, so that a change of the clock and a demand of the cleaner are noticed.
 const LONGEST_MS: i64 = 1_000;
 /// Timers that are due go first, because some may have been moved from the front of a level. After this time they take turns with
 /// the levels, so that a burst of timers does not hold up retries.
 const TIMERS_FIRST: Duration = Duration::from_secs(1);
 
-impl Broker {
+impl Waiting {
     /// Delivers timed and delayed messages while this broker is master, until it stops. Runs on its own thread.
     pub(crate) fn deliver_delayed(&self) {
         let mut timers_busy_since = None;
         while !self.stopping.is_cancelled() {
             self.timers.wakes_at.store(i64::MAX, Ordering::SeqCst);
-            let (seen, begun_ms) = (self.delay.arrivals(), self.clock.now_ms());
-            let mut next_ms = begun_ms + LONGEST_MS;
-            if self.journal.writer().is_ok() {
-                next_ms = next_ms.min(self.serve_queues(begun_ms, &mut timers_busy_since));
-            } else {
-                self.forget_timers();
-                self.waits.troubles.lock().clear();
-            }
+            let seen = self.delay.arrivals();
+            let begun_ms = self.clock.now_ms();
+            let next_ms = self.deliver_round(begun_ms, &mut timers_busy_since);
             let left = next_ms.saturating_sub(self.clock.now_ms()).min(LONGEST_MS);
             if left <= 0 {
                 continue;
@@ -39,6 +34,21 @@ impl Broker {
             let is_over = || self.stopping.is_cancelled() || self.delay.arrivals() != seen;
             self.delay.wait(Duration::from_millis(left as u64), is_over);
         }
+    }
+
+    /// Does one batch of what is due, if this broker is master. Returns when the next round is due, ms since 1970.
+    pub(crate) fn deliver_round(
+        &self,
+        now_ms: i64,
+        timers_busy_since: &mut Option<Instant>,
+    ) -> i64 {
+        let latest_ms = now_ms + LONGEST_MS;
+        if self.log.journal.writer().is_ok() {
+            return latest_ms.min(self.serve_queues(now_ms, timers_busy_since));
+        }
+        self.forget_timers();
+        self.waits.troubles.lock().clear();
+        latest_ms
     }
 
     /// Ends the waiting of the delivery thread.
@@ -60,7 +70,7 @@ impl Broker {
         if timers_busy_since.is_some_and(|since| since.elapsed() < TIMERS_FIRST) {
             return timers_ms;
         }
-        let levels: Vec<_> = Queue::levels(&self.store)
+        let levels: Vec<_> = WaitQueue::levels(&self.store)
             .map(|(level, queue)| self.serve_level(level, &queue, now_ms))
             .collect();
         let failure = levels.iter().find_map(|served| served.as_ref().err());
@@ -75,10 +85,11 @@ impl Broker {
 
     /// Whether a half message that no round has passed is in a file that is to be deleted.
     fn do_halves_hold_back(&self) -> bool {
-        let (Some(below), Some(queue)) = (self.moves_below(), Queue::halves(&self.store)) else {
+        let (Some(below), Some(queue)) = (self.moves_below(), WaitQueue::halves(&self.store))
+        else {
             return false;
         };
-        let offsets = queue.waiting(self.journal.tables());
+        let offsets = queue.waiting(self.log.tables());
         !offsets.is_empty() && queue.place(offsets.start).ok().flatten() < Some(below)
     }
 }

@@ -44,7 +44,8 @@ pub(super) fn evaluate<'p>(
         Expression::IsNull(inner) => Some(matches!(value(inner, lookup)?, Value::Null)),
         Expression::IsNotNull(inner) => Some(!matches!(value(inner, lookup)?, Value::Null)),
         Expression::Compare(order, left, right) => {
-            let (left, right) = (value(left, lookup)?, value(right, lookup)?);
+            let left = value(left, lookup)?;
+            let right = value(right, lookup)?;
             compare(left, right)?.map(|ordering| match order {
                 Order::Greater => ordering.is_gt(),
                 Order::GreaterOrEqual => ordering.is_ge(),

@@ -60,7 +60,8 @@ impl<'t> Lexer<'t> {
     /// The next token and the byte offset where it begins.
     pub(super) fn next(&mut self) -> Result<(Token, usize), SelectorError> {
         self.skip_blanks_and_comments()?;
-        let (rest, at) = (self.rest(), self.at);
+        let rest = self.rest();
+        let at = self.at;
         let Some(first) = rest.chars().next() else {
             return Ok((Token::End, at));
         };

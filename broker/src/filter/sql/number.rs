@@ -101,7 +101,8 @@ fn decimal_magnitude(body: &str) -> Option<f64> {
 /// `HEX.HEXpEXP` without the leading `0x`, rounded to the nearest double.
 fn hex_magnitude(body: &str) -> Option<f64> {
     let at = body.find(['p', 'P'])?;
-    let (mantissa, exponent) = (&body[..at], &body[at + 1..]);
+    let mantissa = &body[..at];
+    let exponent = &body[at + 1..];
     let unsigned = exponent.strip_prefix(['+', '-']).unwrap_or(exponent);
     if unsigned.is_empty() || !unsigned.bytes().all(|b| b.is_ascii_digit()) {
         return None;

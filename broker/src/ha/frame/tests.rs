@@ -4,6 +4,8 @@ use minimq_protocol::acl_signature::SigningKey;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+use crate::config::BrokerRole;
+
 use super::*;
 
 fn bytes() -> impl Strategy<Value = Bytes> {
@@ -12,9 +14,11 @@ fn bytes() -> impl Strategy<Value = Bytes> {
 
 fn epochs() -> impl Strategy<Value = Vec<Epoch>> {
     vec((1..9_i64, 0..9_i64, any::<u64>()), 0..9).prop_map(|steps| {
-        let (mut number, mut start) = (0, 0);
+        let mut number = 0;
+        let mut start = 0;
         let step = |(later, on, mark)| {
-            (number, start) = (number + later, start + on);
+            number = number + later;
+            start = start + on;
             let start = PhysicalOffset(start);
             Epoch {
                 number,
@@ -86,7 +90,8 @@ proptest! {
             let (header, payload) = frame.encode();
             [&header[..], &payload].concat()
         }).collect();
-        let (mut received, mut decoded) = (BytesMut::new(), Vec::new());
+let mut received = BytesMut::new();
+let mut decoded = Vec::new();
         for piece in encoded.chunks(cut) {
             received.put_slice(piece);
             while let Some(frame) = Frame::decode(&mut received).unwrap() {

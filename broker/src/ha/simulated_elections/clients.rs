@@ -7,10 +7,10 @@ use fastrand::Rng;
 use minimq_protocol::body::{MessageQueue, SubscriptionGroupConfig, TopicConfig};
 use minimq_store::StoreError;
 
-use crate::journal::memory::{Content, MemoryLog};
-use crate::journal::{Change, Journal, Origin, Tables};
-use crate::receive::{Claim, Run, Step};
-use crate::timer::{BLOCK, Entries, Schedule, Timer};
+use crate::log::journal::memory::{Content, MemoryLog};
+use crate::log::journal::{Journal, Origin};
+use crate::state::{BLOCK, Change, Claim, Run, Step, Tables};
+use crate::waiting::{Entries, Schedule, Timer};
 
 const NAMES: [&str; 2] = ["A", "B"];
 const DELAYED: &str = "delayed";
@@ -96,11 +96,11 @@ impl Clients {
         now_ms: i64,
     ) -> Option<Request> {
         self.requests += 1;
-        let (number, name, tables) = (self.requests, NAMES[rng.usize(..2)], journal.tables());
-        let (topics, groups) = (
-            tables.topics.version().next(now_ms),
-            tables.groups.version().next(now_ms),
-        );
+        let number = self.requests;
+        let name = NAMES[rng.usize(..2)];
+        let tables = journal.tables();
+        let topics = tables.topics.version().next(now_ms);
+        let groups = tables.groups.version().next(now_ms);
         let write = |change| journal.writer().unwrap().write([change]).unwrap();
         let send = |topic| {
             journal
@@ -153,7 +153,8 @@ impl Clients {
             kind @ 11..13 => {
                 let timed = waiting(journal, TIMED, usize::MAX);
                 let offset = timed.len().checked_sub(rng.usize(1..8))?;
-                let (number, offset) = (timed[offset], offset as i64);
+                let number = timed[offset];
+                let offset = offset as i64;
                 if tables.timers.contains(offset) {
                     return None;
                 }
@@ -215,10 +216,8 @@ impl Clients {
         let is_same = waiting(journal, TOPIC, usize::MAX).get(offset as usize) == Some(&number);
         match claim {
             Claim::Current(run) if is_same && rng.u8(..4) == 0 => {
-                let (offsets, due_ms) = (
-                    offset..offset + 1,
-                    now_ms.max(run.taken_ms) + rng.i64(0..500),
-                );
+                let offsets = offset..offset + 1;
+                let due_ms = now_ms.max(run.taken_ms) + rng.i64(0..500);
                 write_step(
                     journal,
                     Step::Delay {
@@ -245,7 +244,8 @@ impl Clients {
         unlocks: bool,
         at_ms: i64,
     ) -> Option<Request> {
-        let (locks, queue) = (&journal.tables().locks, MessageQueue::new(TOPIC, "a", 0));
+        let locks = &journal.tables().locks;
+        let queue = MessageQueue::new(TOPIC, "a", 0);
         let write = |holder| {
             journal
                 .writer()
@@ -372,7 +372,9 @@ fn waiting(journal: &Journal<MemoryLog>, topic: &str, end: usize) -> Vec<u32> {
 }
 
 fn write_step(journal: &Journal<MemoryLog>, step: Step) {
-    let (group, topic, steps) = (RECEIVERS.0.into(), TOPIC.into(), vec![(0, step)]);
+    let group = RECEIVERS.0.into();
+    let topic = TOPIC.into();
+    let steps = vec![(0, step)];
     journal
         .writer()
         .unwrap()
@@ -446,10 +448,8 @@ impl Entries for Timed {
 impl Clients {
     /// Delivers the timed messages below `confirmed` that are due.
     pub(super) fn deliver_timed(&self, journal: &Journal<MemoryLog>, confirmed: usize) {
-        let (timed, done) = (
-            Timed(waiting(journal, TIMED, confirmed)),
-            &journal.tables().timers,
-        );
+        let timed = Timed(waiting(journal, TIMED, confirmed));
+        let done = &journal.tables().timers;
         let mut schedule = Schedule::default();
         schedule.learn(&timed, done).unwrap();
         for timer in schedule

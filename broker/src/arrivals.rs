@@ -1,0 +1,124 @@
+//! Tells those who wait for new messages: held pulls, groups that receive, and the thread that delivers delayed messages.
+
+use std::collections::HashSet;
+use std::sync::{Arc, Weak};
+
+use minimq_protocol::name;
+use minimq_store::{DispatchListener, Dispatched};
+use tokio::runtime::Handle;
+
+use crate::base::{Mutex, rank};
+use crate::consume::pull::{Held, SqlArrival};
+use crate::services::Broker;
+
+/// What one batch of new messages concerns: pulls to answer, and messages whose properties SQL filters still have to check.
+#[derive(Default)]
+struct Ready {
+    pulls: Vec<Held>,
+    arrivals: Vec<SqlArrival>,
+    /// Topics for which groups may wait to receive.
+    topics: HashSet<Box<str>>,
+}
+
+/// The store calls this listener for every message that becomes readable. It answers the pulls that wait for the message.
+pub(crate) struct ArrivalListener {
+    broker: Weak<Broker>,
+    runtime: Handle,
+    ready: Mutex<Ready, { rank::ARRIVALS }>,
+}
+
+impl ArrivalListener {
+    /// Answers the held pulls of `broker` in tasks of `runtime`.
+    pub(crate) fn new(broker: &Arc<Broker>, runtime: Handle) -> Self {
+        Self {
+            broker: Arc::downgrade(broker),
+            runtime,
+            ready: Mutex::default(),
+        }
+    }
+}
+
+impl DispatchListener for ArrivalListener {
+    fn is_waiting(&self) -> bool {
+        let broker = self.broker.upgrade();
+        broker.is_some_and(|broker| !broker.held.is_empty() || broker.receives.workers.is_waiting())
+    }
+
+    fn delayed_messages(&self) {
+        if let Some(broker) = self.broker.upgrade() {
+            broker.delay.arrived();
+        }
+    }
+
+    fn timed_messages(&self, due_ms: i64) {
+        if let Some(broker) = self.broker.upgrade()
+            && due_ms
+                < broker
+                    .waiting
+                    .timers
+                    .wakes_at
+                    .load(std::sync::atomic::Ordering::SeqCst)
+        {
+            broker.delay.arrived();
+        }
+    }
+
+    fn dispatched(&self, message: &Dispatched<'_>) {
+        let Some(broker) = self.broker.upgrade() else {
+            return;
+        };
+        if broker.receives.workers.is_waiting() && message.topic != name::JOURNAL_TOPIC {
+            let topics = &mut self.ready.lock().topics;
+            if !topics.contains(message.topic) {
+                topics.insert(message.topic.into());
+            }
+        }
+        if broker.held.is_empty() {
+            return;
+        }
+        let mut ready = self.ready.lock();
+        let selectors = broker.held.arrived(
+            message.topic,
+            message.queue_id,
+            message.new_max_offset.get(),
+            message.tags_code,
+            &mut ready.pulls,
+        );
+        if selectors {
+            ready.arrivals.push(SqlArrival {
+                topic: message.topic.into(),
+                queue_id: message.queue_id,
+                properties: message.properties.to_vec(),
+            });
+        }
+    }
+
+    fn batch_end(&self) {
+        let ready = std::mem::take(&mut *self.ready.lock());
+        let is_for_pulls = !ready.pulls.is_empty() || !ready.arrivals.is_empty();
+        let broker = (is_for_pulls || !ready.topics.is_empty()).then(|| self.broker.upgrade());
+        let Some(broker) = broker.flatten() else {
+            return;
+        };
+        ready
+            .topics
+            .iter()
+            .for_each(|topic| broker.receives.workers.arrived(topic));
+        if !is_for_pulls {
+            return;
+        }
+        self.runtime.spawn(async move {
+            let Ready {
+                mut pulls,
+                arrivals,
+                ..
+            } = ready;
+            for arrival in &arrivals {
+                broker.held.arrived_for_selectors(arrival, &mut pulls);
+            }
+            for held in pulls {
+                broker.pulls.run_again(held);
+            }
+        });
+    }
+}

@@ -1,0 +1,19 @@
+//! Work that waits for the disk or for a lock, and so must not hold up the threads of the runtime.
+
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::JoinError;
+
+/// Runs work that may wait for the disk or for a lock. If this is a thread of the runtime, its tasks move to another one.
+pub(crate) fn may_block<R>(work: impl FnOnce() -> R) -> R {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
+/// Runs such work on another thread. An error: it has panicked, or the runtime ends.
+pub(crate) async fn in_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    tokio::task::spawn_blocking(work).await
+}

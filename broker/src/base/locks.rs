@@ -1,0 +1,198 @@
+//! The broker's locks, and the order in which a thread may take them. Debug builds assert it.
+//!
+//! A thread that holds a lock may only wait for one of a later [`rank`]. Most locks are leaves: nothing is locked while one is held.
+//! The store appends and dispatches under locks that lie between [`rank::SLAVES`] and [`rank::ARRIVALS`], since an append may
+//! dispatch on the caller's thread.
+//!
+//! None of these locks is held over an `await`; their guards are not `Send`. These locks of tokio are, and so come first:
+//!
+//! * a promotion by command, then a change of the role (`ha/transition.rs`);
+//! * the restore of a master's log, then the growth of a copied log (`ha/restore.rs`, `ha/master.rs`);
+//! * the budget of old reads (`consume/pull/old_reads.rs`);
+//! * the loading of a deployed filter at one filter server (`state/deployed.rs`).
+
+use std::cell::RefCell;
+use std::ops::{Deref, DerefMut};
+use std::time::Duration;
+
+/// The ranks, outermost first.
+pub(crate) mod rank {
+    /// An operator handles dead letters, or moves a group in one queue.
+    pub(crate) const DEAD_LETTERS: u8 = 1;
+    /// A dead letter is being stored.
+    pub(crate) const RECENT_LETTERS: u8 = 2;
+    /// Timers are being delivered.
+    pub(crate) const SCHEDULE: u8 = 3;
+    /// The right to change the tables.
+    pub(crate) const JOURNAL: u8 = 4;
+    /// A file of `config/` is being written from a table.
+    pub(crate) const FILE: u8 = 5;
+    /// The in-sync set, which decides what the store shows.
+    pub(crate) const SLAVES: u8 = 6;
+    /// What a batch of dispatched messages concerns.
+    pub(crate) const ARRIVALS: u8 = 7;
+    /// A table that looks into a leaf: into one of its own items, or into another table.
+    pub(crate) const TABLE: u8 = 8;
+    pub(crate) const LEAF: u8 = 9;
+}
+
+thread_local! {
+    /// Rank and content type of each lock that this thread holds.
+    static HELD: RefCell<Vec<(u8, &'static str)>> = const { RefCell::new(Vec::new()) };
+}
+
+fn assert_order<T>(rank: u8) {
+    if cfg!(debug_assertions) {
+        let later = HELD.try_with(|held| {
+            held.borrow()
+                .iter()
+                .copied()
+                .find(|(held, _)| *held >= rank)
+        });
+        if let Ok(Some((_, held))) = later {
+            panic!(
+                "{} is locked while {held} is held: see base/locks.rs",
+                std::any::type_name::<T>()
+            );
+        }
+    }
+}
+
+/// Access to what a lock of this rank protects.
+pub(crate) struct Guard<G, const RANK: u8>(G);
+
+impl<G, const RANK: u8> Guard<G, RANK> {
+    fn new(guard: G) -> Self {
+        if cfg!(debug_assertions) {
+            let _ =
+                HELD.try_with(|held| held.borrow_mut().push((RANK, std::any::type_name::<G>())));
+        }
+        Self(guard)
+    }
+}
+
+impl<G, const RANK: u8> Drop for Guard<G, RANK> {
+    fn drop(&mut self) {
+        if cfg!(debug_assertions) {
+            let _ = HELD.try_with(|held| {
+                let held = &mut *held.borrow_mut();
+                if let Some(at) = held.iter().rposition(|(rank, _)| *rank == RANK) {
+                    held.remove(at);
+                }
+            });
+        }
+    }
+}
+
+impl<G: Deref, const RANK: u8> Deref for Guard<G, RANK> {
+    type Target = G::Target;
+
+    fn deref(&self) -> &G::Target {
+        &self.0
+    }
+}
+
+impl<G: DerefMut, const RANK: u8> DerefMut for Guard<G, RANK> {
+    fn deref_mut(&mut self) -> &mut G::Target {
+        &mut self.0
+    }
+}
+
+pub(crate) type MutexGuard<'m, T, const RANK: u8> = Guard<parking_lot::MutexGuard<'m, T>, RANK>;
+
+impl<T, const RANK: u8> MutexGuard<'_, T, RANK> {
+    /// Lets a thread that waits for the lock have it, and takes it again.
+    pub(crate) fn bump(guard: &mut Self) {
+        parking_lot::MutexGuard::bump(&mut guard.0);
+    }
+
+    /// Runs `work` without the lock.
+    #[cfg(test)]
+    pub(crate) fn unlocked(guard: &mut Self, work: impl FnOnce()) {
+        let held = HELD.take();
+        parking_lot::MutexGuard::unlocked(&mut guard.0, work);
+        HELD.set(held);
+    }
+}
+
+/// A mutex with a rank.
+#[derive(Debug, Default)]
+pub(crate) struct Mutex<T, const RANK: u8 = { rank::LEAF }>(parking_lot::Mutex<T>);
+
+impl<T, const RANK: u8> Mutex<T, RANK> {
+    pub(crate) const fn new(content: T) -> Self {
+        Self(parking_lot::Mutex::new(content))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, T, RANK> {
+        assert_order::<T>(RANK);
+        Guard::new(self.0.lock())
+    }
+
+    /// Exchanges the content with that of a lock that nobody else uses.
+    pub(crate) fn swap(&self, other: &Self) {
+        std::mem::swap(&mut *self.lock(), &mut *other.0.lock());
+    }
+
+    /// It does not wait, so it is allowed in any order.
+    pub(crate) fn try_lock(&self) -> Option<MutexGuard<'_, T, RANK>> {
+        self.0.try_lock().map(Guard::new)
+    }
+
+    pub(crate) fn try_lock_for(&self, time: Duration) -> Option<MutexGuard<'_, T, RANK>> {
+        assert_order::<T>(RANK);
+        self.0.try_lock_for(time).map(Guard::new)
+    }
+}
+
+/// A lock for many readers or one writer, with a rank.
+#[derive(Debug, Default)]
+pub(crate) struct RwLock<T, const RANK: u8 = { rank::LEAF }>(parking_lot::RwLock<T>);
+
+impl<T, const RANK: u8> RwLock<T, RANK> {
+    pub(crate) const fn new(content: T) -> Self {
+        Self(parking_lot::RwLock::new(content))
+    }
+
+    /// Exchanges the content with that of a lock that nobody else uses.
+    pub(crate) fn swap(&self, other: &Self) {
+        std::mem::swap(&mut *self.write(), &mut *other.0.write());
+    }
+
+    pub(crate) fn read(&self) -> Guard<parking_lot::RwLockReadGuard<'_, T>, RANK> {
+        assert_order::<T>(RANK);
+        Guard::new(self.0.read())
+    }
+
+    pub(crate) fn write(&self) -> Guard<parking_lot::RwLockWriteGuard<'_, T>, RANK> {
+        assert_order::<T>(RANK);
+        Guard::new(self.0.write())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn locks_may_be_taken_in_order_and_freed_in_any() {
+        let journal = Mutex::<(), { rank::JOURNAL }>::default();
+        let leaf = RwLock::<()>::default();
+        let outer = journal.lock();
+        let inner = leaf.read();
+        drop(outer);
+        assert!(journal.try_lock().is_some());
+        drop(inner);
+        drop(journal.lock());
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "u8 is locked while")]
+    fn a_lock_against_the_order_is_noticed_without_a_deadlock() {
+        let journal = Mutex::<u8, { rank::JOURNAL }>::default();
+        let leaf = Mutex::<()>::default();
+        let _inner = leaf.lock();
+        drop(journal.lock());
+    }
+}

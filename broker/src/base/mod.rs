@@ -1,0 +1,26 @@
+//! What every floor of the broker may use. Nothing here knows a table, the log or a service.
+
+mod blocking;
+mod environment;
+mod identity;
+mod locks;
+mod peers;
+mod refusal;
+mod saved_file;
+mod start_error;
+mod time;
+mod turns;
+
+pub(crate) use blocking::{in_thread, may_block};
+pub use environment::{Environment, Timings};
+pub use identity::Identity;
+pub(crate) use identity::{bracketed, name_servers_of};
+pub(crate) use locks::{Mutex, MutexGuard, RwLock, rank};
+pub(crate) use peers::{
+    Call, MasterTable, PeerError, Peers, Registered, Target, account_of, client_of,
+};
+pub use refusal::Refusal;
+pub(crate) use saved_file::{SavedFile, read_saved};
+pub use start_error::StartError;
+pub(crate) use time::boot_time;
+pub(crate) use turns::{Peer, PeerTurns};

@@ -1,0 +1,127 @@
+//! What this broker asks of name servers and of other brokers. `requests/outgoing` sends the requests.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use minimq_protocol::body::DataVersion;
+use minimq_protocol::header::{
+    HandOverRequest, QueryDataVersionRequest, RegisterBrokerRequest, ReportMemberRequest,
+    ReportMemberResponse, UnRegisterBrokerRequest,
+};
+use minimq_remoting::{CallError, Client, ClientConfig, Credentials, TlsError};
+
+use crate::config::BrokerConfig;
+
+/// Why a peer has not done what it was asked.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PeerError {
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error("code {code}: {remark}")]
+    Refused { code: i32, remark: String },
+}
+
+/// A call under way. It owns what it needs, so a task of its own can wait for it.
+pub(crate) type Call<T> = BoxFuture<'static, Result<T, PeerError>>;
+
+/// The server that is called, and how long it may take.
+#[derive(Clone, Copy)]
+pub(crate) struct Target<'a> {
+    pub(crate) address: &'a str,
+    pub(crate) timeout: Duration,
+}
+
+impl<'a> Target<'a> {
+    pub(crate) fn new(address: &'a str, timeout: Duration) -> Self {
+        Self { address, timeout }
+    }
+}
+
+/// What a name server answers to a registration.
+#[derive(Default)]
+pub(crate) struct Registered {
+    /// Code and remark, if it has refused.
+    pub(crate) refusal: Option<(i32, String)>,
+    /// Whether it accepts a registration with a single topic.
+    pub(crate) takes_parts: bool,
+    /// The address of another master that had this broker's place in the routes.
+    pub(crate) replaced_master: Option<String>,
+    /// The addresses of a slave's master, for clients and for slaves.
+    pub(crate) master_addr: Option<String>,
+    pub(crate) ha_server_addr: Option<String>,
+    /// The keys are the topics that are ordered.
+    pub(crate) ordered: Option<BTreeMap<String, String>>,
+}
+
+/// What a slave copies from a master without a journal.
+#[derive(Clone, Copy)]
+pub(crate) enum MasterTable {
+    Topics,
+    Groups,
+    Offsets,
+    DelayOffsets,
+    Settings,
+}
+
+/// The calls to other servers.
+pub(crate) trait Peers: Send + Sync {
+    /// `master_epoch`: the epoch in which this broker was elected master.
+    fn register(
+        &self,
+        server: Target<'_>,
+        header: &RegisterBrokerRequest<'_>,
+        master_epoch: Option<i64>,
+        topics: Bytes,
+    ) -> Call<Registered>;
+
+    fn unregister(&self, server: Target<'_>, header: &UnRegisterBrokerRequest<'_>) -> Call<()>;
+
+    /// Whether a name server has another version of this broker's topics.
+    fn version_differs(
+        &self,
+        server: Target<'_>,
+        header: &QueryDataVersionRequest<'_>,
+        own: DataVersion,
+    ) -> Call<bool>;
+
+    /// The addresses of the brokers with this name, by `brokerId`.
+    fn members(&self, server: Target<'_>, name: &str) -> Call<BTreeMap<i64, String>>;
+
+    /// `None`: the answer cannot be read.
+    fn report(
+        &self,
+        server: Target<'_>,
+        report: &ReportMemberRequest<'_>,
+        cannot_write: bool,
+    ) -> Call<Option<ReportMemberResponse<'static>>>;
+
+    /// Sends one step of a handover to the old master. Returns the end of its log.
+    fn hand_over(&self, master: Target<'_>, step: &HandOverRequest<'_>) -> Call<i64>;
+
+    /// The figures that `mqadmin brokerStatus` shows.
+    fn runtime_info(&self, broker: Target<'_>) -> Call<BTreeMap<String, String>>;
+
+    /// A table in the form of its file.
+    fn table(&self, master: Target<'_>, table: MasterTable) -> Call<Bytes>;
+
+    /// Bytes of another broker's log.
+    fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes>;
+}
+
+pub(crate) fn account_of(keys: &BrokerConfig) -> Option<Credentials> {
+    let account = keys.access_key.as_ref().zip(keys.secret_key.as_ref());
+    account.map(|(key, secret)| Credentials::new(key, secret))
+}
+
+/// The client with which a broker calls name servers and other brokers.
+pub(crate) fn client_of(keys: &BrokerConfig) -> Result<Client, TlsError> {
+    Client::new(ClientConfig {
+        signer: account_of(keys).map(|account| Arc::new(account) as _),
+        tls: keys.client_tls(),
+        ..ClientConfig::default()
+    })
+}

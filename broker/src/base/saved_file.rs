@@ -1,0 +1,59 @@
+//! A file of `config/` that is written whole when its content has changed, one writer at a time.
+
+use std::path::{Path, PathBuf};
+
+use minimq_common::atomic_file;
+use minimq_common::atomic_file::AtomicFileError;
+
+use super::{Mutex, rank};
+
+/// A file and its last written content.
+#[derive(Debug)]
+pub(crate) struct SavedFile {
+    path: PathBuf,
+    written: Mutex<Vec<u8>, { rank::FILE }>,
+}
+
+/// Reads a file, or its backup if the file is damaged. `None` if neither exists.
+pub(crate) fn read_saved<V, E: std::fmt::Display>(
+    path: &Path,
+    parse: impl FnMut(&[u8]) -> Result<V, E>,
+) -> Result<Option<V>, AtomicFileError> {
+    let read = atomic_file::read_with_fallback(path, parse)?;
+    Ok(read.map(|read| {
+        if read.origin != atomic_file::Origin::Main {
+            tracing::warn!(path = %path.display(), "the file was damaged or missing, its backup is used");
+        }
+        read.value
+    }))
+}
+
+impl SavedFile {
+    pub(crate) fn new(root: &Path, name: &str) -> Self {
+        Self {
+            path: root.join("config").join(name),
+            written: Mutex::default(),
+        }
+    }
+
+    /// See [`read`].
+    pub(crate) fn read<V, E: std::fmt::Display>(
+        &self,
+        parse: impl FnMut(&[u8]) -> Result<V, E>,
+    ) -> Result<Option<V>, AtomicFileError> {
+        read_saved(&self.path, parse)
+    }
+
+    /// Writes the result of `content`, unless the file already has it. `content` is called under the file's lock, so that an older state
+    /// never replaces a newer one. A failure is logged.
+    pub(crate) fn write_or_log(&self, content: impl FnOnce() -> Vec<u8>) {
+        let mut written = self.written.lock();
+        let bytes = content();
+        if *written != bytes {
+            match atomic_file::write_with_backup(&self.path, &bytes) {
+                Ok(()) => *written = bytes,
+                Err(error) => tracing::error!(%error, "cannot save"),
+            }
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Creates, changes and deletes consumer groups on request.
+
+use std::collections::HashSet;
+
+use minimq_protocol::body::{FullGroup, RetryPolicy, SubscriptionGroupConfig, TopicConfig};
+use minimq_protocol::name;
+
+use crate::base::Refusal;
+use crate::log::PendingChange;
+use crate::state::{Change, Item, MAX_QUEUES};
+
+use super::Catalog;
+use super::new_groups::check_new_name;
+
+/// Most bytes of the JSON of a group. A list may have larger ones than the journal reads back.
+const MAX_GROUP_LEN: usize = 32 * 1024;
+
+impl Catalog {
+    /// Checks all groups before it sets the first. Also returns whether a retry topic has changed.
+    pub(crate) fn set_groups(
+        &self,
+        mut groups: Vec<FullGroup>,
+    ) -> Result<(PendingChange, bool), Refusal> {
+        let durability = self.log.begin_change().synced();
+        groups
+            .iter_mut()
+            .try_for_each(check)
+            .map_err(Refusal::error)?;
+        let mut writer = self.log.writer()?;
+        let names: HashSet<&str> = groups.iter().map(|group| &*group.group_name).collect();
+        let added: Vec<&str> = names
+            .iter()
+            .copied()
+            .filter(|name| !self.groups.contains(name))
+            .collect();
+        added
+            .iter()
+            .try_for_each(|name| check_new_name(name))
+            .map_err(Refusal::error)?;
+        self.check_room_for_groups(added.len())?;
+        let now_ms = self.clock.now_ms();
+        let mut groups_version = self.groups.version();
+        let mut topics_version = self.topics.version();
+        let mut topics: Vec<TopicConfig> = groups
+            .iter()
+            .filter_map(|group| self.with_more_queues(group))
+            .collect();
+        // If a list names a group twice, its retry topic keeps the higher number of queues.
+        topics.sort_by_key(|topic| (topic.read_queue_nums, topic.write_queue_nums));
+        let changes_topic = !topics.is_empty();
+        let group_changes = groups.iter().map(|group| {
+            groups_version = groups_version.next(now_ms);
+            Change::Group(groups_version, group.clone())
+        });
+        let topic_changes = topics.into_iter().map(|topic| {
+            topics_version = topics_version.next(now_ms);
+            Change::Topic(topics_version, self.topics.keeping_extras(topic))
+        });
+        // A long list takes several records, and the first ones may be written.
+        let written = writer.write(group_changes.chain(topic_changes));
+        if changes_topic {
+            self.registration.changed();
+        }
+        written?;
+        for group in names {
+            tracing::info!(group, "consumer group set");
+        }
+        Ok((durability.until(writer.end()), changes_topic))
+    }
+
+    /// The group's retry topic with as many queues as the group's setting says, if it exists and has fewer. Queues are never removed,
+    /// because they may contain messages.
+    fn with_more_queues(&self, group: &SubscriptionGroupConfig) -> Option<TopicConfig> {
+        let known = self.topics.get(&name::retry_topic(&group.group_name))?;
+        let queues = group.retry_queue_nums;
+        (known.read_queue_nums.min(known.write_queue_nums) < queues).then(|| TopicConfig {
+            read_queue_nums: known.read_queue_nums.max(queues),
+            write_queue_nums: known.write_queue_nums.max(queues),
+            ..(*known).clone()
+        })
+    }
+
+    pub(crate) fn delete_group(
+        &self,
+        group: &str,
+        removes_offsets: bool,
+    ) -> Result<PendingChange, Refusal> {
+        let durability = self.log.begin_change().synced();
+        let mut writer = self.log.writer()?;
+        let version = self.groups.version().next(self.clock.now_ms());
+        let was_there = self.groups.contains(group);
+        let settings = was_there.then(|| Change::GroupDeleted(version, group.to_owned()));
+
+        let offsets = removes_offsets.then(|| Change::OffsetsDeleted {
+            group: group.to_owned(),
+            topic: None,
+        });
+        writer.write(settings.into_iter().chain(offsets))?;
+        if was_there {
+            tracing::info!(group, "consumer group deleted");
+        }
+        if self.config.get().broker.auto_delete_unused_stats {
+            self.stats.group_deleted(group);
+        }
+        Ok(durability.until(writer.end()))
+    }
+}
+
+fn check(group: &mut FullGroup) -> Result<(), String> {
+    if group.group_name.is_empty() {
+        return Err("the body is not a consumer group: groupName is missing".to_owned());
+    }
+    if !(0..=MAX_QUEUES).contains(&group.retry_queue_nums) {
+        return Err(format!(
+            "retryQueueNums is {}, a topic has 0 to {MAX_QUEUES} queues",
+            group.retry_queue_nums
+        ));
+    }
+    if let Some(why) = SubscriptionGroupConfig::remove_unsupported(&mut group.extras).pop() {
+        return Err(why);
+    }
+    let len = group.to_wire().len();
+    if len > MAX_GROUP_LEN {
+        return Err(format!(
+            "the settings of a group have {len} bytes, at most {MAX_GROUP_LEN} are allowed"
+        ));
+    }
+    let policy = group.extras.group_retry_policy.as_ref();
+    policy
+        .map_or(Ok(()), check_policy)
+        .map_err(|why| format!("groupRetryPolicy: {why}"))
+}
+
+fn check_policy(policy: &RetryPolicy) -> Result<(), String> {
+    if let Some(kind) = policy
+        .kind
+        .as_deref()
+        .filter(|kind| !["CUSTOMIZED", "EXPONENTIAL"].contains(kind))
+    {
+        return Err(format!(
+            "type is {kind}, it must be CUSTOMIZED or EXPONENTIAL"
+        ));
+    }
+    let pauses = policy
+        .customized
+        .as_ref()
+        .and_then(|listed| listed.next.as_ref());
+    if pauses.is_some_and(|pauses| pauses.is_empty() || pauses.iter().any(|ms| *ms < 0)) {
+        return Err("next must list at least one pause, and none below 0".to_owned());
+    }
+    let growing = policy.exponential.clone().unwrap_or_default();
+    for (name, value, least) in [
+        ("initial", growing.initial, 0),
+        ("max", growing.max, 0),
+        ("multiplier", growing.multiplier, 1),
+    ] {
+        if let Some(value) = value.filter(|value| *value < least) {
+            return Err(format!("{name} is {value}, it must be at least {least}"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,149 @@
+//! Topics that are created on first use: by a send, for a group's retries, for dead letters (`TopicConfigManager` of
+//! RocketMQ 4.9.8).
+
+use std::sync::Arc;
+
+use minimq_protocol::body::{FullTopic, TopicConfig};
+use minimq_protocol::code::response;
+use minimq_protocol::{name, perm};
+
+use crate::base::Refusal;
+use crate::log::journal::{StoreLog, Writer};
+use crate::state::{Change, MAX_QUEUES};
+
+use super::Catalog;
+
+/// Bit of `topicSysFlag`: a unit topic.
+const UNIT: i32 = 1;
+/// Bit of `topicSysFlag`: has a unit subscription.
+const UNIT_SUBSCRIPTION: i32 = 2;
+
+/// The data in a send about a topic that may have to be created.
+#[derive(Debug, Clone, Copy)]
+pub struct Wanted<'a> {
+    /// The topic.
+    pub topic: &'a str,
+    /// Template, normally `TBW102`.
+    pub default_topic: &'a str,
+    /// Queues wanted.
+    pub queues: i32,
+    /// Unit mode.
+    pub unit_mode: bool,
+}
+
+impl Catalog {
+    /// The topic of a send. Created if it does not exist and may be created.
+    ///
+    /// # Errors
+    /// The topic may not be created, or the limit of topics is reached.
+    pub(crate) fn topic_for_send(&self, wanted: Wanted<'_>) -> Result<Arc<TopicConfig>, Refusal> {
+        if let Some(topic) = self.topics.get(wanted.topic) {
+            return Ok(topic);
+        }
+        if let Some(topic) = self.topic_from_template(wanted) {
+            return self.add_topic(topic);
+        }
+        if wanted.topic.starts_with(name::RETRY_PREFIX) {
+            let flag = retry_topic_flag(wanted.unit_mode);
+            return self.topic_or_create(wanted.topic, 1, perm::READ | perm::WRITE, flag);
+        }
+        let remark = format!(
+            "topic[{}] not exist, apply first please!\nSee http://rocketmq.apache.org/docs/faq/ for further details.",
+            wanted.topic
+        );
+        Err(Refusal::new(response::TOPIC_NOT_EXIST, remark))
+    }
+
+    fn topic_from_template(&self, wanted: Wanted<'_>) -> Option<TopicConfig> {
+        let config = self.config.get();
+        let template = self.topics.get(wanted.default_topic)?;
+        let switched_off = wanted.default_topic == name::AUTO_CREATE_TOPIC
+            && !config.broker.auto_create_topic_enable;
+        if switched_off || !perm::is_inherited(template.perm) {
+            return None;
+        }
+        let queues = wanted.queues.min(template.write_queue_nums).max(0);
+        Some(TopicConfig {
+            read_queue_nums: queues,
+            write_queue_nums: queues,
+            perm: template.perm & !perm::INHERIT,
+            topic_filter_type: template.topic_filter_type,
+            topic_sys_flag: match wanted.unit_mode {
+                true if !wanted.topic.starts_with(name::RETRY_PREFIX) => UNIT,
+                unit_mode => retry_topic_flag(unit_mode),
+            },
+            ..TopicConfig::new(wanted.topic)
+        })
+    }
+
+    /// The topic. Created with these settings if it does not exist. Its record precedes its first message in the log, so
+    /// no message outlives it.
+    ///
+    /// # Errors
+    /// The limit of topics is reached.
+    pub(crate) fn topic_or_create(
+        &self,
+        topic: &str,
+        queues: i32,
+        perm: i32,
+        sys_flag: i32,
+    ) -> Result<Arc<TopicConfig>, Refusal> {
+        if let Some(topic) = self.topics.get(topic) {
+            return Ok(topic);
+        }
+        let queues = queues.min(MAX_QUEUES);
+        self.add_topic(TopicConfig {
+            read_queue_nums: queues,
+            write_queue_nums: queues,
+            perm,
+            topic_sys_flag: sys_flag,
+            ..TopicConfig::new(topic)
+        })
+    }
+
+    pub(super) fn add_topic(&self, topic: TopicConfig) -> Result<Arc<TopicConfig>, Refusal> {
+        self.log.refuse_on_slave()?;
+        let mut writer = self.log.writer()?;
+        if let Some(known) = self.topics.get(&topic.topic_name) {
+            return Ok(known);
+        }
+        let topic = self.set_topic(&mut writer, topic.into())?;
+        tracing::info!(topic = %topic.topic_name, queues = topic.write_queue_nums, "topic created");
+        Ok(topic)
+    }
+
+    /// Creates or changes a topic, and has the name servers told.
+    pub(crate) fn set_topic(
+        &self,
+        writer: &mut Writer<'_, StoreLog>,
+        topic: FullTopic,
+    ) -> Result<Arc<TopicConfig>, Refusal> {
+        let limit = self.config.get().max_topics;
+        if self.topics.len() >= limit && !self.topics.contains(&topic.topic_name) {
+            return Err(Refusal::error(format!(
+                "the broker has {limit} topics, no more are allowed (maxTopics)"
+            )));
+        }
+        let version = self.topics.version().next(self.clock.now_ms());
+        let base = topic.base.clone();
+        writer.write([Change::Topic(version, topic)])?;
+        self.registration.topic_changed(&base);
+        Ok(base)
+    }
+
+    /// Makes name servers read all topics again, although none has changed.
+    pub(crate) fn register_topics_anew(&self) -> Result<(), Refusal> {
+        let written = self.log.journal.writer().and_then(|mut writer| {
+            writer.write([Change::TopicsVersion(
+                self.topics.version().next(self.clock.now_ms()),
+            )])
+        });
+        self.registration.changed();
+        written
+    }
+}
+
+/// `topicSysFlag` of a retry topic.
+pub(crate) fn retry_topic_flag(unit_mode: bool) -> i32 {
+    if unit_mode { UNIT_SUBSCRIPTION } else { 0 }
+}

@@ -1,0 +1,69 @@
+//! Whether a group may consume.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use minimq_protocol::body::SubscriptionGroupConfig;
+use minimq_protocol::code::response;
+use minimq_protocol::perm;
+
+use crate::base::Refusal;
+use crate::config::BrokerConfig;
+
+use super::Catalog;
+
+pub(crate) const FAQ: &str = "\nSee http://rocketmq.apache.org/docs/faq/ for further details.";
+
+impl Catalog {
+    /// Whether the group may consume from this queue of the topic now; its settings if so.
+    pub(crate) fn permitted(
+        &self,
+        config: &BrokerConfig,
+        (group, topic, queue_id): (&str, &str, i32),
+        peer: SocketAddr,
+    ) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
+        let forbidden = |remark: String| Refusal::new(response::NO_PERMISSION, remark);
+        if !perm::is_readable(config.broker.broker_permission) {
+            return Err(forbidden(format!(
+                "the broker[{}] pulling message is forbidden",
+                self.identity.store_host.ip()
+            )));
+        }
+        self.log.journal.refuse_with_gap()?;
+        let settings = self.group_or_create(group).ok_or_else(|| {
+            let missing = format!("subscription group [{group}] does not exist, {FAQ}");
+            self.no_group(group, missing)
+        })?;
+        if !settings.consume_enable {
+            return Err(forbidden(format!(
+                "subscription group no permission, {group}"
+            )));
+        }
+        let known = self.topics.get(topic).ok_or_else(|| {
+            Refusal::new(
+                response::TOPIC_NOT_EXIST,
+                format!("topic[{topic}] not exist, apply first please! {FAQ}"),
+            )
+        })?;
+        if !perm::is_readable(known.perm) {
+            return Err(forbidden(format!(
+                "the topic[{topic}] pulling message is forbidden"
+            )));
+        }
+        if queue_id < 0 || queue_id >= known.read_queue_nums {
+            return Err(Refusal::error(format!(
+                "queueId[{queue_id}] is illegal, topic:[{topic}] topicConfig.readQueueNums:[{}] consumer:[{peer}]",
+                known.read_queue_nums
+            )));
+        }
+        Ok(settings)
+    }
+
+    /// The refusal for a group that does not exist and is not created automatically.
+    pub(crate) fn group_missing(&self, group: &str) -> Refusal {
+        let remark = format!(
+            "subscription group not exist, {group} \nSee http://rocketmq.apache.org/docs/faq/ for further details."
+        );
+        self.no_group(group, remark)
+    }
+}

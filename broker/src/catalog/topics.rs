@@ -1,0 +1,143 @@
+//! Creates, changes and deletes topics on request.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use minimq_protocol::body::FullTopic;
+use minimq_protocol::name;
+
+use crate::base::Refusal;
+use crate::log::PendingChange;
+use crate::state::{Change, MAX_QUEUES, attributes};
+
+use super::Catalog;
+
+impl Catalog {
+    /// Refuses names that are no topics' or are the system's own.
+    fn check_name(&self, topic: &str) -> Result<(), Refusal> {
+        name::validate_topic(topic).map_err(|error| Refusal::error(error.to_string()))?;
+        let config = self.config.get();
+        let keys = &config.broker;
+        let own = [&keys.broker_cluster_name, &keys.broker_name]
+            .into_iter()
+            .any(|own| own == topic)
+            || topic == name::reply_topic(&keys.broker_cluster_name)
+            || (keys.trace_topic_enable && topic == keys.msg_trace_topic_name);
+        if own || name::is_system_topic(topic) {
+            return Err(Refusal::error(name::system_topic_remark(topic)));
+        }
+        Ok(())
+    }
+
+    /// Checks all topics before it sets the first. Their attributes are changes.
+    pub(crate) fn set_topics(&self, mut topics: Vec<FullTopic>) -> Result<PendingChange, Refusal> {
+        let durability = self.log.begin_change().synced();
+        let mut names = HashSet::new();
+        for topic in &topics {
+            self.check_name(&topic.topic_name)?;
+            if !names.insert(&topic.topic_name) {
+                return Err(Refusal::error(format!(
+                    "topic {} is named twice",
+                    topic.topic_name
+                )));
+            }
+            for (field, queues) in [
+                ("readQueueNums", topic.read_queue_nums),
+                ("writeQueueNums", topic.write_queue_nums),
+            ] {
+                if !(0..=MAX_QUEUES).contains(&queues) {
+                    return Err(Refusal::error(format!(
+                        "{field} is {queues}, a topic has 0 to {MAX_QUEUES} queues"
+                    )));
+                }
+            }
+        }
+        // With the writer, no other request changes the attributes between reading and writing them.
+        let mut writer = self.log.writer()?;
+        for topic in &mut topics {
+            let known = self
+                .topics
+                .entry(&topic.topic_name)
+                .map(|known| known.extras);
+            let changes = topic.extras.attributes.take().unwrap_or_default();
+            topic.extras = attributes::changed(known.unwrap_or_default(), &changes)
+                .map_err(|why| Refusal::error(format!("topic {}: {why}", topic.topic_name)))?;
+            // The name servers say which topics are ordered.
+            Arc::make_mut(&mut topic.base).order = false;
+        }
+        let is_new: Vec<bool> = topics
+            .iter()
+            .map(|topic| !self.topics.contains(&topic.topic_name))
+            .collect();
+        let added = is_new.iter().filter(|is_new| **is_new).count();
+        let count = self.topics.len();
+        let limit = self.config.get().max_topics;
+        if added > 0 && count + added > limit {
+            return Err(Refusal::error(if count >= limit {
+                format!("the broker has {limit} topics, no more are allowed (maxTopics)")
+            } else {
+                format!(
+                    "the broker has {count} topics, and {added} more would be over {limit} (maxTopics)"
+                )
+            }));
+        }
+        let mut version = self.topics.version();
+        let now_ms = self.clock.now_ms();
+        let changes = topics.iter().map(|topic| {
+            version = version.next(now_ms);
+            Change::Topic(version, topic.clone())
+        });
+        // A long list takes several records, and the first ones may be written.
+        writer
+            .write(changes)
+            .inspect_err(|_| self.registration.changed())?;
+        match &*topics {
+            [] => {}
+            [topic] => self.registration.topic_changed(&topic.base),
+            _ => self.registration.changed(),
+        }
+        for (topic, new) in topics.iter().zip(is_new) {
+            tracing::info!(
+                topic = topic.topic_name.as_str(),
+                read = topic.read_queue_nums,
+                write = topic.write_queue_nums,
+                perm = topic.perm,
+                message_type = topic.extras.message_type(),
+                "topic {}",
+                if new { "created" } else { "changed" }
+            );
+        }
+        Ok(durability.until(writer.end()))
+    }
+
+    /// Calls `when_deleted` before any other change, if the topic was there.
+    pub(crate) fn delete_topic(
+        &self,
+        topic: &str,
+        when_deleted: impl FnOnce(),
+    ) -> Result<PendingChange, Refusal> {
+        let durability = self.log.begin_change().synced();
+
+        self.check_name(topic)?;
+        let mut writer = self.log.writer()?;
+        // A topic that is not in the table may still have queues and offsets.
+        let was_there = self.topics.contains(topic);
+        let before = self.topics.version();
+        let version = if was_there {
+            before.next(self.clock.now_ms())
+        } else {
+            before
+        };
+        let written = writer.write([Change::TopicDeleted(version, topic.to_owned())]);
+        if was_there && !self.topics.contains(topic) {
+            tracing::info!(topic, "topic deleted");
+            when_deleted();
+            self.registration.changed();
+        }
+        written?;
+        if self.config.get().broker.auto_delete_unused_stats {
+            self.stats.topic_deleted(topic);
+        }
+        Ok(durability.until(writer.end()))
+    }
+}

@@ -1,0 +1,122 @@
+//! The table of filter servers.
+
+use std::time::{Duration, Instant};
+
+use minimq_remoting::Connection;
+
+use crate::base::{Mutex, Refusal};
+
+/// Filter servers at most.
+const LIMIT: usize = 1024;
+/// A server that has not answered runs filters only if no other one can, for this long.
+const AVOIDED: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+struct Entry {
+    connection: Connection,
+    address: String,
+    seen: Instant,
+    /// Whether it runs deployed filters.
+    runs_deployed: bool,
+    /// When it has last failed to answer.
+    failed: Option<Instant>,
+}
+
+/// The filter servers, one for each connection, in the order of their registration.
+#[derive(Debug, Default)]
+pub struct FilterServerRegistry {
+    entries: Mutex<Vec<Entry>>,
+}
+
+impl FilterServerRegistry {
+    /// Their addresses, each once.
+    pub fn addresses(&self) -> Vec<String> {
+        let mut addresses: Vec<String> = Vec::new();
+        for entry in self.entries.lock().iter() {
+            if !addresses.contains(&entry.address) {
+                addresses.push(entry.address.clone());
+            }
+        }
+        addresses
+    }
+
+    /// The connections of those that run deployed filters.
+    pub(crate) fn runners(&self) -> Vec<Connection> {
+        let entries = self.entries.lock();
+        let runners = entries.iter().filter(|entry| entry.runs_deployed);
+        runners.map(|entry| entry.connection.clone()).collect()
+    }
+
+    /// One of them. The same `turn` gives the same one while they all answer.
+    pub(crate) fn runner(&self, turn: usize) -> Option<Connection> {
+        let entries = self.entries.lock();
+        let (before, from) = entries.split_at(turn.checked_rem(entries.len())?);
+        let runners = from
+            .iter()
+            .chain(before)
+            .filter(|entry| entry.runs_deployed);
+        let best = runners.min_by_key(|entry| entry.failed.filter(|at| at.elapsed() < AVOIDED));
+        Some(best?.connection.clone())
+    }
+
+    pub(crate) fn has_failed(&self, connection: &Connection) {
+        for entry in self.entries.lock().iter_mut() {
+            if entry.connection.id() == connection.id() {
+                entry.failed = Some(Instant::now());
+            }
+        }
+    }
+
+    /// Adds or refreshes the entry of a connection, which keeps its first address. Returns whether the list has
+    /// changed.
+    pub(crate) fn register(
+        &self,
+        connection: &Connection,
+        (address, runs_deployed): (&str, bool),
+        now: Instant,
+    ) -> Result<bool, Refusal> {
+        let mut entries = self.entries.lock();
+        if let Some(entry) = entries
+            .iter_mut()
+            .find(|entry| entry.connection.id() == connection.id())
+        {
+            entry.seen = now;
+            return Ok(false);
+        }
+        if entries.len() >= LIMIT {
+            return Err(Refusal::error(format!(
+                "{LIMIT} filter servers are registered, no more are allowed"
+            )));
+        }
+        entries.push(Entry {
+            connection: connection.clone(),
+            address: address.to_owned(),
+            seen: now,
+            runs_deployed,
+            failed: None,
+        });
+        Ok(true)
+    }
+
+    /// Removes the entry of a connection; its address if there was one.
+    pub fn connection_closed(&self, connection: &Connection) -> Option<String> {
+        let mut entries = self.entries.lock();
+        let at = entries
+            .iter()
+            .position(|entry| entry.connection.id() == connection.id())?;
+        Some(entries.remove(at).address)
+    }
+
+    /// Removes those that have not registered for `expiry`. Their connections must be closed.
+    pub(crate) fn expire(&self, expiry: Duration, now: Instant) -> Vec<(Connection, String)> {
+        let mut gone = Vec::new();
+        self.entries.lock().retain(|entry| {
+            let alive = now.duration_since(entry.seen) <= expiry;
+            if !alive {
+                gone.push((entry.connection.clone(), entry.address.clone()));
+            }
+            alive
+        });
+        gone
+    }
+}

@@ -1,0 +1,13 @@
+//! Who is connected: producers and consumers, known by their heartbeats (`ClientManageProcessor` of RocketMQ 4.9.8), and filter
+//! servers.
+
+mod filter_servers;
+mod notices;
+mod registry;
+mod subscription;
+
+pub(crate) use filter_servers::FilterServerRegistry;
+pub use notices::Notices;
+pub use registry::{ClientRegistry, GroupView, Member};
+pub use subscription::Subscription;
+pub(crate) use subscription::{check_expression_type, filter_for, property_filter_off};

@@ -1,0 +1,466 @@
+//! The tables of producers and consumers. Callers pass the time and the connections in, and get back what has changed.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use minimq_protocol::Language;
+use minimq_protocol::body::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel};
+use minimq_remoting::Connection;
+
+use crate::base::{RwLock, rank};
+
+use super::subscription::Subscription;
+
+/// A client without a heartbeat for this time is removed, ms.
+const EXPIRY_MS: i64 = 120_000;
+
+/// One client's connection in a group.
+#[derive(Debug, Clone)]
+pub struct Member {
+    /// Its connection.
+    pub connection: Connection,
+    /// The client's address. Behind a proxy it is not the peer of the connection.
+    pub address: SocketAddr,
+    /// Client id.
+    pub client_id: Arc<str>,
+    /// Language of the heartbeat.
+    pub language: Language,
+    /// Version of the heartbeat.
+    pub version: i32,
+    /// Version of its library, if the heartbeat names one.
+    pub library_version: Option<Arc<str>>,
+    /// Time of the last heartbeat, ms since 1970.
+    pub seen_ms: i64,
+}
+
+#[derive(Debug, Default)]
+struct ConsumerGroup {
+    consume_type: Option<ConsumeType>,
+    model: Option<MessageModel>,
+    from_where: Option<ConsumeFromWhere>,
+    subscriptions: BTreeMap<String, Arc<Subscription>>,
+    members: HashMap<u64, Member>,
+    /// Members whose subscriptions differ from the group's, found at their last heartbeat.
+    mixed: HashMap<u64, Vec<String>>,
+    /// Topic → queue → the offset at which its member started, for queues that had no stored offset then.
+    begun: HashMap<String, BTreeMap<i32, i64>>,
+}
+
+/// A consumer group as it is now.
+#[derive(Debug, Clone)]
+pub struct GroupView {
+    /// Push or pull.
+    pub consume_type: Option<ConsumeType>,
+    /// Clustering or broadcasting.
+    pub model: Option<MessageModel>,
+    /// Where a new group starts.
+    pub from_where: Option<ConsumeFromWhere>,
+    /// Topic → subscription.
+    pub subscriptions: BTreeMap<String, Arc<Subscription>>,
+    /// All members.
+    pub members: Vec<Member>,
+}
+
+#[derive(Debug, Default)]
+struct Tables {
+    consumers: HashMap<String, ConsumerGroup>,
+    producers: HashMap<String, HashMap<u64, Member>>,
+    /// Client id → connection, of producers.
+    producer_clients: HashMap<Arc<str>, Connection>,
+    /// Client id → the connection of its last request for a reply, and the reverse. A client may ask before its first heartbeat.
+    askers: HashMap<Arc<str>, Connection>,
+    asker_of: HashMap<u64, Arc<str>>,
+    /// Connection → its groups.
+    groups_of: HashMap<u64, HashSet<String>>,
+}
+
+/// What a registration has changed.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub struct Changed {
+    /// Members or topics have changed, so the group must be notified.
+    pub membership: bool,
+    /// The group's members disagree about their subscriptions since now.
+    pub mixed: bool,
+    /// The same client id is alive on another address.
+    pub duplicate_id: bool,
+}
+
+/// All clients.
+#[derive(Debug, Default)]
+pub struct ClientRegistry {
+    tables: RwLock<Tables, { rank::TABLE }>,
+}
+
+impl ClientRegistry {
+    /// One consumer group of a heartbeat.
+    pub fn register_consumer(&self, data: &ConsumerData, member: Member) -> Changed {
+        let mut tables = self.tables.write();
+        let id = member.connection.id();
+        tables
+            .groups_of
+            .entry(id)
+            .or_default()
+            .insert(data.group_name.clone());
+        let group = tables.consumers.entry(data.group_name.clone()).or_default();
+        let mut changed = Changed::default();
+        group.consume_type = data.consume_type;
+        group.model = data.message_model;
+        group.from_where = data.consume_from_where;
+        changed.duplicate_id = !group.members.contains_key(&id)
+            && group.members.values().any(|other| {
+                other.client_id == member.client_id && other.address.ip() != member.address.ip()
+            });
+        changed.membership = group.members.insert(id, member).is_none();
+
+        let differs = differing_topics(group, data);
+        if differs.is_empty() {
+            group.mixed.remove(&id);
+        } else if group.members.len() > 1 {
+            changed.mixed = group.mixed.insert(id, differs).is_none();
+        }
+        for wanted in &data.subscription_data_set {
+            match group.subscriptions.get(&wanted.topic) {
+                Some(known) if known.data.sub_version >= wanted.sub_version => {}
+                known => {
+                    changed.membership |= known.is_none();
+                    let subscription = Arc::new(Subscription::new(wanted.clone()));
+                    if subscription.filter.is_none() {
+                        let why = subscription.compile().err();
+                        tracing::warn!(
+                            group = data.group_name,
+                            topic = wanted.topic,
+                            expression = wanted.sub_string,
+                            why,
+                            "the subscription's expression is wrong: its pulls are refused until it is mended"
+                        );
+                    }
+                    group
+                        .subscriptions
+                        .insert(wanted.topic.clone(), subscription);
+                }
+            }
+        }
+        let before = group.subscriptions.len();
+        group
+            .subscriptions
+            .retain(|topic, _| data.subscription_data_set.iter().any(|s| s.topic == *topic));
+        changed.membership |= group.subscriptions.len() != before;
+        let subscriptions = &group.subscriptions;
+        group
+            .begun
+            .retain(|topic, _| subscriptions.contains_key(topic));
+        changed
+    }
+
+    /// One producer group of a heartbeat.
+    pub fn register_producer(&self, group: &str, member: Member) {
+        let mut tables = self.tables.write();
+        let id = member.connection.id();
+        let client = member.client_id.clone();
+        let connection = member.connection.clone();
+        let members = tables.producers.entry(group.to_owned()).or_default();
+        if members.insert(id, member).is_none() {
+            tables.producer_clients.insert(client, connection);
+        }
+        tables
+            .groups_of
+            .entry(id)
+            .or_default()
+            .insert(group.to_owned());
+    }
+
+    /// Removes a connection from a producer group.
+    pub fn unregister_producer(&self, group: &str, connection: &Connection) {
+        self.tables.write().remove_producer(group, connection.id());
+    }
+
+    /// Removes a connection from a consumer group. Returns whether it was a member.
+    pub fn unregister_consumer(&self, group: &str, connection: &Connection) -> bool {
+        self.tables.write().remove_consumer(group, connection.id())
+    }
+
+    /// Removes a closed connection from all groups. Returns the consumer groups that it belonged to.
+    pub fn connection_closed(&self, connection: &Connection) -> Vec<String> {
+        let mut tables = self.tables.write();
+        tables.forget_asker(connection.id());
+        let groups = tables
+            .groups_of
+            .remove(&connection.id())
+            .unwrap_or_default();
+        let id = connection.id();
+        groups
+            .into_iter()
+            .filter(|group| {
+                tables.remove_producer(group, id);
+                tables.remove_consumer(group, id)
+            })
+            .collect()
+    }
+
+    /// Removes all clients without a heartbeat since `EXPIRY_MS`. Returns their connections, which must be closed.
+    pub fn expire(&self, now_ms: i64) -> Vec<Connection> {
+        let mut tables = self.tables.write();
+        let mut silent: Vec<(String, Connection)> = Vec::new();
+        let old = |member: &Member| now_ms - member.seen_ms > EXPIRY_MS;
+        for (group, members) in &tables.producers {
+            silent.extend(
+                members
+                    .values()
+                    .filter(|m| old(m))
+                    .map(|m| (group.clone(), m.connection.clone())),
+            );
+        }
+        for (group, entry) in &tables.consumers {
+            silent.extend(
+                entry
+                    .members
+                    .values()
+                    .filter(|m| old(m))
+                    .map(|m| (group.clone(), m.connection.clone())),
+            );
+        }
+        for (group, connection) in &silent {
+            tables.remove_producer(group, connection.id());
+            tables.remove_consumer(group, connection.id());
+        }
+        silent
+            .into_iter()
+            .map(|(_, connection)| connection)
+            .collect()
+    }
+
+    /// A consumer group that is online.
+    pub fn group(&self, group: &str) -> Option<GroupView> {
+        let tables = self.tables.read();
+        tables.consumers.get(group).map(|group| GroupView {
+            consume_type: group.consume_type,
+            model: group.model,
+            from_where: group.from_where,
+            subscriptions: group.subscriptions.clone(),
+            members: group.members.values().cloned().collect(),
+        })
+    }
+
+    /// Model and subscription of a topic, of a group that is online.
+    pub fn subscription(
+        &self,
+        group: &str,
+        topic: &str,
+    ) -> Option<(Option<MessageModel>, Option<Arc<Subscription>>)> {
+        let tables = self.tables.read();
+        let group = tables.consumers.get(group)?;
+        Some((group.model, group.subscriptions.get(topic).cloned()))
+    }
+
+    /// Whether a consumer group has members.
+    pub fn is_online(&self, group: &str) -> bool {
+        self.tables.read().consumers.contains_key(group)
+    }
+
+    /// Whether a group that is online and has subscriptions has one for the topic.
+    pub fn subscribes(&self, group: &str, topic: &str) -> Option<bool> {
+        let tables = self.tables.read();
+        let group = tables
+            .consumers
+            .get(group)
+            .filter(|group| !group.subscriptions.is_empty())?;
+        Some(group.subscriptions.contains_key(topic))
+    }
+
+    /// Where a new group starts, if it is online.
+    pub fn from_where(&self, group: &str) -> Option<ConsumeFromWhere> {
+        self.tables.read().consumers.get(group)?.from_where
+    }
+
+    /// Records where a connection starts in a queue without a stored offset. Only members count, because tools also
+    /// ask.
+    pub fn begins(&self, member: (&str, u64), topic: &str, queue_id: i32, offset: i64) {
+        let mut tables = self.tables.write();
+        let (group, connection) = member;
+        if let Some(group) = tables.consumers.get_mut(group)
+            && group.members.contains_key(&connection)
+            && group.subscriptions.contains_key(topic)
+        {
+            let queues = group.begun.entry(topic.to_owned()).or_default();
+            queues.insert(queue_id, offset);
+        }
+    }
+
+    /// Where the present member of a queue has started, if there was no stored offset.
+    pub fn begun_at(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
+        let tables = self.tables.read();
+        let begun = &tables.consumers.get(group)?.begun;
+        begun.get(topic)?.get(&queue_id).copied()
+    }
+
+    /// Topics of which a group that is online has offsets here: what it subscribes, unless its members keep their
+    /// offsets themselves.
+    pub fn topics_of(&self, group: &str) -> Vec<String> {
+        let tables = self.tables.read();
+        let group = tables.consumers.get(group);
+        group
+            .filter(|group| group.model != Some(MessageModel::Broadcasting))
+            .map(|group| group.subscriptions.keys().cloned().collect())
+            .unwrap_or_default()
+    }
+
+    /// Members of a consumer group.
+    pub fn members_of(&self, group: &str) -> Vec<Member> {
+        let tables = self.tables.read();
+        tables
+            .consumers
+            .get(group)
+            .map(|group| group.members.values().cloned().collect())
+            .unwrap_or_default()
+    }
+
+    /// Members of a producer group.
+    pub fn producers_of(&self, group: &str) -> Option<Vec<Member>> {
+        self.tables
+            .read()
+            .producers
+            .get(group)
+            .map(|members| members.values().cloned().collect())
+    }
+
+    /// All producer groups.
+    pub fn all_producers(&self) -> BTreeMap<String, Vec<Member>> {
+        let tables = self.tables.read();
+        tables
+            .producers
+            .iter()
+            .map(|(group, members)| (group.clone(), members.values().cloned().collect()))
+            .collect()
+    }
+
+    /// The connection of a producer, by client id.
+    pub fn producer_client(&self, client_id: &str) -> Option<Connection> {
+        self.tables.read().producer_clients.get(client_id).cloned()
+    }
+
+    /// A client has sent a request on this connection. The first open connection keeps an id, and each has at most one.
+    pub(crate) fn asks(&self, client_id: &str, connection: &Connection) {
+        if self.asker(client_id).is_some() {
+            return;
+        }
+        let mut tables = self.tables.write();
+        let client = Arc::<str>::from(client_id);
+        tables.forget_asker(connection.id());
+        tables.askers.insert(client.clone(), connection.clone());
+        tables.asker_of.insert(connection.id(), client);
+    }
+
+    /// The open connection on which a client has sent a request.
+    pub(crate) fn asker(&self, client_id: &str) -> Option<Connection> {
+        let tables = self.tables.read();
+        tables
+            .askers
+            .get(client_id)
+            .filter(|connection| !connection.is_closed())
+            .cloned()
+    }
+
+    /// Consumer groups online that subscribe a topic.
+    pub fn groups_subscribing(&self, topic: &str) -> Vec<String> {
+        let tables = self.tables.read();
+        let subscribing = tables
+            .consumers
+            .iter()
+            .filter(|(_, group)| group.subscriptions.contains_key(topic));
+        subscribing.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Consumer groups online.
+    pub fn consumer_groups(&self) -> Vec<String> {
+        self.tables.read().consumers.keys().cloned().collect()
+    }
+
+    /// Groups whose members differ in their subscriptions: group → (client id, topics that differ).
+    pub fn mixed(&self) -> BTreeMap<String, Vec<(String, Vec<String>)>> {
+        let tables = self.tables.read();
+        let mut mixed = BTreeMap::new();
+        for (name, group) in tables
+            .consumers
+            .iter()
+            .filter(|(_, group)| !group.mixed.is_empty())
+        {
+            let members = group.mixed.iter().filter_map(|(id, topics)| {
+                Some((group.members.get(id)?.client_id.to_string(), topics.clone()))
+            });
+            mixed.insert(name.clone(), members.collect());
+        }
+        mixed
+    }
+}
+
+/// Topics of a heartbeat that the group subscribes otherwise.
+fn differing_topics(group: &ConsumerGroup, data: &ConsumerData) -> Vec<String> {
+    if group.subscriptions.is_empty() {
+        return Vec::new();
+    }
+    let wanted = &data.subscription_data_set;
+    let mut differs: Vec<String> = wanted
+        .iter()
+        .filter(|s| {
+            group
+                .subscriptions
+                .get(&s.topic)
+                .is_none_or(|known| known.data.sub_string != s.sub_string)
+        })
+        .map(|s| s.topic.clone())
+        .collect();
+    differs.extend(
+        group
+            .subscriptions
+            .keys()
+            .filter(|topic| wanted.iter().all(|s| s.topic != **topic))
+            .cloned(),
+    );
+    differs
+}
+
+impl Tables {
+    fn forget_asker(&mut self, connection: u64) {
+        if let Some(client) = self.asker_of.remove(&connection)
+            && self
+                .askers
+                .get(&client)
+                .is_some_and(|known| known.id() == connection)
+        {
+            self.askers.remove(&client);
+        }
+    }
+
+    fn remove_producer(&mut self, group: &str, id: u64) -> bool {
+        let Some(members) = self.producers.get_mut(group) else {
+            return false;
+        };
+        let Some(member) = members.remove(&id) else {
+            return false;
+        };
+        if members.is_empty() {
+            self.producers.remove(group);
+        }
+        if self
+            .producer_clients
+            .get(&member.client_id)
+            .is_some_and(|c| c.id() == id)
+        {
+            self.producer_clients.remove(&member.client_id);
+        }
+        true
+    }
+
+    fn remove_consumer(&mut self, group: &str, id: u64) -> bool {
+        let Some(entry) = self.consumers.get_mut(group) else {
+            return false;
+        };
+        let removed = entry.members.remove(&id).is_some();
+        entry.mixed.remove(&id);
+        if entry.members.is_empty() {
+            self.consumers.remove(group);
+        }
+        removed
+    }
+}

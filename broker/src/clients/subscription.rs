@@ -1,0 +1,81 @@
+//! A subscription ready for use.
+
+use std::sync::Arc;
+
+use minimq_protocol::body::SubscriptionData;
+use minimq_protocol::code::response;
+use minimq_protocol::subscription::is_tag_type;
+
+use crate::base::Refusal;
+use crate::config::BrokerConfig;
+use crate::filter::{PullFilter, filter_of};
+
+/// One group's subscription of one topic.
+#[derive(Debug)]
+pub struct Subscription {
+    /// As the client sent it.
+    pub data: SubscriptionData,
+    /// What it lets pass; `None`: its expression does not compile.
+    pub filter: Option<Arc<PullFilter>>,
+}
+
+impl Subscription {
+    /// Makes a client's subscription ready. Codes are computed here: some clients send wrong ones.
+    pub fn new(data: SubscriptionData) -> Self {
+        let mut this = Self { data, filter: None };
+        this.filter = this.compile().ok().map(Arc::new);
+        this
+    }
+
+    /// Compiles the filter of this subscription.
+    ///
+    /// # Errors
+    /// Why its expression is invalid.
+    pub fn compile(&self) -> Result<PullFilter, String> {
+        filter_of(
+            &self.data.sub_string,
+            Some(&self.data.expression_type),
+            self.data.class_filter_mode,
+        )
+    }
+
+    /// Whether it is one of tags.
+    pub fn is_tag(&self) -> bool {
+        is_tag_type(Some(&self.data.expression_type))
+    }
+}
+
+/// The refusal of expressions that are not tags while they are switched off.
+pub(crate) fn property_filter_off(expression_type: &str) -> Refusal {
+    Refusal::error(format!(
+        "The broker does not support consumer to filter message by {expression_type} (enablePropertyFilter=false)"
+    ))
+}
+
+/// Filters by properties can be switched off.
+pub(crate) fn check_expression_type(
+    expression_type: &str,
+    config: &BrokerConfig,
+) -> Result<(), Refusal> {
+    if is_tag_type(Some(expression_type)) || config.broker.enable_property_filter {
+        Ok(())
+    } else {
+        Err(property_filter_off(expression_type))
+    }
+}
+
+/// The filter that a request brings along.
+pub(crate) fn filter_for(
+    text: &str,
+    expression_type: Option<&str>,
+    class_filter: bool,
+    config: &BrokerConfig,
+) -> Result<Arc<PullFilter>, Refusal> {
+    check_expression_type(expression_type.unwrap_or_default(), config)?;
+    filter_of(text, expression_type, class_filter)
+        .map(Arc::new)
+        .map_err(|why| {
+            let remark = format!("parse the consumer's subscription failed: {why}");
+            Refusal::new(response::SUBSCRIPTION_PARSE_FAILED, remark)
+        })
+}

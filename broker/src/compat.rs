@@ -1,0 +1,133 @@
+//! The names under which releases have offered the broker's parts. They stay so that programs written against a release compile.
+
+use std::sync::Arc;
+
+use minimq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
+
+use crate::base::{Refusal, name_servers_of};
+use crate::catalog::Wanted;
+use crate::services::Broker;
+
+#[doc(hidden)]
+impl Broker {
+    /// A number from 0 to `limit` − 1, for spreading load; 0 when `limit` is not positive.
+    pub fn random_below(&self, limit: i32) -> i32 {
+        if limit > 0 {
+            fastrand::i32(0..limit)
+        } else {
+            0
+        }
+    }
+
+    /// Runs `work` on the blocking pool; it is waited for when the broker stops.
+    pub fn in_background(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
+        let broker = self.clone();
+        self.tasks.spawn_blocking(move || work(&broker));
+    }
+
+    /// Refuses changes on a slave.
+    pub fn refuse_on_slave(&self) -> Result<(), Refusal> {
+        self.log.refuse_on_slave()
+    }
+
+    /// Moves the limit of retention, and says whether the journal's next tick has nothing to do.
+    pub fn is_journal_idle(&self) -> bool {
+        self.waiting.advance_retention();
+        !self.has_journal_work()
+    }
+
+    /// A group's offset in a queue, or where it would start.
+    pub fn position(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
+        self.positions.position(group, topic, queue_id)
+    }
+
+    /// As [`Broker::position`], if that is known without looking at messages.
+    pub fn known_position(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
+        self.positions.known_position(group, topic, queue_id)
+    }
+
+    /// Where the next pull of a group starts that has consumed a queue up to `consumed`.
+    pub fn pulled(&self, group: &str, topic: &str, queue_id: i32, consumed: i64) -> i64 {
+        self.positions.pulled(group, topic, queue_id, consumed)
+    }
+
+    /// The configured name servers.
+    pub fn name_servers(&self) -> Vec<String> {
+        name_servers_of(&self.config.get())
+    }
+
+    /// The group. Created if it does not exist and may be created.
+    pub fn group_or_create(self: &Arc<Self>, group: &str) -> Option<Arc<SubscriptionGroupConfig>> {
+        self.catalog.group_or_create(group)
+    }
+
+    /// The topic of a send. Created if it does not exist and may be created.
+    pub fn topic_for_send(
+        self: &Arc<Self>,
+        wanted: Wanted<'_>,
+    ) -> Result<Arc<TopicConfig>, Refusal> {
+        self.catalog.topic_for_send(wanted)
+    }
+
+    /// The topic. Created with these settings if it does not exist.
+    pub fn topic_or_create(
+        self: &Arc<Self>,
+        topic: &str,
+        queues: i32,
+        perm: i32,
+        sys_flag: i32,
+    ) -> Result<Arc<TopicConfig>, Refusal> {
+        self.catalog.topic_or_create(topic, queues, perm, sys_flag)
+    }
+
+    /// Chooses a queue for a message without a queue id.
+    pub fn any_queue(&self, topic: &TopicConfig) -> i32 {
+        self.catalog.any_queue(topic)
+    }
+
+    /// The queue of a message that was delayed or part of a transaction.
+    pub fn queue_now(&self, topic: &str, chosen: i32) -> i32 {
+        self.catalog.queue_now(topic, chosen)
+    }
+}
+
+/// Access control.
+#[doc(hidden)]
+pub mod access {
+    pub use crate::requests::access::allowed_send;
+}
+
+/// The broker.
+#[doc(hidden)]
+pub mod broker {
+    pub use crate::base::{Identity, StartError};
+    pub use crate::services::Broker;
+    pub use crate::start::Running;
+}
+
+/// The connected clients.
+#[doc(hidden)]
+pub mod client_registry {
+    pub use crate::clients::{ClientRegistry, GroupView, Member, Notices, Subscription};
+    pub use crate::filter::{PullFilter, filter_of, selector_of};
+}
+
+/// Refusals.
+#[doc(hidden)]
+pub mod request {
+    pub use crate::base::Refusal;
+}
+
+/// Statistics.
+#[doc(hidden)]
+pub mod stats {
+    pub use crate::requests::statistics::view;
+    pub use crate::statistics::*;
+}
+
+/// Topics.
+#[doc(hidden)]
+pub mod topic {
+    pub use crate::catalog::Wanted;
+    pub use crate::state::{MAX_QUEUES, TopicTable};
+}

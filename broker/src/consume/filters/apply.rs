@@ -1,0 +1,191 @@
+//! Asks a filter server which messages a deployed filter keeps, and applies the error policy of its attachment.
+
+use std::time::{Duration, Instant};
+
+use minimq_protocol::body::FilterAttachment;
+use minimq_protocol::message::MessageView;
+use minimq_protocol::name;
+use minimq_protocol::properties::name as property;
+
+use crate::base::{Refusal, in_thread};
+use crate::consume::retries::LetterCause;
+use crate::state::{Attached, note};
+
+use super::{EvaluationError, Filters, NO_SERVER};
+
+/// After this time, the messages that are evaluated so far are enough.
+const ENOUGH: Duration = Duration::from_millis(500);
+
+/// Why a message is not evaluated.
+pub(crate) enum NoVerdict {
+    /// No filter server answers. Asking about other messages would take as long.
+    NoServer(Refusal),
+    Refused(Refusal),
+}
+
+impl From<Refusal> for NoVerdict {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl From<NoVerdict> for Refusal {
+    fn from((NoVerdict::NoServer(refusal) | NoVerdict::Refused(refusal)): NoVerdict) -> Self {
+        refusal
+    }
+}
+
+/// The topic whose attachment applies to a message.
+fn topic_of(message: &MessageView) -> &str {
+    let is_retry = message.topic().starts_with(name::RETRY_PREFIX);
+    let first = is_retry.then(|| message.properties().get(property::RETRY_TOPIC));
+    first.flatten().unwrap_or(message.topic())
+}
+
+impl Filters {
+    /// Returns for the first messages whether the group gets them: for at least one, and usually for all.
+    pub(crate) async fn apply(
+        &self,
+        group: &str,
+        messages: &[MessageView],
+    ) -> Result<Vec<bool>, NoVerdict> {
+        let begun = Instant::now();
+        let mut verdicts = Vec::with_capacity(messages.len());
+        while verdicts.len() < messages.len() && (verdicts.is_empty() || begun.elapsed() < ENOUGH) {
+            match self
+                .apply_to_one_topic(group, &messages[verdicts.len()..], &mut verdicts)
+                .await
+            {
+                Ok(()) => {}
+                Err(refusal) if verdicts.is_empty() => return Err(refusal),
+                // The next request begins with that message, and gets the reason.
+                Err(_) => break,
+            }
+        }
+        Ok(verdicts)
+    }
+
+    /// Adds verdicts for the first messages that have one topic. Adds none if their attachment has changed meanwhile.
+    async fn apply_to_one_topic(
+        &self,
+        group: &str,
+        messages: &[MessageView],
+        verdicts: &mut Vec<bool>,
+    ) -> Result<(), NoVerdict> {
+        let topic = topic_of(&messages[0]);
+        let messages = &messages[..messages
+            .iter()
+            .take_while(|one| topic_of(one) == topic)
+            .count()];
+        let Some(attached) = self.deployed.attached(group, topic) else {
+            verdicts.extend(messages.iter().map(|_| true));
+            return Ok(());
+        };
+        let refusal = |why: &str| {
+            let filter = attached.attachment.filter();
+            Refusal::error(format!(
+                "the filter {filter} of group {group} for topic {topic}: {why}"
+            ))
+        };
+        let now_ms = || self.clock.now_ms();
+        let answer = self.runner.evaluate(&attached, messages).await;
+        let now = self.deployed.attached(group, topic);
+        if now.is_none_or(|now| now.attachment.id != attached.attachment.id) {
+            return Ok(());
+        }
+        let answer = answer.map_err(|error| match error {
+            EvaluationError::NoServer(why) => NoVerdict::NoServer(refusal(&why)),
+            EvaluationError::Refused(why) => NoVerdict::Refused(refusal(&why)),
+        })?;
+        let evaluated = answer.verdicts.len();
+        let kept = answer.verdicts.iter().filter(|is_kept| **is_kept).count();
+        if !(1..=messages.len()).contains(&(evaluated + usize::from(answer.failure.is_some()))) {
+            return Err(refusal("the filter server's answer does not fit the messages").into());
+        }
+        verdicts.extend(answer.verdicts);
+        let failure = answer.failure.map(|why| {
+            let message = &messages[evaluated];
+            (
+                message,
+                format!(
+                    "offset {} of {}: {why}",
+                    message.queue_offset(),
+                    message.topic()
+                ),
+            )
+        });
+        {
+            let mut figures = attached.figures.lock();
+            figures.kept += kept as i64;
+            figures.dropped += (evaluated - kept) as i64;
+            for line in String::from_utf8_lossy(&answer.log).lines() {
+                note(&mut figures.log, line, now_ms());
+            }
+            if let Some((_, why)) = &failure {
+                figures.failed += 1;
+                note(&mut figures.failures, why, now_ms());
+            }
+        }
+        let Some((message, why)) = failure else {
+            return Ok(());
+        };
+        match &*attached.attachment.on_error {
+            "pass" => verdicts.push(true),
+            "drop" => verdicts.push(false),
+            "dead-letter" => {
+                let stored = self
+                    .dead_letter(&attached, message, refusal(&why).remark.into())
+                    .await;
+                if let Err(not) = stored {
+                    let why = format!("{why}; it did not become a dead letter: {}", not.remark);
+                    note(&mut attached.figures.lock().failures, &why, now_ms());
+                    return Err(refusal(&why).into());
+                }
+                verdicts.push(false);
+            }
+            _ => {
+                return Err(refusal(&format!(
+                    "{why}. Attach another version, or this one with --on-error"
+                ))
+                .into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a message a dead letter. That is durable before the group passes the message.
+    async fn dead_letter(
+        &self,
+        attached: &Attached,
+        message: &MessageView,
+        why: String,
+    ) -> Result<(), Refusal> {
+        let retries = self.retries.clone();
+        let group = attached.attachment.group.clone();
+        let message = message.clone();
+        let stored = in_thread(move || {
+            let place = (message.topic(), message.queue_id(), message.queue_offset());
+            let attempts = message.reconsume_times().saturating_add(1);
+            retries.dead_letter(&group, place, LetterCause::Exhausted { attempts }, &why)
+        });
+        let change = stored
+            .await
+            .map_err(|error| Refusal::error(error.to_string()))??;
+        change.wait(&self.log).await
+    }
+
+    /// Says so if a group gets nothing for want of a filter server.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        if self.config.get().is_slave() || self.runner.is_available() {
+            return None;
+        }
+        let all = self.deployed.all_attached();
+        let needed = all
+            .iter()
+            .find(|one| self.topics.get(&one.attachment.topic).is_some())?;
+        let FilterAttachment { group, topic, .. } = &needed.attachment;
+        Some(format!(
+            "group {group} has a filter for topic {topic} and gets nothing: {NO_SERVER}"
+        ))
+    }
+}

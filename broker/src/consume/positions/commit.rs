@@ -1,0 +1,254 @@
+//! Committing an offset on request. The number of offsets is limited; a commit to one that exists always succeeds.
+
+use minimq_protocol::header::{CloneGroupOffsetRequest, UpdateConsumerOffsetRequest};
+use minimq_protocol::name;
+
+use crate::base::Refusal;
+use crate::log::PendingChange;
+use crate::log::journal::{StoreLog, Writer};
+use crate::state::{Change, MAX_QUEUES, offset_changes, warn_if_back};
+
+use super::Positions;
+use super::rewind::Reader;
+
+/// Offsets of groups, topics or queues that this broker does not have may use at most this fraction of `maxOffsets`.
+const UNKNOWN_PART: usize = 10;
+
+impl Positions {
+    /// The commit of a client. One that `is_oneway` waits for no answer, so the journal's next tick writes it.
+    pub(crate) fn commit(
+        &self,
+        header: &UpdateConsumerOffsetRequest<'_>,
+        connection: u64,
+        is_oneway: bool,
+    ) -> Result<PendingChange, Refusal> {
+        let group = header.consumer_group;
+        let topic = header.topic;
+        let queue_id = header.queue_id;
+        let is_stale = self.new_queues.is_stale(
+            (group, connection),
+            topic,
+            queue_id,
+            header.commit_offset.max(1),
+        );
+        let offset = if is_stale { 0 } else { header.commit_offset };
+        if is_oneway {
+            let reader = Reader {
+                group,
+                connection: None,
+                topic,
+                queue_id,
+            };
+            let offset = self.rewinds.checked(reader, offset);
+            if self.config.get().is_slave() {
+                self.commit_on_slave(group, topic, queue_id, offset);
+            } else {
+                self.commit_offset(group, topic, queue_id, offset)?;
+            }
+            return Ok(PendingChange::NONE);
+        }
+        let durability = self.log.begin_change();
+        let mut writer = self.log.writer()?;
+        self.write_offset(&mut writer, (group, topic, queue_id), offset)?;
+        Ok(durability.until(writer.end()))
+    }
+
+    /// Gives a group the offsets of another one.
+    pub(crate) fn clone_group(
+        &self,
+        header: &CloneGroupOffsetRequest<'_>,
+    ) -> Result<PendingChange, Refusal> {
+        let durability = self.log.begin_change();
+
+        let mut writer = self.log.writer()?;
+        let topics = match header.topic.filter(|topic| !topic.trim().is_empty()) {
+            Some(topic) => vec![topic.to_owned()],
+            None => self.offsets.topics_of(header.src_group),
+        };
+        let mut changes = Vec::new();
+        let mut count = self.offsets.len();
+        for topic in topics {
+            if !self.topics.contains(&topic) {
+                continue;
+            }
+            let subscribed = self.clients.subscribes(header.src_group, &topic);
+            if !header.offline && subscribed == Some(false) {
+                continue;
+            }
+            let queues = self.offsets.queues(header.src_group, &topic);
+            if let Some(last) = queues.keys().next_back() {
+                count = count.saturating_sub(self.offsets.queues(header.dest_group, &topic).len());
+                count += queues.len();
+                self.check_offset_beside(count - 1, (header.dest_group, &topic, *last))?;
+                let offsets = offset_changes(
+                    &header.dest_group.into(),
+                    &topic,
+                    &queues,
+                    writer.most_queues(),
+                );
+                let earlier = Change::OffsetsDeleted {
+                    group: header.dest_group.to_owned(),
+                    topic: Some(topic),
+                };
+                changes.push(earlier);
+                changes.extend(offsets);
+            }
+        }
+        writer.write(changes)?;
+        Ok(durability.until(writer.end()))
+    }
+
+    /// Sets a group's offset of a queue, for a client that waits for no answer. The broker need not have any of them: tools set
+    /// offsets before a group's first start.
+    ///
+    /// # Errors
+    /// It would be a new one, and there are too many, or the group, topic or queue is not valid.
+    pub(crate) fn commit_offset(
+        &self,
+        group: &str,
+        topic: &str,
+        queue_id: i32,
+        offset: i64,
+    ) -> Result<(), Refusal> {
+        if !self.offsets.update(group, topic, queue_id, offset) {
+            self.check_commit(group, topic, queue_id)?;
+            self.offsets.commit(group, topic, queue_id, offset);
+        }
+        Ok(())
+    }
+
+    /// As [`Positions::commit_offset`], but the table changes only when the journal has the offset.
+    pub(crate) fn write_offset(
+        &self,
+        writer: &mut Writer<'_, StoreLog>,
+        (group, topic, queue_id): (&str, &str, i32),
+        offset: i64,
+    ) -> Result<(), Refusal> {
+        self.check_commit(group, topic, queue_id)?;
+        let before = self.offsets.get(group, topic, queue_id);
+        // The table may have this offset from a commit that is not written yet.
+        writer.write_gathered()?;
+        if before != Some(offset) {
+            writer.write([Change::Offsets {
+                group: group.into(),
+                topic: topic.to_owned(),
+                queues: vec![(queue_id, offset)],
+            }])?;
+            warn_if_back((group, topic, queue_id), before.unwrap_or(offset), offset);
+        }
+        Ok(())
+    }
+
+    fn is_master_away(&self) -> bool {
+        *self.is_master_away.borrow()
+    }
+
+    /// Remembers how far a consumer has read on this slave while the master is away. Any other commit comes by an old route.
+    pub(super) fn commit_on_slave(&self, group: &str, topic: &str, queue_id: i32, offset: i64) {
+        // The consumer may have read messages of the master that this slave lacks.
+        let offset = offset.min(self.store.reader().max_offset(topic, queue_id).get());
+        if !self.is_master_away()
+            || offset < 0
+            || self.check_commit(group, topic, queue_id).is_err()
+        {
+            return;
+        }
+        let most = self.config.get().max_offsets;
+        self.offsets.on_slave(self.log.end(), |kept| {
+            if kept.count() < most || kept.offset(group, topic, queue_id).is_some() {
+                kept.set(group, topic, queue_id, offset);
+            }
+        });
+    }
+
+    /// The offset at which a consumer of this broker goes on.
+    pub(crate) fn committed(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
+        let stored = self.offsets.get(group, topic, queue_id);
+        if !self.config.get().is_slave() || !self.is_master_away() {
+            return stored;
+        }
+        let kept = self
+            .offsets
+            .on_slave(self.log.end(), |kept| kept.offset(group, topic, queue_id));
+        stored.max(kept)
+    }
+
+    /// This slave becomes master: what was consumed here counts. No offset goes back, because the master has acknowledged it.
+    pub(crate) fn adopt_commits_of_slave(&self) {
+        let kept = self.offsets.on_slave(self.log.end(), std::mem::take);
+        for (group, topic, queues) in kept.iter() {
+            for (&queue_id, &offset) in queues {
+                if self.offsets.get(group, topic, queue_id) < Some(offset) {
+                    // A refusal is logged.
+                    let _ = self.commit_offset(group, topic, queue_id, offset);
+                }
+            }
+        }
+    }
+
+    /// Refuses a commit that would add an offset which is not allowed.
+    pub(crate) fn check_commit(
+        &self,
+        group: &str,
+        topic: &str,
+        queue_id: i32,
+    ) -> Result<(), Refusal> {
+        if self.offsets.get(group, topic, queue_id).is_some() {
+            return Ok(());
+        }
+        self.check_new_offset(group, topic, queue_id)
+            .inspect_err(|refusal| {
+                // Clients commit without waiting for an answer, again and again.
+                if self.offsets.tells_refusal(self.clock.now_ms()) {
+                    let why = &refusal.remark;
+                    tracing::warn!(group, topic, queue_id, "an offset is refused: {why}");
+                }
+            })
+    }
+
+    /// Refuses one more offset of a group if there are too many, or if its names or its queue are not valid.
+    pub(crate) fn check_new_offset(
+        &self,
+        group: &str,
+        topic: &str,
+        queue_id: i32,
+    ) -> Result<(), Refusal> {
+        self.check_offset_beside(self.offsets.len(), (group, topic, queue_id))
+    }
+
+    /// As [`Positions::check_new_offset`], if the broker had `count` offsets.
+    pub(super) fn check_offset_beside(
+        &self,
+        count: usize,
+        (group, topic, queue_id): (&str, &str, i32),
+    ) -> Result<(), Refusal> {
+        let queues = self
+            .topics
+            .get(topic)
+            .map_or(0, |topic| topic.read_queue_nums.max(topic.write_queue_nums));
+        let is_known = self.groups.contains(group) && (0..queues).contains(&queue_id);
+        if !is_known {
+            name::check_group(group).map_err(|error| Refusal::error(error.to_string()))?;
+            name::validate_topic(topic).map_err(|error| Refusal::error(error.to_string()))?;
+            if !(0..MAX_QUEUES).contains(&queue_id) {
+                return Err(Refusal::error(format!(
+                    "queueId is {queue_id}, a topic has at most {MAX_QUEUES} queues"
+                )));
+            }
+        }
+        let limit = self.config.get().max_offsets;
+        if count >= limit {
+            return Err(Refusal::error(format!(
+                "the broker has {limit} offsets of consumer groups, no more are allowed (maxOffsets)"
+            )));
+        }
+        let most = limit.div_ceil(UNKNOWN_PART);
+        if !is_known && count >= most {
+            return Err(Refusal::error(format!(
+                "the broker has {count} offsets of consumer groups; above {most} (a tenth of maxOffsets) it takes those \
+                 of its own groups and topics only: create group {group} and topic {topic} first"
+            )));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,39 @@
+//! How far each consumer group has consumed (`ConsumerOffsetManager` of RocketMQ 4.9.8), and where it goes on.
+
+mod commit;
+mod new_queues;
+mod position;
+mod rewind;
+
+use std::sync::Arc;
+
+use minimq_common::clock::Clock;
+use minimq_common::config::Config;
+use minimq_store::Store;
+use tokio::sync::watch;
+
+use crate::clients::ClientRegistry;
+use crate::config::BrokerConfig;
+use crate::log::Log;
+use crate::state::{GroupTable, OffsetTable, TopicTable};
+use crate::statistics::Stats;
+
+pub(crate) use new_queues::NewQueues;
+pub(crate) use rewind::{Reader, Rewinds};
+
+/// The positions of groups in queues.
+pub(crate) struct Positions {
+    pub(crate) config: Arc<Config<BrokerConfig>>,
+    pub(crate) clock: Clock,
+    pub(crate) store: Arc<Store>,
+    pub(crate) log: Arc<Log>,
+    pub(crate) topics: Arc<TopicTable>,
+    pub(crate) groups: Arc<GroupTable>,
+    pub(crate) offsets: Arc<OffsetTable>,
+    pub(crate) clients: Arc<ClientRegistry>,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) is_master_away: watch::Receiver<bool>,
+    /// Keeps consumers from skipping messages after a failover.
+    pub(crate) rewinds: Rewinds,
+    pub(crate) new_queues: NewQueues,
+}

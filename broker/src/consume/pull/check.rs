@@ -1,0 +1,215 @@
+//! Whether a group may pull from a queue now, and which messages it gets.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use minimq_protocol::body::{MessageModel, SubscriptionGroupConfig};
+use minimq_protocol::code::response;
+use minimq_protocol::header::PullMessageRequest;
+use minimq_protocol::name;
+use minimq_protocol::subscription::TYPE_SQL92;
+use minimq_protocol::sys_flag::pull as pull_flag;
+
+use crate::base::Refusal;
+use crate::catalog::FAQ;
+use crate::clients::{check_expression_type, filter_for};
+use crate::config::BrokerConfig;
+use crate::consume::positions::Reader;
+use crate::filter::PullFilter;
+use crate::statistics::GetCache;
+
+use super::Pulls;
+use super::plan::Plan;
+
+/// A pull, and where it comes from.
+pub(crate) struct PullRequest<'r> {
+    pub(crate) header: &'r PullMessageRequest<'r>,
+    /// The consumer's group, if a filter server pulls for it.
+    pub(crate) for_group: Option<&'r str>,
+    /// Id of the connection.
+    pub(crate) connection: u64,
+    pub(crate) peer: SocketAddr,
+}
+
+impl Pulls {
+    /// Checks a pull, commits the offset that it brings along, and plans its read.
+    pub(crate) fn begin(
+        &self,
+        request: &PullRequest<'_>,
+        gets: &mut GetCache,
+        config: &BrokerConfig,
+    ) -> Result<Plan, Refusal> {
+        let header = request.header;
+        let mut plan = checked(self, gets, request, config)?;
+        let mut commit_offset = header.commit_offset;
+        if self.positions.new_queues.is_stale(
+            (&plan.group, plan.connection),
+            &plan.topic,
+            plan.queue_id,
+            plan.offset,
+        ) {
+            commit_offset = 0;
+        }
+        let commits = pull_flag::has(header.sys_flag, pull_flag::COMMIT_OFFSET);
+        let may_wait = pull_flag::has(header.sys_flag, pull_flag::SUSPEND);
+        // Tools neither commit nor wait, and must get the offset that they ask for.
+        if commits || may_wait {
+            let group = header.consumer_group;
+            let topic = header.topic;
+            let queue_id = header.queue_id;
+            let rewinds = &self.positions.rewinds;
+            let connection = plan.connection;
+            let reader = Reader {
+                group,
+                connection: (!commits).then_some(connection),
+                topic,
+                queue_id,
+            };
+            plan.offset = rewinds.checked(reader, plan.offset);
+            commit_offset = rewinds.checked(reader, commit_offset);
+            rewinds.informs(group, connection, topic, queue_id);
+        }
+        if commits && !config.is_slave() {
+            // The group is not kept from reading by a table that is full.
+            let _ = self.positions.commit_offset(
+                header.consumer_group,
+                header.topic,
+                header.queue_id,
+                commit_offset,
+            );
+        }
+        Ok(plan)
+    }
+}
+
+fn checked(
+    pulls: &Pulls,
+    gets: &mut GetCache,
+    request: &PullRequest<'_>,
+    config: &BrokerConfig,
+) -> Result<Plan, Refusal> {
+    let PullRequest { header, peer, .. } = *request;
+    let group = header.consumer_group;
+    let topic = header.topic;
+    let settings = pulls
+        .catalog
+        .permitted(config, (group, topic, header.queue_id), peer)?;
+    let max_count = usize::try_from(header.max_msg_nums).map_err(|_| {
+        Refusal::error(format!(
+            "maxMsgNums is {}, it must not be negative",
+            header.max_msg_nums
+        ))
+    })?;
+    let brought = pull_flag::has(header.sys_flag, pull_flag::SUBSCRIPTION);
+    let filter = if brought {
+        let class_filter = pull_flag::has(header.sys_flag, pull_flag::CLASS_FILTER);
+        filter_for(
+            header.subscription.unwrap_or_default(),
+            header.expression_type,
+            class_filter,
+            config,
+        )?
+    } else {
+        filter_of_group(pulls, config, (group, topic), header.sub_version, &settings)?
+    };
+    Ok(Plan {
+        group: group.into(),
+        for_group: (group == name::FILTERSRV_CONSUMER_GROUP)
+            .then(|| request.for_group.map(Into::into))
+            .flatten(),
+        connection: request.connection,
+        topic: topic.into(),
+        queue_id: header.queue_id,
+        offset: header.queue_offset,
+        max_count: max_count.max(1),
+        max_bytes: header
+            .max_msg_bytes
+            .and_then(|n| usize::try_from(n).ok())
+            .unwrap_or(usize::MAX),
+        filter,
+        sub_version: (!brought).then_some(header.sub_version),
+        figures: gets.items(
+            &pulls.stats,
+            group,
+            topic,
+            header.queue_id,
+            config.broker.enable_detail_stat,
+        ),
+        suggested: suggested(&settings),
+    })
+}
+
+fn suggested(settings: &SubscriptionGroupConfig) -> (i64, i64) {
+    (
+        settings.broker_id,
+        settings.which_broker_when_consume_slowly,
+    )
+}
+
+/// The filter that the group's heartbeats named.
+fn filter_of_group(
+    pulls: &Pulls,
+    config: &BrokerConfig,
+    (group, topic): (&str, &str),
+    sub_version: i64,
+    settings: &SubscriptionGroupConfig,
+) -> Result<Arc<PullFilter>, Refusal> {
+    let missing = |what: &str| {
+        Refusal::new(
+            response::SUBSCRIPTION_NOT_EXIST,
+            format!("the consumer's {what} not exist{FAQ}"),
+        )
+    };
+    let found = pulls.clients.subscription(group, topic);
+    let (model, subscription) = found.ok_or_else(|| missing("group info"))?;
+    if !settings.consume_broadcast_enable && model == Some(MessageModel::Broadcasting) {
+        return Err(Refusal::new(
+            response::NO_PERMISSION,
+            format!("the consumer group[{group}] can not consume by broadcast way"),
+        ));
+    }
+    let subscription = subscription.ok_or_else(|| missing("subscription"))?;
+    if subscription.data.sub_version < sub_version {
+        return Err(Refusal::new(
+            response::SUBSCRIPTION_NOT_LATEST,
+            "the consumer's subscription not latest",
+        ));
+    }
+    check_expression_type(&subscription.data.expression_type, config)?;
+    subscription.filter.clone().ok_or_else(|| {
+        let why = subscription.compile().err().unwrap_or_default();
+        Refusal::new(
+            response::FILTER_DATA_NOT_EXIST,
+            format!(
+                "The broker's consumer filter data is not exist!Your expression may be wrong! {why}"
+            ),
+        )
+    })
+}
+
+impl Plan {
+    /// Checks a held pull again, because the broker, the topic, the group or its subscription may have changed.
+    pub(super) fn check_again(
+        &mut self,
+        pulls: &Arc<Pulls>,
+        peer: SocketAddr,
+    ) -> Result<(), Refusal> {
+        let config = pulls.config.get();
+        let group = &*self.group;
+        let topic = &*self.topic;
+        let settings = pulls
+            .catalog
+            .permitted(&config, (group, topic, self.queue_id), peer)?;
+        match self.sub_version {
+            Some(version) => {
+                self.filter = filter_of_group(pulls, &config, (group, topic), version, &settings)?;
+            }
+            None if matches!(*self.filter, PullFilter::Sql(_)) => {
+                check_expression_type(TYPE_SQL92, &config)?
+            }
+            None => {}
+        }
+        self.suggested = suggested(&settings);
+        Ok(())
+    }
+}

@@ -1,0 +1,59 @@
+//! Pulling (`PullMessageProcessor` of RocketMQ 4.9.8). `check` decides whether a pull is allowed and chooses its filter, `read` reads
+//! messages and answers, `held` keeps pulls that wait for messages, `wake` reads again for them, `old_reads` paces consumers that catch
+//! up, and `deployed` answers a group that has a deployed filter.
+
+mod check;
+mod deployed;
+mod held;
+mod old_reads;
+mod plan;
+mod read;
+mod wake;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+
+use minimq_common::clock::Clock;
+use minimq_common::config::Config;
+use minimq_store::Store;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::base::Identity;
+use crate::catalog::Catalog;
+use crate::clients::ClientRegistry;
+use crate::config::BrokerConfig;
+use crate::consume::filters::Filters;
+use crate::consume::positions::Positions;
+use crate::filter::registered::RegisteredFilters;
+use crate::log::Log;
+use crate::state::{Deployed, OffsetTable};
+use crate::statistics::Stats;
+
+pub(crate) use check::PullRequest;
+pub(crate) use held::{Held, HeldPulls, SqlArrival};
+pub(crate) use old_reads::OldReads;
+pub(crate) use read::{status_name, unreadable};
+
+/// Serves the groups that pull.
+pub(crate) struct Pulls {
+    pub(crate) config: Arc<Config<BrokerConfig>>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) clock: Clock,
+    pub(crate) store: Arc<Store>,
+    pub(crate) log: Arc<Log>,
+    pub(crate) offsets: Arc<OffsetTable>,
+    pub(crate) deployed: Arc<Deployed>,
+    pub(crate) registered_filters: Arc<RegisteredFilters>,
+    pub(crate) clients: Arc<ClientRegistry>,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) positions: Arc<Positions>,
+    pub(crate) filters: Arc<Filters>,
+    pub(crate) held: Arc<HeldPulls>,
+    pub(crate) old_reads: Arc<OldReads>,
+    pub(crate) stopping: CancellationToken,
+    pub(crate) tasks: TaskTracker,
+    /// On a slave: the length of the journal's queue when a pull last had it applied.
+    pub(crate) journal_applied: AtomicI64,
+}

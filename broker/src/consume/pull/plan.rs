@@ -1,0 +1,58 @@
+//! What is read for a pull. A held pull is kept as this.
+
+use std::sync::Arc;
+
+use minimq_protocol::RequestId;
+use minimq_protocol::code::response;
+use minimq_store::GetStatus;
+
+use crate::filter::PullFilter;
+use crate::statistics::GetItems;
+
+/// The data needed to read messages for a pull, without its connection.
+#[derive(Debug, Clone)]
+pub(crate) struct Plan {
+    pub(crate) group: Arc<str>,
+    /// The consumer's group, if a filter server pulls for it under a group of its own.
+    pub(crate) for_group: Option<Arc<str>>,
+    /// Id of the connection.
+    pub(crate) connection: u64,
+    pub(crate) topic: Arc<str>,
+    pub(crate) queue_id: i32,
+    pub(crate) offset: i64,
+    pub(crate) max_count: usize,
+    pub(crate) max_bytes: usize,
+    pub(crate) filter: Arc<PullFilter>,
+    /// Version of the group's subscription that the client knows; `None` if the pull contains its filter.
+    pub(crate) sub_version: Option<i64>,
+    pub(crate) figures: Arc<GetItems>,
+    /// Brokers to pull from next: usually, and when this one has much to read.
+    pub(crate) suggested: (i64, i64),
+}
+
+impl Plan {
+    /// The response code for what a read brought.
+    pub(crate) fn code_of(&self, status: GetStatus) -> i32 {
+        match status {
+            GetStatus::Found => response::SUCCESS,
+            GetStatus::NoMatchedMessage | GetStatus::MessageWasRemoving => {
+                response::PULL_RETRY_IMMEDIATELY
+            }
+            GetStatus::NoMessageInQueue if self.offset != 0 => response::PULL_OFFSET_MOVED,
+            GetStatus::NoMessageInQueue
+            | GetStatus::OffsetOverflowOne
+            | GetStatus::OffsetFoundNull => response::PULL_NOT_FOUND,
+            GetStatus::OffsetOverflowBadly | GetStatus::OffsetTooSmall => {
+                response::PULL_OFFSET_MOVED
+            }
+        }
+    }
+
+    /// Identifies the request in logs.
+    pub(super) fn describe(&self, id: RequestId) -> String {
+        format!(
+            "pull {} of {} from {}-{}",
+            id.opaque, self.group, self.topic, self.queue_id
+        )
+    }
+}

@@ -1,0 +1,246 @@
+//! Reading for a pull, and its answer.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use minimq_protocol::body::{MessageQueue, OffsetMovedEvent};
+use minimq_protocol::code::response;
+use minimq_protocol::header::PullMessageResponse;
+use minimq_protocol::name;
+use minimq_protocol::properties::{PropertiesBuf, name as property};
+use minimq_remoting::Responder;
+use minimq_store::{Author, Blocking, GetRequest, GetResult, GetStatus, QueueOffset, ReadError};
+
+use crate::base::Refusal;
+use crate::config::BrokerConfig;
+use crate::filter::stored_bits::Wanted;
+use crate::log::records::{append_one, own_message};
+
+use super::Pulls;
+use super::plan::Plan;
+
+/// What a read brought.
+pub(crate) struct Got {
+    pub(crate) result: GetResult,
+    pub(crate) records: Vec<Bytes>,
+}
+
+pub(crate) fn unreadable(error: &ReadError) -> Refusal {
+    Refusal::error(format!("store getMessage return null: {error}"))
+}
+
+/// The remark of a pull's answer.
+pub(crate) fn status_name(status: GetStatus) -> &'static str {
+    match status {
+        GetStatus::Found => "FOUND",
+        GetStatus::NoMatchedMessage => "NO_MATCHED_MESSAGE",
+        GetStatus::MessageWasRemoving => "MESSAGE_WAS_REMOVING",
+        GetStatus::OffsetFoundNull => "OFFSET_FOUND_NULL",
+        GetStatus::OffsetOverflowBadly => "OFFSET_OVERFLOW_BADLY",
+        GetStatus::OffsetOverflowOne => "OFFSET_OVERFLOW_ONE",
+        GetStatus::OffsetTooSmall => "OFFSET_TOO_SMALL",
+        GetStatus::NoMessageInQueue => "NO_MESSAGE_IN_QUEUE",
+    }
+}
+
+impl Plan {
+    pub(crate) fn read(&self, pulls: &Pulls, blocking: Blocking) -> Result<Got, ReadError> {
+        let is_stale = pulls.positions.new_queues.is_stale(
+            (&self.group, self.connection),
+            &self.topic,
+            self.queue_id,
+            self.offset,
+        );
+        let request = GetRequest {
+            topic: &self.topic,
+            queue_id: self.queue_id,
+            // An offset of a deleted topic is outside of this queue, however long that is.
+            offset: QueueOffset(if is_stale { i64::MAX } else { self.offset }),
+            max_count: self.max_count,
+            max_bytes: self.max_bytes,
+        };
+        let mut records = Vec::new();
+        let keys = pulls.config.get();
+        let registered = &*pulls.registered_filters;
+        let mut wanted = Wanted::new(&self.filter);
+        if keys.store.enable_consume_queue_ext {
+            wanted = wanted.with_bits(registered, &self.topic, &self.group);
+        }
+        if keys.broker.filter_support_retry {
+            wanted = wanted.with_retry(registered, &self.topic);
+        }
+        let begun = Instant::now();
+        let reader = pulls.store.reader();
+        let mut result = reader.get(&request, &mut wanted, blocking, &mut records)?;
+        if !wanted.holds(registered, &self.topic, &self.group) {
+            records.clear();
+            let mut wanted = Wanted::new(&self.filter);
+            result = reader.get(&request, &mut wanted, blocking, &mut records)?;
+        }
+        // After a restart or a failover, only an offset beyond the end shows that it belongs to a deleted topic.
+        let was_deleted = || {
+            *self.group != *name::TOOLS_CONSUMER_GROUP
+                && pulls
+                    .store
+                    .queues()
+                    .deleted_topics()
+                    .iter()
+                    .any(|(name, _)| **name == *self.topic)
+        };
+        let is_moved_to_end = result.status == GetStatus::OffsetOverflowBadly
+            && result.next_begin_offset == result.max_offset;
+        if is_moved_to_end {
+            result.next_begin_offset = if is_stale || was_deleted() {
+                result.min_offset
+            } else {
+                self.offset_within(pulls, &result)
+            };
+        }
+        let time = begun.elapsed();
+        pulls.stats.store.get_took(result.count, time);
+        self.figures.took(time.as_millis() as i64);
+        Ok(Got { result, records })
+    }
+
+    /// Where a consumer goes on that has asked for an offset beyond the end of its queue, so that its group skips no message.
+    fn offset_within(&self, pulls: &Pulls, result: &GetResult) -> QueueOffset {
+        let next = pulls
+            .store
+            .log_store()
+            .next_queue_offset(&self.topic, self.queue_id);
+        // The messages up to its offset may exist, and only be missing in this queue so far.
+        if self.offset <= next.get() || pulls.config.get().is_slave() {
+            return result.max_offset;
+        }
+        match pulls
+            .offsets
+            .get(&self.group, &self.topic, self.queue_id)
+            .map(QueueOffset)
+        {
+            Some(stored) if stored <= result.max_offset => stored.max(result.min_offset),
+            Some(_) => result.min_offset,
+            None => result.max_offset,
+        }
+    }
+
+    pub(crate) fn answer(
+        &self,
+        pulls: &Arc<Pulls>,
+        config: &BrokerConfig,
+        got: &Got,
+    ) -> (i32, PullMessageResponse) {
+        let result = &got.result;
+        if result.count > 0 {
+            pulls.stats.got(&self.figures, result.count, result.bytes);
+        }
+        self.figures.pulled_to(result.next_begin_offset.get());
+        let (normal, slow) = self.suggested;
+        let mut suggested = match (
+            config.broker.slave_read_enable,
+            result.suggest_pulling_from_slave,
+        ) {
+            (false, _) => 0,
+            (true, true) => slow,
+            (true, false) => normal,
+        };
+        let mut code = self.code_of(result.status);
+        if code == response::PULL_OFFSET_MOVED {
+            if config.is_slave() && !config.store.offset_check_in_slave {
+                code = response::PULL_RETRY_IMMEDIATELY;
+                suggested = normal;
+            } else if self.offset > result.max_offset.get() && pulls.log.awaits_messages() {
+                // The consumer keeps its offset, and tries again after a pause.
+                code = response::SERVICE_NOT_AVAILABLE;
+            } else {
+                self.tell_offset_moved(pulls, result.next_begin_offset.get());
+            }
+        }
+        let header = PullMessageResponse {
+            suggest_which_broker_id: suggested,
+            next_begin_offset: result.next_begin_offset.get(),
+            min_offset: result.min_offset.get(),
+            max_offset: result.max_offset.get(),
+        };
+        (code, header)
+    }
+
+    /// An event for operators in `OFFSET_MOVED_EVENT`.
+    fn tell_offset_moved(&self, pulls: &Arc<Pulls>, offset_new: i64) {
+        if pulls.config.get().is_slave() {
+            return;
+        }
+        let event = OffsetMovedEvent {
+            consumer_group: self.group.to_string(),
+            message_queue: MessageQueue::new(&*self.topic, &pulls.identity.name, self.queue_id),
+            offset_new,
+            offset_request: self.offset,
+        };
+        let group = self.group.clone();
+        let tasks = &pulls.tasks;
+        let pulls = pulls.clone();
+        tasks.spawn_blocking(move || {
+            let mut properties = PropertiesBuf::new();
+            properties.push(property::TAGS, &group);
+            properties.push(property::KEYS, &group);
+            let now_ms = pulls.clock.now_ms();
+            let host = pulls.identity.store_host;
+            let body = event.to_wire();
+            let topic = name::OFFSET_MOVED_TOPIC;
+            let message = own_message(topic, 0, (now_ms, host), &body, &properties);
+            let stored = append_one(&pulls.store, Author::Producer, message);
+            if let Err(error) = stored {
+                tracing::warn!(%error, "the event of a moved offset was not stored");
+            }
+        });
+    }
+
+    /// Reads on this thread, which may wait for the disk, and answers.
+    fn read_and_respond(self, pulls: &Arc<Pulls>, responder: Responder) {
+        match self.read(pulls, Blocking::Allowed) {
+            Ok(got) => self.respond(pulls, responder, got),
+            Err(error) => {
+                let refusal = unreadable(&error);
+                responder.refuse(refusal.code, &refusal.remark);
+            }
+        }
+    }
+
+    /// Answers after a read that was not allowed to wait. If it needs the disk, another thread repeats it.
+    pub(crate) fn respond_or_read_from_disk(
+        self,
+        pulls: &Arc<Pulls>,
+        responder: Responder,
+        got: Result<Got, ReadError>,
+    ) {
+        match got {
+            Ok(got) => self.respond(pulls, responder, got),
+            Err(ReadError::WouldBlock) => {
+                let pulls = pulls.clone();
+                tokio::task::spawn_blocking(move || self.read_and_respond(&pulls, responder));
+            }
+            Err(error) => {
+                let what = self.describe(responder.request());
+                responder.refuse(response::SYSTEM_ERROR, &format!("{what} failed: {error}"));
+            }
+        }
+    }
+
+    pub(crate) fn respond(self, pulls: &Arc<Pulls>, responder: Responder, got: Got) {
+        if self.needs_verdicts(pulls, &got) {
+            tokio::spawn(self.filter_and_respond(pulls.clone(), responder, got));
+        } else {
+            self.respond_with_all(pulls, responder, &got);
+        }
+    }
+
+    pub(super) fn respond_with_all(&self, pulls: &Arc<Pulls>, responder: Responder, got: &Got) {
+        let (code, header) = self.answer(pulls, &pulls.config.to_arc(), got);
+        responder.respond_head(
+            code,
+            Some(status_name(got.result.status)),
+            Some(&header),
+            &got.records,
+        );
+    }
+}

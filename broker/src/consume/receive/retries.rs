@@ -1,0 +1,107 @@
+//! A group's retry topic has the dead letters that were sent again, and what its members gave back while they pulled. The worker of each
+//! topic hands out those that were first sent to that topic, as if they were in further queues of it.
+//!
+//! All workers of a group share one lane for the retry topic. So the group has an ordinary offset there, from which it can pull again.
+//! A worker that meets a message of another topic *parks* it: the message is pending, and its due time stands for its topic.
+
+use minimq_protocol::message::MessageView;
+use minimq_protocol::properties::name as property;
+use minimq_protocol::{name, perm};
+use sha2::{Digest, Sha256};
+
+use crate::base::Refusal;
+use crate::config::RequestMode;
+use crate::state::{MAX_QUEUES, Step, step_changes};
+
+use super::Receives;
+
+/// The id under which consumers see queue 0 of the retry topic. Their acknowledgements bring it back.
+pub(super) const FIRST_RETRY_QUEUE: i32 = 1_000_000;
+const _: () = assert!(FIRST_RETRY_QUEUE >= MAX_QUEUES);
+
+pub(super) fn is_retry_queue(id: i32) -> bool {
+    id >= FIRST_RETRY_QUEUE
+}
+
+/// The due time of the messages that are parked for a topic. It is before 1970, so they are due for a consumer that names the retry
+/// topic itself. The journal stores it, so it must be the same in every release.
+pub(super) fn parked_ms(topic: &str) -> i64 {
+    let [a, b, c, d, e, f, g, ..] = <[u8; 32]>::from(Sha256::digest(topic));
+    !i64::from_be_bytes([0, a, b, c, d, e, f, g])
+}
+
+/// The topic to which a message of a retry topic was first sent. `None`: it does not say, and any request of the group gets it.
+pub(super) fn origin_of(message: &MessageView) -> Option<&str> {
+    let group = name::group_of_retry_topic(message.topic())?;
+    let origin = message.properties().get(property::RETRY_TOPIC)?;
+    let is_of_group = origin == message.topic() || name::group_of_dlq_topic(origin) == Some(group);
+    (!is_of_group).then_some(origin)
+}
+
+impl Receives {
+    /// Moves a group that receives, with these steps by queue id. Returns the end of the journal.
+    pub(crate) fn move_received(
+        &self,
+        group: &str,
+        topic: &str,
+        steps: Vec<(i32, Step)>,
+    ) -> Result<i64, Refusal> {
+        let mut writer = self.log.writer()?;
+        writer.write(step_changes(
+            (&group.into(), &topic.into()),
+            steps.into_iter(),
+            writer.most_queues(),
+        ))?;
+        self.workers.arrived(topic);
+        Ok(writer.end())
+    }
+
+    /// `None` if stock consumers pull. Otherwise with how many other members each shares its queues.
+    pub(crate) fn receive_mode(&self, group: &str, topic: &str) -> Option<i32> {
+        let by_default =
+            || (self.config.get().default_message_request_mode == RequestMode::Pop).then_some(0);
+        let mode = self
+            .log
+            .tables()
+            .received
+            .mode(group, topic)
+            .unwrap_or_else(by_default);
+        mode.filter(|_| !topic.starts_with(name::RETRY_PREFIX))
+    }
+
+    /// The queues of a group's retry topic whose end is not the group's offset.
+    pub(super) fn unfinished_retry_queues(&self, group: &str, retry_topic: &str) -> Vec<i32> {
+        let topic = self.topics.get(retry_topic);
+        let count = topic.map_or(0, |topic| topic.read_queue_nums.min(MAX_QUEUES));
+        let is_unfinished = |id: &i32| {
+            let end = self.store.reader().max_offset(retry_topic, *id).get();
+            self.offsets.get(group, retry_topic, *id).unwrap_or(0) != end.max(0)
+        };
+        (0..count).filter(is_unfinished).collect()
+    }
+
+    /// A group's retry topic, if it has such a queue.
+    pub(crate) fn unfinished_retry_topic(&self, group: &str) -> Option<String> {
+        Some(name::retry_topic(group))
+            .filter(|topic| !self.unfinished_retry_queues(group, topic).is_empty())
+    }
+
+    /// Whether requests for other topics get the messages of the retry topic. They do not while the members ask for it themselves.
+    /// Stock push consumers pull it even if they receive, and would get each message twice.
+    pub(super) fn hands_out_retries(&self, group: &str, retry_topic: &str) -> bool {
+        let topic = self.topics.get(retry_topic);
+        topic.is_some_and(|topic| perm::is_readable(topic.perm))
+            && self.clients.subscribes(group, retry_topic) != Some(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_of_parked_messages_is_stable() {
+        // The SHA-256 of "abc" begins with these seven bytes.
+        assert_eq!(parked_ms("abc"), !0x00ba_7816_bf8f_01cf);
+    }
+}

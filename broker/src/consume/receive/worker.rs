@@ -1,0 +1,564 @@
+//! One task for each group and topic does its requests in turn, so that no message is handed out twice. It ends when it is idle.
+//! Acknowledgements that arrive while it works go into one record. While it waits for a filter server, it does them at once.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use minimq_protocol::body::FullGroup;
+use minimq_protocol::header::{POLLING_FULL, POLLING_TIMEOUT};
+use minimq_protocol::name;
+use minimq_protocol::refusal::RefusalKind;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+use crate::base::{Mutex, Refusal, rank};
+use crate::state::{Queue, Step, Steps, step_changes};
+use crate::statistics::GetCache;
+
+use super::retries::{FIRST_RETRY_QUEUE, is_retry_queue, parked_ms};
+use super::settle::{Handle, Outcome, Settlement, Settling};
+use super::take::{ReceiveRequest, ReceivedBatch};
+use super::{ConsumerConnection, Receives};
+
+/// How often a worker looks for what nobody tells it: closed connections, new queues, a change of the role or of the clock.
+const TICK: Duration = Duration::from_millis(500);
+/// A consumer that sends nothing for this long no longer lives.
+const SILENCE_MS: i64 = 60_000;
+/// Its messages then come again after this time.
+const RELEASE_MS: i64 = 1_000;
+/// A request whose time is over may look for this long behind messages that do not match.
+const GRACE: Duration = Duration::from_secs(1);
+
+pub(crate) enum Job {
+    Receive(Waiter),
+    Settle(Settling),
+    /// The member with this connection has left the group.
+    Leave(u64),
+}
+
+/// Gets the answer to a request for messages.
+pub(crate) type Reply = Box<dyn FnOnce(Result<&ReceivedBatch, Refusal>) + Send + Sync>;
+
+/// A request for messages.
+pub(crate) struct Waiter {
+    request: ReceiveRequest,
+    until: Instant,
+    connection: Arc<dyn ConsumerConnection>,
+    reply: Reply,
+    _counted: Counted,
+}
+
+impl Waiter {
+    fn answer(self, outcome: Result<&ReceivedBatch, Refusal>) {
+        (self.reply)(outcome);
+    }
+}
+
+struct Counted(Arc<AtomicUsize>);
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+#[derive(Default)]
+struct Mailbox {
+    jobs: Mutex<Vec<Job>>,
+    wake: Notify,
+}
+
+impl Mailbox {
+    fn take_settlings(&self) -> Vec<Settling> {
+        let mut jobs = self.jobs.lock();
+        let mut settlings = Vec::new();
+        for job in std::mem::take(&mut *jobs) {
+            match job {
+                Job::Settle(settling) => settlings.push(settling),
+                other => jobs.push(other),
+            }
+        }
+        settlings
+    }
+}
+
+/// By topic and group.
+type Mailboxes = HashMap<Arc<str>, HashMap<Arc<str>, Arc<Mailbox>>>;
+
+/// The workers of a broker.
+#[derive(Default)]
+pub(crate) struct Workers {
+    mailboxes: Mutex<Mailboxes, { rank::TABLE }>,
+    waiters: Arc<AtomicUsize>,
+    /// Pending messages that retention has deleted.
+    pub(crate) lost: AtomicU64,
+    /// The groups that have received a topic of type FIFO without order, with that topic.
+    pub(crate) unordered: Mutex<HashSet<(Arc<str>, Arc<str>)>>,
+}
+
+impl Workers {
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.waiters.load(Ordering::SeqCst) > 0
+    }
+
+    /// A topic has new messages.
+    pub(crate) fn arrived(&self, topic: &str) {
+        let mailboxes = self.mailboxes.lock();
+        let own = mailboxes.get(topic).into_iter().flat_map(HashMap::values);
+        own.for_each(|mailbox| mailbox.wake.notify_one());
+        if let Some(group) = name::group_of_retry_topic(topic) {
+            let of_group = mailboxes.values().filter_map(|groups| groups.get(group));
+            of_group.for_each(|mailbox| mailbox.wake.notify_one());
+        }
+    }
+
+    pub(crate) fn member_left(&self, group: &str, connection: u64) {
+        for mailbox in self
+            .mailboxes
+            .lock()
+            .values()
+            .filter_map(|groups| groups.get(group))
+        {
+            mailbox.jobs.lock().push(Job::Leave(connection));
+            mailbox.wake.notify_one();
+        }
+    }
+}
+
+impl Receives {
+    /// Calls `reply` with messages, or with a refusal. That is `POLLING_TIMEOUT` if none has come `until` then.
+    pub(crate) fn receive(
+        self: &Arc<Self>,
+        (group, topic): (&str, &str),
+        request: ReceiveRequest,
+        until: Instant,
+        connection: Arc<dyn ConsumerConnection>,
+        reply: Reply,
+    ) {
+        self.workers.waiters.fetch_add(1, Ordering::SeqCst);
+        let _counted = Counted(self.workers.waiters.clone());
+        self.submit(
+            group,
+            topic,
+            Job::Receive(Waiter {
+                request,
+                until,
+                connection,
+                reply,
+                _counted,
+            }),
+        );
+    }
+
+    /// Acknowledges messages or puts them off. The outcome comes before the change is durable.
+    pub(crate) fn settle(
+        self: &Arc<Self>,
+        (group, topic): (&str, &str),
+        handles: Vec<Handle>,
+        settlement: Settlement,
+    ) -> Outcome {
+        let (answer, outcome) = oneshot::channel();
+        self.submit(group, topic, Job::Settle((handles, settlement, answer)));
+        outcome
+    }
+
+    fn submit(self: &Arc<Self>, group: &str, topic: &str, job: Job) {
+        let mut mailboxes = self.workers.mailboxes.lock();
+        if let Some(mailbox) = mailboxes.get(topic).and_then(|groups| groups.get(group)) {
+            mailbox.jobs.lock().push(job);
+            return mailbox.wake.notify_one();
+        }
+        let (group, topic, mailbox): (Arc<str>, Arc<str>, Arc<Mailbox>) =
+            (group.into(), topic.into(), Arc::default());
+        mailbox.jobs.lock().push(job);
+        mailboxes
+            .entry(topic.clone())
+            .or_default()
+            .insert(group.clone(), mailbox.clone());
+        drop(mailboxes);
+        let worker = GroupWorker {
+            receives: self.clone(),
+            retry_topic: name::retry_topic(&group).into(),
+            parked_ms: parked_ms(&topic),
+            group,
+            topic,
+            mailbox,
+            waiters: VecDeque::new(),
+            holders: HashMap::new(),
+            attempts: VecDeque::new(),
+            gets: GetCache::default(),
+        };
+        tokio::spawn(worker.run());
+    }
+}
+
+/// A consumer whose messages the broker renews.
+pub(super) struct Holder {
+    connection: Arc<dyn ConsumerConnection>,
+    received_bytes: u64,
+    seen_ms: i64,
+}
+
+/// The number by which runs name the consumer on a connection.
+pub(super) fn holder_of(connection: u64) -> u32 {
+    (connection % u64::from(u32::MAX)) as u32 + 1
+}
+
+/// The id of a request, the time in its handles, and its messages by queue id and offset.
+pub(super) type Attempt = (String, i64, Vec<(i32, i64)>);
+
+pub(super) struct GroupWorker {
+    pub(super) receives: Arc<Receives>,
+    pub(super) group: Arc<str>,
+    pub(super) topic: Arc<str>,
+    pub(super) retry_topic: Arc<str>,
+    /// The due time of the retries that are parked for this worker.
+    pub(super) parked_ms: i64,
+    mailbox: Arc<Mailbox>,
+    waiters: VecDeque<Waiter>,
+    pub(super) holders: HashMap<u32, Holder>,
+    /// The last requests that had an id.
+    pub(super) attempts: VecDeque<Attempt>,
+    pub(super) gets: GetCache,
+}
+
+/// Also after a panic, the next request gets a new worker.
+impl Drop for GroupWorker {
+    fn drop(&mut self) {
+        self.leave(&mut self.receives.workers.mailboxes.lock());
+    }
+}
+
+impl GroupWorker {
+    fn leave(&self, mailboxes: &mut Mailboxes) {
+        if let Some(groups) = mailboxes.get_mut(&self.topic) {
+            if groups
+                .get(&self.group)
+                .is_some_and(|mailbox| Arc::ptr_eq(mailbox, &self.mailbox))
+            {
+                groups.remove(&self.group);
+            }
+            if groups.is_empty() {
+                mailboxes.remove(&self.topic);
+            }
+        }
+    }
+
+    /// The topic and queue id in the store of a queue of this worker.
+    pub(super) fn stored_as(&self, id: i32) -> (&Arc<str>, i32) {
+        if is_retry_queue(id) {
+            (&self.retry_topic, id - FIRST_RETRY_QUEUE)
+        } else {
+            (&self.topic, id)
+        }
+    }
+
+    /// Calls `look` with a queue of this worker, if the group receives from it.
+    pub(super) fn queue<R>(&self, id: i32, look: impl FnOnce(&Queue) -> R) -> Option<R> {
+        let (topic, id) = self.stored_as(id);
+        self.receives
+            .log
+            .tables()
+            .received_queue((&self.group, topic), id, look)
+    }
+
+    /// Calls `visit` with each queue of this worker from which the group receives.
+    fn each_queue(&self, mut visit: impl FnMut(i32, &Queue)) {
+        let receives = &self.receives;
+        let group = &*self.group;
+        let retries =
+            (self.topic != self.retry_topic).then_some((&self.retry_topic, FIRST_RETRY_QUEUE));
+        for (topic, first) in [(&self.topic, 0)].into_iter().chain(retries) {
+            receives.log.tables().received.look(group, topic, |lane| {
+                for (id, queue) in &lane.queues {
+                    if receives.offsets.get(group, topic, *id) == Some(queue.lowest()) {
+                        visit(first + id, queue);
+                    }
+                }
+            });
+        }
+    }
+
+    pub(super) fn version_of(&self, topic: &str) -> u64 {
+        self.receives
+            .log
+            .tables()
+            .received
+            .look(&self.group, topic, |lane| lane.version)
+    }
+
+    /// Differs after every change of a queue of this worker.
+    pub(super) fn version(&self) -> [u64; 2] {
+        [&self.topic, &self.retry_topic].map(|topic| self.version_of(topic))
+    }
+
+    pub(super) fn settings(&self) -> FullGroup {
+        self.receives.groups.entry(&self.group).unwrap_or_default()
+    }
+
+    /// Writes steps, and returns the end of the journal. `None`, and nothing is written, if what they were planned for no longer
+    /// `holds`, or a topic was deleted meanwhile.
+    pub(super) fn write(
+        &self,
+        steps: Steps,
+        holds: impl FnOnce() -> bool,
+    ) -> Result<Option<i64>, Refusal> {
+        let (retries, own): (Vec<_>, Vec<_>) =
+            steps.0.into_iter().partition(|(id, _)| is_retry_queue(*id));
+        let lanes = [(&self.topic, own), (&self.retry_topic, retries)];
+        let mut writer = self.receives.log.writer()?;
+        let is_deleted = |(topic, steps): &(&Arc<str>, Vec<_>)| {
+            !steps.is_empty() && !self.receives.topics.contains(topic)
+        };
+        if !holds() || lanes.iter().any(is_deleted) {
+            return Ok(None);
+        }
+        let most = writer.most_queues();
+        writer.write(lanes.into_iter().flat_map(|(topic, steps)| {
+            let steps = steps
+                .into_iter()
+                .map(|(id, step)| (self.stored_as(id).1, step));
+            step_changes((&self.group, topic), steps, most)
+        }))?;
+        Ok(Some(writer.end()))
+    }
+
+    /// Waits for another server, and meanwhile acknowledges and puts off messages, which needs no other server.
+    pub(super) async fn settle_during<R>(&self, call: impl Future<Output = R>) -> R {
+        let mut call = std::pin::pin!(call);
+        let mut was_woken = false;
+        let result = loop {
+            tokio::select! {
+                biased;
+                result = &mut call => break result,
+                () = self.mailbox.wake.notified() => was_woken = true,
+            }
+            self.settle(self.mailbox.take_settlings());
+        };
+        // The other reasons for a wake-up are still to be looked at.
+        if was_woken {
+            self.mailbox.wake.notify_one();
+        }
+        result
+    }
+
+    pub(super) fn refuse_all(&mut self, refusal: &Refusal) {
+        for waiter in std::mem::take(&mut self.waiters) {
+            waiter.answer(Err(refusal.clone()));
+        }
+    }
+
+    async fn run(mut self) {
+        let stopping = self.receives.stopping.clone();
+        let mut looked = Instant::now();
+        let mut is_idle = false;
+        loop {
+            let jobs = std::mem::take(&mut *self.mailbox.jobs.lock());
+            let mut settlements = Vec::new();
+            is_idle &= jobs.is_empty();
+            for job in jobs {
+                match job {
+                    Job::Receive(waiter) => self.admit(waiter),
+                    Job::Settle(settling) => settlements.push(settling),
+                    Job::Leave(connection) => {
+                        self.dismiss(|waiter| waiter.connection.id() == connection);
+                        self.release(holder_of(connection));
+                    }
+                }
+            }
+            self.settle(settlements);
+            if looked.elapsed() >= TICK {
+                looked = Instant::now();
+                self.release_the_dead();
+            }
+            // Before the search, so that what becomes due during it is not missed.
+            let now_ms = self.receives.clock.now_ms();
+            let has_more = self.serve().await;
+            let is_stopping = stopping.is_cancelled();
+            let now = Instant::now();
+            self.dismiss(|waiter| {
+                is_stopping || now >= waiter.until + if has_more { GRACE } else { Duration::ZERO }
+            });
+            if is_stopping || is_idle {
+                let mut mailboxes = self.receives.workers.mailboxes.lock();
+                if self.mailbox.jobs.lock().is_empty() {
+                    return self.leave(&mut mailboxes);
+                }
+            }
+            is_idle = self.waiters.is_empty() && self.holders.is_empty();
+            if has_more && !self.waiters.is_empty() {
+                tokio::task::yield_now().await;
+                continue;
+            }
+            let mut due_ms = None;
+            self.each_queue(|_, queue| {
+                due_ms = due_ms.into_iter().chain(queue.next_due_ms(now_ms)).min();
+            });
+            let due = due_ms.map(|due_ms: i64| {
+                Duration::from_millis((due_ms - self.receives.clock.now_ms()).max(0) as u64)
+            });
+            let due = due
+                .filter(|_| !self.waiters.is_empty())
+                .map_or(TICK, |due| due.min(TICK));
+            let next = self
+                .waiters
+                .iter()
+                .map(|waiter| waiter.until)
+                .fold(now + due, Instant::min);
+            let woken = tokio::time::timeout_at(next, self.mailbox.wake.notified());
+            stopping.run_until_cancelled(woken).await;
+        }
+    }
+
+    fn admit(&mut self, waiter: Waiter) {
+        let most = self.receives.config.get().max_held_pulls;
+        if self.receives.workers.waiters.load(Ordering::SeqCst) > most {
+            let why =
+                format!("the broker already holds {most} requests for messages (maxHeldPulls)");
+            return waiter.answer(Err(Refusal::new(POLLING_FULL, why)));
+        }
+        if let Some(id) = &waiter.request.attempt_id {
+            self.take_back(id);
+        }
+        self.waiters.push_back(waiter);
+    }
+
+    /// Answers the waiters that get messages or a refusal. Returns whether there is more to look through.
+    async fn serve(&mut self) -> bool {
+        // What one request does not get, another one for the same queues does not get either.
+        let mut empty = Vec::new();
+        let mut has_more = false;
+        let mut at = 0;
+        while at < self.waiters.len() && !empty.contains(&None) {
+            if empty.contains(&self.waiters[at].request.queue_id) {
+                at += 1;
+                continue;
+            }
+            let Some(waiter) = self
+                .waiters
+                .remove(at)
+                .filter(|one| !one.connection.is_closed())
+            else {
+                continue;
+            };
+            let durability = self.receives.log.begin_change().allow_without_slave();
+            let connection = &waiter.connection;
+            match self.take(&waiter.request, &**connection).await {
+                Ok(batch) if batch.records.is_empty() => {
+                    has_more |= batch.has_more;
+                    empty.push(waiter.request.queue_id);
+                    self.waiters.insert(at, waiter);
+                    at += 1;
+                }
+                Ok(batch) => {
+                    if waiter.request.renews {
+                        let received_bytes = connection.received_bytes();
+                        let seen_ms = batch.pop_ms;
+                        let holder = Holder {
+                            connection: connection.clone(),
+                            received_bytes,
+                            seen_ms,
+                        };
+                        self.holders.insert(holder_of(connection.id()), holder);
+                    }
+                    let log = self.receives.log.clone();
+                    // Without order, a failover that loses the record only delivers the messages again early.
+                    if !batch.is_in_order || durability.is_met(&log) {
+                        waiter.answer(Ok(&batch));
+                        continue;
+                    }
+                    tokio::spawn(async move {
+                        let durable = durability.wait(&log, batch.end).await;
+                        waiter.answer(durable.map(|()| &batch));
+                    });
+                }
+                Err(refusal) => waiter.answer(Err(refusal)),
+            }
+        }
+        has_more
+    }
+
+    fn dismiss(&mut self, is_meant: impl Fn(&Waiter) -> bool) {
+        if !self.waiters.iter().any(&is_meant) {
+            return;
+        }
+        let (meant, others): (VecDeque<_>, _) = std::mem::take(&mut self.waiters)
+            .into_iter()
+            .partition(is_meant);
+        self.waiters = others;
+        for waiter in meant {
+            waiter.answer(Err(if self.receives.stopping.is_cancelled() {
+                Refusal::unavailable(RefusalKind::Stopping, "The broker is stopping")
+            } else {
+                Refusal::new(POLLING_TIMEOUT, "no message came in time")
+            }));
+        }
+    }
+
+    fn release_the_dead(&mut self) {
+        self.waiters.retain(|waiter| !waiter.connection.is_closed());
+        let now_ms = self.receives.clock.now_ms();
+        let mut dead = Vec::new();
+        for (id, holder) in &mut self.holders {
+            let received_bytes = holder.connection.received_bytes();
+            if std::mem::replace(&mut holder.received_bytes, received_bytes) != received_bytes {
+                holder.seen_ms = now_ms;
+            }
+            dead.extend(
+                (holder.connection.is_closed() || now_ms - holder.seen_ms > SILENCE_MS)
+                    .then_some(*id),
+            );
+        }
+        dead.into_iter().for_each(|id| self.release(id));
+    }
+
+    /// Lets the messages of a consumer come again soon. If that cannot be written, they come when their last renewal ends.
+    fn release(&mut self, holder: u32) {
+        if self.holders.remove(&holder).is_none() {
+            return;
+        }
+        let due_ms = self.receives.clock.now_ms() + RELEASE_MS;
+        let mut steps = Steps::default();
+        let version = self.version();
+        self.each_queue(|id, queue| {
+            for (start, run) in queue.runs().filter(|(_, run)| run.holder == holder) {
+                let step = Step::Delay {
+                    offsets: start..start + i64::from(run.len),
+                    due_ms,
+                    attempts: run.attempts,
+                    holder: 0,
+                };
+                steps.push(id, step);
+            }
+        });
+        let _ = self.write(steps, || self.version() == version);
+    }
+
+    /// A request is repeated, so its answer was lost. Its messages are due at once, and that delivery does not count.
+    fn take_back(&mut self, attempt_id: &str) {
+        let at = self.attempts.iter().position(|(id, ..)| id == attempt_id);
+        let Some((_, pop_ms, messages)) = at.and_then(|at| self.attempts.remove(at)) else {
+            return;
+        };
+        let version = self.version();
+        let mut steps = Steps::default();
+        for (id, offset) in messages {
+            let run = self.queue(id, |queue| queue.pending_at(offset));
+            if let Some(run) = run.flatten().filter(|run| run.taken_ms == pop_ms) {
+                let attempts = run.attempts.saturating_sub(1);
+                steps.push(
+                    id,
+                    Step::Delay {
+                        offsets: offset..offset + 1,
+                        due_ms: pop_ms,
+                        attempts,
+                        holder: 0,
+                    },
+                );
+            }
+        }
+        let _ = self.write(steps, || self.version() == version);
+    }
+}

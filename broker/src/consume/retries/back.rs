@@ -1,0 +1,251 @@
+//! A consumer sends a message back to get it again later (`SendMessageProcessor` of RocketMQ 4.9.8).
+
+use minimq_protocol::code::response;
+use minimq_protocol::header::with_error;
+use minimq_protocol::message::MessageView;
+use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
+use minimq_protocol::refusal::RefusalKind;
+use minimq_protocol::{name, perm};
+use minimq_store::{AppendMessage, Author};
+
+use crate::base::Refusal;
+use crate::catalog::retry_topic_flag;
+use crate::log::PendingChange;
+use crate::log::records::{
+    append_one, append_refusal, copy_of, delay_place, first_topic, message_at, with_properties,
+};
+
+use super::Retries;
+
+const READ_WRITE: i32 = perm::READ | perm::WRITE;
+
+/// A message that a group is to get again.
+pub(crate) struct SendBack<'s> {
+    pub(crate) group: &'s str,
+    /// Where the message is in the log.
+    pub(crate) offset: i64,
+    /// 0: by its attempts. Below 0: it becomes a dead letter.
+    pub(crate) delay_level: i32,
+    /// `None`: the group's limit.
+    pub(crate) max_reconsume_times: Option<i32>,
+    pub(crate) unit_mode: bool,
+    /// Why it has failed.
+    pub(crate) error: Option<&'s str>,
+    pub(crate) attempts: Attempts,
+}
+
+/// The failed attempts of a copy.
+#[derive(Clone, Copy)]
+pub(crate) enum Attempts {
+    AsBefore,
+    OneMore,
+    /// The broker has given up on it. Its dead letter names its origin, as in 5.x.
+    Exhausted(i32),
+}
+
+impl Retries {
+    pub(crate) fn send_back(&self, request: &SendBack<'_>) -> Result<PendingChange, Refusal> {
+        let attempts = request.attempts;
+        let durability = match attempts {
+            // Its queue must not stop while the master takes messages.
+            Attempts::Exhausted(_) => self.log.begin_change().allow_without_slave(),
+            Attempts::AsBefore | Attempts::OneMore => self.log.begin_change(),
+        };
+        let config = self.config.to_arc();
+        let group = request.group;
+        let settings = self
+            .catalog
+            .group_or_create(group)
+            .ok_or_else(|| self.catalog.group_missing(group))?;
+        let forbidden = |what: String| {
+            Refusal::new(
+                response::NO_PERMISSION,
+                format!("the {what} sending message is forbidden"),
+            )
+        };
+        if !perm::is_writable(config.broker.broker_permission) {
+            return Err(forbidden(format!(
+                "broker[{}]",
+                self.identity.store_host.ip()
+            )));
+        }
+        // The message waits until its letter is stored, and that needs no retry topic.
+        let is_exhausted = matches!(attempts, Attempts::Exhausted(_));
+        if settings.retry_queue_nums <= 0 && !is_exhausted {
+            tracing::warn!(
+                group,
+                offset = request.offset,
+                "message dropped: the group has no retry queues"
+            );
+            return Ok(PendingChange::NONE);
+        }
+        let missing = |why: &str| {
+            Refusal::error(format!(
+                "look message by offset failed, {}{why}",
+                request.offset
+            ))
+        };
+        let message = message_at(&self.store, request.offset);
+        let message = message
+            .map_err(|error| missing(&format!(": {error}")))?
+            .ok_or_else(|| missing(""))?;
+
+        let limit = request
+            .max_reconsume_times
+            .unwrap_or(settings.retry_max_times);
+        let dead = message.reconsume_times() >= limit || request.delay_level < 0;
+        let level = match request.delay_level {
+            0 => message.reconsume_times().saturating_add(3),
+            level => level,
+        };
+        // After any answer but 0, clients send the message to the retry topic themselves. A copy here would be a second one.
+        if durability.lacks_slave(&self.log) {
+            return Err(Refusal::unavailable(
+                RefusalKind::TooFewInSync,
+                "No slave is in sync (selfRole=SYNC_MASTER)",
+            ));
+        }
+        let retry_topic = name::retry_topic(group);
+        let flag = retry_topic_flag(request.unit_mode);
+        let topic = self.catalog.topic_or_create(
+            &retry_topic,
+            settings.retry_queue_nums,
+            READ_WRITE,
+            flag,
+        )?;
+        if !perm::is_writable(topic.perm) && !is_exhausted {
+            return Err(forbidden(format!("topic[{retry_topic}]")));
+        }
+        let (target, queue_id) = if dead {
+            let topic = name::dlq_topic(group);
+            self.catalog.topic_or_create(&topic, 1, READ_WRITE, 0)?;
+            (topic, 0)
+        } else if name::group_of_retry_topic(&retry_topic) != Some(group)
+            && matches!(attempts, Attempts::OneMore)
+            && self.clients.subscribes(group, &retry_topic) != Some(true)
+        {
+            return Err(Refusal::error(format!(
+                "the name of group {group} is too long for the retry topic that its members read: use a shorter one"
+            )));
+        } else {
+            (retry_topic, self.catalog.any_queue(&topic))
+        };
+        let copy = Redelivery {
+            message: &message,
+            target: &target,
+            queue_id,
+            level: if dead { 0 } else { level },
+            attempts,
+        };
+        let mut properties = copy.properties(self);
+        if let Some(text) = request.error {
+            properties = with_error(properties, text);
+        }
+        let append = || {
+            let stored = append_one(
+                &self.store,
+                Author::Producer,
+                copy.to_append(self, &properties),
+            );
+            stored.map_err(|error| {
+                let Refusal { remark, kind, .. } = append_refusal(&self.store, &config, &error);
+                Refusal {
+                    kind,
+                    ..Refusal::error(format!("the message was not stored again: {remark}"))
+                }
+            })
+        };
+        let topic = copy.first_topic();
+        let end = if dead {
+            let letter = self.store_letter_once(
+                group,
+                &message,
+                Properties::new(properties.as_str()),
+                append,
+            )?;
+            if letter.is_new {
+                self.stats.became_dead_letter(topic, group);
+            }
+            letter.end
+        } else {
+            append()?.end().get()
+        };
+        self.stats.sent_back(topic, group);
+        Ok(durability.until(end))
+    }
+}
+
+/// The copy of a message that is delivered again.
+struct Redelivery<'c> {
+    message: &'c MessageView,
+    target: &'c str,
+    queue_id: i32,
+    /// 0: at once.
+    level: i32,
+    attempts: Attempts,
+}
+
+impl Redelivery<'_> {
+    /// The topic for which the group gets the copy.
+    fn first_topic(&self) -> &str {
+        let topic = self.message.topic();
+        match self.attempts {
+            // It may be another group's dead letter, or a forwarded retry, and then names a topic that this group does not receive.
+            Attempts::Exhausted(_) if !topic.starts_with(name::RETRY_PREFIX) => topic,
+            _ => first_topic(self.message.properties(), topic),
+        }
+    }
+
+    fn properties(&self, retries: &Retries) -> PropertiesBuf {
+        let old: Properties<'_> = self.message.properties();
+        let level = delay_place(&retries.delay_levels, self.level)
+            .map_or(0, |place| place.level)
+            .to_string();
+        let offset_id = self.message.message_id().to_string();
+        let queue_id = self.queue_id.to_string();
+        let mut added = vec![
+            (property::RETRY_TOPIC, self.first_topic()),
+            (
+                property::ORIGIN_MESSAGE_ID,
+                old.get(property::ORIGIN_MESSAGE_ID).unwrap_or(&offset_id),
+            ),
+            (property::DELAY, &level),
+        ];
+        if matches!(self.attempts, Attempts::Exhausted(_)) {
+            added.push(("DLQ_ORIGIN_TOPIC", self.first_topic()));
+            added.push((
+                "DLQ_ORIGIN_MESSAGE_ID",
+                self.message.unique_key().unwrap_or(&offset_id),
+            ));
+        }
+        if self.level > 0 {
+            added.push((property::REAL_TOPIC, self.target));
+            added.push((property::REAL_QID, &queue_id));
+        }
+        with_properties(old, &added)
+    }
+
+    fn to_append<'m>(
+        &'m self,
+        retries: &Retries,
+        properties: &'m PropertiesBuf,
+    ) -> AppendMessage<'m> {
+        let (topic, queue_id) = match delay_place(&retries.delay_levels, self.level) {
+            Some(place) => (place.topic, place.queue_id),
+            None => (self.target, self.queue_id),
+        };
+        AppendMessage {
+            reconsume_times: match self.attempts {
+                Attempts::AsBefore => self.message.reconsume_times(),
+                Attempts::OneMore => self.message.reconsume_times().saturating_add(1),
+                Attempts::Exhausted(attempts) => attempts,
+            },
+            ..copy_of(
+                self.message,
+                topic,
+                queue_id,
+                properties.as_str().as_bytes(),
+            )
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Stores failed messages again: in their group's retry topic (`back`), or as dead letters (`dead_letters`, `recent_letters`).
+
+mod back;
+mod dead_letters;
+mod recent_letters;
+
+use std::sync::Arc;
+
+use minimq_common::config::Config;
+use minimq_protocol::delay_level::DelayLevels;
+use minimq_store::Store;
+
+use crate::base::{Identity, Mutex, rank};
+use crate::catalog::Catalog;
+use crate::clients::ClientRegistry;
+use crate::config::BrokerConfig;
+use crate::log::Log;
+use crate::state::{GroupTable, OffsetTable, TopicTable};
+use crate::statistics::Stats;
+
+pub(crate) use back::{Attempts, SendBack};
+pub(crate) use dead_letters::LetterCause;
+pub(crate) use recent_letters::RecentLetters;
+
+/// Retries and dead letters.
+pub(crate) struct Retries {
+    pub(crate) config: Arc<Config<BrokerConfig>>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) store: Arc<Store>,
+    pub(crate) log: Arc<Log>,
+    pub(crate) topics: Arc<TopicTable>,
+    pub(crate) groups: Arc<GroupTable>,
+    pub(crate) offsets: Arc<OffsetTable>,
+    pub(crate) delay_levels: DelayLevels,
+    pub(crate) clients: Arc<ClientRegistry>,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) catalog: Arc<Catalog>,
+    /// Held while dead letters are handled or one queue is moved, so that two operators do not copy the same message.
+    pub(crate) dead_letter_lock: Mutex<(), { rank::DEAD_LETTERS }>,
+    pub(crate) recent_letters: RecentLetters,
+}

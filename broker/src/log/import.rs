@@ -1,0 +1,140 @@
+//! Reads tables from their files at a start, if somebody else has written them.
+
+use std::path::Path;
+
+use minimq_common::atomic_file::AtomicFileError;
+use minimq_common::user_text;
+use minimq_protocol::body::{
+    ConsumerOffsetWrapper, DataVersion, DelayOffsetWrapper, SubscriptionGroupConfig, TopicConfig,
+};
+
+use crate::base::read_saved;
+use crate::config::BrokerConfig;
+use crate::log::exports::{DELAYS, Exports, GROUPS, OFFSETS, TOPICS};
+use crate::log::journal::{Journal, StoreLog};
+use crate::state::{Entries, Item, Table, system_groups, system_topics};
+
+use super::exports::legacy;
+
+/// How many of the items that a file removes are logged.
+const NAMED: usize = 20;
+
+/// Replaces each table whose file somebody else has written, and all of them if the log has no journal.
+pub(crate) fn take_files(
+    journal: &Journal<StoreLog>,
+    keys: &BrokerConfig,
+    now_ms: i64,
+) -> Result<(), AtomicFileError> {
+    let exports = &journal.log().exports;
+    let tables = journal.tables();
+    // The files of an earlier release lag behind the log if it was the slave of a master with a journal.
+    if !exports.has_list()
+        && journal
+            .last_record()
+            .is_some_and(|at| journal.log().is_in_last_epoch(at))
+    {
+        return Ok(());
+    }
+    let has_journal = journal.is_source();
+    for name in [TOPICS, GROUPS, OFFSETS, DELAYS] {
+        if has_journal && !exports.is_foreign(name)? {
+            continue;
+        }
+        let path = exports.path(name);
+        if has_journal && !replaces_table(name, &path, exports, keys) {
+            continue;
+        }
+        journal.replace_tables(|| {
+            match name {
+                TOPICS => take_table(exports, name, &tables.topics, system_topics(keys), now_ms)?,
+                GROUPS => take_table(exports, name, &tables.groups, system_groups(), now_ms)?,
+                OFFSETS => tables.replace_offsets(
+                    read_saved(&path, ConsumerOffsetWrapper::from_json)?.unwrap_or_default(),
+                ),
+                _ => tables
+                    .delay
+                    .replace(read_saved(&path, DelayOffsetWrapper::from_json)?.unwrap_or_default()),
+            }
+            Ok::<(), AtomicFileError>(())
+        })?;
+    }
+    Ok(())
+}
+
+/// Whether a file that somebody else has written counts for more than the journal. Logs what becomes of it.
+fn replaces_table(name: &str, path: &Path, exports: &Exports, keys: &BrokerConfig) -> bool {
+    let is_elected = keys.store.enable_controller_mode;
+    let is_slave = keys.is_slave() && !is_elected && exports.has_list();
+    let Some(why) = damage(name, path)
+        .or_else(|| is_slave.then(|| "a slave has the tables of its master".to_owned()))
+    else {
+        let unless = if is_elected {
+            ", unless this broker becomes a slave"
+        } else {
+            ""
+        };
+        tracing::warn!(path = %path.display(), "the file is not as this broker exported it: its content replaces the table{unless}");
+        return true;
+    };
+    let aside = path.with_extension("json.refused");
+    let _ = std::fs::copy(path, &aside);
+    tracing::error!(path = %path.display(), "the file is not used ({why}): the table comes from the journal, and the file is kept as {}", aside.display());
+    false
+}
+
+/// Why a file that is there is not valid. Its backup is older than the journal.
+fn damage(name: &str, path: &Path) -> Option<String> {
+    let bytes = std::fs::read(path).ok()?;
+    let json = user_text::decode(&bytes);
+    let (table, error) = match name {
+        TOPICS => ("topicConfigTable", TopicConfig::read(&json).err()),
+        GROUPS => (
+            "subscriptionGroupTable",
+            SubscriptionGroupConfig::read(&json).err(),
+        ),
+        OFFSETS => ("offsetTable", ConsumerOffsetWrapper::from_json(&json).err()),
+        _ => ("offsetTable", DelayOffsetWrapper::from_json(&json).err()),
+    };
+    let lacks_table = || memchr::memmem::find(&json, format!("\"{table}\"").as_bytes()).is_none();
+    error
+        .map(|error| error.to_string())
+        .or_else(|| lacks_table().then(|| format!("it has no {table}")))
+}
+
+fn take_table<V: Item>(
+    exports: &Exports,
+    name: &str,
+    table: &Table<V>,
+    always: impl IntoIterator<Item = V>,
+    now_ms: i64,
+) -> Result<(), AtomicFileError> {
+    let path = exports.path(name);
+    let named = |item: V| (item.name().to_owned(), item.into());
+    let mut items: Entries<V> = always.into_iter().map(named).collect();
+    let version = read_saved(&path, V::read)?.map(|(version, saved)| {
+        items.extend(saved);
+        version
+    });
+    let first = DataVersion {
+        counter: 0,
+        timestamp: now_ms,
+    };
+    let version = legacy::replay::<V>(&path, version, &mut items)?.unwrap_or(first);
+    for (name, entry) in &mut items {
+        for why in V::remove_unsupported(&mut entry.extras) {
+            tracing::warn!(path = %path.display(), "{name} loses an attribute: {why}");
+        }
+    }
+    let known = table.snapshot().1;
+    let gone: Vec<&str> = known
+        .iter()
+        .map(|item| item.name())
+        .filter(|name| !items.contains_key(*name))
+        .collect();
+    if !gone.is_empty() {
+        let some = gone[..gone.len().min(NAMED)].join(", ");
+        tracing::warn!(path = %path.display(), "the file lacks {} items of the journal, which are removed: {some}", gone.len());
+    }
+    table.replace(version, items);
+    Ok(())
+}

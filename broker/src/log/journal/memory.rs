@@ -1,0 +1,175 @@
+//! A log in memory, for the journal's tests and for the simulation. Each entry takes one offset.
+
+use std::cell::RefCell;
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use minimq_protocol::refusal::RefusalKind;
+use minimq_store::StoreError;
+
+use crate::base::Refusal;
+use crate::filter::registered::RegisteredFilters;
+use crate::state::{Change, Tables};
+
+use super::log::Body;
+use super::{Journal, JournalLog, Origin, Reach};
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Content {
+    Journal(Bytes),
+    /// A record of the journal that cannot be read.
+    Damaged,
+    /// A message in a topic, with its number. A copy has an origin.
+    Message(&'static str, u32, Option<Origin>),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Entry {
+    /// The epoch of the master that wrote it. Two logs are equal up to the last offset at which their epochs are.
+    pub(crate) epoch: i64,
+    pub(crate) content: Content,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Memory {
+    pub(crate) entries: Vec<Entry>,
+    /// `None`: all entries are confirmed.
+    pub(crate) confirmed: Option<usize>,
+    /// Appends fail when the log has this length.
+    pub(crate) limit: usize,
+    pub(crate) epoch: i64,
+    pub(crate) longest_body: usize,
+    pub(crate) deleted: Vec<(String, i64)>,
+}
+
+impl Memory {
+    pub(crate) fn push(&mut self, content: Content) -> Result<Range<i64>, Refusal> {
+        let at = self.entries.len();
+        let epoch = self.epoch;
+        if at >= self.limit {
+            return Err(Refusal::unavailable(RefusalKind::NotMaster, "shut"));
+        }
+        self.entries.push(Entry { epoch, content });
+        Ok(at as i64..at as i64 + 1)
+    }
+}
+
+/// All clones are the same log.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MemoryLog(pub(crate) Rc<RefCell<Memory>>);
+
+impl MemoryLog {
+    /// The journal of a broker that starts with this log.
+    pub(crate) fn journal(&self) -> Journal<Self> {
+        self.0.borrow_mut().confirmed = None;
+        Journal::open(
+            self.clone(),
+            Tables::empty(RegisteredFilters::unsaved().into()),
+        )
+        .unwrap()
+    }
+}
+
+impl JournalLog for MemoryLog {
+    fn start(&self) -> i64 {
+        0
+    }
+
+    fn end(&self) -> i64 {
+        self.0.borrow().entries.len() as i64
+    }
+
+    fn longest_body(&self) -> usize {
+        self.0.borrow().longest_body
+    }
+
+    fn room(&self) -> i64 {
+        i64::MAX
+    }
+
+    fn copies_within(&self) -> i64 {
+        64
+    }
+
+    fn append(&self, body: &[u8], _deletes: Option<&str>) -> Result<Range<i64>, Refusal> {
+        self.0
+            .borrow_mut()
+            .push(Content::Journal(Bytes::copy_from_slice(body)))
+    }
+
+    fn places(&self, from: i64, reach: Reach) -> Result<Vec<Range<i64>>, StoreError> {
+        let memory = self.0.borrow();
+        let end = memory
+            .confirmed
+            .filter(|_| reach == Reach::Confirmed)
+            .unwrap_or(usize::MAX);
+        let entries = memory
+            .entries
+            .iter()
+            .enumerate()
+            .take(end)
+            .skip(from.max(0) as usize);
+        let records = entries.filter(|(_, entry)| !matches!(entry.content, Content::Message(..)));
+        Ok(records.map(|(at, _)| at as i64..at as i64 + 1).collect())
+    }
+
+    fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError> {
+        Ok(self
+            .places(0, Reach::Confirmed)?
+            .into_iter()
+            .rfind(|place| place.start < below))
+    }
+
+    fn lost_end(&self) -> Option<Range<i64>> {
+        None
+    }
+
+    fn body(&self, place: &Range<i64>) -> Result<Body, StoreError> {
+        Ok(
+            match &self.0.borrow().entries[place.start as usize].content {
+                Content::Journal(body) => Body::Sound(body.clone()),
+                Content::Damaged => Body::Damaged,
+                Content::Message(..) => Body::Foreign,
+            },
+        )
+    }
+
+    fn numbered_topics(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn queue_ends(&self, _topic: &str) -> Vec<(i32, i64)> {
+        Vec::new()
+    }
+
+    fn continue_queues(&self, _topic: &str, _ends: &[(i32, i64)], _at: i64) {}
+
+    fn progress(&self, range: Range<i64>, visit: &mut dyn FnMut(Change)) -> Result<(), StoreError> {
+        for entry in &self.0.borrow().entries[range.start as usize..range.end as usize] {
+            if let Content::Message(topic, _, Some(origin)) = entry.content {
+                origin.progress(topic, 0).into_iter().for_each(&mut *visit);
+            }
+        }
+        Ok(())
+    }
+
+    fn delete_messages(&self, topic: &str, below: i64) -> Result<(), StoreError> {
+        let deleted = &mut self.0.borrow_mut().deleted;
+        deleted.retain(|(other, _)| other != topic);
+        deleted.push((topic.to_owned(), below));
+        Ok(())
+    }
+
+    fn deleted_messages(&self) -> Vec<(String, i64)> {
+        self.0.borrow().deleted.clone()
+    }
+
+    fn first_half(&self) -> i64 {
+        0
+    }
+
+    fn claim_files(&self) -> Result<(), Refusal> {
+        Ok(())
+    }
+}

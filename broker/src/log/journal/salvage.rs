@@ -1,0 +1,161 @@
+//! Makes the best of a journal with gaps that no other broker can fill, and says what is lost.
+
+use std::collections::BTreeSet;
+
+use minimq_store::StoreError;
+
+use crate::state::Change;
+
+use super::gap::{Cause, Gap};
+use super::record::{Kind, Record};
+use super::{Journal, JournalLog, Source, State, StoreLog};
+
+/// How many of the things that a damaged record has held are named.
+const NAMED: usize = 20;
+/// What any record may have held.
+const ANYTHING: &str = "It may have changed topics, groups, offsets, filters or messages in flight, or have recalled a timer";
+
+impl Journal<StoreLog> {
+    /// Takes the tables that the readable records add up to for good, as if they came from elsewhere. Returns a line for each gap.
+    pub(crate) fn salvage(&self) -> Result<Vec<String>, StoreError> {
+        let state = &mut *self.lock();
+        let gaps = state.gaps.clone();
+        debug_assert!(gaps.iter().all(|gap| gap.cause != Cause::LaterRelease));
+        let is_in_snapshot = |gap: &Gap| {
+            state
+                .snapshot
+                .as_ref()
+                .is_none_or(|snapshot| snapshot.is_empty() || gap.at < snapshot.end)
+        };
+        let lacks_parts = gaps.iter().any(is_in_snapshot) && !self.load_older_snapshot(state)?;
+        if state.snapshot.is_none() {
+            self.tables
+                .replace(&self.replay(self.log.start().max(0)..self.log.end())?.0);
+        }
+        // Copies name their origins, so no delivered message is delivered again.
+        let snapshot_start = state
+            .snapshot
+            .as_ref()
+            .filter(|_| !lacks_parts)
+            .map(|snapshot| snapshot.start);
+        self.log
+            .progress(snapshot_start.unwrap_or(0)..self.log.end(), &mut |change| {
+                self.tables.apply(change)
+            })?;
+        let mut lines = Vec::new();
+        let mut lacks_receipts = false;
+        for gap in &gaps {
+            let guess = self.guess(gap);
+            if !lacks_parts
+                && guess
+                    .as_ref()
+                    .is_some_and(|record| record.head.kind == Kind::Part)
+            {
+                lines.push(format!(
+                    "{gap}. It was a part of a snapshot, and the records before it say the same"
+                ));
+                continue;
+            }
+            let is_receipt = |change: &Change| matches!(change, Change::Received { .. });
+            lines.push(description(gap, guess.as_ref()));
+            lacks_receipts |= guess.is_none_or(|record| record.changes.iter().any(is_receipt));
+        }
+        if lacks_receipts {
+            // Otherwise a group's cursor could be past messages that are no longer known to be in flight.
+            self.tables.received.forget(None, None);
+            lines.push("groups that receive go on at their oldest unacknowledged message, so they may get later ones again".to_owned());
+        }
+        self.set_source(state, Source::Elsewhere);
+        Ok(lines)
+    }
+
+    /// Builds the tables from the snapshot before the newest, if that and the records between them are sound.
+    fn load_older_snapshot(&self, state: &State) -> Result<bool, StoreError> {
+        let Some(newest) = &state.snapshot else {
+            return Ok(false);
+        };
+        let adds_up = self
+            .head_below(newest.end)?
+            .is_some_and(|(_, end)| end.kind == Kind::End);
+        let older = self
+            .head_below(newest.start)?
+            .map(|(_, head)| head.snapshot);
+        let Some(older) = older.filter(|older| adds_up && *older >= self.log.start().max(0)) else {
+            return Ok(false);
+        };
+        let (tables, loaded) = self.replay(older..state.read_to())?;
+        let is_sound = loaded.gaps.iter().all(|gap| gap.at >= newest.start);
+        if is_sound {
+            self.tables.replace(&tables);
+        }
+        Ok(is_sound)
+    }
+
+    /// The gap, and what is unknown because of it.
+    pub(crate) fn describe(&self, gap: &Gap) -> String {
+        description(gap, self.guess(gap).as_ref())
+    }
+
+    /// What the damaged bytes say. Good enough to tell an operator, not to apply.
+    fn guess(&self, gap: &Gap) -> Option<Record> {
+        let body = self
+            .log
+            .unchecked_body(gap)
+            .filter(|_| gap.cause == Cause::Damaged)?;
+        Record::of(&body)
+    }
+}
+
+fn description(gap: &Gap, guess: Option<&Record>) -> String {
+    let Some(record) = guess else {
+        return format!("{gap}. {ANYTHING}");
+    };
+    let subjects: BTreeSet<String> = record.changes.iter().map(subject).collect();
+    let more = subjects.len().saturating_sub(NAMED);
+    let mut named: Vec<String> = subjects.into_iter().take(NAMED).collect();
+    named.extend((more > 0).then(|| format!("{more} more")));
+    if named.is_empty() {
+        return format!("{gap}. It seems to have ended a snapshot");
+    }
+    format!(
+        "{gap}. It seems to have held {}; a name may be garbled",
+        named.join(", ")
+    )
+}
+
+/// What a change is about. Names are quoted and escaped, since they come from damaged bytes.
+fn subject(change: &Change) -> String {
+    match change {
+        Change::Topic(_, topic) => format!("the settings of topic {:?}", topic.topic_name),
+        Change::TopicDeleted(_, topic) | Change::MessagesDeleted { topic, .. } => {
+            format!("the deletion of topic {topic:?}")
+        }
+        Change::Group(_, group) => format!("the settings of group {:?}", group.group_name),
+        Change::GroupDeleted(_, group) => format!("the deletion of group {group:?}"),
+        Change::Offsets { group, .. } => format!("offsets of group {group:?}"),
+        Change::OffsetsDeleted { group, .. } => {
+            format!("the deletion of offsets of group {group:?}")
+        }
+        Change::Lock { group, .. } => format!("locks of group {group:?}"),
+        Change::Filter { group, .. } => format!("the SQL filter of group {group:?}"),
+        Change::Received { group, .. } => format!("messages in flight of group {group:?}"),
+        Change::Mode { group, .. } => format!("whether group {group:?} pulls or receives"),
+        Change::ModulePart { .. } => "a part of a filter's module".to_owned(),
+        Change::FilterDeployed(version) => format!("the deployment of filter {:?}", version.name),
+        Change::FilterDeleted(name, _) => format!("the deletion of filter {name:?}"),
+        Change::FilterAttached(attached) => format!(
+            "the attachment of filter {:?} to group {:?}",
+            attached.name, attached.group
+        ),
+        Change::FilterDetached { group, .. } => {
+            format!("the detachment of a filter from group {group:?}")
+        }
+        Change::TimersDone { .. } => "the delivery or recall of timers".to_owned(),
+        Change::Delivered { .. } => "the delivery of delayed messages".to_owned(),
+        Change::Ended(_) => "the end of transactions".to_owned(),
+        Change::QueueEnds { .. } => "the ends of queues".to_owned(),
+        Change::TopicsVersion(_) | Change::CopiesFollow | Change::CopiesNoted => {
+            "a note of the broker's own".to_owned()
+        }
+    }
+}

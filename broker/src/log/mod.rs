@@ -1,0 +1,141 @@
+//! The one way into the log: the store, the journal, and the waits for the disk and for slaves.
+//!
+//! | module | what |
+//! |---|---|
+//! | `records` | single records |
+//! | `exports` | the files in `config/`, in RocketMQ's form |
+//! | `journal` | builds the tables from the log, and is the only way to change them |
+//! | `slaves` | the connected slaves, and the changes that wait for them |
+//! | `durable` | when a change may be answered |
+//! | `copies` | appends copies of waiting messages |
+//! | `keeper` | the work on the journal that no request asks for |
+//! | `import`, `complete`, `export` | read the tables from their files, and write them there |
+
+mod complete;
+mod copies;
+mod durable;
+mod export;
+pub(crate) mod exports;
+mod import;
+pub(crate) mod journal;
+mod keeper;
+pub(crate) mod records;
+pub(crate) mod slaves;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use minimq_common::clock::Clock;
+use minimq_common::config::Config;
+use minimq_protocol::refusal::RefusalKind;
+use minimq_store::{AppendError, Shut, Store};
+
+use crate::base::{Mutex, Refusal};
+use crate::config::{BrokerConfig, BrokerRole};
+use crate::state::Tables;
+
+use journal::{Journal, StoreLog, Writer};
+use slaves::Slaves;
+
+pub(crate) use complete::complete_from_exports;
+pub(crate) use copies::CopyRoom;
+pub(crate) use durable::{Awaited, Durability, PendingChange, Waited};
+pub(crate) use import::take_files;
+
+/// The log of a running broker.
+pub(crate) struct Log {
+    config: Arc<Config<BrokerConfig>>,
+    clock: Clock,
+    store: Arc<Store>,
+    slaves: Arc<Slaves>,
+    pub(crate) journal: Journal<StoreLog>,
+    /// Why the journal's last tick has failed.
+    trouble: Mutex<Option<String>>,
+    /// A slave has asked for a snapshot.
+    snapshot_wanted: AtomicBool,
+}
+
+impl Log {
+    pub(crate) fn new(
+        config: Arc<Config<BrokerConfig>>,
+        clock: Clock,
+        store: Arc<Store>,
+        slaves: Arc<Slaves>,
+        journal: Journal<StoreLog>,
+    ) -> Self {
+        Self {
+            config,
+            clock,
+            store,
+            slaves,
+            journal,
+            trouble: Mutex::default(),
+            snapshot_wanted: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn tables(&self) -> &Tables {
+        self.journal.tables()
+    }
+
+    /// The settings as they are now.
+    pub(crate) fn config(&self) -> Arc<BrokerConfig> {
+        self.config.to_arc()
+    }
+
+    /// The end of the commit log.
+    pub(crate) fn end(&self) -> i64 {
+        self.store.log().max_offset().get()
+    }
+
+    /// The right to make a change that a client is told of. Refused if it could not become durable.
+    pub(crate) fn writer(&self) -> Result<Writer<'_, StoreLog>, Refusal> {
+        self.refuse_changes()?;
+        self.journal.writer()
+    }
+
+    /// Refuses changes on a slave.
+    pub(crate) fn refuse_on_slave(&self) -> Result<(), Refusal> {
+        if self.config.get().is_slave() {
+            return Err(Refusal::error(
+                "Can't modify topic or subscription group from slave broker, please execute it from master broker.",
+            ).of_kind(RefusalKind::NotMaster));
+        }
+        Ok(())
+    }
+
+    /// Refuses a change that could not become durable. A full disk is no reason: the journal has room of its own.
+    pub(crate) fn refuse_changes(&self) -> Result<(), Refusal> {
+        match self.store.log_store().gate().shut() {
+            Some((Shut::Slave | Shut::FewCopies, why)) => {
+                Err(Refusal::of_store(&self.store, &AppendError::Refused(why)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses while the store takes no messages from producers.
+    pub(crate) fn refuse_messages(&self) -> Result<(), Refusal> {
+        let gate = self.store.log_store().gate();
+        gate.check()
+            .map_err(|error| Refusal::of_store(&self.store, &error))
+    }
+
+    /// Whether this master has to ask its slaves for the end of its log before it admits them.
+    pub(crate) fn must_restore(&self) -> bool {
+        let keys = &self.config.get().store;
+        !keys.enable_controller_mode
+            && keys.broker_role == BrokerRole::SyncMaster
+            && keys.min_in_sync_replicas > 1
+            && self
+                .store
+                .log_store()
+                .epochs()
+                .is_some_and(|own| !own.intact)
+    }
+
+    /// Whether consumers may already have read messages that are not in the queues of this master yet.
+    pub(crate) fn awaits_messages(&self) -> bool {
+        self.must_restore() || self.store.dispatcher().position().get() < self.slaves.end_at_start()
+    }
+}

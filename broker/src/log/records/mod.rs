@@ -1,0 +1,192 @@
+//! Makes, appends and reads single records of the commit log, and the refusals for those that cannot be stored.
+
+use std::net::SocketAddr;
+use std::ops::Range;
+
+use bytes::Bytes;
+use minimq_protocol::code::response;
+use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::MessageView;
+use minimq_protocol::name;
+use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
+use minimq_store::consume_queue::entry::entries;
+use minimq_store::{
+    AppendError, AppendMessage, AppendOutcome, Appended, Author, Blocking, LogRead, PhysicalOffset,
+    ReadError, Store, StoreError,
+};
+
+use crate::base::{Refusal, may_block};
+use crate::config::BrokerConfig;
+
+/// A copy of a stored message, for another place and with other properties.
+pub(crate) fn copy_of<'m>(
+    message: &'m MessageView,
+    topic: &'m str,
+    queue_id: i32,
+    properties: &'m [u8],
+) -> AppendMessage<'m> {
+    AppendMessage {
+        topic,
+        queue_id,
+        flag: message.flag(),
+        sys_flag: message.sys_flag(),
+        born_timestamp: message.born_timestamp(),
+        born_host: message.born_host(),
+        store_host: message.store_host(),
+        reconsume_times: message.reconsume_times(),
+        prepared_transaction_offset: 0,
+        body: message.body(),
+        properties,
+        appended_properties: &[],
+        joins_previous: false,
+    }
+}
+
+/// A message that the broker itself makes.
+pub(crate) fn own_message<'m>(
+    topic: &'m str,
+    queue_id: i32,
+    (now_ms, host): (i64, SocketAddr),
+    body: &'m [u8],
+    properties: &'m PropertiesBuf,
+) -> AppendMessage<'m> {
+    AppendMessage {
+        topic,
+        queue_id,
+        flag: 0,
+        sys_flag: 0,
+        born_timestamp: now_ms,
+        born_host: host,
+        store_host: host,
+        reconsume_times: 0,
+        prepared_transaction_offset: 0,
+        body,
+        properties: properties.as_str().as_bytes(),
+        appended_properties: &[],
+        joins_previous: false,
+    }
+}
+
+/// Code 13, with the text of the Java broker.
+pub(crate) fn illegal_message(config: &BrokerConfig) -> Refusal {
+    let remark = format!(
+        "the message is illegal, maybe msg body or properties length not matched. msg body length limit {}B, msg properties length limit 32KB.",
+        config.store.max_message_size
+    );
+    Refusal::new(response::MESSAGE_ILLEGAL, remark)
+}
+
+/// Code and remark for a message that was not stored. The remark ends with the real cause.
+pub(crate) fn append_refusal(store: &Store, config: &BrokerConfig, error: &AppendError) -> Refusal {
+    let refusal = Refusal::of_store(store, error);
+    match refusal.code {
+        response::MESSAGE_ILLEGAL => Refusal::new(
+            refusal.code,
+            format!("{} ({error})", illegal_message(config).remark),
+        ),
+        _ => refusal,
+    }
+}
+
+/// Bytes of one file of the log, also if they are not confirmed yet. `None` if the log does not have them. May wait for the disk.
+pub(crate) fn read_bytes(store: &Store, place: Range<i64>) -> Result<Option<Bytes>, StoreError> {
+    let at = PhysicalOffset(place.start);
+    let len = (place.end - place.start) as usize;
+    Ok(match store.log().read(at, len, true)? {
+        LogRead::Found(bytes) => Some(bytes),
+        LogRead::WouldWait | LogRead::Absent => None,
+    })
+}
+
+/// Appends messages of the broker itself. Waits on this thread if the log has no room yet.
+pub(crate) fn append(
+    store: &Store,
+    author: Author<'_>,
+    messages: &[AppendMessage<'_>],
+) -> Vec<AppendOutcome> {
+    let log = store.log_store();
+    let mut outcomes = Vec::with_capacity(messages.len());
+    if let Appended::Waiting(_) = log.append_as(author, messages, &mut outcomes) {
+        let rest = messages.get(outcomes.len()..).unwrap_or_default();
+        may_block(|| log.append_blocking_as(author, rest, &mut outcomes));
+    }
+    outcomes
+}
+
+/// As [`append`], for one message.
+pub(crate) fn append_one(
+    store: &Store,
+    author: Author<'_>,
+    message: AppendMessage<'_>,
+) -> AppendOutcome {
+    append(store, author, &[message])
+        .pop()
+        .unwrap_or(Err(AppendError::Closed))
+}
+
+/// The properties with some of them replaced or added.
+pub(crate) fn with_properties(old: Properties<'_>, set: &[(&str, &str)]) -> PropertiesBuf {
+    let mut properties = PropertiesBuf::new();
+    for (name, value) in old.iter() {
+        if set.iter().all(|(new, _)| *new != name) {
+            properties.push(name, value);
+        }
+    }
+    for (name, value) in set {
+        properties.push(name, value);
+    }
+    properties
+}
+
+/// The queue in which a message with a delay level waits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DelayPlace {
+    /// The level that counts: the highest one, if the message asked for more.
+    pub(crate) level: i32,
+    pub(crate) topic: &'static str,
+    pub(crate) queue_id: i32,
+}
+
+/// Where a message with this delay level waits. `None`: it does not.
+pub(crate) fn delay_place(levels: &DelayLevels, level: i32) -> Option<DelayPlace> {
+    let level = level.min(levels.max_level());
+    (level > 0).then_some(DelayPlace {
+        level,
+        topic: name::SCHEDULE_TOPIC,
+        queue_id: level - 1,
+    })
+}
+
+/// The message that a client names by its offset in the log. Records of the journal are none. May wait for the disk.
+pub(crate) fn message_at(store: &Store, at: i64) -> Result<Option<MessageView>, ReadError> {
+    let record = store
+        .reader()
+        .record(PhysicalOffset(at), Blocking::Allowed)?;
+    let message = record.and_then(|record| MessageView::parse(record).ok());
+    Ok(message.filter(|message| message.topic() != name::JOURNAL_TOPIC))
+}
+
+/// Where in the log a message of a queue is.
+pub(crate) fn log_offset(
+    store: &Store,
+    topic: &str,
+    queue_id: i32,
+    offset: i64,
+) -> Result<Option<i64>, Refusal> {
+    let queue = store.queues().get(topic, queue_id);
+    let Some(queue) =
+        queue.filter(|queue| (queue.min_offset()..queue.max_offset()).contains(&offset))
+    else {
+        return Ok(None);
+    };
+    let mut bytes = Vec::new();
+    queue
+        .read(offset, 1, &mut bytes, Blocking::Allowed)
+        .map_err(|error| Refusal::error(format!("{topic} cannot be read: {error}")))?;
+    Ok(entries(&bytes).next().map(|entry| entry.physical_offset))
+}
+
+/// The topic to which a message was originally sent, before it came to a retry topic.
+pub(crate) fn first_topic<'m>(properties: Properties<'m>, topic: &'m str) -> &'m str {
+    properties.get(property::RETRY_TOPIC).unwrap_or(topic)
+}

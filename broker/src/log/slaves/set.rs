@@ -1,0 +1,221 @@
+//! Applies the in-sync set to the store: hides unconfirmed messages, and refuses sends while too few brokers are in sync.
+//! Nothing else limits what consumers see, on a master or on a slave.
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use minimq_store::{Member, PhysicalOffset, Refusal, Store};
+
+use crate::base::boot_time;
+use crate::config::{BrokerConfig, BrokerRole};
+
+use super::in_sync::{InSync, Now, RELIED_ON};
+
+/// Longer gaps between updates count as this long: this process was stalled, not its slaves.
+const LONGEST_STEP: Duration = Duration::from_secs(1);
+
+/// The in-sync set of this broker's store; without a store, in tests, there is none.
+#[derive(Debug, Default)]
+pub(crate) struct Set {
+    store: Option<Arc<Store>>,
+    in_sync: InSync,
+    /// `None`: this broker is a slave.
+    role: Option<BrokerRole>,
+    /// Whether name servers elect the master.
+    is_elected: bool,
+    /// `storePathRootDir`.
+    root: PathBuf,
+    patience: Duration,
+    /// `minInSyncReplicas`.
+    least_if_master: usize,
+    /// Until when slaves that may be elected do not become master, as [`boot_time`], by `brokerId`.
+    leases: HashMap<i64, Duration>,
+    /// What consumers see is limited to this.
+    limit: Option<i64>,
+    /// Producers are refused.
+    is_shut: bool,
+    passed: Duration,
+    looked: Option<Instant>,
+}
+
+impl Set {
+    /// For a broker that starts.
+    pub(crate) fn new(store: Arc<Store>, keys: &BrokerConfig) -> Self {
+        let mut set = Self {
+            store: Some(store.clone()),
+            is_elected: keys.store.enable_controller_mode,
+            ..Self::default()
+        };
+        set.configure(keys);
+        // What its consumers have not seen is not confirmed yet.
+        store
+            .log()
+            .set_dispatch_cap(store.log_store().epochs().and_then(|epochs| epochs.shown));
+        if !keys.is_slave() {
+            set.lead(keys.store.broker_role);
+        }
+        set
+    }
+
+    /// Applies the configuration.
+    pub(crate) fn configure(&mut self, keys: &BrokerConfig) {
+        let keys = &keys.store;
+        self.root.clone_from(&keys.store_path_root_dir);
+        self.patience = Duration::from_millis(keys.ha_max_time_slave_not_catchup);
+        self.least_if_master = keys.min_in_sync_replicas;
+    }
+
+    /// How many brokers must be in sync.
+    fn least(&self) -> usize {
+        if self.role.is_some() {
+            self.least_if_master
+        } else {
+            1
+        }
+    }
+
+    /// Whether consumers see only what is confirmed. In an elected set they do under `ASYNC_MASTER` too: a failover gives the
+    /// offsets of lost messages to new ones, and a consumer that had read the lost ones would skip these.
+    fn hides(&self) -> bool {
+        self.role
+            .is_some_and(|role| role == BrokerRole::SyncMaster || self.is_elected)
+    }
+
+    /// This broker is master from now on.
+    pub(crate) fn lead(&mut self, role: BrokerRole) {
+        self.role = Some(role);
+        let Some(store) = self.store.clone() else {
+            return;
+        };
+        let shown = store.log().dispatch_limit().get();
+        let now = self.now(&store);
+        self.in_sync.begin(&now);
+        if self.hides() {
+            self.in_sync.resume(shown, &now);
+        }
+        self.limit = Some(shown).filter(|shown| self.hides() && *shown < now.end);
+        if self.limit.is_none() {
+            // The cap from the time as a slave would hide all new messages.
+            store.log().set_dispatch_cap(None);
+        }
+    }
+
+    /// This broker is a slave from now on. What was hidden stays so until its master confirms it.
+    pub(crate) fn follow(&mut self) {
+        self.role = None;
+        self.limit = None;
+        self.in_sync = InSync::default();
+        self.leases.clear();
+        self.update(None);
+    }
+
+    /// On a slave: consumers may read up to here; `None`: all of the log.
+    pub(crate) fn master_confirms(&self, confirmed: Option<PhysicalOffset>) {
+        debug_assert!(self.role.is_none());
+        if let Some(store) = &self.store {
+            store.log().set_dispatch_cap(confirmed);
+        }
+    }
+
+    /// See [`InSync::propose`].
+    pub(crate) fn propose(&mut self) -> Option<(i64, BTreeSet<i64>)> {
+        self.in_sync.propose(self.least())
+    }
+
+    fn now(&self, store: &Store) -> Now {
+        Now {
+            end: store.log().max_offset().get(),
+            time: self.passed,
+            patience: self.patience,
+            least: self.least(),
+        }
+    }
+
+    /// Updates the set for the current time. `heard` is a slave's acknowledgement, if one arrived.
+    pub(crate) fn update(&mut self, heard: Option<(Member, i64)>) {
+        let Some(store) = self.store.clone() else {
+            return;
+        };
+        let log = store.log();
+        let looked = self.looked.replace(Instant::now());
+        self.passed += looked.map_or(Duration::ZERO, |then| then.elapsed().min(LONGEST_STEP));
+        let now = self.now(&store);
+        match heard {
+            Some((member, end)) if self.role.is_some() => self.in_sync.hears(member, end, &now),
+            _ => self.in_sync.pass(&now),
+        }
+        let mut limit = self.in_sync.limit(self.least()).filter(|_| self.hides());
+        if let (None, Some(confirmed)) = (self.limit, limit) {
+            log.set_dispatch_cap(Some(PhysicalOffset(confirmed)));
+            // More may have been shown before.
+            self.in_sync.confirm(log.max_offset().get());
+            limit = self.in_sync.limit(self.least());
+        }
+        if limit != self.limit {
+            log.set_dispatch_cap(limit.map(PhysicalOffset));
+            self.limit = limit;
+        }
+        let reason = self.why_shut();
+        if self.is_shut != reason.is_some() {
+            self.is_shut = reason.is_some();
+            let refusal = reason.map(|reason| Refusal {
+                path: self.root.clone(),
+                reason,
+                until_restart: false,
+            });
+            store.log_store().gate().set_few_copies(refusal);
+        }
+    }
+
+    /// Why no messages are accepted.
+    fn why_shut(&self) -> Option<String> {
+        let now = boot_time();
+        let is_silent = |id: &i64| self.leases.get(id).is_none_or(|until| *until < now);
+        if self.role.is_some()
+            && let Some(id) = self.in_sync.may_take_over().find(is_silent)
+        {
+            return Some(format!(
+                "the broker with brokerId={id} is silent and may have been elected master in the place of this one; this one \
+                 goes on when that broker answers, or when the name servers have removed it from the in-sync set"
+            ));
+        }
+        let there = self.in_sync.brokers();
+        let least = self.least();
+        (there < least).then(|| {
+            format!(
+                "{there} of {least} brokers are in sync (minInSyncReplicas): more slaves must be connected, and have all messages"
+            )
+        })
+    }
+
+    /// A slave answers what was sent at `time`, ms since the start of this machine. So it does not become master for a while.
+    pub(crate) fn renew_lease(&mut self, member: Member, time: i64) {
+        let sent = Duration::from_millis(u64::try_from(time).unwrap_or(0));
+        self.leases.insert(member.broker_id, sent + RELIED_ON);
+    }
+
+    pub(crate) fn in_sync(&mut self) -> &mut InSync {
+        &mut self.in_sync
+    }
+
+    /// Whether sends wait for mini-MQ slaves.
+    pub(crate) fn is_waited_for(&self) -> bool {
+        !self.in_sync.is_alone()
+    }
+
+    /// The offset up to which enough mini-MQ slaves have the log.
+    pub(crate) fn copied(&self) -> i64 {
+        self.in_sync.copied(self.least())
+    }
+
+    /// Consumers see the log up to here; `None`: all of it.
+    pub(crate) fn limit(&self) -> Option<i64> {
+        self.limit
+    }
+
+    pub(crate) fn has(&self, member: Member) -> bool {
+        self.in_sync.members().any(|other| other == member)
+    }
+}

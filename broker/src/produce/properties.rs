@@ -1,0 +1,160 @@
+//! The properties text of a message as it is stored: without `WAIT`, with the cluster's name and what else the broker
+//! adds (`SendMessageProcessor` of RocketMQ 4.9.8).
+
+use std::ops::Range;
+
+use minimq_protocol::header::is_true;
+use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, name};
+use minimq_protocol::timer::{WISHES, Wish as TimerProperty};
+
+use crate::base::Refusal;
+use crate::waiting::no_number;
+
+/// What was found while rewriting.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Rewritten {
+    /// Where the text lies in the buffer.
+    pub(crate) text: Range<usize>,
+    /// The sender waits for flush and replica.
+    pub(crate) waits: bool,
+    /// Delay level, 0 for none.
+    pub(crate) delay_level: i32,
+    /// A half message of a transaction.
+    pub(crate) is_half: bool,
+    /// It has a sharding key: consumed in order.
+    pub(crate) ordered: bool,
+    /// Its sender waits for a reply.
+    pub(crate) asks: bool,
+    /// It asks for a time.
+    pub(crate) is_timed: bool,
+}
+
+/// Appends the stored form of `text` to `buffer`. Pieces that are no property, or have no value, are left out, as in
+/// RocketMQ; `more` is added at the end, and an empty value in it removes a property.
+pub(crate) fn rewrite(
+    text: &[u8],
+    more: &[(&str, &str)],
+    buffer: &mut Vec<u8>,
+) -> Result<Rewritten, Refusal> {
+    let begin = buffer.len();
+    let mut waits = true;
+    let mut is_half = false;
+    let mut ordered = false;
+    let mut delay = None;
+    let mut start = 0;
+    let mut asks = false;
+    let mut is_timed = false;
+    for end in memchr::memchr_iter(PAIR_SEPARATOR, text).chain([text.len()]) {
+        let piece = text.get(start..end).unwrap_or_default();
+        start = end + 1;
+        let Some(at) = piece.iter().position(|byte| *byte == NAME_SEPARATOR) else {
+            continue;
+        };
+        let name = &piece[..at];
+        let value = &piece[at + 1..];
+        if name.is_empty() || value.is_empty() {
+            if let Some(asked) = WISHES.iter().find(|asked| asked.as_bytes() == name) {
+                return Err(no_number(TimerProperty { name: asked, value }));
+            }
+            continue;
+        }
+        if name == name::WAIT.as_bytes() {
+            waits = is_true(value);
+            continue;
+        }
+        if name == name::DELAY.as_bytes() {
+            delay = Some(value);
+        } else if name == name::TRAN_MSG.as_bytes() {
+            is_half = is_true(value);
+        } else if name == name::SHARDING_KEY.as_bytes() {
+            ordered = true;
+        } else if name == name::REPLY_TO_CLIENT.as_bytes() {
+            asks = true;
+        } else if WISHES.iter().any(|asked| asked.as_bytes() == name) {
+            is_timed = true;
+        }
+        if more.iter().all(|(added, _)| added.as_bytes() != name) {
+            buffer.extend_from_slice(piece);
+            buffer.push(PAIR_SEPARATOR);
+        }
+    }
+    for (name, value) in more.iter().filter(|(_, value)| !value.is_empty()) {
+        buffer.extend_from_slice(name.as_bytes());
+        buffer.push(NAME_SEPARATOR);
+        buffer.extend_from_slice(value.as_bytes());
+        buffer.push(PAIR_SEPARATOR);
+    }
+    // No separator after the last pair, as in 4.9.1 and later: it could exceed the length limit.
+    if buffer.len() > begin {
+        buffer.pop();
+    }
+    let delay_level = match delay {
+        Some(value) => level(value)?,
+        None => 0,
+    };
+    Ok(Rewritten {
+        text: begin..buffer.len(),
+        waits,
+        delay_level,
+        is_half,
+        ordered,
+        asks,
+        is_timed,
+    })
+}
+
+fn level(value: &[u8]) -> Result<i32, Refusal> {
+    let text = std::str::from_utf8(value).unwrap_or_default();
+    text.parse().map_err(|_| {
+        Refusal::error(format!(
+            "property DELAY is \"{}\", it must be a number",
+            String::from_utf8_lossy(value)
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rewritten(text: &str, more: &[(&str, &str)]) -> (String, Rewritten) {
+        let mut buffer = b"before".to_vec();
+        let found = rewrite(text.as_bytes(), more, &mut buffer).unwrap();
+        (
+            String::from_utf8(buffer[found.text.clone()].to_vec()).unwrap(),
+            found,
+        )
+    }
+
+    #[test]
+    fn the_property_wait_is_removed_and_the_cluster_is_added() {
+        let (text, found) = rewritten(
+            "a\u{1}b\u{2}WAIT\u{1}false\u{2}TAGS\u{1}t\u{2}",
+            &[("CLUSTER", "C1")],
+        );
+        assert_eq!(text, "a\u{1}b\u{2}TAGS\u{1}t\u{2}CLUSTER\u{1}C1");
+        assert!(!found.waits && !found.is_half);
+        assert!(rewritten("", &[]).1.waits);
+    }
+
+    #[test]
+    fn invalid_properties_are_dropped_and_added_ones_replace_others() {
+        let (text, _) = rewritten(
+            "x\u{2}\u{2}a\u{1}\u{2}b\u{1}c\u{1}d\u{2}CLUSTER\u{1}mine",
+            &[("CLUSTER", "C1")],
+        );
+        assert_eq!(text, "b\u{1}c\u{1}d\u{2}CLUSTER\u{1}C1");
+        assert_eq!(rewritten("WAIT\u{1}true", &[]).0, "");
+    }
+
+    #[test]
+    fn delay_levels_must_be_numbers() {
+        assert_eq!(rewritten("DELAY\u{1}-1\u{2}", &[]).1.delay_level, -1);
+        for bad in ["abc", "99999999999", " 1"] {
+            assert!(
+                rewrite(format!("DELAY\u{1}{bad}").as_bytes(), &[], &mut Vec::new()).is_err(),
+                "{bad}"
+            );
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Codes 31041 and 31042, by which `mqadmin backup` copies the log. It holds the messages, and with the journal all tables.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
+use minimq_protocol::{Command, CompressionType};
+use minimq_store::{LogRead, PhysicalOffset, backup};
+
+use crate::base::Refusal;
+use crate::services::Broker;
+
+use super::super::context::{Handled, success};
+
+/// How long a backup waits until the end of the log is confirmed.
+const CONFIRMED: Duration = Duration::from_secs(2);
+
+/// Code 31041.
+pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
+    // The backup would claim to be of this moment.
+    if let Some(behind) = broker.replication.why_behind() {
+        return Err(Refusal::error(format!(
+            "{behind}. Try again later, or back up the master"
+        )));
+    }
+    broker.log.journal.refuse_with_gap()?;
+    // A master writes its first snapshot only with its first change.
+    if !broker.log.journal.has_snapshot() && !broker.config.get().is_slave() {
+        broker.log.writer()?.begin()?;
+    }
+    let log = broker.store.log();
+    // In this order, the range has the newest snapshot even if retention or the journal goes on meanwhile.
+    let first = log.min_offset().get().max(0);
+    let has_snapshot = broker.log.journal.has_snapshot();
+    let end = log.max_offset();
+    if !has_snapshot {
+        return Err(Refusal::error(
+            "the log of this slave lacks the topics and groups. Its master is one of RocketMQ, or has changed nothing yet: back up a master of mini-MQ",
+        ));
+    }
+    // What is not confirmed may be gone after a failover, and the next run could then not continue the backup. But a slave without
+    // its master never hears of the last confirmation, and its end may have been acknowledged. So the end counts in any case.
+    broker.store.dispatcher().wait_for(end, CONFIRMED);
+    let catalogue =
+        CompressionType::Zlib.compress(backup::catalogue(&broker.store, first).as_bytes(), 3);
+    let header = BeginBackupResponse {
+        broker_name: &broker.identity.name,
+        file_size: log.file_size(),
+        first,
+        end: end.get(),
+        time: broker.clock.now_ms(),
+    };
+    Ok(success(request)
+        .with_header(&header)
+        .with_body(catalogue.map_err(|error| Refusal::error(error.to_string()))?))
+}
+
+/// Code 31042.
+pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let ReadLogRequest { offset, length } = request.header()?;
+    if offset < 0 || !(1..=LONGEST_LOG_READ).contains(&length) {
+        return Err(Refusal::error(format!(
+            "one request reads 1 to {LONGEST_LOG_READ} bytes of the log"
+        )));
+    }
+    match broker
+        .store
+        .log()
+        .read(PhysicalOffset(offset), length as usize, true)?
+    {
+        LogRead::Found(bytes) => Ok(success(request).with_body(bytes)),
+        LogRead::WouldWait | LogRead::Absent => Err(Refusal::error(format!(
+            "the log has no {length} bytes at offset {offset}. Retention may have deleted them just now: try again"
+        ))),
+    }
+}

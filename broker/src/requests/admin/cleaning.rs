@@ -1,0 +1,64 @@
+//! Clean-ups on request: codes 306, 316, 329.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use minimq_protocol::Command;
+use minimq_store::internal;
+
+use crate::base::Refusal;
+use crate::services::Broker;
+use crate::state::Change;
+
+use super::super::context::{Handled, success};
+
+/// Code 306: deletes the files of queues whose messages are all deleted. Their offsets go on.
+pub(crate) fn expired_queues(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let deleted = broker
+        .store
+        .clean_expired_queues()
+        .map_err(|error| Refusal::error(format!("old queues cannot be deleted: {error}")))?;
+    tracing::info!(
+        queues = deleted.len(),
+        "queues without messages deleted on request"
+    );
+    Ok(success(request))
+}
+
+/// Code 316: queues of topics that are not in the table.
+pub(crate) fn unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let deleted = if !broker.config.get().is_slave() {
+        delete_unused_topics(broker)?
+    } else if broker.log.journal.is_source() {
+        // Its table may lag behind its log.
+        return Ok(
+            success(request).with_remark("a slave deletes the queues that its master deletes")
+        );
+    } else {
+        let in_use: HashSet<String> = broker.topics.entries().1.into_keys().collect();
+        let deleted = broker.store.clean_unused_topics(&in_use);
+        deleted
+            .map_err(|error| Refusal::error(format!("unused queues cannot be deleted: {error}")))?
+    };
+    tracing::info!(?deleted, "queues of unknown topics deleted on request");
+    Ok(success(request))
+}
+
+/// Goes through the journal, so that no topic is created meanwhile and all members number a later one alike.
+fn delete_unused_topics(broker: &Broker) -> Result<Vec<Box<str>>, Refusal> {
+    let mut writer = broker.log.writer()?;
+    let unused = internal::unused_topics(&broker.store, |topic| broker.topics.contains(topic));
+    let version = broker.topics.version();
+    writer.write(
+        unused
+            .iter()
+            .map(|topic| Change::TopicDeleted(version, topic.to_string())),
+    )?;
+    Ok(unused)
+}
+
+/// Code 329: deletes expired log files at any hour.
+pub(crate) fn expired_log(broker: &Arc<Broker>, request: &Command) -> Handled {
+    broker.store.cleaner().clean_now();
+    Ok(success(request))
+}

@@ -1,0 +1,177 @@
+//! Settings: all of them (26), and changes while the broker runs (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//!
+//! Different from 4.9.8: only keys that take effect at once may be changed, unknown keys and wrong values are
+//! refused by name, and the file keeps its comments and its order.
+
+use std::sync::Arc;
+
+use minimq_common::config::{Reading, Section, UpdateError};
+use minimq_common::logging;
+use minimq_common::properties_file::{PropertiesFile, append_pair};
+use minimq_protocol::Command;
+use minimq_protocol::body::DataVersion;
+use minimq_protocol::code::response;
+use minimq_protocol::header::GetBrokerConfigResponse;
+
+use crate::base::Refusal;
+use crate::config::BrokerConfig;
+use crate::services::Broker;
+use crate::state::Change;
+
+use super::super::context::{Handled, success};
+
+/// These keys can never be changed by a request, even if configBlackList does not contain them.
+const BLACK_LIST: [&str; 3] = ["brokerConfigPath", "rocketmqHome", "configBlackList"];
+
+/// Code 26.
+pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let version = broker.config.version();
+    let version = DataVersion {
+        counter: version.counter,
+        timestamp: version.timestamp_ms,
+    };
+    let version = String::from_utf8_lossy(&version.to_wire()).into_owned();
+    let header = GetBrokerConfigResponse { version: &version };
+    let mut settings = broker.config.export();
+    for (key, value) in found_out(broker) {
+        append_pair(&mut settings, key, &value);
+    }
+    Ok(success(request).with_header(&header).with_body(settings))
+}
+
+/// Keys that follow from others or from the machine, with the values in use, as a broker of 4.9.8 lists them.
+fn found_out(broker: &Broker) -> Vec<(&'static str, String)> {
+    let keys = &broker.config.get().broker;
+    let host = |address: &str| {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        host.trim_matches(['[', ']']).to_owned()
+    };
+    let home = || std::env::var("ROCKETMQ_HOME").unwrap_or_default();
+    let mut found = Vec::new();
+    if keys.broker_ip1.is_none() {
+        found.push(("brokerIP1", host(&broker.identity.address)));
+    }
+    if keys.broker_ip2.is_none() {
+        found.push(("brokerIP2", host(&broker.identity.ha_address)));
+    }
+    // The key is listed already, with a value that has no effect: the later line counts.
+    let port = broker.identity.ha_address.rsplit(':').next();
+    found.push(("haListenPort", port.unwrap_or_default().to_owned()));
+    if keys.rocketmq_home.is_none() {
+        found.push(("rocketmqHome", home()));
+    }
+    found
+}
+
+/// Code 25.
+pub(crate) fn update(broker: &Arc<Broker>, request: &Command) -> Handled {
+    if request.body.is_empty() {
+        return Ok(success(request));
+    }
+    let wanted = PropertiesFile::parse(&request.body)
+        .map_err(|error| Refusal::error(format!("string2Properties error: {error}")))?;
+    let black_list = broker.config.get().broker.config_black_list.clone();
+    let listed = |key: &str| {
+        let mut all = BLACK_LIST.into_iter().chain(black_list.split(';'));
+        all.any(|listed| listed.trim() == key)
+    };
+    if let Some(entry) = wanted.entries().find(|entry| listed(entry.key.trim())) {
+        tracing::warn!(
+            key = entry.key,
+            "a change of a key in the black list was refused"
+        );
+        return Err(Refusal::new(
+            response::NO_PERMISSION,
+            "Can not update config in black list.",
+        ));
+    }
+    check_changes(broker, &wanted).map_err(Refusal::error)?;
+    // Name servers take topics only from a master, and only with a new version.
+    let sets_permission = !broker.config.get().is_slave()
+        && wanted
+            .entries()
+            .any(|entry| entry.key.trim() == "brokerPermission");
+    if sets_permission {
+        // This record changes nothing, and shows that the journal can take the one with the new version.
+        let mut writer = broker.log.journal.writer()?;
+        writer.write([Change::TopicsVersion(broker.topics.version())])?;
+    }
+    let update = broker.config.update(&wanted).map_err(|error| {
+        tracing::warn!(%error, "a change of settings was refused");
+        match &error {
+            UpdateError::NotMutable { .. } => {
+                Refusal::new(response::NO_PERMISSION, error.to_string())
+            }
+            _ => Refusal::error(error.to_string()),
+        }
+    })?;
+    for change in &update.changed {
+        tracing::info!(
+            key = change.key,
+            old = change.old.as_deref().unwrap_or_default(),
+            new = change.new.as_deref().unwrap_or_default(),
+            "setting changed"
+        );
+    }
+    for (key, origin) in &update.overridden_at_start {
+        tracing::warn!(key, "at the next start {origin} will override this change");
+    }
+    apply(broker);
+    if ["brokerIP1", "listenPort", "brokerPermission"]
+        .into_iter()
+        .any(|key| update.changed(key))
+    {
+        broker.registration.changed();
+    }
+    if sets_permission {
+        broker.catalog.register_topics_anew().map_err(|refusal| Refusal {
+            remark: format!(
+                "the settings are changed, but the name servers keep the old brokerPermission until this request is repeated: {}",
+                refusal.remark
+            ).into(),
+            ..refusal
+        })?;
+    }
+    Ok(success(request))
+}
+
+/// Refuses changes that do not go with the other keys. The update itself checks each value alone.
+fn check_changes(broker: &Broker, wanted: &PropertiesFile) -> Result<(), String> {
+    let before = broker.config.to_arc();
+    let mut after = BrokerConfig::clone(&before);
+    for entry in wanted.entries() {
+        let _ = after.set(entry.key, entry.value, Reading::RunTime);
+    }
+    let host = &after.broker.broker_ip1;
+    let port = after.server.listen_port;
+    if (host, port) != (&before.broker.broker_ip1, before.server.listen_port) {
+        if broker.role.is_elected() || before.is_slave() {
+            return Err("the other members of its set know this broker by its address: change brokerIP1 and listenPort in its file, and restart it".to_owned());
+        }
+        if port == 0 && before.server.listen_port != 0 {
+            return Err("listenPort=0 cannot be set at run time".to_owned());
+        }
+        let is_host = |host: &String| {
+            host.chars()
+                .all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
+                || host.parse::<std::net::IpAddr>().is_ok()
+        };
+        if !host.as_ref().is_none_or(is_host) {
+            return Err(
+                "brokerIP1 is wrong: expected an IP address or a host name, without a port"
+                    .to_owned(),
+            );
+        }
+    }
+    after.check_replica_keys()
+}
+
+/// Passes the new settings on to the store and the log, which keep copies.
+fn apply(broker: &Broker) {
+    let config = broker.config.to_arc();
+    broker.store.reconfigure(&config.store_config());
+    if let Err(error) = logging::set_level(&config.logging.level) {
+        tracing::warn!(%error, "logLevel");
+    }
+    broker.settings_changed.notify_waiters();
+}

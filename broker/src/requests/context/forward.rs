@@ -1,0 +1,147 @@
+//! A former master passes requests on to its successor. Stock clients ask for routes only every 30 s, and would fail until then.
+//! While the handover lasts, it holds their requests.
+
+use std::time::Duration;
+
+use minimq_protocol::Command;
+use minimq_protocol::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
+use minimq_protocol::refusal::{FORWARDED, RefusalKind};
+use minimq_remoting::{Answers, Connection};
+
+use crate::base::{Refusal, boot_time};
+use crate::services::Broker;
+
+/// How long a request waits for the successor. Stock producers give up after 3 s.
+const HOLD: Duration = Duration::from_millis(2_500);
+/// After this time a handover has failed. Requests are then refused at once, so that producers have time for another broker.
+const HANDOVER: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(20);
+const CONNECT: Duration = Duration::from_millis(500);
+/// How long the successor may take. It may have to wait for its slaves.
+const ANSWER: Duration = Duration::from_secs(5);
+
+/// The requests of one read that are passed on.
+#[derive(Debug)]
+pub(crate) struct Forwarded {
+    /// When the connection was opened.
+    opened: Duration,
+    requests: Vec<Command>,
+}
+
+impl Forwarded {
+    pub(crate) fn new() -> Self {
+        Self {
+            opened: boot_time(),
+            requests: Vec::new(),
+        }
+    }
+
+    /// Whether the requests of this connection are passed on. With configured roles, a connection that was opened after the
+    /// handover is refused: that is how a script sees that the handover is complete.
+    pub(crate) fn is_open(&self, broker: &Broker) -> bool {
+        let is_meant = |since| self.opened <= since || broker.role.is_elected();
+        broker.forwarding.open_since().is_some_and(is_meant) && !broker.stopping.is_cancelled()
+    }
+
+    pub(crate) fn push(&mut self, request: Command) {
+        self.requests.push(request);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.requests.is_empty()
+    }
+
+    /// Passes the requests on in their order, and answers them. The connection is not read meanwhile.
+    pub(crate) async fn pass_on(&mut self, broker: &Broker, answers: &mut Answers<'_>) {
+        let mut left = std::mem::take(&mut self.requests);
+        // Two former masters must not pass a request back and forth.
+        let again: Vec<Command> = left
+            .extract_if(.., |request| request.ext.contains(FORWARDED))
+            .collect();
+        let since = broker.forwarding.last_since();
+        let until = (boot_time() + HOLD).min(since + HANDOVER);
+        while !left.is_empty() {
+            let is_last = boot_time() >= until || broker.stopping.is_cancelled();
+            if let Some(master) = master_of(broker).await {
+                left = call_all((&master, broker.account.is_some()), left, is_last, answers).await;
+                broker.forwarding.note_use();
+            }
+            if is_last || left.is_empty() {
+                break;
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+        let refusal = Refusal::unavailable(
+            RefusalKind::NotMaster,
+            "Another broker becomes master in the place of this one",
+        );
+        for request in left.iter().chain(&again) {
+            answers.answers_to(request.code);
+            answers.answer(request.id(), refusal.to_answer(request.id()));
+        }
+    }
+}
+
+/// A connection to the master. That is this broker again if the handover was called off.
+async fn master_of(broker: &Broker) -> Option<Connection> {
+    let address = match (
+        broker.config.get().is_slave(),
+        broker.forwarding.open_since(),
+    ) {
+        (true, _) => broker.master.places()?.clients,
+        (false, None) => broker.identity.address.clone(),
+        (false, Some(_)) => return None,
+    };
+    tokio::time::timeout(CONNECT, broker.client.connect(&address))
+        .await
+        .ok()?
+        .ok()
+}
+
+/// Returns the requests that the master has not taken yet.
+async fn call_all(
+    (master, has_account): (&Connection, bool),
+    requests: Vec<Command>,
+    is_last: bool,
+    answers: &mut Answers<'_>,
+) -> Vec<Command> {
+    let call = |request: &Command| {
+        // A signature covers the values of all fields, so an empty one leaves the client's valid. A broker with an account has
+        // checked that signature, and signs in its place.
+        let mut passed = request.clone().with_ext(FORWARDED, "");
+        if has_account {
+            for field in [ACCESS_KEY, SIGNATURE, SECURITY_TOKEN] {
+                passed.ext.remove(field);
+            }
+        }
+        master.start_call(passed, ANSWER)
+    };
+    let (calls, mut left): (Vec<_>, _) = (requests.iter().map(call).collect(), Vec::new());
+    for (request, call) in requests.into_iter().zip(calls) {
+        let Ok(call) = call else {
+            left.push(request);
+            continue;
+        };
+        let unknown = |error| {
+            Refusal::error(format!(
+                "the request was passed on to the new master, which did not answer: {error}"
+            ))
+        };
+        let answer = call.await.map_or_else(
+            |error| unknown(error).to_answer(request.id()),
+            |answer| *answer,
+        );
+        if !is_last
+            && matches!(
+                RefusalKind::of(&answer),
+                Some(RefusalKind::NotMaster | RefusalKind::TooFewInSync)
+            )
+        {
+            left.push(request);
+            continue;
+        }
+        answers.answers_to(request.code);
+        answers.answer(request.id(), answer.with_ext(FORWARDED, "true"));
+    }
+    left
+}

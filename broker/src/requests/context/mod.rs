@@ -1,0 +1,208 @@
+//! What every handler of a request works with: the broker, the connection's session, the answers.
+
+mod collected;
+mod forward;
+mod session;
+
+use std::sync::Arc;
+
+use minimq_protocol::code::response;
+use minimq_protocol::{Command, Header, RequestId, refusal};
+use minimq_remoting::{Answers, Connection};
+use tokio::sync::Semaphore;
+
+use crate::base::{Peer, Refusal};
+use crate::log::{Durability, PendingChange};
+use crate::services::Broker;
+
+pub(crate) use collected::{Collected, Planned, SendRequest};
+pub(crate) use forward::Forwarded;
+pub(crate) use session::{Ends, Session};
+
+/// One request's surroundings.
+pub(crate) struct RequestContext<'r, 'a> {
+    /// The broker.
+    pub(crate) broker: &'r Arc<Broker>,
+    /// The state of the connection.
+    pub(crate) session: &'r mut Session,
+    /// Where answers go.
+    pub(crate) answers: &'r mut Answers<'a>,
+}
+
+/// The answer of a handler that answers at once.
+pub(crate) type Handled = Result<Command, Refusal>;
+
+type SlowWork = Box<dyn FnOnce(&Arc<Broker>, &Command) -> Result<PendingResponse, Refusal> + Send>;
+
+/// An answer, and what it still waits for.
+pub(crate) struct PendingResponse {
+    answer: Command,
+    change: PendingChange,
+    tells_name_servers: bool,
+}
+
+impl From<Command> for PendingResponse {
+    fn from(answer: Command) -> Self {
+        Self {
+            answer,
+            change: PendingChange::NONE,
+            tells_name_servers: false,
+        }
+    }
+}
+
+impl PendingResponse {
+    /// The answer to a request whose changes end at `end` in the log.
+    pub(crate) fn when(durability: Durability, end: i64, answer: Command) -> Self {
+        Self::after(durability.until(end), answer)
+    }
+
+    /// The answer to a request that has made this change.
+    pub(crate) fn after(change: PendingChange, answer: Command) -> Self {
+        Self {
+            change,
+            ..answer.into()
+        }
+    }
+
+    /// It also waits until the name servers know all changes of topics.
+    pub(crate) fn and_registered(self, waits: bool) -> Self {
+        Self {
+            tells_name_servers: waits,
+            ..self
+        }
+    }
+
+    pub(crate) async fn finish(self, broker: &Arc<Broker>) -> Handled {
+        let durable = self.change.wait(&broker.log).await;
+        if self.tells_name_servers {
+            broker.registration.soon_told(&broker.stopping).await;
+        }
+        durable.map(|()| self.answer)
+    }
+
+    /// Sends the answer to a request as soon as it waits for nothing.
+    pub(crate) fn send(self, broker: &Arc<Broker>, id: RequestId, answers: &mut Answers<'_>) {
+        if id.oneway || !self.tells_name_servers && self.change.is_durable(&broker.log) {
+            return answers.answer(id, self.answer);
+        }
+        let responder = answers.later(id);
+        let broker = broker.clone();
+        tokio::spawn(async move {
+            let handled = self.finish(&broker).await;
+            responder.respond(handled.unwrap_or_else(|refusal| refusal.to_answer(id)));
+        });
+    }
+}
+
+/// Success without fields, body or remark.
+pub(crate) fn success(request: &Command) -> Command {
+    Command::response_to(request, response::SUCCESS)
+}
+
+/// Success with the remark that RocketMQ gives where a handler sets only the code.
+pub(crate) fn success_default_remark(request: &Command) -> Command {
+    success(request).with_remark("not set any response code")
+}
+
+impl RequestContext<'_, '_> {
+    /// The connection of the request.
+    pub(crate) fn connection(&self) -> &Connection {
+        self.answers.connection()
+    }
+
+    /// Sends the answer or refusal of a handler.
+    pub(crate) fn reply(&mut self, id: RequestId, handled: Handled) {
+        match handled {
+            Ok(answer) => self.answers.answer(id, answer),
+            Err(refusal) => self.answers.answer(id, refusal.to_answer(id)),
+        }
+    }
+
+    /// As [`RequestContext::reply`], for a handler whose answer may have to wait.
+    pub(crate) fn reply_when_done(
+        &mut self,
+        id: RequestId,
+        done: Result<PendingResponse, Refusal>,
+    ) {
+        match done {
+            Ok(done) => done.send(self.broker, id, self.answers),
+            Err(refusal) => self.reply(id, Err(refusal)),
+        }
+    }
+
+    /// Runs `work` on the blocking pool, within the limit for administration requests, and answers when it is done. For
+    /// requests that read files or search tables. The work must not wait for another server.
+    pub(crate) fn slow<A: Into<PendingResponse>>(
+        &mut self,
+        request: Command,
+        work: impl FnOnce(&Arc<Broker>, &Command) -> Result<A, Refusal> + Send + 'static,
+    ) {
+        self.slow_boxed(
+            self.broker.admin_permits.clone(),
+            request,
+            Box::new(|broker, request| work(broker, request).map(A::into)),
+        );
+    }
+
+    /// As [`RequestContext::slow`], for work that waits for a peer.
+    pub(crate) fn slow_with<A: Into<PendingResponse>>(
+        &mut self,
+        peer: Peer,
+        request: Command,
+        work: impl FnOnce(&Arc<Broker>, &Command) -> Result<A, Refusal> + Send + 'static,
+    ) {
+        self.slow_boxed(
+            self.broker.peer_turns.of(peer),
+            request,
+            Box::new(|broker, request| work(broker, request).map(A::into)),
+        );
+    }
+
+    /// Not generic: the compiler would otherwise make the code of two tasks for each of some fifty handlers.
+    fn slow_boxed(&mut self, turns: Arc<Semaphore>, request: Command, work: SlowWork) {
+        let responder = self.answers.later(request.id());
+        let broker = self.broker.clone();
+        let id = request.id();
+        tokio::spawn(async move {
+            let Ok(permit) = turns.acquire_owned().await else {
+                return;
+            };
+            // The request keeps the read buffer alive, so it is dropped with the work.
+            let worker = broker.clone();
+            let done = tokio::task::spawn_blocking(move || work(&worker, &request)).await;
+            drop(permit);
+            match done {
+                Ok(Ok(done)) => {
+                    let handled = done.finish(&broker).await;
+                    responder.respond(handled.unwrap_or_else(|refusal| refusal.to_answer(id)));
+                }
+                Ok(Err(refusal)) => responder.respond(refusal.to_answer(id)),
+                Err(error) => {
+                    tracing::error!(opaque = id.opaque, %error, "a request's work failed");
+                    responder.refuse(
+                        response::SYSTEM_ERROR,
+                        "the request's work failed, see the broker's log",
+                    );
+                }
+            }
+        });
+    }
+
+    /// Success with a header.
+    pub(crate) fn ok_with<'h>(&mut self, id: RequestId, header: &impl Header<'h>) {
+        self.answers
+            .answer_head(id, response::SUCCESS, None, Some(header), &[]);
+    }
+}
+
+impl Refusal {
+    /// The answer to a request.
+    pub(crate) fn to_answer(&self, id: RequestId) -> Command {
+        let answer = Command::response(id, self.code).with_remark(&self.remark);
+        match self.kind {
+            Some(kind) => answer.with_ext(refusal::FIELD, kind.name()),
+            None => answer,
+        }
+    }
+}

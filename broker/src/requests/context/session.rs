@@ -1,0 +1,68 @@
+//! The state of one connection: requests that are collected during a read, and data that is kept between reads.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use minimq_protocol::Command;
+use minimq_remoting::Connection;
+use minimq_store::Store;
+
+use crate::statistics::{GetCache, ReadTimer};
+
+use super::collected::Collected;
+use super::forward::Forwarded;
+
+/// Number of the VIP listener among the server's listeners.
+const VIP_LISTENER: usize = 1;
+
+/// The state of one connection.
+#[derive(Debug)]
+pub(crate) struct Session {
+    /// Sends of this read, appended together at its end.
+    pub(crate) sends: Collected,
+    /// Ends of transactions of this read.
+    pub(crate) ends: Ends,
+    /// Requests of this read that go to a new master.
+    pub(crate) forwarded: Forwarded,
+    /// What this connection's pulls count to.
+    pub(crate) gets: GetCache,
+    /// Measures the stages of its sends.
+    pub(crate) timer: ReadTimer,
+    /// Whether the client uses the VIP port, which does not serve pulls.
+    pub(crate) vip: bool,
+    /// The client's address, for white lists.
+    pub(crate) peer: IpAddr,
+}
+
+impl Session {
+    /// For a new connection of a broker with this store.
+    pub(crate) fn new(store: Arc<Store>, connection: &Connection) -> Self {
+        Self {
+            sends: Collected::new(store),
+            ends: Ends::default(),
+            forwarded: Forwarded::new(),
+            gets: GetCache::default(),
+            timer: ReadTimer::default(),
+            vip: connection.listener() == VIP_LISTENER,
+            peer: connection.peer().ip(),
+        }
+    }
+}
+
+/// Ends of transactions of one read.
+#[derive(Debug, Default)]
+pub(crate) struct Ends {
+    pub(crate) commands: Vec<Command>,
+}
+
+impl Ends {
+    /// Keeps one for the end of the read.
+    pub(crate) fn push(&mut self, command: Command) {
+        self.commands.push(command);
+    }
+
+    /// Whether the read held none.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.commands.is_empty()
+    }
+}

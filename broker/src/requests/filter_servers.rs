@@ -1,0 +1,55 @@
+//! Registers filter servers: code 301 (`FilterServerManager` of RocketMQ 4.9.8). A connection registers one address, and repeats this
+//! to keep it. Changes of the list are sent to the name servers at once.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use minimq_protocol::Command;
+use minimq_protocol::header::{JUDGES, RegisterFilterServerRequest, RegisterFilterServerResponse};
+use minimq_remoting::Connection;
+
+use crate::base::Refusal;
+use crate::services::Broker;
+
+use super::context::{Handled, RequestContext, success};
+
+/// Code 301.
+pub(crate) fn register(cx: &mut RequestContext<'_, '_>, request: &Command) {
+    let handled = register_from(cx.broker, cx.connection(), request);
+    cx.reply(request.id(), handled);
+}
+
+fn register_from(broker: &Arc<Broker>, connection: &Connection, request: &Command) -> Handled {
+    let header: RegisterFilterServerRequest<'_> = request.header()?;
+    if !header.filter_server_addr.contains(':') {
+        return Err(Refusal::error(format!(
+            "filterServerAddr \"{}\" is not host:port",
+            header.filter_server_addr
+        )));
+    }
+    if broker.filter_servers.register(
+        connection,
+        (header.filter_server_addr, request.ext.get(JUDGES).is_some()),
+        Instant::now(),
+    )? {
+        tracing::info!(
+            address = header.filter_server_addr,
+            "filter server registered"
+        );
+        broker.registration.changed();
+    }
+    let identity = &broker.identity;
+    let answer = RegisterFilterServerResponse {
+        broker_name: &identity.name,
+        broker_id: broker.config.get().broker.broker_id,
+    };
+    Ok(success(request).with_header(&answer))
+}
+
+/// Forgets the filter server of a closed connection at once.
+pub(crate) fn connection_closed(broker: &Broker, connection: &Connection) {
+    if let Some(address) = broker.filter_servers.connection_closed(connection) {
+        tracing::info!(address, "filter server gone");
+        broker.registration.changed();
+    }
+}

@@ -1,0 +1,63 @@
+//! Deployed filters: codes 31030 to 31035.
+
+use std::sync::Arc;
+
+use minimq_protocol::Command;
+use minimq_protocol::body::FilterAttachment;
+use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
+
+use crate::base::Refusal;
+use crate::services::Broker;
+
+use super::context::{Handled, PendingResponse, success};
+
+/// Code 31030.
+pub(super) fn deploy(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
+    let change = broker.filters.deploy(&request.header()?, &request.body)?;
+    Ok(PendingResponse::after(change, success(request)))
+}
+
+/// Code 31031.
+pub(super) fn delete(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
+    let FilterVersionRequest { name, version } = request.header()?;
+    let change = broker.filters.delete(name, version)?;
+    Ok(PendingResponse::after(change, success(request)))
+}
+
+/// Code 31032.
+pub(super) fn attach(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
+    let attachment = FilterAttachment::from_json(&request.body)
+        .map_err(|error| Refusal::error(error.to_string()))?;
+    let change = broker.filters.attach(attachment)?;
+    Ok(PendingResponse::after(change, success(request)))
+}
+
+/// Code 31033.
+pub(super) fn detach(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
+    let DetachFilterRequest { group, topic } = request.header()?;
+    let change = broker.filters.detach(group, topic)?;
+    Ok(PendingResponse::after(change, success(request)))
+}
+
+/// Code 31034.
+pub(crate) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let mut body = broker.deployed.to_body();
+    // Notes may quote messages, so they are only for those who may read these. They would also outgrow a frame.
+    let wanted = request
+        .ext
+        .get("consumerGroup")
+        .zip(request.ext.get("topic"));
+    for one in &mut body.attached {
+        if wanted != Some((&one.attachment.group, &one.attachment.topic)) {
+            one.failures = Vec::new();
+            one.log = Vec::new();
+        }
+    }
+    Ok(success(request).with_body(body.to_wire()))
+}
+
+/// Code 31035.
+pub(crate) fn module(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let FilterVersionRequest { name, version } = request.header()?;
+    Ok(success(request).with_body(broker.filters.found(name, version)?.1))
+}

@@ -1,0 +1,73 @@
+//! Requests to change, list, delete and show groups: codes 200, 201, 207, and 225 and 352 of RocketMQ 5.x.
+
+use std::sync::Arc;
+
+use minimq_protocol::Command;
+use minimq_protocol::body::{FullGroup, GroupsToSet};
+use minimq_protocol::code::response;
+use minimq_protocol::header::{DeleteSubscriptionGroupRequest, GetSubscriptionGroupConfigRequest};
+
+use crate::base::Refusal;
+use crate::services::Broker;
+
+use super::context::{Handled, PendingResponse, success};
+
+/// Code 200.
+pub(crate) fn update_and_create(
+    broker: &Arc<Broker>,
+    request: &Command,
+) -> Result<PendingResponse, Refusal> {
+    broker.log.refuse_on_slave()?;
+    let group = FullGroup::from_json(&request.body)
+        .map_err(|error| Refusal::error(format!("the body is not a consumer group: {error}")))?;
+    set_all(broker, vec![group], request)
+}
+
+/// Code 225.
+pub(crate) fn update_and_create_list(
+    broker: &Arc<Broker>,
+    request: &Command,
+) -> Result<PendingResponse, Refusal> {
+    broker.log.refuse_on_slave()?;
+    let list = GroupsToSet::from_json(&request.body).map_err(|error| {
+        Refusal::error(format!(
+            "the body is not a list of consumer groups: {error}"
+        ))
+    })?;
+    set_all(broker, list.groups, request)
+}
+
+/// Code 201.
+pub(crate) fn get_all(broker: &Arc<Broker>, request: &Command) -> Handled {
+    Ok(success(request).with_body(broker.groups.to_body().to_wire()))
+}
+
+/// Code 207.
+pub(crate) fn delete(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
+    broker.log.refuse_on_slave()?;
+    let header: DeleteSubscriptionGroupRequest<'_> = request.header()?;
+    let removes_offsets = header.remove_offset || header.clean_offset == Some(true);
+    let change = broker
+        .catalog
+        .delete_group(header.group_name, removes_offsets)?;
+    Ok(PendingResponse::after(change, success(request)))
+}
+
+/// Code 352. Asking makes no group; a 5.3 broker makes one.
+pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let header: GetSubscriptionGroupConfigRequest<'_> = request.header()?;
+    let Some(group) = broker.groups.entry(header.group) else {
+        let remark = format!("No group in this broker. group: {}", header.group);
+        return Err(Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, remark));
+    };
+    Ok(success(request).with_body(group.to_wire()))
+}
+
+fn set_all(
+    broker: &Broker,
+    groups: Vec<FullGroup>,
+    request: &Command,
+) -> Result<PendingResponse, Refusal> {
+    let (change, changes_topic) = broker.catalog.set_groups(groups)?;
+    Ok(PendingResponse::after(change, success(request)).and_registered(changes_topic))
+}

@@ -1,0 +1,126 @@
+//! Heartbeats: code 34 (`ClientManageProcessor` of RocketMQ 4.9.8).
+
+use std::sync::Arc;
+
+use minimq_protocol::body::{ClientVersions, HeartbeatData};
+use minimq_protocol::header::sdk_peer;
+use minimq_protocol::{Command, name, perm};
+use minimq_remoting::Connection;
+
+use crate::base::Refusal;
+use crate::catalog::retry_topic_flag;
+use crate::clients::Member;
+use crate::services::Broker;
+use crate::state::Change;
+
+use super::context::{PendingResponse, RequestContext, success};
+
+/// Code 34.
+pub(crate) fn heartbeat(cx: &mut RequestContext<'_, '_>, request: &Command) {
+    let done = register(cx.broker, cx.connection(), request);
+    cx.reply_when_done(request.id(), done);
+}
+
+/// Tools print it, so only what looks like a version counts.
+fn library_version(request: &Command) -> Option<&str> {
+    let fits = |c: char| c.is_ascii_alphanumeric() || ".+-".contains(c);
+    let version = request.ext.get(ClientVersions::FIELD)?;
+    ((1..=32).contains(&version.len()) && version.chars().all(fits)).then_some(version)
+}
+
+fn register(
+    broker: &Arc<Broker>,
+    connection: &Connection,
+    request: &Command,
+) -> Result<PendingResponse, Refusal> {
+    let durability = broker.log.begin_change().synced().allow_without_slave();
+    let versions = || (broker.topics.version(), broker.groups.version());
+    let before = versions();
+    let mut filters = Vec::new();
+    if request.body.is_empty() {
+        return Err(Refusal::error("the heartbeat has no body"));
+    }
+    let data = HeartbeatData::from_json(&request.body)
+        .map_err(|error| Refusal::error(format!("the heartbeat is not readable: {error}")))?;
+    let member = Member {
+        connection: connection.clone(),
+        address: sdk_peer(request).unwrap_or(connection.peer()),
+        client_id: data.client_id.as_str().into(),
+        language: request.language,
+        version: request.version,
+        library_version: library_version(request).map(Arc::from),
+        seen_ms: broker.clock.now_ms(),
+    };
+    let is_slave = broker.config.get().is_slave();
+    for consumer in &data.consumer_data_set {
+        let group = consumer.group_name.as_str();
+        if group.is_empty() {
+            continue;
+        }
+        let settings = broker.catalog.group_or_create(group);
+        // A slave has the retry topics of its master.
+        if let Some(settings) = settings.as_ref().filter(|_| !is_slave) {
+            let flag = retry_topic_flag(consumer.unit_mode);
+            let retry = name::retry_topic(group);
+            let made = broker.catalog.topic_or_create(
+                &retry,
+                settings.retry_queue_nums,
+                perm::READ | perm::WRITE,
+                flag,
+            );
+            if let Err(refusal) = made {
+                // The group can consume, but messages that it sends back are refused with the reason.
+                tracing::warn!(group, topic = retry, "not created: {}", refusal.remark);
+            }
+        }
+        let changed = broker.clients.register_consumer(consumer, member.clone());
+        let subscriptions = consumer.subscription_data_set.iter();
+        let registered = broker
+            .registered_filters
+            .heartbeat(group, subscriptions, member.seen_ms);
+        filters.extend(registered.into_iter().map(|subscription| Change::Filter {
+            group: group.to_owned(),
+            subscription: subscription.clone().into(),
+        }));
+        if changed.duplicate_id {
+            tracing::warn!(
+                group, client = %member.client_id, peer = %connection.peer(),
+                "the same client id is alive on another address: both will take the same queues"
+            );
+        }
+        if changed.mixed {
+            tracing::warn!(
+                group, client = %member.client_id,
+                "members of one group subscribe differently: each heartbeat replaces the others' subscription"
+            );
+        }
+        if changed.membership && settings.is_none_or(|s| s.notify_consumer_ids_changed_enable) {
+            broker.notices.add(group);
+        }
+    }
+    for producer in &data.producer_data_set {
+        if !producer.group_name.is_empty() {
+            broker
+                .clients
+                .register_producer(&producer.group_name, member.clone());
+        }
+    }
+    if is_slave || data.consumer_data_set.is_empty() || filters.is_empty() && versions() == before {
+        return Ok(success(request).into());
+    }
+    let written = broker.log.journal.writer().and_then(|mut writer| {
+        writer.write(filters)?;
+        Ok(writer.end())
+    });
+    let end = match written {
+        Ok(end) => end,
+        // The member is registered and consumes. Another master learns its filters from its next heartbeat.
+        Err(refusal) => {
+            tracing::warn!(client = %member.client_id, "a heartbeat is not in the journal: {}", refusal.remark);
+            return Ok(success(request).into());
+        }
+    };
+    // When a consumer has started, tools may ask the name servers for the retry topic of its group.
+    Ok(PendingResponse::when(durability, end, success(request))
+        .and_registered(versions().0 != before.0))
+}

@@ -1,0 +1,55 @@
+//! Locking and unlocking queues: codes 41 and 42. Both run on the connection's task, so its requests keep their order.
+
+use minimq_protocol::Command;
+use minimq_protocol::body::{LockBatchBody, LockBatchResponseBody};
+
+use crate::base::Refusal;
+use crate::services::Broker;
+
+use super::context::{PendingResponse, RequestContext, success};
+
+/// Queues of one request at most.
+pub(super) const MAX_QUEUES: usize = 10_000;
+
+fn read_body(request: &Command) -> Result<LockBatchBody, Refusal> {
+    if request.body.is_empty() {
+        return Err(Refusal::error(
+            "the request has no body: group, client id and queues are expected",
+        ));
+    }
+    let body = LockBatchBody::from_json(&request.body)
+        .map_err(|error| Refusal::error(format!("the body names no queues: {error}")))?;
+    if body.mq_set.len() > MAX_QUEUES {
+        return Err(Refusal::error(format!(
+            "{} queues, at most {MAX_QUEUES} are taken",
+            body.mq_set.len()
+        )));
+    }
+    Ok(body)
+}
+
+/// Code 41.
+pub(crate) fn lock(cx: &mut RequestContext<'_, '_>, request: &Command) {
+    let done = locked(cx.broker, request);
+    cx.reply_when_done(request.id(), done);
+}
+
+/// Code 42.
+pub(crate) fn unlock(cx: &mut RequestContext<'_, '_>, request: &Command) {
+    let done = unlocked(cx.broker, request);
+    cx.reply_when_done(request.id(), done);
+}
+
+fn locked(broker: &Broker, request: &Command) -> Result<PendingResponse, Refusal> {
+    let (change, lock_ok_mq_set) = broker.locking.lock(read_body(request)?)?;
+    let answer = LockBatchResponseBody { lock_ok_mq_set };
+    Ok(PendingResponse::after(
+        change,
+        success(request).with_body(answer.to_wire()),
+    ))
+}
+
+fn unlocked(broker: &Broker, request: &Command) -> Result<PendingResponse, Refusal> {
+    let change = broker.locking.unlock(read_body(request)?)?;
+    Ok(PendingResponse::after(change, success(request)))
+}

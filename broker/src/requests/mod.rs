@@ -1,0 +1,32 @@
+//! The wire: the only floor that knows request codes. `server` calls the handler of each code. A handler reads its request, calls a
+//! service, and answers through `context`. `outgoing` has the requests that the broker itself sends.
+
+pub(crate) mod access;
+mod admin;
+mod assignment;
+mod clients;
+mod context;
+mod filter_servers;
+mod filters;
+mod groups;
+mod heartbeat;
+mod locks;
+mod offsets;
+mod one_queue;
+pub(crate) mod outgoing;
+mod pull;
+mod query;
+mod receive;
+mod received_queues;
+mod replication;
+mod reset;
+mod retries;
+mod sdk;
+mod send;
+mod server;
+pub(crate) mod statistics;
+mod timers;
+mod topics;
+mod transactions;
+
+pub(crate) use server::BrokerService;

@@ -1,0 +1,164 @@
+//! Offsets of groups (14, 15, 314) and of queues (29 to 32).
+
+use std::sync::Arc;
+
+use minimq_protocol::Command;
+use minimq_protocol::code::response;
+use minimq_protocol::header::{
+    GetEarliestMsgStoretimeRequest, GetEarliestMsgStoretimeResponse, GetMaxOffsetRequest,
+    GetMaxOffsetResponse, GetMinOffsetRequest, GetMinOffsetResponse, QueryConsumerOffsetRequest,
+    QueryConsumerOffsetResponse, SearchOffsetRequest, SearchOffsetResponse,
+};
+use minimq_store::StoreError;
+
+use crate::base::Refusal;
+use crate::services::Broker;
+
+use super::context::{Handled, PendingResponse, RequestContext, success};
+
+/// Code 15.
+pub(crate) fn update(cx: &mut RequestContext<'_, '_>, request: &Command) {
+    let done = commit(cx.broker, request, cx.connection().id());
+    cx.reply_when_done(request.id(), done);
+}
+
+fn commit(broker: &Broker, request: &Command, connection: u64) -> Result<PendingResponse, Refusal> {
+    let change = broker
+        .positions
+        .commit(&request.header()?, connection, request.is_oneway())?;
+    Ok(PendingResponse::after(change, success(request)))
+}
+
+/// Code 14.
+pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) {
+    let stored = request
+        .header::<QueryConsumerOffsetRequest<'_>>()
+        .map(|header| {
+            let connection = cx.answers.connection().id();
+            // The answer is an offset of the topic as it is now.
+            let member = (header.consumer_group, connection);
+            cx.broker
+                .positions
+                .new_queues
+                .is_stale(member, header.topic, header.queue_id, 0);
+            cx.broker.positions.rewinds.informs(
+                header.consumer_group,
+                connection,
+                header.topic,
+                header.queue_id,
+            );
+            cx.broker
+                .positions
+                .committed(header.consumer_group, header.topic, header.queue_id)
+                .filter(|offset| *offset >= 0)
+        });
+    match stored {
+        Ok(Some(offset)) => cx.ok_with(request.id(), &QueryConsumerOffsetResponse { offset }),
+        Ok(None) => {
+            let connection = cx.connection().id();
+            cx.slow(request, move |broker, request| {
+                query_unknown(broker, request, connection)
+            });
+        }
+        Err(error) => cx.reply(request.id(), Err(error.into())),
+    }
+}
+
+/// A group without an offset starts at the first message of a queue that is still completely in memory, or that is new to it. Otherwise the
+/// client chooses the offset. This start is recorded, because the client stores no offset until it has consumed a
+/// message.
+fn query_unknown(broker: &Arc<Broker>, request: &Command, connection: u64) -> Handled {
+    let header: QueryConsumerOffsetRequest<'_> = request.header()?;
+    let group = header.consumer_group;
+    let topic = header.topic;
+    let queue_id = header.queue_id;
+    let known = broker.topics.get(topic);
+    if let Some(known) = known.filter(|topic| (0..topic.read_queue_nums).contains(&queue_id)) {
+        broker
+            .positions
+            .note_first_start(group, topic, known.read_queue_nums);
+        let begin = broker.positions.begin(group, topic, queue_id);
+        let member = (group, connection);
+        broker.clients.begins(member, topic, queue_id, begin);
+        if header.set_zero_if_not_found != Some(false)
+            && broker.positions.is_added_queue(group, topic, queue_id)
+        {
+            return Ok(success(request).with_header(&QueryConsumerOffsetResponse { offset: begin }));
+        }
+    }
+    if header.set_zero_if_not_found != Some(false) && broker.positions.is_young(topic, queue_id) {
+        return Ok(success(request).with_header(&QueryConsumerOffsetResponse { offset: 0 }));
+    }
+    Err(Refusal::new(
+        response::QUERY_NOT_FOUND,
+        "Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first",
+    ))
+}
+
+/// Code 30.
+pub(crate) fn max(cx: &mut RequestContext<'_, '_>, request: &Command) {
+    match request.header::<GetMaxOffsetRequest<'_>>() {
+        Ok(header) => {
+            let offset = cx
+                .broker
+                .store
+                .reader()
+                .max_offset(header.topic, header.queue_id)
+                .get();
+            cx.ok_with(request.id(), &GetMaxOffsetResponse { offset });
+        }
+        Err(error) => cx.reply(request.id(), Err(error.into())),
+    }
+}
+
+/// Code 31.
+pub(crate) fn min(cx: &mut RequestContext<'_, '_>, request: &Command) {
+    match request.header::<GetMinOffsetRequest<'_>>() {
+        Ok(header) => {
+            let offset = cx
+                .broker
+                .store
+                .reader()
+                .min_offset(header.topic, header.queue_id)
+                .get();
+            cx.ok_with(request.id(), &GetMinOffsetResponse { offset });
+        }
+        Err(error) => cx.reply(request.id(), Err(error.into())),
+    }
+}
+
+pub(super) fn unreadable(error: &StoreError) -> Refusal {
+    Refusal::error(format!("the store cannot be read: {error}"))
+}
+
+/// Code 29.
+pub(crate) fn search(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let header: SearchOffsetRequest<'_> = request.header()?;
+    let found =
+        broker
+            .store
+            .reader()
+            .offset_by_time(header.topic, header.queue_id, header.timestamp);
+    let offset = found.map_err(|error| unreadable(&error))?.get();
+    Ok(success(request).with_header(&SearchOffsetResponse { offset }))
+}
+
+/// Code 32.
+pub(crate) fn earliest_store_time(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let header: GetEarliestMsgStoretimeRequest<'_> = request.header()?;
+    let found = broker
+        .store
+        .reader()
+        .earliest_time(header.topic, header.queue_id);
+    let timestamp = found.map_err(|error| unreadable(&error))?.unwrap_or(-1);
+    Ok(success(request).with_header(&GetEarliestMsgStoretimeResponse { timestamp }))
+}
+
+/// Code 314.
+pub(crate) fn clone_group(
+    broker: &Arc<Broker>,
+    request: &Command,
+) -> Result<PendingResponse, Refusal> {
+    let change = broker.positions.clone_group(&request.header()?)?;
+    Ok(PendingResponse::after(change, success(request)))
+}

@@ -1,0 +1,149 @@
+//! Moves a group in one queue (code 31007). Code 222 is no way to do that: brokers that do not know its field `queueId` move all queues.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use minimq_protocol::Command;
+use minimq_protocol::body::{ConsumeType, MessageModel, MessageQueue, ResetOffsetBody};
+use minimq_protocol::code::response;
+use minimq_protocol::header::{MoveQueueOffsetRequest, ResetOffsetRequest};
+
+use crate::base::Refusal;
+use crate::consume::retries::LetterCause;
+use crate::services::Broker;
+use crate::state::Step;
+
+use super::context::{PendingResponse, success};
+use super::reset::{check_known, check_versions, tell};
+
+/// The error of a dead letter that this request makes.
+const WHY: &str = "it blocked its queue, and an operator moved it here";
+
+/// Code 31007.
+pub(crate) fn move_queue_offset(
+    broker: &Arc<Broker>,
+    request: &Command,
+) -> Result<PendingResponse, Refusal> {
+    let durability = broker.log.begin_change();
+    let header: MoveQueueOffsetRequest<'_> = request.header()?;
+    let group = header.group;
+    let topic = header.topic;
+    let queue_id = header.queue_id;
+    drop(broker.log.writer()?);
+    let _turn = broker.retries.dead_letter_lock.lock();
+    check(broker, &header)?;
+    broker.positions.check_commit(group, topic, queue_id)?;
+    let members = broker.clients.members_of(group);
+    check_versions(&members)?;
+    if header.dead_letter {
+        let place = (topic, queue_id, header.from);
+        // The record that moves the group comes later, and the answer waits for that.
+        let _ = broker
+            .retries
+            .dead_letter(group, place, LetterCause::Operator, WHY)?;
+    }
+    let end = if let Some(cursor) = broker
+        .positions
+        .received_figures(group, topic, queue_id)
+        .map(|figures| figures.cursor)
+    {
+        // Forwards, the other messages stay in flight.
+        let steps = if header.from < header.to {
+            vec![
+                Step::End(header.from..header.to.min(cursor).max(header.from)),
+                Step::Pass(header.to),
+            ]
+        } else {
+            vec![Step::Begin(header.to)]
+        };
+        broker.receives.move_received(
+            group,
+            topic,
+            steps.into_iter().map(|step| (queue_id, step)).collect(),
+        )?
+    } else {
+        let mut writer = broker.log.writer()?;
+        broker
+            .positions
+            .write_offset(&mut writer, (group, topic, queue_id), header.to)?;
+        writer.end()
+    };
+    let queue = MessageQueue::new(topic, &broker.identity.name, queue_id);
+    let offset_table = BTreeMap::from([(queue, header.to)]);
+    let notice = ResetOffsetRequest {
+        topic,
+        group,
+        timestamp: -1,
+        is_force: true,
+        queue_id: None,
+        offset: None,
+    };
+    let body = ResetOffsetBody { offset_table }.to_wire();
+    tell(&members, &notice, &body);
+    let from = header.from;
+    let to = header.to;
+    tracing::info!(group, topic, queue_id, from, to, "offset moved on request");
+    Ok(PendingResponse::when(durability, end, success(request)))
+}
+
+fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Refusal> {
+    let group = header.group;
+    let topic = header.topic;
+    let queue_id = header.queue_id;
+    let known = broker.topics.get(topic);
+    if !known.is_some_and(|topic| (0..topic.read_queue_nums).contains(&queue_id)) {
+        let remark = format!("topic {topic} has no queue {queue_id} at this broker");
+        return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
+    }
+    check_known(broker, group)?;
+    let running = broker.clients.group(group);
+    if let Some(running) = &running {
+        if running.model == Some(MessageModel::Broadcasting) {
+            return Err(Refusal::error(format!(
+                "group {group} broadcasts, so each member has an offset of its own: `mqadmin resetOffsetByTime` moves them all"
+            )));
+        }
+        // The simple consumers of the SDKs are of the type that pulls, but they receive.
+        if broker
+            .positions
+            .received_figures(group, topic, queue_id)
+            .is_none()
+            && !matches!(
+                running.consume_type,
+                Some(ConsumeType::ConsumePassively | ConsumeType::ConsumePop)
+            )
+        {
+            return Err(Refusal::error(format!(
+                "the members of group {group} pull by themselves, and may not follow: stop them first"
+            )));
+        }
+    }
+    let reader = broker.store.reader();
+    let min = reader.min_offset(topic, queue_id).get().max(0);
+    let max = reader.max_offset(topic, queue_id).get().max(min);
+    if !(min..=max).contains(&header.to) {
+        return Err(Refusal::error(format!(
+            "the offset must be from {min} to {max}, the ends of the queue, not {}",
+            header.to
+        )));
+    }
+    // Running members are ahead of what they have committed.
+    let position = broker.positions.position(group, topic, queue_id).min(max);
+    let furthest = if running.is_some()
+        && broker
+            .positions
+            .received_figures(group, topic, queue_id)
+            .is_none()
+    {
+        max
+    } else {
+        position.max(min)
+    };
+    if !(position..=furthest).contains(&header.from) {
+        return Err(Refusal::error(format!(
+            "group {group} is at offset {position} of that queue, not at {}: nothing was changed",
+            header.from
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,183 @@
+//! Has filter servers load and run deployed filters.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use minimq_protocol::body::FilterAttachment;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
+use minimq_protocol::message::MessageView;
+use minimq_protocol::{Command, SerializeType};
+use minimq_remoting::{CallError, Connection};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::base::Refusal;
+use crate::clients::FilterServerRegistry;
+use crate::consume::filters::{Evaluation, EvaluationError, FilterRunner, NO_SERVER};
+use crate::state::Attached;
+
+/// How long a request waits for a filter server. Stock clients give a pull 10 s or more.
+const WAIT: Duration = Duration::from_secs(3);
+
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+/// Time for a filter server to evaluate a batch.
+const EVALUATION_TIME: Duration = Duration::from_secs(5);
+
+/// Time for it to compile a module. The tools wait for 15 s.
+const LOAD_TIME: Duration = Duration::from_secs(12);
+
+/// The filter servers that have registered at this broker.
+pub(crate) struct ConnectedFilterServers {
+    pub(crate) filter_servers: Arc<FilterServerRegistry>,
+    pub(crate) stopping: CancellationToken,
+}
+
+impl FilterRunner for ConnectedFilterServers {
+    fn is_available(&self) -> bool {
+        self.filter_servers.runner(0).is_some()
+    }
+
+    fn evaluate<'a>(
+        &'a self,
+        attached: &'a Attached,
+        messages: &'a [MessageView],
+    ) -> BoxFuture<'a, Result<Evaluation, EvaluationError>> {
+        Box::pin(async move {
+            let answer = self
+                .ask(attached, messages)
+                .await
+                .map_err(EvaluationError::NoServer)?;
+            if answer.code != response::SUCCESS {
+                return Err(EvaluationError::Refused(answer.remark().to_owned()));
+            }
+            let header = answer.header::<JudgeMessagesResponse<'_>>();
+            let header = header.map_err(|error| EvaluationError::Refused(error.to_string()))?;
+            Ok(Evaluation {
+                verdicts: header
+                    .verdicts
+                    .bytes()
+                    .map(|verdict| verdict == b'1')
+                    .collect(),
+                failure: header.failure.map(str::to_owned),
+                log: answer.body.clone(),
+            })
+        })
+    }
+
+    fn load_everywhere(
+        &self,
+        attachment: Option<&FilterAttachment>,
+        module: &Bytes,
+    ) -> Result<bool, Refusal> {
+        let servers = self.filter_servers.runners();
+        let loads = servers
+            .iter()
+            .map(|server| load(server, attachment, module));
+        let answers =
+            tokio::runtime::Handle::current().block_on(futures_util::future::join_all(loads));
+        if let Some(refused) = answers
+            .iter()
+            .flatten()
+            .find(|answer| answer.code != response::SUCCESS)
+        {
+            return Err(Refusal::error(format!(
+                "the filter server refuses the filter: {}",
+                refused.remark()
+            )));
+        }
+        let is_loaded = answers.iter().any(Result::is_ok);
+        match answers
+            .iter()
+            .flat_map(|answer| answer.as_ref().err())
+            .next()
+        {
+            Some(error @ CallError::Timeout { .. }) if !is_loaded => Err(Refusal::error(format!(
+                "no filter server has compiled the filter in time; try again, or make it smaller: {error}"
+            ))),
+            _ => Ok(is_loaded),
+        }
+    }
+}
+
+impl ConnectedFilterServers {
+    /// The answer of a filter server to code 31012. If one does not answer, another one is asked.
+    async fn ask(&self, attached: &Attached, messages: &[MessageView]) -> Result<Command, String> {
+        let mut records = Vec::with_capacity(messages.iter().map(MessageView::size).sum());
+        messages
+            .iter()
+            .for_each(|one| records.extend_from_slice(one.raw()));
+        let header = JudgeMessagesRequest {
+            id: attached.attachment.id,
+        };
+        let request = Command::request_with(request::JUDGE_MESSAGES, &header)
+            .with_serialize(SerializeType::Rocketmq)
+            .with_body(records);
+        // The queues of a topic are spread over the servers.
+        let turn = (attached.attachment.id as usize).wrapping_add(messages[0].queue_id() as usize);
+        let begun = Instant::now();
+        let mut why = NO_SERVER.to_owned();
+        while begun.elapsed() < WAIT && !self.stopping.is_cancelled() {
+            if let Some(server) = self.filter_servers.runner(turn) {
+                match ask_at(&server, attached, &request).await {
+                    // Attachments that followed each other quickly have displaced this one.
+                    Ok(answer) if answer.code == response::QUERY_NOT_FOUND => {
+                        why = "the filter server has not kept it".to_owned()
+                    }
+                    Ok(answer) => return Ok(answer),
+                    Err(error) => {
+                        self.filter_servers.has_failed(&server);
+                        why = format!("the filter server does not answer: {error}");
+                    }
+                }
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        Err(why)
+    }
+}
+
+async fn ask_at(
+    server: &Connection,
+    attached: &Attached,
+    request: &Command,
+) -> Result<Command, CallError> {
+    let answer = server.call(request.clone(), EVALUATION_TIME).await?;
+    if answer.code != response::QUERY_NOT_FOUND {
+        return Ok(answer);
+    }
+    let loading = attached.loading_at(server.id());
+    let Ok(turn) = loading.try_lock() else {
+        // Another request loads it. Those that wait for that do not also wait for each other.
+        drop(loading.lock().await);
+        return server.call(request.clone(), EVALUATION_TIME).await;
+    };
+    // Whoever had the turn before may have loaded it.
+    let answer = server.call(request.clone(), EVALUATION_TIME).await?;
+    if answer.code != response::QUERY_NOT_FOUND {
+        return Ok(answer);
+    }
+    let loaded = load(server, Some(&attached.attachment), &attached.module).await?;
+    drop(turn);
+    match loaded.code {
+        response::SUCCESS => server.call(request.clone(), EVALUATION_TIME).await,
+        _ => Ok(loaded),
+    }
+}
+
+async fn load(
+    server: &Connection,
+    attachment: Option<&FilterAttachment>,
+    module: &Bytes,
+) -> Result<Command, CallError> {
+    let json = attachment.map(FilterAttachment::to_wire);
+    let json = json.as_deref().map(String::from_utf8_lossy);
+    let header = LoadFilterRequest {
+        attachment: json.as_deref(),
+    };
+    let request = Command::request_with(request::LOAD_FILTER, &header).with_body(module.clone());
+    server.call(request, LOAD_TIME).await
+}

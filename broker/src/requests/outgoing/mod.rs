@@ -1,0 +1,12 @@
+//! The requests that this broker sends: to producers, consumers, filter servers, name servers and other brokers. The floors below
+//! ask for them through traits, so the simulation can answer in their place.
+
+mod filter_servers;
+mod notices;
+mod peers;
+mod producers;
+
+pub(crate) use filter_servers::ConnectedFilterServers;
+pub(crate) use notices::send_notices;
+pub(crate) use peers::RemotePeers;
+pub(crate) use producers::ConnectedProducers;

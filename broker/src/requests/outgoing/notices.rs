@@ -1,0 +1,46 @@
+//! Notifies the members of a group when its membership has changed (code 40). Changes at about the same time cause one
+//! notification.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::header::NotifyConsumerIdsChangedRequest;
+
+use crate::services::Broker;
+
+/// Changes within this time cause one notification.
+const GATHER: Duration = Duration::from_millis(20);
+
+/// Notifies the members of changed groups. Ends when the broker stops.
+pub(crate) async fn send_notices(broker: Arc<Broker>) {
+    loop {
+        tokio::select! {
+            () = broker.stopping.cancelled() => return,
+            () = broker.notices.added() => {}
+        }
+        tokio::time::sleep(GATHER).await;
+        let groups = broker.notices.take();
+        if !broker
+            .config
+            .get()
+            .broker
+            .notify_consumer_ids_changed_enable
+        {
+            continue;
+        }
+        for group in groups {
+            for member in broker.clients.members_of(&group) {
+                let header = NotifyConsumerIdsChangedRequest {
+                    consumer_group: &group,
+                };
+                let notice = Command::request_with(request::NOTIFY_CONSUMER_IDS_CHANGED, &header)
+                    .with_serialize(member.connection.peer_serialize());
+                if let Err(error) = member.connection.oneway(notice) {
+                    tracing::debug!(group, client = %member.client_id, %error, "a notice did not go out");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Calls name servers and other brokers.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use minimq_protocol::Command;
+use minimq_protocol::body::{ClusterInfo, DataVersion, KvTable};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{
+    CANNOT_WRITE, HandOverRequest, HandOverResponse, MASTER_EPOCH, QueryDataVersionRequest,
+    QueryDataVersionResponse, REPLACED_MASTER, ReadLogRequest, RegisterBrokerRequest,
+    RegisterBrokerResponse, ReportMemberRequest, ReportMemberResponse, TAKES_PARTS,
+    UnRegisterBrokerRequest,
+};
+use minimq_remoting::Client;
+
+use crate::base::{Call, MasterTable, PeerError, Peers, Registered, Target};
+
+/// The servers that this client reaches.
+pub(crate) struct RemotePeers(pub(crate) Client);
+
+impl RemotePeers {
+    /// Sends a request, and reads whatever is answered with `read`.
+    fn call_any<T>(
+        &self,
+        target: Target<'_>,
+        request: Command,
+        read: impl FnOnce(Command) -> Result<T, PeerError> + Send + 'static,
+    ) -> Call<T> {
+        let client = self.0.clone();
+        let address = target.address.to_owned();
+        let timeout = target.timeout;
+        Box::pin(async move { read(client.call(&address, request, timeout).await?) })
+    }
+
+    /// As [`RemotePeers::call_any`], but any code other than 0 is an error.
+    fn call<T>(
+        &self,
+        target: Target<'_>,
+        request: Command,
+        read: impl FnOnce(Command) -> Result<T, PeerError> + Send + 'static,
+    ) -> Call<T> {
+        self.call_any(target, request, |answer| match answer.code {
+            response::SUCCESS => read(answer),
+            _ => Err(refused(&answer, answer.remark())),
+        })
+    }
+}
+
+fn refused(answer: &Command, why: impl std::fmt::Display) -> PeerError {
+    PeerError::Refused {
+        code: answer.code,
+        remark: why.to_string(),
+    }
+}
+
+impl Peers for RemotePeers {
+    fn register(
+        &self,
+        server: Target<'_>,
+        header: &RegisterBrokerRequest<'_>,
+        master_epoch: Option<i64>,
+        topics: Bytes,
+    ) -> Call<Registered> {
+        let mut request = Command::request_with(request::REGISTER_BROKER, header)
+            .with_ext(TAKES_PARTS, "?")
+            .with_body(topics);
+        if let Some(epoch) = master_epoch {
+            request = request.with_ext(MASTER_EPOCH, &epoch.to_string());
+        }
+        self.call_any(server, request, |answer| {
+            let header = answer
+                .header::<RegisterBrokerResponse<'_>>()
+                .unwrap_or_default();
+            Ok(Registered {
+                refusal: (answer.code != response::SUCCESS)
+                    .then(|| (answer.code, answer.remark().to_owned())),
+                takes_parts: answer.ext.get(TAKES_PARTS).is_some(),
+                replaced_master: answer.ext.get(REPLACED_MASTER).map(str::to_owned),
+                master_addr: header.master_addr.map(str::to_owned),
+                ha_server_addr: header.ha_server_addr.map(str::to_owned),
+                ordered: KvTable::from_json(&answer.body)
+                    .ok()
+                    .map(|ordered| ordered.table),
+            })
+        })
+    }
+
+    fn unregister(&self, server: Target<'_>, header: &UnRegisterBrokerRequest<'_>) -> Call<()> {
+        self.call(
+            server,
+            Command::request_with(request::UNREGISTER_BROKER, header),
+            |_| Ok(()),
+        )
+    }
+
+    fn version_differs(
+        &self,
+        server: Target<'_>,
+        header: &QueryDataVersionRequest<'_>,
+        own: DataVersion,
+    ) -> Call<bool> {
+        let request =
+            Command::request_with(request::QUERY_DATA_VERSION, header).with_body(own.to_wire());
+        self.call(server, request, move |answer| {
+            let has_changed = answer
+                .header::<QueryDataVersionResponse>()
+                .map_or(true, |header| header.changed);
+            let is_other = DataVersion::from_json(&answer.body).is_ok_and(|version| version != own);
+            Ok(has_changed || !answer.body.is_empty() && is_other)
+        })
+    }
+
+    fn members(&self, server: Target<'_>, name: &str) -> Call<BTreeMap<i64, String>> {
+        let name = name.to_owned();
+        self.call(
+            server,
+            Command::request(request::GET_BROKER_CLUSTER_INFO),
+            move |answer| {
+                let mut info = ClusterInfo::from_json(&answer.body).unwrap_or_default();
+                let set = info.broker_addr_table.remove(&name);
+                Ok(set.into_iter().flat_map(|set| set.broker_addrs).collect())
+            },
+        )
+    }
+
+    fn report(
+        &self,
+        server: Target<'_>,
+        report: &ReportMemberRequest<'_>,
+        cannot_write: bool,
+    ) -> Call<Option<ReportMemberResponse<'static>>> {
+        let mut request = Command::request_with(request::REPORT_MEMBER, report);
+        if cannot_write {
+            request.ext.push(CANNOT_WRITE, "true");
+        }
+        self.call(server, request, |answer| {
+            let owned = |text: Cow<'_, str>| Cow::Owned(text.into_owned());
+            let header = answer.header::<ReportMemberResponse<'_>>().ok();
+            Ok(header.map(|header| ReportMemberResponse {
+                epoch: header.epoch,
+                master_broker_id: header.master_broker_id,
+                master_addr: header.master_addr.map(owned),
+                ha_server_addr: header.ha_server_addr.map(owned),
+                in_sync: owned(header.in_sync),
+                version: header.version,
+                step_down: header.step_down,
+                time: header.time,
+            }))
+        })
+    }
+
+    fn hand_over(&self, master: Target<'_>, step: &HandOverRequest<'_>) -> Call<i64> {
+        self.call(
+            master,
+            Command::request_with(request::HAND_OVER, step),
+            |answer| {
+                let header = answer.header::<HandOverResponse>();
+                Ok(header.map_err(|error| refused(&answer, error))?.log_end)
+            },
+        )
+    }
+
+    fn runtime_info(&self, broker: Target<'_>) -> Call<BTreeMap<String, String>> {
+        self.call(
+            broker,
+            Command::request(request::GET_BROKER_RUNTIME_INFO),
+            |answer| {
+                let figures = KvTable::from_json(&answer.body);
+                Ok(figures.map_err(|error| refused(&answer, error))?.table)
+            },
+        )
+    }
+
+    fn table(&self, master: Target<'_>, table: MasterTable) -> Call<Bytes> {
+        let code = match table {
+            MasterTable::Topics => request::GET_ALL_TOPIC_CONFIG,
+            MasterTable::Groups => request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
+            MasterTable::Offsets => request::GET_ALL_CONSUMER_OFFSET,
+            MasterTable::DelayOffsets => request::GET_ALL_DELAY_OFFSET,
+            MasterTable::Settings => request::GET_BROKER_CONFIG,
+        };
+        self.call(master, Command::request(code), |answer| Ok(answer.body))
+    }
+
+    fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes> {
+        let header = ReadLogRequest {
+            offset: range.start,
+            length: range.end - range.start,
+        };
+        self.call(
+            broker,
+            Command::request_with(request::READ_LOG, &header),
+            |answer| Ok(answer.body),
+        )
+    }
+}

@@ -1,0 +1,73 @@
+//! Receives a pull: checks it, and then reads and answers, or holds it until there are messages.
+
+use std::time::{Duration, Instant};
+
+use minimq_protocol::Command;
+use minimq_protocol::code::response;
+use minimq_protocol::header::{FOR_GROUP, PullMessageRequest};
+use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_store::{Blocking, ReadError};
+
+use crate::base::Refusal;
+use crate::consume::pull::{Held, PullRequest, status_name, unreadable};
+
+use super::context::RequestContext;
+
+/// Code 11 and 361.
+pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) {
+    let id = command.id();
+    let config = cx.broker.config.to_arc();
+    let peer = cx.answers.connection().peer();
+    let planned =
+        command
+            .header()
+            .map_err(Refusal::from)
+            .and_then(|header: PullMessageRequest<'_>| {
+                let request = PullRequest {
+                    for_group: command.ext.get(FOR_GROUP),
+                    connection: cx.answers.connection().id(),
+                    peer,
+                    header: &header,
+                };
+                let plan = cx
+                    .broker
+                    .pulls
+                    .begin(&request, &mut cx.session.gets, &config)?;
+                Ok((plan, header))
+            });
+    let (plan, header) = match planned {
+        Ok(planned) => planned,
+        Err(refusal) => return cx.reply(id, Err(refusal)),
+    };
+    let pulls = &cx.broker.pulls;
+    let may_wait = pull_flag::has(header.sys_flag, pull_flag::SUSPEND);
+    let timeout = if config.broker.long_polling_enable {
+        header.suspend_timeout_millis
+    } else {
+        config.broker.short_polling_time_mills
+    };
+    let timeout = Duration::from_millis(timeout.clamp(0, 600_000) as u64);
+    if plan.takes_turns(pulls, &config) {
+        tokio::spawn(plan.read_in_turn(pulls.clone(), cx.answers.later(id)));
+        return;
+    }
+    match plan.read(pulls, Blocking::Refused) {
+        Ok(got) if may_wait && plan.code_of(got.result.status) == response::PULL_NOT_FOUND => {
+            let held = Held::new(plan, cx.answers.later(id).held(), Instant::now() + timeout);
+            pulls.hold(held, &config);
+        }
+        Ok(got) if plan.needs_verdicts(pulls, &got) => {
+            plan.respond(pulls, cx.answers.later(id), got)
+        }
+        Ok(got) => {
+            let (code, header) = plan.answer(pulls, &config, &got);
+            let remark = Some(status_name(got.result.status));
+            cx.answers
+                .answer_head(id, code, remark, Some(&header), &got.records);
+        }
+        needs_disk @ Err(ReadError::WouldBlock) => {
+            plan.respond_or_read_from_disk(pulls, cx.answers.later(id), needs_disk)
+        }
+        Err(error) => cx.reply(id, Err(unreadable(&error))),
+    }
+}

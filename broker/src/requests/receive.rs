@@ -1,0 +1,390 @@
+//! Checks the requests that receive, acknowledge and put off messages, and gives them to the worker of their group and topic.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use minimq_protocol::body::BatchAckRequest;
+use minimq_protocol::code::response;
+use minimq_protocol::header::{
+    AckMessageRequest, ChangeInvisibleTimeRequest, LAST_ERROR, LONGEST_INVISIBLE_MS, MOST_RECEIVED,
+    PopMessageRequest, PopMessageResponse, ReceiptHandle, STALE,
+};
+use minimq_protocol::{Command, RequestId};
+use minimq_remoting::Responder;
+use tokio::time::Instant;
+
+use crate::base::Refusal;
+use crate::clients::filter_for;
+use crate::consume::receive::{
+    Handle, Outcome, ReceiveRequest, ReceivedBatch, Settled, Settlement,
+};
+use crate::services::Broker;
+
+use super::context::{PendingResponse, RequestContext};
+
+const LONGEST_POLL_MS: i64 = 600_000;
+/// Messages that one request acknowledges.
+const MOST_ACKNOWLEDGED: usize = 1 << 16;
+
+/// A number in each handle, by which one of another group or topic is noticed. It is never 999, which stands for order in 5.x.
+pub(super) fn checksum(group: &str, topic: &str) -> i32 {
+    let mut sum = crc32fast::Hasher::new();
+    [group, "@", topic]
+        .iter()
+        .for_each(|part| sum.update(part.as_bytes()));
+    (1000 + sum.finalize() % 1_000_000) as i32
+}
+
+fn within(field: &str, value: i64, least: i64, most: i64) -> Result<i64, Refusal> {
+    let why = || {
+        Refusal::new(
+            response::INVALID_PARAMETER,
+            format!("{field} must be from {least} to {most}, not {value}"),
+        )
+    };
+    (least..=most)
+        .contains(&value)
+        .then_some(value)
+        .ok_or_else(why)
+}
+
+/// Code 200050.
+pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) {
+    let checked =
+        request
+            .header()
+            .map_err(Refusal::from)
+            .and_then(|header: PopMessageRequest<'_>| {
+                let wanted = ReceiveRequest {
+                    queue_id: (header.queue_id >= 0).then_some(header.queue_id),
+                    count: within(
+                        "maxMsgNums",
+                        header.max_msg_nums.into(),
+                        1,
+                        MOST_RECEIVED.into(),
+                    )? as usize,
+                    invisible_ms: within(
+                        "invisibleTime",
+                        header.invisible_time,
+                        1,
+                        LONGEST_INVISIBLE_MS,
+                    )?,
+                    from_beginning: header.init_mode == 0,
+                    filter: filter_for(
+                        header.exp.unwrap_or("*"),
+                        header.exp_type,
+                        false,
+                        &cx.broker.config.get(),
+                    )?,
+                    in_order: header.order,
+                    renews: header.auto_renew,
+                    retries: header.max_reconsume_times,
+                    attempt_id: header
+                        .attempt_id
+                        .filter(|id| (1..=128).contains(&id.len()))
+                        .map(str::to_owned),
+                };
+                Ok((header, wanted))
+            });
+    match checked {
+        Ok((header, wanted)) => {
+            let until = Instant::now()
+                + Duration::from_millis(header.poll_time.clamp(0, LONGEST_POLL_MS) as u64);
+            let names = (header.consumer_group, header.topic);
+            let revive_qid = checksum(header.consumer_group, header.topic);
+            let invisible_ms = wanted.invisible_ms;
+            let responder = cx.answers.later(request.id()).held();
+            let reply = move |outcome: Result<&ReceivedBatch, Refusal>| match outcome {
+                Ok(batch) => respond(responder, invisible_ms, revive_qid, batch),
+                Err(refusal) => refuse(responder, invisible_ms, &refusal),
+            };
+            let connection = Arc::new(cx.connection().clone());
+            cx.broker
+                .receives
+                .receive(names, wanted, until, connection, Box::new(reply));
+        }
+        Err(refusal) => cx.reply(request.id(), Err(refusal)),
+    }
+}
+
+fn respond(responder: Responder, invisible_time: i64, revive_qid: i32, batch: &ReceivedBatch) {
+    let mut starts = Vec::new();
+    let mut offsets = Vec::new();
+    for queue in batch.places.chunk_by(|a, b| a.0 == b.0) {
+        let id = queue[0].0;
+        let all = queue.iter().map(|(_, offset)| *offset);
+        starts.push(format!("0 {id} {}", all.clone().min().unwrap_or(0)));
+        offsets.push(format!(
+            "0 {id} {}",
+            all.map(|offset| offset.to_string())
+                .collect::<Vec<_>>()
+                .join(",")
+        ));
+    }
+    let starts = starts.join(";");
+    let offsets = offsets.join(";");
+    let header = PopMessageResponse {
+        pop_time: batch.pop_ms,
+        invisible_time,
+        revive_qid,
+        rest_num: batch.rest,
+        start_offset_info: Some(&starts),
+        msg_offset_info: Some(&offsets),
+    };
+    let records: &[Bytes] = &batch.records;
+    responder.respond_head(response::SUCCESS, Some("FOUND"), Some(&header), records);
+}
+
+/// Stock clients read the header of 209 and 210 too.
+fn refuse(responder: Responder, invisible_time: i64, refusal: &Refusal) {
+    let header = PopMessageResponse {
+        invisible_time,
+        ..Default::default()
+    };
+    let answer = refusal.to_answer(responder.request()).with_header(&header);
+    responder.respond(answer);
+}
+
+fn wrong_handle(why: &str) -> Refusal {
+    Refusal::new(
+        response::MESSAGE_ILLEGAL,
+        format!("the receipt handle {why}: use it as it came with the message"),
+    )
+}
+
+/// Refuses a handle that this broker has not given to this group for this topic.
+fn check_origin(
+    broker: &Broker,
+    (group, topic): (&str, &str),
+    broker_name: &str,
+    sum: i32,
+) -> Result<(), Refusal> {
+    if broker.topics.get(topic).is_none() {
+        return Err(Refusal::new(
+            response::TOPIC_NOT_EXIST,
+            format!("topic[{topic}] not exist"),
+        ));
+    }
+    if broker_name != broker.identity.name {
+        return Err(wrong_handle(&format!(
+            "is not one of {}",
+            broker.identity.name
+        )));
+    }
+    if sum == checksum(group, topic) {
+        Ok(())
+    } else {
+        Err(wrong_handle(&format!(
+            "is not one of group {group} for topic {topic}"
+        )))
+    }
+}
+
+fn handle_of(broker: &Broker, header: &AckMessageRequest<'_>) -> Result<Handle, Refusal> {
+    let handle =
+        ReceiptHandle::parse(header.extra_info).ok_or_else(|| wrong_handle("is damaged"))?;
+    check_origin(
+        broker,
+        (header.consumer_group, header.topic),
+        handle.broker_name,
+        handle.revive_qid,
+    )?;
+    if (handle.queue_id, handle.offset) != (header.queue_id, header.offset) {
+        return Err(wrong_handle("is that of another message"));
+    }
+    Ok(Handle {
+        queue_id: handle.queue_id,
+        offset: handle.offset,
+        pop_ms: handle.pop_time,
+    })
+}
+
+/// Gives jobs, and answers when their changes are durable. That includes an earlier acknowledgement of the same message.
+fn settle(
+    cx: &mut RequestContext<'_, '_>,
+    id: RequestId,
+    jobs: impl FnOnce(&Arc<Broker>) -> Result<Vec<Outcome>, Refusal>,
+    answer: impl FnOnce(Command, Settled) -> Result<Command, Refusal> + Send + 'static,
+) {
+    let broker = cx.broker.clone();
+    let durability = cx.broker.log.begin_change().allow_without_slave();
+    let outcomes = match jobs(&broker) {
+        Ok(outcomes) => outcomes,
+        Err(refusal) => return cx.reply(id, Err(refusal)),
+    };
+    let responder = cx.answers.later(id);
+    tokio::spawn(async move {
+        let handled = async {
+            let mut all = Settled::default();
+            for outcome in outcomes {
+                all.add(outcome.await.map_err(|_| {
+                    Refusal::error("the request's work failed, see the broker's log")
+                })??);
+            }
+            let answer = answer(Command::response(id, response::SUCCESS), all)?;
+            PendingResponse::when(durability, all.end, answer)
+                .finish(&broker)
+                .await
+        };
+        responder.respond(
+            handled
+                .await
+                .unwrap_or_else(|refusal| refusal.to_answer(id)),
+        );
+    });
+}
+
+const CAME_AGAIN: &str =
+    "the receipt handle is stale: the message was handed out again after its invisible time";
+const NOT_IN_FLIGHT: &str = "the receipt handle is stale: the message is not in flight, since the group was reset, the topic deleted or the master changed";
+
+/// Stock clients expect 0 for a late acknowledgement, so a field and the remark say that it had no effect.
+fn with_stale(answer: Command, settled: Settled) -> Command {
+    match settled.stale + settled.unknown {
+        0 => answer,
+        count => answer
+            .with_ext(STALE, &count.to_string())
+            .with_remark(if settled.stale > 0 {
+                CAME_AGAIN
+            } else {
+                NOT_IN_FLIGHT
+            }),
+    }
+}
+
+/// Code 200051.
+pub(crate) fn acknowledge(cx: &mut RequestContext<'_, '_>, request: &Command) {
+    let jobs = |broker: &Arc<Broker>| {
+        let header: AckMessageRequest<'_> = request.header()?;
+        let handles = vec![handle_of(broker, &header)?];
+        Ok(vec![broker.receives.settle(
+            (header.consumer_group, header.topic),
+            handles,
+            Settlement::Acknowledge,
+        )])
+    };
+    settle(cx, request.id(), jobs, |answer, settled| {
+        match settled.unknown {
+            0 => Ok(with_stale(answer, settled)),
+            _ => Err(Refusal::new(response::NO_MESSAGE, NOT_IN_FLIGHT)),
+        }
+    });
+}
+
+/// Code 200151.
+pub(crate) fn acknowledge_batch(cx: &mut RequestContext<'_, '_>, request: &Command) {
+    let jobs = |broker: &Arc<Broker>| {
+        let batch = BatchAckRequest::from_json(&request.body)
+            .map_err(|error| Refusal::error(error.to_string()))?;
+        let mut lanes = BTreeMap::<_, Vec<Handle>>::new();
+        let mut left = MOST_ACKNOWLEDGED + 1;
+        for item in &batch.acks {
+            let names = (&*item.group, &*item.topic);
+            check_origin(broker, names, &batch.broker_name, item.revive_qid)?;
+            let handles = lanes.entry(names).or_default();
+            for offset in item
+                .offsets()
+                .ok_or_else(|| wrong_handle("is damaged"))?
+                .take(left)
+            {
+                handles.push(Handle {
+                    queue_id: item.queue_id,
+                    offset,
+                    pop_ms: item.pop_time,
+                });
+                left -= 1;
+            }
+        }
+        match left {
+            0 => Err(Refusal::error(format!(
+                "one request acknowledges at most {MOST_ACKNOWLEDGED} messages"
+            ))),
+            _ if left > MOST_ACKNOWLEDGED => Err(Refusal::new(
+                response::NO_MESSAGE,
+                "the request names no message",
+            )),
+            _ => Ok(lanes
+                .into_iter()
+                .map(|(names, handles)| {
+                    broker
+                        .receives
+                        .settle(names, handles, Settlement::Acknowledge)
+                })
+                .collect::<Vec<_>>()),
+        }
+    };
+    settle(cx, request.id(), jobs, |answer, settled| {
+        Ok(with_stale(answer, settled))
+    });
+}
+
+/// Code 200053.
+pub(crate) fn change_invisible_time(cx: &mut RequestContext<'_, '_>, request: &Command) {
+    let revive_qid = request.header().map_or(0, |header: AckMessageRequest<'_>| {
+        checksum(header.consumer_group, header.topic)
+    });
+    let jobs = |broker: &Arc<Broker>| {
+        let header: AckMessageRequest<'_> = request.header()?;
+        let change: ChangeInvisibleTimeRequest<'_> = request.header()?;
+        let ms = || {
+            within(
+                "invisibleTime",
+                change.invisible_time,
+                0,
+                LONGEST_INVISIBLE_MS,
+            )
+        };
+        let why = request.ext.get(LAST_ERROR).map(str::to_owned);
+        let settlement = match change.outcome {
+            None => Settlement::Delay {
+                ms: ms()?,
+                counts: !change.suspend,
+            },
+            Some("retry") => Settlement::Retry {
+                ms: (change.invisible_time >= 0).then(ms).transpose()?,
+                retries: change.max_reconsume_times,
+                why,
+            },
+            Some("reject") => Settlement::Retry {
+                ms: None,
+                retries: Some(-1),
+                why,
+            },
+            Some(_) => {
+                return Err(Refusal::new(
+                    response::INVALID_PARAMETER,
+                    "outcome must be retry or reject",
+                ));
+            }
+        };
+        let handles = vec![handle_of(broker, &header)?];
+        Ok(vec![broker.receives.settle(
+            (header.consumer_group, header.topic),
+            handles,
+            settlement,
+        )])
+    };
+    settle(cx, request.id(), jobs, move |answer, settled| {
+        let why = match settled {
+            Settled { stale: 1.., .. } => CAME_AGAIN,
+            Settled { unknown: 1.., .. } => NOT_IN_FLIGHT,
+            Settled { ended: 1.., .. } => {
+                "the receipt handle is stale: the message is acknowledged, or a dead letter"
+            }
+            Settled {
+                hidden: (pop_time, invisible_time),
+                ..
+            } => {
+                return Ok(answer.with_header(&PopMessageResponse {
+                    pop_time,
+                    invisible_time,
+                    revive_qid,
+                    ..Default::default()
+                }));
+            }
+        };
+        Err(Refusal::new(response::NO_MESSAGE, why))
+    });
+}

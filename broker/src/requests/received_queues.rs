@@ -1,0 +1,54 @@
+//! What operators see of a group that receives (code 31008), and how they move it.
+
+use std::sync::Arc;
+
+use minimq_protocol::Command;
+use minimq_protocol::body::{MessageQueue, ReceivedQueues};
+use minimq_protocol::header::GetConsumerListByGroupRequest;
+use minimq_store::QueueOffset;
+
+use crate::services::Broker;
+
+use super::context::{Handled, success};
+
+/// Code 31008.
+pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let group = request
+        .header::<GetConsumerListByGroupRequest<'_>>()?
+        .consumer_group;
+    let mut topics = broker.log.tables().received.topics_of(group);
+    let mut queues = Vec::new();
+    topics.sort();
+    let at_limit =
+        broker.log.tables().received.pending(group) >= broker.config.get().max_in_flight_per_group;
+    for topic in topics {
+        let unordered = broker
+            .receives
+            .workers
+            .unordered
+            .lock()
+            .contains(&(group.into(), topic.clone()));
+        for id in broker.log.tables().received.look(group, &topic, |lane| {
+            lane.queues.keys().copied().collect::<Vec<_>>()
+        }) {
+            let Some(mut one) = broker.positions.received_figures(group, &topic, id) else {
+                continue;
+            };
+            let stored =
+                broker
+                    .store
+                    .reader()
+                    .store_time(&topic, id, QueueOffset(one.oldest_offset));
+            one.oldest_timestamp = stored
+                .ok()
+                .flatten()
+                .filter(|_| one.in_flight + one.waiting > 0)
+                .unwrap_or(0);
+            one.queue = MessageQueue::new(&*topic, &broker.identity.name, id);
+            one.unordered = unordered;
+            one.at_limit = at_limit;
+            queues.push(one);
+        }
+    }
+    Ok(success(request).with_body(ReceivedQueues { queues }.to_wire()))
+}

@@ -1,0 +1,107 @@
+//! Requests about roles and replication: a promotion (code 31022), a handover to a successor (31024), and the state (907).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_protocol::Command;
+use minimq_protocol::header::{
+    ElectMasterRequest, ElectMasterResponse, HandOverRequest, HandOverResponse,
+};
+
+use crate::base::Refusal;
+use crate::config::BrokerRole;
+use crate::ha::{AssignedRole, CATCH_UP, Event, Places};
+use crate::services::Broker;
+
+use super::context::{Handled, RequestContext, success};
+
+/// How long sends stay paused while the master waits for a slave to take over.
+const PAUSE: Duration = Duration::from_secs(CATCH_UP.as_secs() * 2);
+
+/// Code 31024.
+pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) {
+    let responder = cx.answers.later(command.id());
+    let broker = cx.broker.clone();
+    tokio::spawn(async move {
+        let handled = take_step(&broker, &command).await;
+        responder.respond(handled.unwrap_or_else(|refusal| refusal.to_answer(command.id())));
+    });
+}
+
+/// Answers with the end of the log.
+async fn take_step(broker: &Arc<Broker>, command: &Command) -> Handled {
+    let header: HandOverRequest<'_> = command.header()?;
+    if header.broker_name != broker.identity.name {
+        return Err(Refusal::error(format!(
+            "this is a broker {}, not {}",
+            broker.identity.name, header.broker_name
+        )));
+    }
+    let master = Places {
+        log: header.ha_server_addr.to_owned(),
+        clients: header.master_addr.to_owned(),
+    };
+    let event = match header.step {
+        "pause" => Event::Pause {
+            time: PAUSE,
+            for_master: master.clients,
+        },
+        "resume" => Event::Resume,
+        "stepDown" | "follow" => Event::Yield {
+            role: AssignedRole {
+                elected: header.elected,
+                role: BrokerRole::Slave,
+                id: header.broker_id,
+                master: Some(master),
+                replaced: None,
+            },
+            after_pause: header.step == "stepDown",
+        },
+        "elected" => Event::Replaced {
+            epoch: header.elected,
+            id: header.broker_id,
+            master,
+        },
+        step => {
+            return Err(Refusal::error(format!(
+                "step is \"{step}\", expected pause, resume, stepDown, follow or elected"
+            )));
+        }
+    };
+    broker.replication.change_role(event).await?;
+    let log_end = broker.store.log_store().settled_end().get();
+    Ok(success(command).with_header(&HandOverResponse { log_end }))
+}
+
+/// Code 31022.
+pub(crate) fn elect_master(cx: &mut RequestContext<'_, '_>, command: Command) {
+    let force = match command.header::<ElectMasterRequest>() {
+        Ok(header) => header.force,
+        Err(error) => return cx.reply(command.id(), Err(error.into())),
+    };
+    let responder = cx.answers.later(command.id());
+    let broker = cx.broker.clone();
+    // The promotion continues even if the caller disconnects.
+    tokio::spawn(async move {
+        match broker.replication.become_master(force).await {
+            Ok(elected) => {
+                let header = ElectMasterResponse {
+                    broker_role: elected.role.text(),
+                    log_end: elected.log_end,
+                    old_master: elected.old_master.as_deref(),
+                    handed_over: elected.handed_over,
+                };
+                responder.respond(success(&command).with_header(&header));
+            }
+            Err(refusal) => {
+                tracing::warn!("this broker does not become master: {}", refusal.remark);
+                responder.refuse(refusal.code, &refusal.remark);
+            }
+        }
+    });
+}
+
+/// Answers request code 907.
+pub(super) fn status(broker: &Arc<Broker>, request: &Command) -> Handled {
+    Ok(success(request).with_body(broker.replication.status().to_wire()))
+}

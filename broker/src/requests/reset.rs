@@ -1,0 +1,178 @@
+//! Resetting a group's offsets to a time (code 222), and asking its clients for theirs (code 223). Clients that pull reset
+//! their offsets, which this broker computes and sends. A group that receives is reset here.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_protocol::body::{GetConsumerStatusBody, MessageQueue, ResetOffsetBody};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{GetConsumerStatusRequest, ResetOffsetRequest};
+use minimq_protocol::{Command, Language};
+
+use crate::base::Refusal;
+use crate::clients::Member;
+use crate::services::Broker;
+use crate::state::{MAX_QUEUES, Step};
+
+use super::context::{Handled, PendingResponse, success};
+
+/// First client version that knows these requests (V3_0_7_SNAPSHOT).
+const SINCE_VERSION: i32 = 28;
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn too_old(version: i32) -> Refusal {
+    Refusal::error(format!(
+        "the client does not support this feature. version={version}"
+    ))
+}
+
+pub(super) fn check_known(broker: &Broker, group: &str) -> Result<(), Refusal> {
+    let is_known = broker.groups.get(group).is_some()
+        || broker.clients.is_online(group)
+        || !broker.offsets.topics_of(group).is_empty();
+    if is_known {
+        Ok(())
+    } else {
+        Err(Refusal::error(format!(
+            "THe consumer group <{group}> not exist"
+        )))
+    }
+}
+
+/// Refuses members that cannot be told new offsets.
+pub(super) fn check_versions(members: &[Member]) -> Result<(), Refusal> {
+    match members.iter().find(|member| member.version < SINCE_VERSION) {
+        Some(member) => Err(too_old(member.version)),
+        None => Ok(()),
+    }
+}
+
+/// Sends new offsets to the members (code 220).
+pub(super) fn tell(members: &[Member], header: &ResetOffsetRequest<'_>, offsets: &[u8]) {
+    for member in members {
+        let notice = Command::request_with(request::RESET_CONSUMER_CLIENT_OFFSET, header)
+            .with_body(offsets.to_vec())
+            .with_serialize(member.connection.peer_serialize());
+        if let Err(error) = member.connection.oneway(notice) {
+            tracing::warn!(client = %member.client_id, %error, "the reset did not reach a consumer");
+        }
+    }
+}
+
+/// Code 222.
+pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingResponse, Refusal> {
+    let durability = broker.log.begin_change();
+    let header: ResetOffsetRequest<'_> = command.header()?;
+    let group = header.group;
+    let name = header.topic;
+    let topic = broker.topics.get(name).ok_or_else(|| {
+        Refusal::error(format!(
+            "[reset-offset] reset offset failed, no topic in this broker. topic={name}"
+        ))
+    })?;
+    check_known(broker, group)?;
+    let members = broker.clients.members_of(group);
+    check_versions(&members)?;
+    let reader = broker.store.reader();
+    let mut table = BTreeMap::new();
+    for queue_id in 0..topic.read_queue_nums.min(MAX_QUEUES) {
+        let position = broker.positions.position(group, name, queue_id);
+        let target = if header.timestamp == -1 {
+            reader.max_offset(name, queue_id).get()
+        } else {
+            let found = reader.offset_by_time(name, queue_id, header.timestamp);
+            found
+                .map_err(|e| Refusal::error(format!("the store cannot be read: {e}")))?
+                .get()
+                .max(0)
+        };
+        let queue = MessageQueue::new(name, &broker.identity.name, queue_id);
+        table.insert(
+            queue,
+            if header.is_force || target < position {
+                target
+            } else {
+                position
+            },
+        );
+    }
+    let is_set = broker.receives.receive_mode(group, name).is_some();
+    let mut end = None;
+    if is_set || broker.log.tables().receives(group, name) {
+        let steps = table
+            .iter()
+            .map(|(queue, offset)| (queue.queue_id, Step::Begin((*offset).max(0))));
+        end = Some(
+            broker
+                .receives
+                .move_received(group, name, steps.collect())?,
+        );
+    } else if members.is_empty() {
+        return Err(Refusal::new(
+            response::CONSUMER_NOT_ONLINE,
+            format!(
+                "Consumer not online, so can not reset offset, Group: {group} Topic: {name} Timestamp: {}",
+                header.timestamp
+            ),
+        ));
+    }
+    let body = ResetOffsetBody {
+        offset_table: table,
+    };
+    let bytes = if command.language == Language::Cpp {
+        body.to_json_for_cpp()
+    } else {
+        body.to_wire()
+    };
+    tell(&members, &header, &bytes);
+    tracing::info!(
+        group,
+        topic = name,
+        timestamp = header.timestamp,
+        "offsets reset by time"
+    );
+    let answer = success(command).with_body(bytes);
+    Ok(match end {
+        Some(end) => PendingResponse::when(durability, end, answer),
+        None => answer.into(),
+    })
+}
+
+/// Code 223.
+pub(crate) fn consumer_status(broker: &Arc<Broker>, command: &Command) -> Handled {
+    let header: GetConsumerStatusRequest<'_> = command.header()?;
+    let members = broker.clients.members_of(header.group);
+    if members.is_empty() {
+        return Err(Refusal::error(format!(
+            "No Any Consumer online in the consumer group: [{}]",
+            header.group
+        )));
+    }
+    let runtime = tokio::runtime::Handle::current();
+    let mut body = GetConsumerStatusBody::default();
+    for member in members {
+        if header
+            .client_addr
+            .is_some_and(|wanted| !wanted.is_empty() && *wanted != *member.client_id)
+        {
+            continue;
+        }
+        if member.version < SINCE_VERSION {
+            return Err(too_old(member.version));
+        }
+        let question = Command::request_with(request::GET_CONSUMER_STATUS_FROM_CLIENT, &header)
+            .with_serialize(member.connection.peer_serialize());
+        let answer = runtime.block_on(member.connection.call(question, STATUS_TIMEOUT));
+        match answer.map(|answer| (answer.code, GetConsumerStatusBody::from_json(&answer.body))) {
+            Ok((response::SUCCESS, Ok(status))) => {
+                body.consumer_table
+                    .insert(member.client_id.to_string(), status.message_queue_table);
+            }
+            other => {
+                tracing::warn!(client = %member.client_id, ?other, "a consumer did not tell its status")
+            }
+        }
+    }
+    Ok(success(command).with_body(body.to_wire()))
+}

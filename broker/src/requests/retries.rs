@@ -1,0 +1,53 @@
+//! Messages that consumers send back (code 36), and dead letters (codes 31005 and 31006).
+
+use std::sync::Arc;
+
+use minimq_protocol::Command;
+use minimq_protocol::header::{
+    ConsumerSendMsgBackRequest, GetDeadLettersRequest, HandleDeadLettersResponse, LAST_ERROR,
+    ranges_text,
+};
+
+use crate::base::Refusal;
+use crate::consume::retries::{Attempts, SendBack};
+use crate::produce::RECONSUME_LIMIT_VERSION;
+use crate::services::Broker;
+
+use super::context::{Handled, PendingResponse, success};
+
+/// Code 36.
+pub(super) fn send_back(
+    broker: &Arc<Broker>,
+    request: &Command,
+) -> Result<PendingResponse, Refusal> {
+    let header: ConsumerSendMsgBackRequest<'_> = request.header()?;
+    let change = broker.retries.send_back(&SendBack {
+        group: header.group,
+        offset: header.offset,
+        delay_level: header.delay_level,
+        max_reconsume_times: header
+            .max_reconsume_times
+            .filter(|_| request.version >= RECONSUME_LIMIT_VERSION),
+        unit_mode: header.unit_mode,
+        error: request.ext.get(LAST_ERROR),
+        attempts: Attempts::OneMore,
+    })?;
+    Ok(PendingResponse::after(change, success(request)))
+}
+
+/// Code 31005.
+pub(super) fn dead_letters(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let header: GetDeadLettersRequest<'_> = request.header()?;
+    let open = broker.retries.open_letters(header.group)?;
+    Ok(success(request).with_body(ranges_text(&open)))
+}
+
+/// Code 31006.
+pub(super) fn handle_dead_letters(
+    broker: &Arc<Broker>,
+    request: &Command,
+) -> Result<PendingResponse, Refusal> {
+    let (change, count) = broker.retries.handle_letters(&request.header()?)?;
+    let answer = success(request).with_header(&HandleDeadLettersResponse { count });
+    Ok(PendingResponse::after(change, answer))
+}

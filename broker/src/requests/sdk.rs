@@ -1,0 +1,76 @@
+//! Code 31040: tells a proxy what its client needs to know about a topic or a group, and creates them on their first use.
+
+use std::sync::Arc;
+
+use minimq_protocol::header::{DescribeForSdkRequest, DescribeForSdkResponse};
+use minimq_protocol::{Command, name};
+
+use crate::base::Refusal;
+use crate::catalog::Wanted;
+use crate::clients::filter_for;
+use crate::consume::receive::pause_ms;
+use crate::services::Broker;
+
+use super::context::{PendingResponse, success};
+
+/// The queues of a new topic, as many as stock producers ask for.
+const QUEUES: i32 = 4;
+/// The pauses of so many attempts are listed.
+const MOST_PAUSES: i32 = 64;
+
+pub(crate) fn describe(
+    broker: &Arc<Broker>,
+    request: &Command,
+) -> Result<PendingResponse, Refusal> {
+    let header: DescribeForSdkRequest<'_> = request.header()?;
+    if let Some(expression) = header.exp {
+        filter_for(expression, header.exp_type, false, &broker.config.get())?;
+    }
+    let durability = broker.log.begin_change().synced().allow_without_slave();
+    let new = header
+        .topic
+        .filter(|topic| header.creates && !broker.topics.contains(topic));
+    if let Some(topic) = new {
+        name::check_topic(topic).map_err(|error| Refusal::error(error.to_string()))?;
+        broker.catalog.topic_for_send(Wanted {
+            topic,
+            default_topic: name::AUTO_CREATE_TOPIC,
+            queues: QUEUES,
+            unit_mode: false,
+        })?;
+    }
+    let topic = header
+        .topic
+        .and_then(|topic| broker.topics.entry(topic))
+        .unwrap_or_default();
+    let mut answer = DescribeForSdkResponse {
+        message_type: topic.extras.message_type(),
+        ..Default::default()
+    };
+    let pauses;
+    if let Some(group) = header.consumer_group {
+        let made = broker.catalog.group_or_create(group).ok_or_else(|| {
+            let missing = format!(
+                "group {group} does not exist: create it with `mqadmin updateSubGroup -g {group}`"
+            );
+            broker.catalog.no_group(group, missing)
+        })?;
+        let settings = broker
+            .groups
+            .entry(group)
+            .unwrap_or_else(|| (*made).clone().into());
+        answer.in_order = settings.extras.consume_message_orderly == Some(true);
+        answer.attempts = settings.retry_max_times.max(0).saturating_add(1);
+        let pause = |attempt| pause_ms(&settings, &broker.delay_levels, attempt as u32).to_string();
+        pauses = (1..=answer.attempts.min(MOST_PAUSES))
+            .map(pause)
+            .collect::<Vec<_>>()
+            .join(",");
+        answer.pauses = Some(&pauses);
+    }
+    let answer = success(request).with_header(&answer);
+    Ok(match new {
+        Some(_) => PendingResponse::when(durability, broker.log.end(), answer).and_registered(true),
+        None => answer.into(),
+    })
+}

@@ -1,0 +1,381 @@
+//! All sends of one read are stored under one hold of the append lock and answered together.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use minimq_protocol::code::response;
+use minimq_protocol::header::{SendMessageAnswer, SendMessageRefusal};
+use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
+use minimq_protocol::name::SCHEDULE_TOPIC;
+use minimq_protocol::properties::{Properties, name as property};
+use minimq_protocol::refusal::RefusalKind;
+use minimq_protocol::timer::RecallHandle;
+use minimq_protocol::{Command, RequestId};
+use minimq_remoting::{Answers, DeferredAnswers};
+use minimq_store::{AppendError, AppendOutcome, AppendResult, Store};
+
+use crate::base::Refusal;
+use crate::config::BrokerConfig;
+use crate::log::records::append_refusal;
+use crate::log::{Awaited, Waited};
+use crate::produce::Plan;
+use crate::requests::context::{Collected, Forwarded, Planned, SendRequest};
+use crate::services::Broker;
+use crate::statistics::{PutCache, ReadTimer, Sizes, StoredMessages};
+
+/// Buffers larger than this are not kept.
+const KEPT_SCRATCH: usize = 256 * 1024;
+/// Lists with room for more messages are not kept.
+const KEPT_MESSAGES: usize = 1024;
+
+/// An empty list with the memory of `list`, for items with another lifetime.
+fn emptied<A, B>(mut list: Vec<A>) -> Vec<B> {
+    list.clear();
+    list.into_iter().filter_map(|_| None).collect()
+}
+
+/// What a stored send is answered with.
+#[derive(Debug)]
+struct Stored {
+    id: RequestId,
+    queue_id: i32,
+    queue_offset: i64,
+    message_ids: MessageIds,
+    recall_handle: Option<String>,
+}
+
+#[derive(Debug)]
+enum MessageIds {
+    One(OffsetId),
+    Many(String),
+}
+
+/// Stores and answers what was collected. What only a new master can take goes to `forwarded`.
+pub(crate) async fn append_collected(
+    broker: &Arc<Broker>,
+    collected: &mut Collected,
+    forwarded: &mut Forwarded,
+    timer: &mut ReadTimer,
+    answers: &mut Answers<'_>,
+) {
+    let mut requests = std::mem::take(&mut collected.requests);
+    let config = broker.config.to_arc();
+    let replying = Replying { config: &config };
+    let mut refuse = |answers: &mut Answers<'_>, request: &SendRequest, refusal: &Refusal| {
+        if refusal.kind == Some(RefusalKind::NotMaster)
+            && forwarded.is_open(broker)
+            && let Some(command) = request.to_command()
+        {
+            return forwarded.push(command);
+        }
+        answers.answers_to(request.code());
+        answers.answer(request.id(), replying.refusal(request.id(), refusal));
+    };
+    if let Some(refusal) = busy(&broker.store, &config) {
+        for request in &requests {
+            refuse(answers, request, &refusal);
+        }
+        return;
+    }
+    let mut scratch = std::mem::take(&mut collected.scratch);
+    let mut outcomes = std::mem::take(&mut collected.outcomes);
+    let mut planner = broker.sends.planner(&config, answers.connection().peer());
+    let mut plans = emptied(std::mem::take(&mut collected.plans));
+    for request in &requests {
+        let planned = match request.message() {
+            Ok(message) => planner.plan(message, &mut scratch),
+            Err(error) => Err(error.into()),
+        };
+        match planned {
+            Ok(plan) => plans.push((request, plan)),
+            Err(refusal) => refuse(answers, request, &refusal),
+        }
+    }
+    let mut messages = emptied(std::mem::take(&mut collected.messages));
+    for (_, plan) in &plans {
+        if plan.asks
+            && let Some(client) = Properties::new(plan.header.properties.unwrap_or_default())
+                .get(property::REPLY_TO_CLIENT)
+        {
+            broker.clients.asks(client, answers.connection());
+        }
+        planner.messages(plan, &scratch, &mut messages);
+    }
+    timer.messages(messages.len());
+    timer.stage();
+    let begun = Instant::now();
+    collected.pending.any = true;
+    broker.sends.append_all(&messages, &mut outcomes).await;
+    let stats = &broker.stats;
+    stats.store.put_took(messages.len() as u64, begun.elapsed());
+    timer.stage();
+    if messages.capacity() <= KEPT_MESSAGES {
+        collected.messages = emptied(messages);
+    }
+    count(broker, &mut collected.counted, &plans, &outcomes);
+
+    let awaited = broker.log.awaited(&config, begun);
+    let (mut storing, mut making): (Option<WaitingAnswers>, Option<WaitingAnswers>) = (None, None);
+    let mut rest = outcomes.as_slice();
+    for (request, plan) in &plans {
+        let (own, behind) = rest.split_at(plan.count.min(rest.len()));
+        rest = behind;
+        answers.answers_to(request.code());
+        let (stored, end) = match stored(broker, request.id(), plan, own) {
+            Ok(stored) => stored,
+            Err(error) => {
+                refuse(
+                    answers,
+                    request,
+                    &append_refusal(&broker.store, &config, &error),
+                );
+                continue;
+            }
+        };
+        let code = if plan.waits && awaited.lacks_slave {
+            response::SLAVE_NOT_AVAILABLE
+        } else {
+            response::SUCCESS
+        };
+        let waits = plan.waits && awaited.any();
+        if plan.made_topic || waits {
+            let waiting = if plan.made_topic {
+                &mut making
+            } else {
+                &mut storing
+            };
+            let waiting = waiting.get_or_insert_with(|| WaitingAnswers {
+                deferred: answers.deferred(),
+                all: Vec::new(),
+                end: 0,
+                awaited,
+            });
+            waiting.deferred.promise(request.id());
+            waiting.all.push((code, stored));
+            waiting.end = end.max(waiting.end);
+        } else {
+            replying.stored(&stored, code, |id, code, header| {
+                answers.answer_head(id, code, None, Some(header), &[]);
+            });
+        }
+    }
+    if let Some(waiting) = storing {
+        waiting.until_durable(broker);
+    }
+    if let Some(waiting) = making {
+        tokio::spawn(waiting.for_topics(broker.clone()));
+    }
+    if plans.capacity() <= KEPT_MESSAGES {
+        collected.plans = emptied(plans);
+    }
+    requests.clear();
+    outcomes.clear();
+    scratch.clear();
+    if requests.capacity() <= KEPT_MESSAGES {
+        collected.requests = requests;
+    }
+    if outcomes.capacity() <= KEPT_MESSAGES {
+        collected.outcomes = outcomes;
+    }
+    if scratch.capacity() <= KEPT_SCRATCH {
+        collected.scratch = scratch;
+    }
+    timer.stage();
+}
+
+/// The refusal of all sends while the append lock is held too long.
+fn busy(store: &Store, config: &BrokerConfig) -> Option<Refusal> {
+    let held = store.log_store().append_lock_held_ms();
+    let busy = held > config.store.os_page_cache_busy_time_out_mills && held < 10_000_000;
+    busy.then(|| {
+        let remark = format!(
+            "[REJECTREQUEST]system busy, start flow control for a while: an append has been running for {held} ms"
+        );
+        Refusal::new(response::SYSTEM_BUSY, remark)
+    })
+}
+
+/// Counts what was stored. Consecutive sends to one topic are counted together; only delayed messages are counted by queue.
+fn count(
+    broker: &Broker,
+    counted: &mut PutCache,
+    plans: &[Planned<'_>],
+    outcomes: &[AppendOutcome],
+) {
+    let mut run: Option<StoredMessages<'_>> = None;
+    let mut rest = outcomes;
+    for (_, plan) in plans {
+        let (own, behind) = rest.split_at(plan.count.min(rest.len()));
+        rest = behind;
+        let mut sizes = Sizes::default();
+        for result in own.iter().flatten() {
+            sizes.add(result.size);
+        }
+        if sizes.bytes == 0 {
+            continue;
+        }
+        match &mut run {
+            Some(run)
+                if run.topic == plan.topic
+                    && (run.queue_id == plan.queue_id || run.topic != SCHEDULE_TOPIC)
+                    && run.ordered == plan.ordered =>
+            {
+                run.calls += 1;
+                run.sizes.join(&sizes);
+            }
+            other => {
+                let next = StoredMessages {
+                    topic: &plan.topic,
+                    queue_id: plan.queue_id,
+                    calls: 1,
+                    ordered: plan.ordered,
+                    sizes,
+                };
+                if let Some(done) = other.replace(next) {
+                    counted.count_messages(&broker.stats, &done);
+                }
+            }
+        }
+    }
+    if let Some(done) = run {
+        counted.count_messages(&broker.stats, &done);
+    }
+}
+
+/// The answer to a send whose messages are all stored, and the end of the last one in the log.
+fn stored(
+    broker: &Broker,
+    id: RequestId,
+    plan: &Plan<'_>,
+    outcomes: &[AppendOutcome],
+) -> Result<(Stored, i64), AppendError> {
+    let host = broker.identity.store_host;
+    let id_of = |result: &AppendResult| OffsetId {
+        host,
+        physical_offset: result.physical_offset.get(),
+    };
+    let mut results = outcomes.iter();
+    let first = match results.next() {
+        Some(Ok(result)) => result,
+        Some(Err(error)) => return Err(error.clone()),
+        None => return Err(AppendError::Closed),
+    };
+    let mut end = first.end();
+    let message_ids = if outcomes.len() == 1 {
+        MessageIds::One(id_of(first))
+    } else {
+        let mut text = String::with_capacity(outcomes.len() * (MAX_ID_LEN + 1));
+        let mut buffer = [0; MAX_ID_LEN];
+        text.push_str(id_of(first).write(&mut buffer));
+        for outcome in results {
+            let result = outcome.as_ref().map_err(Clone::clone)?;
+            end = result.end();
+            text.push(',');
+            text.push_str(id_of(result).write(&mut buffer));
+        }
+        MessageIds::Many(text)
+    };
+    let recall_handle = plan.due_ms.and_then(|due_ms| {
+        let properties = Properties::new(plan.header.properties.unwrap_or_default());
+        RecallHandle::text(plan.header.topic, &broker.identity.name, due_ms, properties)
+    });
+    Ok((
+        Stored {
+            id,
+            queue_id: plan.answered_queue_id,
+            recall_handle,
+            queue_offset: first.queue_offset.get(),
+            message_ids,
+        },
+        end.get(),
+    ))
+}
+
+/// How sends of this broker are answered.
+struct Replying<'r> {
+    config: &'r BrokerConfig,
+}
+
+impl Replying<'_> {
+    fn stored(
+        &self,
+        stored: &Stored,
+        code: i32,
+        answer: impl FnOnce(RequestId, i32, &SendMessageAnswer<'_>),
+    ) {
+        let mut buffer = [0; MAX_ID_LEN];
+        let msg_id = match &stored.message_ids {
+            MessageIds::One(id) => id.write(&mut buffer),
+            MessageIds::Many(text) => text,
+        };
+        let header = SendMessageAnswer {
+            msg_id,
+            queue_id: stored.queue_id,
+            queue_offset: stored.queue_offset,
+            recall_handle: stored.recall_handle.as_deref(),
+            msg_region: Some(&self.config.broker.region_id),
+            trace_on: Some(self.config.broker.trace_on),
+        };
+        answer(stored.id, code, &header);
+    }
+
+    fn refusal(&self, id: RequestId, refusal: &Refusal) -> Command {
+        let header = SendMessageRefusal {
+            msg_region: Some(&self.config.broker.region_id),
+            trace_on: Some(self.config.broker.trace_on),
+        };
+        refusal.to_answer(id).with_header(&header)
+    }
+}
+
+/// A read's sends that are stored and answered when they are durable: one waiter, one wake of the connection.
+struct WaitingAnswers {
+    deferred: DeferredAnswers,
+    /// Each with its code if all is done in time.
+    all: Vec<(i32, Stored)>,
+    /// End of the last of them in the log.
+    end: i64,
+    awaited: Awaited,
+}
+
+impl WaitingAnswers {
+    /// Answers sends whose topics were just created, when these are on disk and the name servers know them. Other sends on the same
+    /// connection do not wait for that.
+    async fn for_topics(mut self, broker: Arc<Broker>) {
+        broker.registration.soon_told(&broker.stopping).await;
+        self.awaited.disk = true;
+        self.until_durable(&broker);
+    }
+
+    fn until_durable(self, broker: &Arc<Broker>) {
+        broker
+            .log
+            .when_durable(self.end, self.awaited, |log, waited| {
+                self.answer(&log.config(), waited)
+            });
+    }
+
+    fn answer(mut self, config: &BrokerConfig, waited: Waited) {
+        let replying = Replying { config };
+        for (code, stored) in &self.all {
+            match &waited {
+                // That there is no slave matters more than a slow disk.
+                Ok(late) => replying.stored(
+                    stored,
+                    if *code == response::SUCCESS {
+                        *late
+                    } else {
+                        *code
+                    },
+                    |id, code, header| {
+                        self.deferred.answer_head(id, code, None, Some(header), &[]);
+                    },
+                ),
+                Err(refusal) => self
+                    .deferred
+                    .answer(stored.id, replying.refusal(stored.id, refusal)),
+            }
+        }
+        self.deferred.send();
+    }
+}

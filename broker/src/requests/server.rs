@@ -1,0 +1,247 @@
+//! From a request code to its handler.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minimq_common::acl::AclError;
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::command::UsualSend;
+use minimq_remoting::{Answers, CloseReason, Connection, Service};
+
+use crate::base::Peer;
+use crate::requests::context::Session;
+use crate::services::Broker;
+
+use super::clients::consumer_group_left;
+use super::context::RequestContext;
+use super::{
+    access, admin, assignment, clients, filter_servers, filters, groups, heartbeat, locks, offsets,
+    one_queue, pull, query, receive, received_queues, replication, reset, retries, sdk, send,
+    statistics, timers, topics, transactions,
+};
+
+/// The broker as a service.
+pub(crate) struct BrokerService {
+    broker: Arc<Broker>,
+}
+
+impl BrokerService {
+    /// Serves this broker.
+    pub(crate) fn new(broker: Arc<Broker>) -> Self {
+        Self { broker }
+    }
+}
+
+impl Service for BrokerService {
+    type Session = Session;
+
+    fn open(&self, connection: &Connection) -> Session {
+        Session::new(self.broker.store.clone(), connection)
+    }
+
+    fn begin_of_read(&self, session: &mut Session) {
+        session.timer.begin();
+    }
+
+    fn take_frame(&self, session: &mut Session, frame: &Bytes) -> bool {
+        let send = match &self.broker.access {
+            Some(control) => access::allowed_send(control, session.peer, frame),
+            None => UsualSend::read(frame),
+        };
+        send.map(|send| session.sends.push_usual(send)).is_some()
+    }
+
+    fn request(&self, session: &mut Session, mut command: Command, answers: &mut Answers<'_>) {
+        if command.serialize == minimq_protocol::SerializeType::Rocketmq {
+            command.code = whole_code(command.code);
+        }
+        if let Some(control) = &self.broker.access
+            && let Err(refused) = access::check(control, answers.connection(), &command)
+        {
+            return answers.refuse(command.id(), AclError::CODE, &refused.remark());
+        }
+        let mut cx = RequestContext {
+            broker: &self.broker,
+            session,
+            answers,
+        };
+        dispatch(&mut cx, command);
+    }
+
+    async fn end_of_read(&self, session: &mut Session, answers: &mut Answers<'_>) {
+        if !session.sends.is_empty() {
+            let Session {
+                sends,
+                forwarded,
+                timer,
+                ..
+            } = session;
+            send::append_collected(&self.broker, sends, forwarded, timer, answers).await;
+        }
+        if !session.ends.is_empty() {
+            transactions::end_collected(&self.broker, &mut session.ends, answers);
+        }
+        if !session.forwarded.is_empty() {
+            session.forwarded.pass_on(&self.broker, answers).await;
+        }
+    }
+
+    fn answers_written(&self, session: &mut Session) {
+        session.timer.written(&self.broker.stats.send);
+        session.sends.tell_followers();
+    }
+
+    fn closed(&self, _session: Session, connection: &Connection, _reason: &CloseReason) {
+        filter_servers::connection_closed(&self.broker, connection);
+        self.broker.held.connection_closed(connection.id());
+        for group in self.broker.clients.connection_closed(connection) {
+            consumer_group_left(&self.broker, &group);
+            self.broker.notices.add(&group);
+        }
+    }
+}
+
+/// A binary header has 16 bits for the code, and the Java client cuts longer codes to that length.
+fn whole_code(code: i32) -> i32 {
+    let long = [
+        request::POP_MESSAGE,
+        request::ACK_MESSAGE,
+        request::CHANGE_MESSAGE_INVISIBLETIME,
+        request::BATCH_ACK_MESSAGE,
+    ];
+    long.into_iter()
+        .find(|long| i32::from(*long as i16) == code)
+        .unwrap_or(code)
+}
+
+/// One arm a code, by families in the order of the codes' table.
+fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
+    match command.code {
+        request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => {
+            cx.session.sends.push(command);
+        }
+        // Nobody answers an end that decides nothing, so it is not passed on.
+        request::END_TRANSACTION if !transactions::decides(&command) => {
+            cx.session.ends.push(command)
+        }
+        request::UPDATE_CONSUMER_OFFSET
+        | request::CONSUMER_SEND_MSG_BACK
+        | request::END_TRANSACTION
+        | request::RECALL_MESSAGE
+        | request::ACK_MESSAGE
+        | request::BATCH_ACK_MESSAGE
+        | request::CHANGE_MESSAGE_INVISIBLETIME
+        | request::LOCK_BATCH_MQ
+        | request::UNLOCK_BATCH_MQ
+            if cx.session.forwarded.is_open(cx.broker) =>
+        {
+            cx.session.forwarded.push(command);
+        }
+        request::PULL_MESSAGE | request::LITE_PULL_MESSAGE if !cx.session.vip => {
+            pull::pull(cx, command)
+        }
+        request::POP_MESSAGE => receive::receive(cx, &command),
+        request::ACK_MESSAGE => receive::acknowledge(cx, &command),
+        request::BATCH_ACK_MESSAGE => receive::acknowledge_batch(cx, &command),
+        request::CHANGE_MESSAGE_INVISIBLETIME => receive::change_invisible_time(cx, &command),
+        request::DESCRIBE_FOR_SDK => cx.slow(command, sdk::describe),
+        request::QUERY_ASSIGNMENT => assignment::query_assignment(cx, command),
+        request::SET_MESSAGE_REQUEST_MODE => cx.slow(command, assignment::set_mode),
+        request::GET_RECEIVED_QUEUES => cx.slow(command, received_queues::received_queues),
+        request::QUERY_CONSUMER_OFFSET => offsets::query(cx, command),
+        request::UPDATE_CONSUMER_OFFSET => offsets::update(cx, &command),
+        request::GET_MAX_OFFSET => offsets::max(cx, &command),
+        request::GET_MIN_OFFSET => offsets::min(cx, &command),
+        request::SEARCH_OFFSET_BY_TIMESTAMP => cx.slow(command, offsets::search),
+        request::GET_EARLIEST_MSG_STORETIME => cx.slow(command, offsets::earliest_store_time),
+        request::INVOKE_BROKER_TO_RESET_OFFSET => cx.slow(command, reset::reset),
+        request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => {
+            cx.slow_with(Peer::Consumers, command, reset::consumer_status)
+        }
+        request::GET_DEAD_LETTERS => cx.slow(command, retries::dead_letters),
+        request::HANDLE_DEAD_LETTERS => cx.slow(command, retries::handle_dead_letters),
+        request::MOVE_QUEUE_OFFSET => cx.slow(command, one_queue::move_queue_offset),
+        request::CLONE_GROUP_OFFSET => cx.slow(command, offsets::clone_group),
+        request::HEART_BEAT => heartbeat::heartbeat(cx, &command),
+        request::UNREGISTER_CLIENT => clients::unregister(cx, &command),
+        request::CHECK_CLIENT_CONFIG => cx.slow(command, clients::check_client),
+        request::GET_CONSUMER_LIST_BY_GROUP => cx.slow(command, clients::consumer_ids),
+        request::GET_CONSUMER_CONNECTION_LIST => cx.slow(command, clients::consumer_connections),
+        request::GET_PRODUCER_CONNECTION_LIST => cx.slow(command, clients::producer_connections),
+        request::GET_ALL_PRODUCER_INFO => cx.slow(command, clients::all_producers),
+        request::QUERY_TOPIC_CONSUME_BY_WHO => cx.slow(command, clients::topic_consumed_by),
+        request::LOCK_BATCH_MQ => locks::lock(cx, &command),
+        request::UNLOCK_BATCH_MQ => locks::unlock(cx, &command),
+        request::CONSUMER_SEND_MSG_BACK => cx.slow(command, retries::send_back),
+        request::RECALL_MESSAGE => cx.slow_with(Peer::Slaves, command, timers::recall),
+        request::GET_WAITING_MESSAGES => cx.slow(command, timers::list),
+        request::UPDATE_AND_CREATE_TOPIC => cx.slow(command, topics::update_and_create),
+        request::UPDATE_AND_CREATE_TOPIC_LIST => cx.slow(command, topics::update_and_create_list),
+        request::DELETE_TOPIC_IN_BROKER => cx.slow(command, topics::delete),
+        request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
+            cx.slow(command, groups::update_and_create);
+        }
+        request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
+            cx.slow(command, groups::update_and_create_list);
+        }
+        request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => cx.slow(command, groups::get_all),
+        request::DELETE_SUBSCRIPTIONGROUP => cx.slow(command, groups::delete),
+        request::SEND_REPLY_MESSAGE | request::SEND_REPLY_MESSAGE_V2 => send::reply(cx, command),
+        request::END_TRANSACTION => cx.session.ends.push(command),
+        request::RESUME_CHECK_HALF_MESSAGE => cx.slow(command, transactions::resume),
+        request::QUERY_MESSAGE => cx.slow(command, query::by_key),
+        request::VIEW_MESSAGE_BY_ID => cx.slow(command, query::view),
+        request::QUERY_CONSUME_QUEUE => cx.slow(command, query::consume_queue),
+        request::GET_ALL_TOPIC_CONFIG => cx.slow(command, admin::all_topics),
+        request::GET_ALL_CONSUMER_OFFSET => cx.slow(command, admin::all_offsets),
+        request::GET_ALL_DELAY_OFFSET => cx.slow(command, admin::all_delay_offsets),
+        request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => cx.slow(command, admin::system_topics),
+        request::UPDATE_BROKER_CONFIG => cx.slow(command, admin::update_config),
+        request::GET_BROKER_CONFIG => cx.slow(command, admin::get_config),
+        request::GET_BROKER_RUNTIME_INFO => cx.slow(command, admin::runtime_info),
+        request::VIEW_BROKER_STATS_DATA => cx.slow(command, statistics::view),
+        request::GET_TOPIC_STATS_INFO => cx.slow(command, admin::topic_stats),
+        request::GET_CONSUME_STATS => cx.slow(command, admin::consume_stats),
+        request::GET_BROKER_CONSUME_STATS => cx.slow(command, admin::stats_of_all_groups),
+        request::QUERY_CONSUME_TIME_SPAN => cx.slow(command, admin::time_span),
+        request::QUERY_CORRECTION_OFFSET => cx.slow(command, admin::correction_offsets),
+        request::CLEAN_EXPIRED_CONSUMEQUEUE => cx.slow(command, admin::expired_queues),
+        request::CLEAN_UNUSED_TOPIC => cx.slow(command, admin::unused_topics),
+        request::DELETE_EXPIRED_COMMITLOG => cx.slow(command, admin::expired_log),
+        request::GET_CONSUMER_RUNNING_INFO => admin::running_info(cx, command),
+        request::CONSUME_MESSAGE_DIRECTLY => admin::consume_directly(cx, command),
+        request::UPDATE_AND_CREATE_ACL_CONFIG => cx.slow(command, access::update_account),
+        request::DELETE_ACL_CONFIG => cx.slow(command, access::delete_account),
+        request::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG => cx.slow(command, access::update_white_list),
+        request::GET_BROKER_CLUSTER_ACL_INFO => cx.slow(command, access::info),
+        request::GET_TOPIC_CONFIG => cx.slow(command, topics::get),
+        request::GET_SUBSCRIPTIONGROUP_CONFIG => cx.slow(command, groups::get),
+        request::GET_BROKER_HA_STATUS => cx.slow(command, replication::status),
+        request::GET_DAMAGED_RECORDS => cx.slow(command, admin::damaged_records),
+        request::GET_MIXED_SUBSCRIPTIONS => cx.slow(command, admin::mixed_subscriptions),
+        request::BEGIN_BACKUP => cx.slow_with(Peer::Slaves, command, admin::backup::begin),
+        request::READ_LOG => cx.slow(command, admin::backup::read_log),
+        request::GET_HELD_PULLS => cx.slow(command, admin::held_pulls),
+        request::GET_QUEUE_LOCKS => cx.slow(command, admin::queue_locks),
+        request::ELECT_MASTER => replication::elect_master(cx, command),
+        request::HAND_OVER => replication::hand_over(cx, command),
+        request::REGISTER_FILTER_SERVER => filter_servers::register(cx, &command),
+        request::DEPLOY_FILTER => cx.slow_with(Peer::FilterServers, command, filters::deploy),
+        request::DELETE_FILTER => cx.slow(command, filters::delete),
+        request::ATTACH_FILTER => cx.slow_with(Peer::FilterServers, command, filters::attach),
+        request::DETACH_FILTER => cx.slow(command, filters::detach),
+        request::GET_DEPLOYED_FILTERS => cx.slow(command, filters::list),
+        request::GET_FILTER_MODULE => cx.slow(command, filters::module),
+        _ => not_supported(cx, &command),
+    }
+}
+
+fn not_supported(cx: &mut RequestContext<'_, '_>, command: &Command) {
+    let remark = format!(" request type {} not supported", command.code);
+    cx.answers.refuse(
+        command.id(),
+        minimq_protocol::code::response::REQUEST_CODE_NOT_SUPPORTED,
+        &remark,
+    );
+}

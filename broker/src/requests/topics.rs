@@ -1,0 +1,89 @@
+//! Requests to create, change, delete and show topics: codes 17 and 215 (`AdminBrokerProcessor` of RocketMQ 4.9.8), and
+//! 18 and 351 of 5.x.
+
+use std::sync::Arc;
+
+use minimq_protocol::Command;
+use minimq_protocol::body::{
+    FullTopic, TopicConfig, TopicFilterType, TopicsToSet, attribute_changes,
+};
+use minimq_protocol::code::response;
+use minimq_protocol::header::{CreateTopicRequest, DeleteTopicRequest, GetTopicConfigRequest};
+
+use crate::base::Refusal;
+use crate::services::Broker;
+
+use super::context::{Handled, PendingResponse, success, success_default_remark};
+
+/// Code 17.
+pub(crate) fn update_and_create(
+    broker: &Arc<Broker>,
+    request: &Command,
+) -> Result<PendingResponse, Refusal> {
+    broker.log.refuse_on_slave()?;
+    let header: CreateTopicRequest<'_> = request.header()?;
+    let filter_type = TopicFilterType::from_name(header.topic_filter_type).ok_or_else(|| {
+        Refusal::error(format!(
+            "topicFilterType = [{}] value invalid: SINGLE_TAG or MULTI_TAG",
+            header.topic_filter_type
+        ))
+    })?;
+    let mut topic = FullTopic::from(TopicConfig {
+        read_queue_nums: header.read_queue_nums,
+        write_queue_nums: header.write_queue_nums,
+        perm: header.perm,
+        topic_filter_type: filter_type,
+        topic_sys_flag: header.topic_sys_flag.unwrap_or(0),
+        ..TopicConfig::new(header.topic)
+    });
+    let changes = header.attributes.map(attribute_changes).transpose();
+    topic.extras.attributes = changes.map_err(Refusal::error)?;
+    set_all(broker, vec![topic], success_default_remark(request))
+}
+
+/// Code 18.
+pub(crate) fn update_and_create_list(
+    broker: &Arc<Broker>,
+    request: &Command,
+) -> Result<PendingResponse, Refusal> {
+    broker.log.refuse_on_slave()?;
+    let list = TopicsToSet::from_json(&request.body)
+        .map_err(|error| Refusal::error(format!("the body is not a list of topics: {error}")))?;
+    set_all(broker, list.topics, success(request))
+}
+
+/// Code 215.
+pub(crate) fn delete(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
+    broker.log.refuse_on_slave()?;
+    let DeleteTopicRequest { topic, .. } = request.header()?;
+    let change = broker.catalog.delete_topic(topic, || {
+        broker.positions.outdate_offsets(topic);
+        broker.pulls.release_pulls_of(topic);
+    })?;
+    Ok(PendingResponse::after(change, success(request)))
+}
+
+/// Code 351.
+pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let header: GetTopicConfigRequest<'_> = request.header()?;
+    let Some(topic) = broker.topics.entry(header.topic) else {
+        let remark = format!("No topic in this broker. topic: {}", header.topic);
+        return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
+    };
+    Ok(success(request).with_body(topic.to_wire()))
+}
+
+fn set_all(
+    broker: &Broker,
+    topics: Vec<FullTopic>,
+    answer: Command,
+) -> Result<PendingResponse, Refusal> {
+    // A negative number of queues is refused as such.
+    for topic in topics.iter().filter(|topic| topic.read_queue_nums >= 0) {
+        broker
+            .positions
+            .keep_unread_retries(&topic.topic_name, topic.read_queue_nums)?;
+    }
+    let change = broker.catalog.set_topics(topics)?;
+    Ok(PendingResponse::after(change, answer).and_registered(true))
+}

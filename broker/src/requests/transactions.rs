@@ -1,0 +1,76 @@
+//! Ends a transaction (code 37), and brings back one that was given up (code 323).
+
+use std::sync::Arc;
+
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::header::{
+    EndTransactionRequest, ResumeCheckHalfMessageRequest, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
+    sdk_peer,
+};
+use minimq_remoting::Answers;
+
+use crate::base::Refusal;
+use crate::requests::context::Ends;
+use crate::services::Broker;
+use crate::transaction::EndOutcome;
+
+use super::context::{PendingResponse, success, success_default_remark};
+
+/// Whether a request commits or rolls back.
+pub(crate) fn decides(command: &Command) -> bool {
+    let how = command
+        .ext
+        .get("commitOrRollback")
+        .and_then(|how| how.parse().ok());
+    matches!(how, Some(TRANSACTION_COMMIT | TRANSACTION_ROLLBACK))
+}
+
+/// Executes and answers the collected requests. Blocks this thread if the log has to wait for its next file.
+pub(super) fn end_collected(broker: &Arc<Broker>, ends: &mut Ends, answers: &mut Answers<'_>) {
+    answers.answers_to(request::END_TRANSACTION);
+    for command in std::mem::take(&mut ends.commands) {
+        let id = command.id();
+        match end(broker, &command) {
+            // Not decided: there is nothing to do and nothing to answer.
+            Ok((EndOutcome::Undecided, _)) => {}
+            Ok((EndOutcome::Stored(change), answer)) => {
+                PendingResponse::after(change, answer).send(broker, id, answers)
+            }
+            Ok((EndOutcome::Repeated(repeated), answer)) => {
+                let responder = answers.later(id);
+                let broker = broker.clone();
+                tokio::spawn(async move {
+                    let checked = repeated
+                        .check(&broker.transactions, &broker.admin_permits)
+                        .await;
+                    responder
+                        .respond(checked.map_or_else(|refusal| refusal.to_answer(id), |()| answer));
+                });
+            }
+            Err(refusal) => answers.answer(id, refusal.to_answer(id)),
+        }
+    }
+}
+
+/// Also returns the answer for a success.
+fn end(broker: &Broker, command: &Command) -> Result<(EndOutcome, Command), Refusal> {
+    let header: EndTransactionRequest<'_> = command.header()?;
+    let outcome = broker
+        .transactions
+        .end(&header, sdk_peer(command).is_some())?;
+    let answer = if header.commit_or_rollback == TRANSACTION_COMMIT {
+        success(command)
+    } else {
+        success_default_remark(command)
+    };
+    Ok((outcome, answer))
+}
+
+/// Code 323.
+pub(super) fn resume(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
+    broker.log.refuse_on_slave()?;
+    let header: ResumeCheckHalfMessageRequest<'_> = request.header()?;
+    let change = broker.transactions.resume(header.msg_id)?;
+    Ok(PendingResponse::after(change, success(request)))
+}

@@ -1,0 +1,163 @@
+//! A running broker: its services, and the parts that they share. `assembly` builds it, and the handlers in `requests` call its
+//! services. Nothing below this file knows it.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use minimq_common::acl::AccessControl;
+use minimq_common::clock::Clock;
+use minimq_common::config::Config;
+use minimq_protocol::delay_level::DelayLevels;
+use minimq_remoting::{Client, Credentials};
+use minimq_store::Store;
+use tokio::sync::{Notify, Semaphore};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::base::{Identity, PeerTurns, Timings};
+use crate::catalog::{Catalog, Registration};
+use crate::clients::{ClientRegistry, FilterServerRegistry, Notices};
+use crate::config::BrokerConfig;
+use crate::consume::Locking;
+use crate::consume::filters::Filters;
+use crate::consume::positions::Positions;
+use crate::consume::pull::{HeldPulls, OldReads, Pulls};
+use crate::consume::receive::Receives;
+use crate::consume::retries::Retries;
+use crate::filter::registered::RegisteredFilters;
+use crate::ha::{Forwarding, Master, Replication, Role};
+use crate::log::Log;
+use crate::log::slaves::Slaves;
+use crate::produce::Sends;
+use crate::registration::Registrar;
+use crate::state::{DelayQueue, Deployed, GroupTable, OffsetTable, QueueLocks, TopicTable};
+use crate::statistics::Stats;
+use crate::transaction::{Asker, Transactions};
+use crate::waiting::Waiting;
+
+/// A running broker's state.
+pub struct Broker {
+    /// All keys, readable without a lock.
+    #[doc(hidden)]
+    pub config: Arc<Config<BrokerConfig>>,
+    /// Names and addresses of this broker.
+    #[doc(hidden)]
+    pub identity: Identity,
+    /// Wall clock.
+    #[doc(hidden)]
+    pub clock: Clock,
+    /// Waits that no key sets.
+    pub(crate) timings: Timings,
+    /// When it started, ms since 1970.
+    #[doc(hidden)]
+    pub started_ms: i64,
+    /// Messages.
+    #[doc(hidden)]
+    pub store: Arc<Store>,
+    /// Whether its set has worked since this start.
+    pub(crate) has_worked: AtomicBool,
+    /// Whether requests are passed on to a new master.
+    pub(crate) forwarding: Arc<Forwarding>,
+    /// Topics.
+    #[doc(hidden)]
+    pub topics: Arc<TopicTable>,
+    /// Consumer groups.
+    #[doc(hidden)]
+    pub groups: Arc<GroupTable>,
+    /// How far groups have consumed.
+    #[doc(hidden)]
+    pub offsets: Arc<OffsetTable>,
+    /// The connected clients.
+    #[doc(hidden)]
+    pub clients: Arc<ClientRegistry>,
+    /// Groups whose members must be notified of changes.
+    #[doc(hidden)]
+    pub notices: Arc<Notices>,
+    /// Pulls that wait.
+    #[doc(hidden)]
+    pub held: Arc<HeldPulls>,
+    /// The budget for pulls of old messages.
+    #[doc(hidden)]
+    pub old_reads: Arc<OldReads>,
+    /// Locks on queues.
+    #[doc(hidden)]
+    pub locks: Arc<QueueLocks>,
+    /// Positions of delayed messages.
+    #[doc(hidden)]
+    pub delay: Arc<DelayQueue>,
+    /// Delay levels.
+    #[doc(hidden)]
+    pub delay_levels: DelayLevels,
+    /// SQL filters registered by heartbeats.
+    #[doc(hidden)]
+    pub registered_filters: Arc<RegisteredFilters>,
+    pub(crate) deployed: Arc<Deployed>,
+    /// Chooses the producer that is asked about a transaction.
+    #[doc(hidden)]
+    pub asker: Arc<Asker>,
+    /// Holds nothing. Released programs may name it.
+    #[doc(hidden)]
+    pub copies_waiting: CopiesWaiting,
+    /// Statistics of messages.
+    #[doc(hidden)]
+    pub stats: Arc<Stats>,
+    /// Access control; `None` when it is off.
+    #[doc(hidden)]
+    pub access: Option<Arc<AccessControl>>,
+    /// The filter servers of this broker.
+    #[doc(hidden)]
+    pub filter_servers: Arc<FilterServerRegistry>,
+    /// The slaves that copy this broker.
+    #[doc(hidden)]
+    pub slaves: Arc<Slaves>,
+    /// Whom this broker copies, if it is a slave.
+    #[doc(hidden)]
+    pub master: Arc<Master>,
+    /// Whether it is a master or a slave.
+    pub(crate) role: Arc<Role>,
+    /// Registration with the name servers.
+    #[doc(hidden)]
+    pub registration: Arc<Registration>,
+    /// Its account at others.
+    #[doc(hidden)]
+    pub account: Option<Credentials>,
+    /// Calls to name servers and to a slave's master.
+    #[doc(hidden)]
+    pub client: Client,
+    /// Limits the number of administration requests that run at the same time.
+    #[doc(hidden)]
+    pub admin_permits: Arc<Semaphore>,
+    pub(crate) peer_turns: PeerTurns,
+    /// Notified when settings have changed, so that intervals start again.
+    #[doc(hidden)]
+    pub settings_changed: Arc<Notify>,
+    /// Cancelled when the broker starts to stop.
+    #[doc(hidden)]
+    pub stopping: CancellationToken,
+    /// Cancelled when the broker must be restarted: because the log of a slave has to be cut, or because a change of its role
+    /// has failed.
+    #[doc(hidden)]
+    pub start_again: CancellationToken,
+    /// The proxy in this process. Its figures are served with the broker's.
+    pub(crate) proxy: std::sync::OnceLock<Option<Arc<dyn minimq_common::monitoring::Monitored>>>,
+    pub(crate) log: Arc<Log>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) waiting: Arc<Waiting>,
+    pub(crate) transactions: Arc<Transactions>,
+    pub(crate) sends: Arc<Sends>,
+    pub(crate) locking: Arc<Locking>,
+    pub(crate) positions: Arc<Positions>,
+    pub(crate) retries: Arc<Retries>,
+    pub(crate) filters: Arc<Filters>,
+    pub(crate) pulls: Arc<Pulls>,
+    pub(crate) receives: Arc<Receives>,
+    pub(crate) replication: Arc<Replication>,
+    pub(crate) registrar: Arc<Registrar>,
+    /// Background tasks.
+    #[doc(hidden)]
+    pub tasks: TaskTracker,
+}
+
+/// The type of a released field of the broker. The journal has what it stood for.
+#[derive(Debug, Default)]
+pub struct CopiesWaiting;

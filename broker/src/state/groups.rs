@@ -1,0 +1,65 @@
+//! The table of consumer groups, and the groups that every master has.
+
+use std::sync::Arc;
+
+use minimq_protocol::body::{
+    BodyError, DataVersion, FullGroupTable, GroupExtras, SubscriptionGroupConfig,
+    SubscriptionGroupWrapper,
+};
+
+use super::table::{Entries, Item, Table};
+
+pub(crate) fn system_groups() -> [SubscriptionGroupConfig; 7] {
+    minimq_protocol::name::BUILT_IN_GROUPS.map(SubscriptionGroupConfig::new)
+}
+
+impl Item for SubscriptionGroupConfig {
+    type Extras = GroupExtras;
+
+    fn name(&self) -> &str {
+        &self.group_name
+    }
+
+    fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError> {
+        let mut all = FullGroupTable::from_json(json)?;
+        for (name, group) in &mut all.subscription_group_table {
+            Arc::make_mut(&mut group.base).group_name.clone_from(name);
+        }
+        Ok((all.data_version, all.subscription_group_table))
+    }
+
+    fn remove_unsupported(extras: &mut GroupExtras) -> Vec<String> {
+        // RocketMQ has attributes of groups only for priorities and lite topics.
+        let keys = extras.attributes.take().unwrap_or_default().into_keys();
+        let why = |key: String| {
+            format!(
+                "the attribute {} is not supported: groups have no attributes here",
+                key.trim_start_matches(['+', '-'])
+            )
+        };
+        keys.map(why).collect()
+    }
+}
+
+/// All consumer groups of the broker.
+pub(crate) type GroupTable = Table<SubscriptionGroupConfig>;
+
+impl GroupTable {
+    /// The table as body of 201.
+    pub(crate) fn to_body(&self) -> FullGroupTable {
+        let (data_version, subscription_group_table) = self.entries();
+        FullGroupTable {
+            data_version,
+            subscription_group_table,
+        }
+    }
+
+    /// The table without the settings of 5.x.
+    pub fn to_wrapper(&self) -> SubscriptionGroupWrapper {
+        let (data_version, subscription_group_table) = self.to_map();
+        SubscriptionGroupWrapper {
+            data_version,
+            subscription_group_table,
+        }
+    }
+}

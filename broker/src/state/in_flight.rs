@@ -1,0 +1,193 @@
+//! What all groups have in flight, and whether their stock consumers pull or receive. Only the journal changes it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use crate::base::{RwLock, rank};
+
+use super::change::Change;
+use super::in_flight_queue::{Queue, Step};
+use super::offsets::OffsetTable;
+
+/// One group in one topic.
+#[derive(Debug, Default)]
+pub(crate) struct Lane {
+    pub(crate) queues: BTreeMap<i32, Queue>,
+    /// Differs after every change.
+    pub(crate) version: u64,
+}
+
+/// By group and topic.
+type ByNames<T> = HashMap<Arc<str>, HashMap<Arc<str>, T>>;
+
+#[derive(Debug, Default)]
+struct Content {
+    lanes: ByNames<Lane>,
+    /// `None` for pulling; for receiving, with how many other members each shares its queues.
+    modes: ByNames<Option<i32>>,
+}
+
+/// The table.
+#[derive(Debug, Default)]
+pub(crate) struct Received(RwLock<Content, { rank::TABLE }>);
+
+impl Received {
+    /// Also sets the group's ordinary offsets.
+    pub(crate) fn apply(
+        &self,
+        offsets: &OffsetTable,
+        (group, topic): (Arc<str>, Arc<str>),
+        steps: Vec<(i32, Step)>,
+    ) {
+        let mut content = self.0.write();
+        let lane = content
+            .lanes
+            .entry(group.clone())
+            .or_default()
+            .entry(topic.clone())
+            .or_default();
+        let mut lowest: Vec<(i32, i64)> = Vec::new();
+        for (queue_id, step) in steps {
+            let queue = lane.queues.entry(queue_id).or_default();
+            queue.apply(step);
+            lowest.pop_if(|(last, _)| *last == queue_id);
+            lowest.push((queue_id, queue.lowest()));
+        }
+        lane.version = fastrand::u64(1..);
+        // Under the lock, so that no reader takes the queue for outdated.
+        offsets.set(&group, &topic, &lowest);
+    }
+
+    /// Forgets what a group, or all groups, have in flight in a topic, or in all topics.
+    pub(crate) fn forget(&self, group: Option<&str>, topic: Option<&str>) {
+        forget(&mut self.0.write().lanes, group, topic);
+    }
+
+    pub(crate) fn forget_modes(&self, group: Option<&str>, topic: Option<&str>) {
+        forget(&mut self.0.write().modes, group, topic);
+    }
+
+    pub(crate) fn set_mode(&self, group: Arc<str>, topic: Arc<str>, share: Option<i32>) {
+        self.0
+            .write()
+            .modes
+            .entry(group)
+            .or_default()
+            .insert(topic, share);
+    }
+
+    /// `None` if no mode was set.
+    pub(crate) fn mode(&self, group: &str, topic: &str) -> Option<Option<i32>> {
+        self.0.read().modes.get(group)?.get(topic).copied()
+    }
+
+    pub(crate) fn swap(&self, other: &Self) {
+        self.0.swap(&other.0);
+    }
+
+    /// Calls `look` with a lane, which may be empty.
+    pub(crate) fn look<R>(&self, group: &str, topic: &str, look: impl FnOnce(&Lane) -> R) -> R {
+        let content = self.0.read();
+        let lane = content
+            .lanes
+            .get(group)
+            .and_then(|topics| topics.get(topic));
+        look(lane.unwrap_or(&Lane::default()))
+    }
+
+    pub(crate) fn topics_of(&self, group: &str) -> Vec<Arc<str>> {
+        let content = self.0.read();
+        content
+            .lanes
+            .get(group)
+            .into_iter()
+            .flat_map(HashMap::keys)
+            .cloned()
+            .collect()
+    }
+
+    /// The pending messages of a group in all its topics.
+    pub(crate) fn pending(&self, group: &str) -> i64 {
+        let content = self.0.read();
+        let lanes = content
+            .lanes
+            .get(group)
+            .into_iter()
+            .flat_map(HashMap::values);
+        lanes
+            .flat_map(|lane| lane.queues.values())
+            .map(Queue::pending)
+            .sum()
+    }
+
+    /// The changes that make this table, lane by lane, each with at most `most` steps. A lane is read when it is asked for.
+    pub(crate) fn items(&self, most: usize) -> impl Iterator<Item = Vec<Change>> {
+        let content = self.0.read();
+        let lanes = names(&content.lanes)
+            .into_iter()
+            .map(move |(group, topic)| {
+                self.look(&group, &topic, |lane| {
+                    let steps = lane
+                        .queues
+                        .iter()
+                        .flat_map(|(id, queue)| queue.steps().map(|step| (*id, step)));
+                    step_changes((&group, &topic), steps, most).collect()
+                })
+            });
+        let modes = names(&content.modes)
+            .into_iter()
+            .filter_map(|(group, topic)| {
+                let share = self.mode(&group, &topic)?;
+                Some(vec![Change::Mode {
+                    group,
+                    topic,
+                    share,
+                }])
+            });
+        lanes.chain(modes)
+    }
+}
+
+fn names<T>(all: &ByNames<T>) -> Vec<(Arc<str>, Arc<str>)> {
+    let names = all.iter().flat_map(|(group, topics)| {
+        topics
+            .keys()
+            .map(move |topic| (group.clone(), topic.clone()))
+    });
+    names.collect()
+}
+
+fn forget<T>(all: &mut ByNames<T>, group: Option<&str>, topic: Option<&str>) {
+    // Returns whether other topics are left.
+    let forget = |topics: &mut HashMap<Arc<str>, T>| {
+        topics.retain(|name, _| topic.is_some_and(|topic| topic != &**name));
+        !topics.is_empty()
+    };
+    match group {
+        Some(group) => {
+            let has_others = all.get_mut(group).is_some_and(forget);
+            if !has_others {
+                all.remove(group);
+            }
+        }
+        None => all.retain(|_, topics| forget(topics)),
+    }
+}
+
+/// The changes for these steps, each with at most `most` of them.
+pub(crate) fn step_changes(
+    (group, topic): (&Arc<str>, &Arc<str>),
+    mut steps: impl Iterator<Item = (i32, Step)>,
+    most: usize,
+) -> impl Iterator<Item = Change> {
+    std::iter::from_fn(move || {
+        let steps: Vec<_> = steps.by_ref().take(most).collect();
+        let group = group.clone();
+        let topic = topic.clone();
+        (!steps.is_empty()).then_some(Change::Received {
+            group,
+            topic,
+            steps,
+        })
+    })
+}

@@ -1,0 +1,338 @@
+//! What one group has in flight in one queue. Below the cursor, a message is either pending or ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// Neighbouring pending messages with the same state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Run {
+    pub(crate) len: u32,
+    /// Deliveries so far that count.
+    pub(crate) attempts: u32,
+    /// A hash of the message group, if the order is kept; otherwise 0. Such a run has one message.
+    pub(crate) key: u32,
+    /// The consumer for which the broker renews it; 0 for none. The journal does not have this.
+    pub(crate) holder: u32,
+    /// When it was last handed out; 0 for never. Handles with an earlier time belong to an earlier delivery.
+    pub(crate) taken_ms: i64,
+    /// It may be handed out after this time. No handle has a later time.
+    pub(crate) due_ms: i64,
+}
+
+impl Run {
+    /// The step that gives these messages of the run another due time. They keep their attempts and their holder.
+    pub(crate) fn due_at(&self, offsets: Range<i64>, due_ms: i64) -> Step {
+        Step::Delay {
+            offsets,
+            due_ms,
+            attempts: self.attempts,
+            holder: self.holder,
+        }
+    }
+}
+
+/// A change of a queue. Applying it twice does no harm.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Forgets what is pending, and sets the cursor.
+    Begin(i64),
+    /// Moves the cursor forwards.
+    Pass(i64),
+    /// From this offset on, messages are pending.
+    Take(i64, Run),
+    /// Changes those of these messages that are still pending.
+    Delay {
+        offsets: Range<i64>,
+        due_ms: i64,
+        attempts: u32,
+        holder: u32,
+    },
+    End(Range<i64>),
+}
+
+/// What a receipt handle stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Claim {
+    /// The last delivery of a pending message.
+    Current(Run),
+    Ended,
+    /// The message was handed out again.
+    Stale,
+    /// It was not handed out, or a reset or a failover has made the broker forget that.
+    Unknown,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    cursor: i64,
+    /// By first offset.
+    runs: BTreeMap<i64, Run>,
+    /// Due time and first offset of each run that no earlier message of its message group holds back.
+    due: BTreeSet<(i64, i64)>,
+    /// Key and offset of each run that has a key.
+    chains: BTreeSet<(u32, i64)>,
+    pending: i64,
+    /// Pending messages without an attempt.
+    untried: i64,
+}
+
+impl Queue {
+    pub(crate) fn cursor(&self) -> i64 {
+        self.cursor
+    }
+
+    /// The first offset that is not ended. This is the group's ordinary offset.
+    pub(crate) fn lowest(&self) -> i64 {
+        self.runs
+            .first_key_value()
+            .map_or(self.cursor, |(start, _)| *start)
+    }
+
+    pub(crate) fn pending(&self) -> i64 {
+        self.pending
+    }
+
+    pub(crate) fn untried(&self) -> i64 {
+        self.untried
+    }
+
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (i64, Run)> {
+        self.runs.iter().map(|(start, run)| (*start, *run))
+    }
+
+    /// The runs that may be handed out, those that have waited longest first.
+    pub(crate) fn due(&self, now_ms: i64) -> impl Iterator<Item = (i64, Run)> {
+        self.due_within(i64::MIN..now_ms)
+    }
+
+    /// Those of them that became due within these times.
+    pub(crate) fn due_within(&self, times: Range<i64>) -> impl Iterator<Item = (i64, Run)> {
+        let due = self
+            .due
+            .range((times.start, i64::MIN)..(times.end, i64::MIN));
+        due.map(|(_, start)| (*start, self.runs[start]))
+    }
+
+    /// When the next run is due that is not due now.
+    pub(crate) fn next_due_ms(&self, now_ms: i64) -> Option<i64> {
+        let (due_ms, _) = self.due.range((now_ms, i64::MIN)..).next()?;
+        Some(due_ms.saturating_add(1))
+    }
+
+    /// Whether a message of this message group is pending.
+    pub(crate) fn holds_back(&self, key: u32) -> bool {
+        self.chains
+            .range((key, i64::MIN)..=(key, i64::MAX))
+            .next()
+            .is_some()
+    }
+
+    /// The run that begins at this offset.
+    pub(crate) fn run_from(&self, start: i64) -> Option<Run> {
+        self.runs.get(&start).copied()
+    }
+
+    pub(crate) fn pending_at(&self, offset: i64) -> Option<Run> {
+        let (start, run) = self.runs.range(..=offset).next_back()?;
+        (offset < start + i64::from(run.len)).then_some(*run)
+    }
+
+    pub(crate) fn claim(&self, offset: i64, pop_ms: i64) -> Claim {
+        match self.pending_at(offset) {
+            Some(run) if run.taken_ms == 0 => Claim::Unknown,
+            Some(run) if pop_ms < run.taken_ms => Claim::Stale,
+            Some(run) => Claim::Current(run),
+            None if (0..self.cursor).contains(&offset) => Claim::Ended,
+            None => Claim::Unknown,
+        }
+    }
+
+    pub(crate) fn apply(&mut self, step: Step) {
+        match step {
+            Step::Begin(cursor) => {
+                *self = Self {
+                    cursor,
+                    ..Self::default()
+                }
+            }
+            Step::Pass(cursor) => self.cursor = self.cursor.max(cursor),
+            Step::Take(start, run) => {
+                let end = start + i64::from(run.len);
+                self.cut(start..end);
+                self.insert(start, run);
+                self.cursor = self.cursor.max(end);
+            }
+            Step::Delay {
+                offsets,
+                due_ms,
+                attempts,
+                holder,
+            } => {
+                for (start, run) in self.cut(offsets) {
+                    self.insert(
+                        start,
+                        Run {
+                            due_ms,
+                            attempts,
+                            holder,
+                            ..run
+                        },
+                    );
+                }
+            }
+            Step::End(offsets) => _ = self.cut(offsets),
+        }
+    }
+
+    /// The steps that make this queue.
+    pub(crate) fn steps(&self) -> impl Iterator<Item = Step> {
+        let runs = self.runs().map(|(start, run)| Step::Take(start, run));
+        [Step::Begin(self.cursor)].into_iter().chain(runs)
+    }
+
+    /// Removes the pending messages among these offsets, and returns them.
+    fn cut(&mut self, offsets: Range<i64>) -> Vec<(i64, Run)> {
+        let mut removed = Vec::new();
+        while let Some((&start, &run)) = self.runs.range(..offsets.end).next_back() {
+            let end = start + i64::from(run.len);
+            if end <= offsets.start || offsets.is_empty() {
+                break;
+            }
+            self.remove(start, run);
+            let part = |part: Range<i64>| {
+                (
+                    part.start,
+                    Run {
+                        len: (part.end - part.start) as u32,
+                        ..run
+                    },
+                )
+            };
+            removed.push(part(start.max(offsets.start)..end.min(offsets.end)));
+            for rest in [start..offsets.start, offsets.end..end] {
+                if !rest.is_empty() {
+                    let (start, run) = part(rest);
+                    self.insert(start, run);
+                }
+            }
+        }
+        removed
+    }
+
+    /// `None` if an earlier message of the run's message group is pending. Otherwise the entry of `due` for the next one, if any.
+    fn heads(&self, start: i64, key: u32) -> Option<Option<(i64, i64)>> {
+        if key == 0 {
+            return Some(None);
+        }
+        let others = self.chains.range((key, i64::MIN)..=(key, i64::MAX));
+        match others
+            .map(|(_, offset)| *offset)
+            .find(|offset| *offset != start)
+        {
+            Some(earlier) if earlier < start => None,
+            next => Some(next.map(|offset| (self.runs[&offset].due_ms, offset))),
+        }
+    }
+
+    fn insert(&mut self, start: i64, run: Run) {
+        debug_assert!(run.len == 1 || run.len > 1 && run.key == 0);
+        if let Some(next) = self.heads(start, run.key) {
+            self.due.insert((run.due_ms, start));
+            next.map(|next| self.due.remove(&next));
+        }
+        self.runs.insert(start, run);
+        self.chains
+            .extend((run.key != 0).then_some((run.key, start)));
+        self.count(run, 1);
+    }
+
+    fn remove(&mut self, start: i64, run: Run) {
+        if let Some(next) = self.heads(start, run.key) {
+            self.due.remove(&(run.due_ms, start));
+            self.due.extend(next);
+        }
+        self.runs.remove(&start);
+        self.chains.remove(&(run.key, start));
+        self.count(run, -1);
+    }
+
+    fn count(&mut self, run: Run, sign: i64) {
+        self.pending += sign * i64::from(run.len);
+        self.untried += sign * i64::from(run.len) * i64::from(run.attempts == 0);
+    }
+}
+
+/// Steps for the queues of one group and topic, by queue id.
+#[derive(Debug, Default)]
+pub(crate) struct Steps(pub(crate) Vec<(i32, Step)>);
+
+impl Steps {
+    /// Adds a step, or extends the last one by it.
+    pub(crate) fn push(&mut self, queue_id: i32, step: Step) {
+        let last = self.0.last_mut().filter(|(id, _)| *id == queue_id);
+        match (last.map(|(_, last)| last), &step) {
+            (Some(Step::End(last)), Step::End(next)) if last.end == next.start => {
+                last.end = next.end
+            }
+            (Some(Step::Take(start, last)), Step::Take(at, next))
+                if *start + i64::from(last.len) == *at
+                    && last.key == 0
+                    && Run {
+                        len: last.len,
+                        ..*next
+                    } == *last =>
+            {
+                last.len += next.len
+            }
+            _ => self.0.push((queue_id, step)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+            /// The model has an entry for each message.
+            #[test]
+            fn runs_behave_as_single_messages(steps in prop::collection::vec((0..3, 0..40_i64, 1..9_i64, 0..3_u32, 0..9_i64), 0..60)) {
+    let mut queue = Queue::default();
+    let mut model = BTreeMap::<i64, Run>::new();
+                for (kind, start, len, key, due_ms) in steps {
+                    let offsets = start..start + if key == 0 { len } else { 1 };
+    let attempts = due_ms as u32 % 2;
+    let len = (offsets.end - start) as u32;
+                    let run = Run { len: 1, attempts, key, holder: 0, taken_ms: 1, due_ms };
+                    match kind {
+                        0 => {
+                            model.extend(offsets.map(|offset| (offset, run)));
+                            queue.apply(Step::Take(start, Run { len, ..run }));
+                        }
+                        1 => {
+                            model.range_mut(offsets.clone()).for_each(|(_, run)| (run.due_ms, run.attempts) = (due_ms, attempts));
+                            queue.apply(Step::Delay { offsets, due_ms, attempts, holder: 0 });
+                        }
+                        _ => {
+                            model.retain(|offset, _| !offsets.contains(offset));
+                            queue.apply(Step::End(offsets));
+                        }
+                    }
+                    let mut again = Queue::default();
+                    queue.steps().for_each(|step| again.apply(step));
+                    let is_first = |offset: i64, run: &Run| run.key == 0 || model.range(..offset).all(|(_, other)| other.key != run.key);
+                    let due = model.iter().filter(|(offset, run)| run.due_ms < 5 && is_first(**offset, run));
+                    let due: BTreeSet<_> = due.map(|(offset, _)| *offset).collect();
+                    for queue in [&queue, &again] {
+                        let found = queue.due(5).flat_map(|(start, run)| start..start + i64::from(run.len));
+                        prop_assert_eq!(&found.into_iter().collect::<BTreeSet<_>>(), &due);
+                        prop_assert_eq!(queue.pending() as usize, model.len());
+                        prop_assert_eq!(queue.untried() as usize, model.values().filter(|run| run.attempts == 0).count());
+                        prop_assert_eq!(queue.lowest(), model.keys().next().copied().unwrap_or(queue.cursor()));
+                    }
+                }
+            }
+        }
+}

@@ -1,0 +1,184 @@
+//! The table of locks.
+
+use std::collections::HashMap;
+
+use minimq_protocol::body::MessageQueue;
+
+use crate::base::Mutex;
+
+/// Life of a lock that is not refreshed, ms.
+const LIFE_MS: i64 = 60_000;
+
+/// One lock.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueueLock {
+    /// The client that holds the lock.
+    pub client_id: String,
+    /// When it was last taken or refreshed, ms since 1970.
+    pub refreshed_ms: i64,
+}
+
+impl QueueLock {
+    fn is_expired(&self, now_ms: i64) -> bool {
+        now_ms - self.refreshed_ms > LIFE_MS
+    }
+}
+
+/// All locks: group → queue → lock.
+#[derive(Debug, Default)]
+pub struct QueueLocks {
+    groups: Mutex<HashMap<String, HashMap<MessageQueue, QueueLock>>>,
+}
+
+impl QueueLocks {
+    /// Those of the queues that the client does not hold, and may lock.
+    pub(crate) fn free_for(
+        &self,
+        group: &str,
+        client_id: &str,
+        queues: &[MessageQueue],
+        now_ms: i64,
+    ) -> Vec<MessageQueue> {
+        let groups = self.groups.lock();
+        let locks = groups.get(group);
+        let is_free = |queue: &&MessageQueue| {
+            let lock = locks.and_then(|locks| locks.get(*queue));
+            lock.is_none_or(|lock| lock.client_id != client_id && lock.is_expired(now_ms))
+        };
+        queues.iter().filter(is_free).cloned().collect()
+    }
+
+    /// Renews the locks that the client holds. Returns the queues that it may have, each with whether it has to be locked first.
+    pub(crate) fn renew(
+        &self,
+        group: &str,
+        client_id: &str,
+        queues: Vec<MessageQueue>,
+        now_ms: i64,
+    ) -> Vec<(MessageQueue, bool)> {
+        let mut groups = self.groups.lock();
+        let mut locks = groups.get_mut(group);
+        let mut claim =
+            |queue: MessageQueue| match locks.as_mut().and_then(|locks| locks.get_mut(&queue)) {
+                Some(lock) if lock.client_id == client_id => {
+                    lock.refreshed_ms = now_ms;
+                    Some((queue, false))
+                }
+                Some(lock) if !lock.is_expired(now_ms) => None,
+                _ => Some((queue, true)),
+            };
+        queues.into_iter().filter_map(&mut claim).collect()
+    }
+
+    /// Counts every lock as renewed now.
+    pub(crate) fn renew_all(&self, now_ms: i64) {
+        let mut groups = self.groups.lock();
+        groups
+            .values_mut()
+            .flat_map(HashMap::values_mut)
+            .for_each(|lock| lock.refreshed_ms = now_ms);
+    }
+
+    pub(crate) fn is_held_by(&self, group: &str, queue: &MessageQueue, client_id: &str) -> bool {
+        let groups = self.groups.lock();
+        let lock = groups.get(group).and_then(|locks| locks.get(queue));
+        lock.is_some_and(|lock| lock.client_id == client_id)
+    }
+
+    /// Gives a queue to a client, or frees it.
+    pub(crate) fn set(
+        &self,
+        group: String,
+        queue: MessageQueue,
+        holder: Option<String>,
+        refreshed_ms: i64,
+    ) {
+        let mut groups = self.groups.lock();
+        if let Some(client_id) = holder {
+            groups.entry(group).or_default().insert(
+                queue,
+                QueueLock {
+                    client_id,
+                    refreshed_ms,
+                },
+            );
+        } else if let Some(locks) = groups.get_mut(&group) {
+            locks.remove(&queue);
+            if locks.is_empty() {
+                groups.remove(&group);
+            }
+        }
+    }
+
+    /// Group and queue of the locks that have expired.
+    pub(crate) fn expired(&self, now_ms: i64) -> Vec<(String, MessageQueue)> {
+        let expired = self
+            .snapshot()
+            .into_iter()
+            .filter(|(.., lock)| lock.is_expired(now_ms));
+        expired.map(|(group, queue, _)| (group, queue)).collect()
+    }
+
+    /// Exchanges the content with that of a table that nobody else uses.
+    pub(crate) fn swap(&self, other: &Self) {
+        self.groups.swap(&other.groups);
+    }
+
+    /// The groups that have locks.
+    pub(crate) fn groups(&self) -> Vec<String> {
+        self.groups.lock().keys().cloned().collect()
+    }
+
+    pub(crate) fn of_group(&self, group: &str) -> HashMap<MessageQueue, QueueLock> {
+        self.groups.lock().get(group).cloned().unwrap_or_default()
+    }
+
+    /// All locks.
+    pub fn snapshot(&self) -> Vec<(String, MessageQueue, QueueLock)> {
+        let groups = self.groups.lock();
+        groups
+            .iter()
+            .flat_map(|(group, locks)| {
+                locks
+                    .iter()
+                    .map(|(queue, lock)| (group.clone(), queue.clone(), lock.clone()))
+            })
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lock_has_one_holder_until_it_expires_or_is_given_back() {
+        let locks = QueueLocks::default();
+        let queue = MessageQueue::new("T", "b", 0);
+        let try_lock = |group: &str, client: &str, now| {
+            let granted = locks.renew(group, client, vec![queue.clone()], now).pop();
+            if let Some((queue, true)) = granted.clone() {
+                locks.set(group.into(), queue, Some(client.into()), now);
+            }
+            granted.is_some()
+        };
+        assert!(try_lock("G", "c1", 0));
+        assert!(!try_lock("G", "c2", LIFE_MS));
+        assert!(try_lock("G", "c1", LIFE_MS), "refreshed");
+        assert!(!try_lock("G", "c2", LIFE_MS + 1));
+        assert!(
+            !locks.is_held_by("G", &queue, "c2"),
+            "a stranger cannot release it"
+        );
+        assert!(try_lock("H", "c2", 0), "groups are apart");
+        assert!(try_lock("G", "c2", 2 * LIFE_MS + 1), "expired");
+        locks.set("G".into(), queue.clone(), None, 0);
+        assert!(try_lock("G", "c1", 2 * LIFE_MS + 2));
+        assert_eq!(
+            locks.expired(3 * LIFE_MS),
+            [("H".to_owned(), queue.clone())]
+        );
+        locks.renew_all(3 * LIFE_MS);
+        assert_eq!(locks.expired(4 * LIFE_MS), []);
+    }
+}

@@ -1,0 +1,358 @@
+//! The table group → topic → queue → offset. A commit changes it at once; the journal writes the changed offsets soon after.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use minimq_protocol::body::ConsumerOffsetWrapper;
+
+use crate::base::{Mutex, RwLock};
+
+/// Between topic and group in the keys of `consumerOffset.json`.
+const SEPARATOR: char = '@';
+/// Minimum interval between log entries about refused offsets, ms.
+const TELL_EVERY_MS: u64 = 60_000;
+
+/// Offsets by queue id.
+pub(crate) type Queues = BTreeMap<i32, i64>;
+
+/// Offsets of all groups.
+#[derive(Debug, Default)]
+pub struct OffsetTable {
+    content: RwLock<Content>,
+    /// Rises with every change.
+    changes: AtomicI64,
+    /// When a refused offset was last logged, ms since 1970.
+    told_ms: AtomicI64,
+    on_slave: Mutex<OnSlave>,
+}
+
+/// Commits to a slave whose master is away. They are no part of the table, and count only until the master writes again.
+#[derive(Debug, Default)]
+struct OnSlave {
+    log_end: i64,
+    offsets: Offsets,
+}
+
+#[derive(Debug, Default)]
+struct Content {
+    all: Offsets,
+    /// Commits that are in no journal record yet.
+    unwritten: Offsets,
+}
+
+/// Offsets by group, topic and queue.
+#[derive(Debug, Default)]
+pub(crate) struct Offsets {
+    groups: HashMap<Arc<str>, HashMap<String, Queues>>,
+    count: usize,
+}
+
+impl Offsets {
+    fn queues(&mut self, group: &str, topic: &str) -> Option<&mut Queues> {
+        self.groups.get_mut(group)?.get_mut(topic)
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
+    pub(crate) fn offset(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
+        self.get(group, topic)?.get(&queue_id).copied()
+    }
+
+    fn get(&self, group: &str, topic: &str) -> Option<&Queues> {
+        self.groups.get(group)?.get(topic)
+    }
+
+    pub(crate) fn set(&mut self, group: &str, topic: &str, queue_id: i32, offset: i64) {
+        let before = match self.queues(group, topic) {
+            Some(queues) => queues.insert(queue_id, offset),
+            None => {
+                let topics = self.groups.entry(group.into()).or_default();
+                topics
+                    .entry(topic.to_owned())
+                    .or_default()
+                    .insert(queue_id, offset)
+            }
+        };
+        self.count += usize::from(before.is_none());
+    }
+
+    fn remove_queue(&mut self, group: &str, topic: &str, queue_id: i32) {
+        let removed = self
+            .queues(group, topic)
+            .and_then(|queues| queues.remove(&queue_id));
+        self.count -= usize::from(removed.is_some());
+    }
+
+    fn remove(&mut self, group: &str, topic: Option<&str>) {
+        let Some(topics) = self.groups.get_mut(group) else {
+            return;
+        };
+        self.count -= match topic {
+            Some(topic) => topics.remove(topic).map_or(0, |queues| queues.len()),
+            None => topics.drain().map(|(_, queues)| queues.len()).sum(),
+        };
+        if topics.is_empty() {
+            self.groups.remove(group);
+        }
+    }
+
+    fn remove_topic(&mut self, topic: &str) {
+        self.groups.retain(|_, topics| {
+            self.count -= topics.remove(topic).map_or(0, |queues| queues.len());
+            !topics.is_empty()
+        });
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &String, &Queues)> {
+        let groups = self.groups.iter();
+        groups.flat_map(|(group, topics)| {
+            topics
+                .iter()
+                .map(move |(topic, queues)| (group, topic, queues))
+        })
+    }
+}
+
+pub(crate) fn warn_if_back((group, topic, queue_id): (&str, &str, i32), before: i64, offset: i64) {
+    if before > offset {
+        tracing::warn!(
+            group,
+            topic,
+            queue_id,
+            before,
+            offset,
+            "an offset went back"
+        );
+    }
+}
+
+impl OffsetTable {
+    /// The content of `consumerOffset.json`, or of the answer to code 43.
+    pub(crate) fn of(table: ConsumerOffsetWrapper) -> Self {
+        let this = Self::default();
+        for (key, queues) in table.offset_table {
+            match key.split_once(SEPARATOR) {
+                Some((topic, group)) => {
+                    this.set(group, topic, &queues.into_iter().collect::<Vec<_>>())
+                }
+                None => tracing::warn!(
+                    key,
+                    "an entry of a table of offsets is no topic@group, dropped"
+                ),
+            }
+        }
+        this
+    }
+
+    fn change<R>(&self, change: impl FnOnce(&mut Content) -> R) -> R {
+        let mut content = self.content.write();
+        self.changes.fetch_add(1, Ordering::Relaxed);
+        change(&mut content)
+    }
+
+    /// A number that rises with every change.
+    pub(crate) fn changes(&self) -> i64 {
+        self.changes.load(Ordering::Relaxed)
+    }
+
+    /// How many offsets there are.
+    pub fn len(&self) -> usize {
+        self.content.read().all.count
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// A group's offset of a queue.
+    pub fn get(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
+        self.content.read().all.offset(group, topic, queue_id)
+    }
+
+    /// Sets a group's offset in a queue, forwards or backwards.
+    pub fn commit(&self, group: &str, topic: &str, queue_id: i32, offset: i64) {
+        if !self.update(group, topic, queue_id, offset) {
+            self.change(|content| {
+                content.all.set(group, topic, queue_id, offset);
+                content.unwritten.set(group, topic, queue_id, offset);
+            });
+        }
+    }
+
+    /// Sets a group's offset of a queue if it has one; whether it had.
+    pub fn update(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> bool {
+        let mut content = self.content.write();
+        let queues = content.all.queues(group, topic);
+        let Some(known) = queues.and_then(|queues| queues.get_mut(&queue_id)) else {
+            return false;
+        };
+        let before = std::mem::replace(known, offset);
+        if before != offset {
+            content.unwritten.set(group, topic, queue_id, offset);
+            self.changes.fetch_add(1, Ordering::Relaxed);
+        }
+        warn_if_back((group, topic, queue_id), before, offset);
+        true
+    }
+
+    pub(crate) fn has_unwritten(&self) -> bool {
+        self.content.read().unwritten.count > 0
+    }
+
+    pub(crate) fn take_unwritten(&self) -> Offsets {
+        std::mem::take(&mut self.content.write().unwritten)
+    }
+
+    /// These commits could not be written.
+    pub(crate) fn put_back(&self, mut commits: Offsets) {
+        let mut content = self.content.write();
+        for (group, topic, newer) in content.unwritten.iter() {
+            newer
+                .iter()
+                .for_each(|(id, offset)| commits.set(group, topic, *id, *offset));
+        }
+        content.unwritten = commits;
+    }
+
+    /// Sets offsets that are in the journal.
+    pub(crate) fn set(&self, group: &str, topic: &str, queues: &[(i32, i64)]) {
+        self.change(|content| {
+            for &(queue_id, offset) in queues {
+                content.all.set(group, topic, queue_id, offset);
+                content.unwritten.remove_queue(group, topic, queue_id);
+            }
+        });
+    }
+
+    /// Forgets a group's offsets of one topic, or of all.
+    pub(crate) fn remove(&self, group: &str, topic: Option<&str>) {
+        self.change(|content| {
+            content.all.remove(group, topic);
+            content.unwritten.remove(group, topic);
+        });
+    }
+
+    /// Forgets all groups' offsets of a topic.
+    pub(crate) fn remove_topic(&self, topic: &str) {
+        self.change(|content| {
+            content.all.remove_topic(topic);
+            content.unwritten.remove_topic(topic);
+        });
+    }
+
+    /// Takes the content of a table that nobody else uses.
+    pub(crate) fn swap(&self, other: &Self) {
+        let mut theirs = std::mem::take(&mut *other.content.write());
+        self.change(|content| std::mem::swap(content, &mut theirs));
+    }
+
+    /// Calls `work` with the commits that a slave has got since its log ends at `log_end`.
+    pub(crate) fn on_slave<R>(&self, log_end: i64, work: impl FnOnce(&mut Offsets) -> R) -> R {
+        let mut kept = self.on_slave.lock();
+        if kept.log_end != log_end {
+            let offsets = Offsets::default();
+            *kept = OnSlave { log_end, offsets };
+        }
+        work(&mut kept.offsets)
+    }
+
+    /// Whether a refused offset should be logged now. If so, later ones are not logged for a while.
+    pub(crate) fn tells_refusal(&self, now_ms: i64) -> bool {
+        let told_ms = self.told_ms.load(Ordering::Relaxed);
+        let tells = now_ms.abs_diff(told_ms) >= TELL_EVERY_MS;
+        if tells {
+            self.told_ms.store(now_ms, Ordering::Relaxed);
+        }
+        tells
+    }
+
+    /// All queues of a topic a group has offsets for.
+    pub fn queues(&self, group: &str, topic: &str) -> BTreeMap<i32, i64> {
+        self.content
+            .read()
+            .all
+            .get(group, topic)
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    /// As [`queues`](Self::queues), without a copy. Commits wait meanwhile.
+    pub(crate) fn look<R>(
+        &self,
+        group: &str,
+        topic: &str,
+        look: impl FnOnce(&Queues) -> R,
+    ) -> Option<R> {
+        self.content.read().all.get(group, topic).map(look)
+    }
+
+    /// Whether a group has an offset in any queue of a topic.
+    pub(crate) fn reads(&self, group: &str, topic: &str) -> bool {
+        self.content
+            .read()
+            .all
+            .get(group, topic)
+            .is_some_and(|queues| !queues.is_empty())
+    }
+
+    /// Topics a group has offsets for.
+    pub fn topics_of(&self, group: &str) -> Vec<String> {
+        let content = self.content.read();
+        let topics = content.all.groups.get(group);
+        topics.map_or_else(Vec::new, |topics| topics.keys().cloned().collect())
+    }
+
+    /// Groups with offsets for a topic.
+    pub fn groups_of(&self, topic: &str) -> Vec<String> {
+        let content = self.content.read();
+        let groups = content
+            .all
+            .groups
+            .iter()
+            .filter(|(group, topics)| topics.contains_key(topic) && ***group != *HANDLED_GROUP);
+        groups.map(|(group, _)| group.to_string()).collect()
+    }
+
+    /// All offsets, by group and topic. The lock is held for one topic at a time, so that commits do not wait for the reader.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (Arc<str>, String, Queues)> {
+        let groups: Vec<Arc<str>> = self.content.read().all.groups.keys().cloned().collect();
+        groups.into_iter().flat_map(move |group| {
+            self.topics_of(&group).into_iter().map(move |topic| {
+                let queues = self.queues(&group, &topic);
+                (group.clone(), topic, queues)
+            })
+        })
+    }
+
+    /// Asks `corrected` about each offset, with its topic and queue id, and sets those for which it has another. Returns how many.
+    pub(crate) fn correct(&self, corrected: impl Fn(&str, i32, i64) -> Option<i64>) -> usize {
+        let mut count = 0;
+        // The ranges of handled dead letters are no offsets of queues.
+        let is_offset = |group: &str| group != HANDLED_GROUP;
+        for (group, topic, queues) in self.all().filter(|(group, ..)| is_offset(group)) {
+            for (queue_id, offset) in queues {
+                if let Some(instead) = corrected(&topic, queue_id, offset) {
+                    self.commit(&group, &topic, queue_id, instead);
+                    count += 1;
+                }
+            }
+        }
+        count
+    }
+
+    /// The table as body of 43 and of the file.
+    pub fn to_wrapper(&self) -> ConsumerOffsetWrapper {
+        let keyed = |(group, topic, queues)| (format!("{topic}{SEPARATOR}{group}"), queues);
+        ConsumerOffsetWrapper {
+            lmq_offset_table: None,
+            offset_table: self.all().map(keyed).collect(),
+        }
+    }
+}
+
+/// The reserved group under which the table keeps the dead letters that are handled.
+pub(crate) const HANDLED_GROUP: &str = "CID_RMQ_SYS_MINIMQ_HANDLED";

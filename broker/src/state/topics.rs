@@ -1,0 +1,118 @@
+//! The table of topics, and the topics that every master has.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use minimq_protocol::body::{
+    BodyError, DataVersion, FullTopicTable, TopicConfig, TopicConfigWrapper, TopicExtras,
+};
+use minimq_protocol::{name, perm};
+
+use crate::config::BrokerConfig;
+
+use super::table::{Entries, Item, Table};
+
+impl Item for TopicConfig {
+    type Extras = TopicExtras;
+
+    fn name(&self) -> &str {
+        &self.topic_name
+    }
+
+    fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError> {
+        let mut all = FullTopicTable::from_json(json)?;
+        for (name, topic) in &mut all.topic_config_table {
+            Arc::make_mut(&mut topic.base).topic_name.clone_from(name);
+        }
+        Ok((all.data_version, all.topic_config_table))
+    }
+
+    fn remove_unsupported(extras: &mut TopicExtras) -> Vec<String> {
+        super::attributes::remove_unsupported(extras)
+    }
+}
+
+/// All topics of the broker.
+pub type TopicTable = Table<TopicConfig>;
+
+const READ_WRITE: i32 = perm::READ | perm::WRITE;
+
+impl TopicTable {
+    /// The table as body of 21.
+    pub(crate) fn to_body(&self) -> FullTopicTable {
+        let (data_version, topic_config_table) = self.entries();
+        FullTopicTable {
+            data_version,
+            topic_config_table,
+        }
+    }
+
+    /// The table without attributes.
+    pub fn to_wrapper(&self) -> TopicConfigWrapper {
+        let (data_version, topic_config_table) = self.to_map();
+        TopicConfigWrapper {
+            data_version,
+            topic_config_table,
+        }
+    }
+
+    /// One topic alone, with the version of the table.
+    pub(crate) fn part(&self, topic: &TopicConfig) -> FullTopicTable {
+        FullTopicTable {
+            data_version: self.version(),
+            topic_config_table: BTreeMap::from([(
+                topic.topic_name.clone(),
+                self.keeping_extras(topic.clone()),
+            )]),
+        }
+    }
+}
+
+/// The topics that a master with this configuration always has.
+pub(crate) fn system_topics(config: &BrokerConfig) -> Vec<TopicConfig> {
+    let topic = |name: &str, queues: i32, perm: i32| TopicConfig {
+        read_queue_nums: queues,
+        write_queue_nums: queues,
+        perm,
+        ..TopicConfig::new(name)
+    };
+    let keys = &config.broker;
+    let inherited = |enabled| {
+        if enabled {
+            READ_WRITE | perm::INHERIT
+        } else {
+            perm::INHERIT
+        }
+    };
+    let mut topics = vec![
+        topic(name::SELF_TEST_TOPIC, 1, READ_WRITE),
+        topic(name::BENCHMARK_TOPIC, 1024, READ_WRITE),
+        topic(
+            &keys.broker_cluster_name,
+            16,
+            inherited(keys.cluster_topic_enable),
+        ),
+        topic(&keys.broker_name, 1, inherited(keys.broker_topic_enable)),
+        topic(name::OFFSET_MOVED_TOPIC, 1, READ_WRITE),
+        topic(name::SCHEDULE_TOPIC, 18, READ_WRITE),
+        topic(&name::reply_topic(&keys.broker_cluster_name), 1, READ_WRITE),
+        // Their queues would pass for unused ones if the topics were not in the table.
+        topic(name::TRANS_HALF_TOPIC, 1, READ_WRITE),
+        topic(name::TRANS_CHECK_MAX_TIME_TOPIC, 1, READ_WRITE),
+    ];
+    if keys.auto_create_topic_enable {
+        let queues = i32::try_from(keys.default_topic_queue_nums).unwrap_or(8);
+        topics.push(topic(
+            name::AUTO_CREATE_TOPIC,
+            queues,
+            READ_WRITE | perm::INHERIT,
+        ));
+    }
+    if keys.trace_topic_enable {
+        topics.push(topic(&keys.msg_trace_topic_name, 1, READ_WRITE));
+    }
+    topics
+}
+
+/// Most queues of one topic. Many requests walk over all of them.
+pub const MAX_QUEUES: i32 = 16_384;

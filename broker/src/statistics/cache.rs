@@ -1,0 +1,291 @@
+//! The counters that a connection uses, remembered so that counting needs no lock and formats no text.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use minimq_protocol::name;
+
+use super::{Item, Kind, MessageType, Puts, Sizes, Stats};
+
+/// Maximum number of names that a connection remembers. If there are more, it forgets all of them.
+const MAX_NAMES: usize = 4000;
+
+#[derive(Debug)]
+struct PutItems {
+    nums: Arc<Item>,
+    size: Arc<Item>,
+    puts: Arc<Puts>,
+    /// What all messages of the topic are sent for, if that follows from the topic.
+    all: Option<MessageType>,
+}
+
+impl PutItems {
+    fn new(stats: &Stats, topic: &str) -> Self {
+        Self {
+            nums: stats.item(Kind::TopicPutNums, topic),
+            size: stats.item(Kind::TopicPutSize, topic),
+            puts: stats.puts.of(topic),
+            all: match topic {
+                name::SCHEDULE_TOPIC | name::TIMER_TOPIC => Some(MessageType::Delay),
+                name::TRANS_HALF_TOPIC => Some(MessageType::Transaction),
+                _ => None,
+            },
+        }
+    }
+
+    fn count(&self, stored: &StoredMessages<'_>) {
+        self.nums.add(stored.messages(), stored.calls);
+        self.size.add(stored.bytes(), stored.calls);
+        let usual = if stored.ordered {
+            MessageType::Fifo
+        } else {
+            MessageType::Normal
+        };
+        self.puts.add(self.all.unwrap_or(usual), &stored.sizes);
+    }
+}
+
+/// Topics a connection sends to.
+#[derive(Debug, Default)]
+pub struct PutCache {
+    generation: u64,
+    topics: HashMap<Box<str>, PutItems>,
+}
+
+impl PutCache {
+    /// Counts messages whose type and individual sizes are unknown.
+    pub fn count(&mut self, stats: &Stats, stored: &Stored<'_>) {
+        let mut sizes = Sizes::default();
+        let average = stored.bytes / stored.count.max(1);
+        sizes.add_equal(
+            u64::try_from(stored.count).unwrap_or(0),
+            i32::try_from(average).unwrap_or(i32::MAX),
+        );
+        sizes.bytes = u64::try_from(stored.bytes).unwrap_or(0);
+        let stored = StoredMessages {
+            topic: stored.topic,
+            queue_id: stored.queue_id,
+            calls: stored.calls,
+            ordered: false,
+            sizes,
+        };
+        self.count_messages(stats, &stored);
+    }
+
+    /// Counts messages of one topic and queue.
+    pub fn count_messages(&mut self, stats: &Stats, stored: &StoredMessages<'_>) {
+        let generation = stats.generation();
+        if self.generation != generation {
+            self.topics.clear();
+            self.generation = generation;
+        }
+        match self.topics.get(stored.topic) {
+            Some(items) => items.count(stored),
+            None => {
+                let items = PutItems::new(stats, stored.topic);
+                items.count(stored);
+                if self.topics.len() >= MAX_NAMES {
+                    self.topics.clear();
+                }
+                self.topics.insert(stored.topic.into(), items);
+            }
+        }
+        let messages = stored.messages();
+        let bytes = stored.bytes();
+        stats.broker_put.add(messages, stored.calls);
+        stats.delayed(stored.topic, stored.queue_id, messages, bytes);
+    }
+}
+
+/// Messages stored one after the other in one queue, by their number and total size.
+#[derive(Debug, Clone, Copy)]
+pub struct Stored<'a> {
+    /// Topic as written.
+    pub topic: &'a str,
+    /// Queue as written.
+    pub queue_id: i32,
+    /// Messages.
+    pub count: i64,
+    /// Sends.
+    pub calls: i64,
+    /// Bytes of the records.
+    pub bytes: i64,
+}
+
+/// Messages stored one after the other in one queue, by their type and sizes.
+#[derive(Debug, Clone, Copy)]
+pub struct StoredMessages<'a> {
+    /// Topic as written.
+    pub topic: &'a str,
+    /// Queue as written.
+    pub queue_id: i32,
+    /// Sends.
+    pub calls: i64,
+    /// Whether they have a sharding key.
+    pub ordered: bool,
+    /// The messages.
+    pub sizes: Sizes,
+}
+
+impl StoredMessages<'_> {
+    fn messages(&self) -> i64 {
+        i64::try_from(self.sizes.messages()).unwrap_or(i64::MAX)
+    }
+
+    fn bytes(&self) -> i64 {
+        i64::try_from(self.sizes.bytes).unwrap_or(i64::MAX)
+    }
+}
+
+/// What the pulls of one group from one queue count to.
+#[derive(Debug)]
+pub struct GetItems {
+    nums: Arc<Item>,
+    size: Arc<Item>,
+    latency: Arc<Item>,
+    pulled: Arc<AtomicI64>,
+}
+
+impl GetItems {
+    /// Records where the next pull starts.
+    pub fn pulled_to(&self, offset: i64) {
+        self.pulled.store(offset, Ordering::Relaxed);
+    }
+
+    /// Records how long a read took.
+    pub fn took(&self, ms: i64) {
+        self.latency.add(ms, 1);
+    }
+}
+
+fn queue_key(group: &str, topic: &str, queue_id: i32) -> String {
+    format!("{queue_id}@{topic}@{group}")
+}
+
+impl Stats {
+    /// Where a group's next pull from a queue starts; `None` if it has not pulled since the broker was started.
+    pub fn pulled_to(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
+        let pulled = self.pulled.get(&queue_key(group, topic, queue_id))?;
+        Some(pulled.load(Ordering::Relaxed))
+    }
+
+    /// Messages were given to consumers.
+    pub fn got(&self, items: &GetItems, count: usize, bytes: usize) {
+        items.nums.add(count as i64, 1);
+        items.size.add(bytes as i64, 1);
+        self.broker_get.add(count as i64, 1);
+    }
+}
+
+type QueuesOfTopic = HashMap<Box<str>, Vec<(i32, Arc<GetItems>)>>;
+
+/// Groups a connection pulls for.
+#[derive(Debug, Default)]
+pub struct GetCache {
+    generation: u64,
+    known: usize,
+    groups: HashMap<Box<str>, QueuesOfTopic>,
+}
+
+impl GetCache {
+    /// The counters for pulls of a group from a queue. With `by_queue`, the latency is measured for each queue.
+    pub fn items(
+        &mut self,
+        stats: &Stats,
+        group: &str,
+        topic: &str,
+        queue_id: i32,
+        by_queue: bool,
+    ) -> Arc<GetItems> {
+        let generation = stats.generation();
+        if self.generation != generation {
+            self.forget();
+            self.generation = generation;
+        }
+        let known = self.groups.get(group).and_then(|topics| topics.get(topic));
+        let known = known.and_then(|queues| queues.iter().find(|(id, _)| *id == queue_id));
+        if let Some((_, items)) = known {
+            return items.clone();
+        }
+        let key = format!("{topic}@{group}");
+        let queue_key = queue_key(group, topic, queue_id);
+        let latency_key = if by_queue { &queue_key } else { &key };
+        let items = Arc::new(GetItems {
+            nums: stats.item(Kind::GroupGetNums, &key),
+            size: stats.item(Kind::GroupGetSize, &key),
+            latency: stats.item(Kind::GroupGetLatency, latency_key),
+            pulled: stats.pulled.of(&queue_key),
+        });
+        if self.known >= MAX_NAMES {
+            self.forget();
+        }
+        let topics = self.groups.entry(group.into()).or_default();
+        let queues = topics.entry(topic.into()).or_default();
+        queues.push((queue_id, items.clone()));
+        self.known += 1;
+        items
+    }
+
+    fn forget(&mut self) {
+        self.groups.clear();
+        self.known = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minimq_protocol::delay_level::DelayLevels;
+
+    use super::*;
+
+    #[test]
+    fn a_full_cache_is_emptied_for_the_next_name() {
+        let levels = DelayLevels::parse("1s").unwrap();
+        let stats = Stats::new("C1", &levels, 0);
+        let mut puts = PutCache::default();
+        let mut gets = GetCache::default();
+        let names: Vec<_> = (0..=MAX_NAMES).map(|n| format!("topic{n}")).collect();
+        let (last, others) = names.split_last().unwrap();
+        let mut use_topic = |topic: &String| {
+            let stored = StoredMessages {
+                topic,
+                queue_id: 0,
+                calls: 1,
+                ordered: false,
+                sizes: Sizes::default(),
+            };
+            puts.count_messages(&stats, &stored);
+            gets.items(&stats, "group", topic, 0, false);
+            (puts.topics.len(), gets.known)
+        };
+        for topic in others.iter().chain(others) {
+            use_topic(topic);
+        }
+        assert_eq!(use_topic(&others[0]), (MAX_NAMES, MAX_NAMES));
+        assert_eq!(use_topic(last), (1, 1));
+    }
+
+    #[test]
+    fn messages_without_single_sizes_count_with_their_average() {
+        let levels = DelayLevels::parse("1s").unwrap();
+        let stats = Stats::new("C1", &levels, 0);
+        let stored = Stored {
+            topic: "T",
+            queue_id: 0,
+            count: 3,
+            calls: 1,
+            bytes: 6200,
+        };
+        PutCache::default().count(&stats, &stored);
+        for (kind, sum) in [(Kind::TopicPutNums, 3), (Kind::TopicPutSize, 6200)] {
+            assert_eq!(stats.sums(kind), [("T".into(), sum)]);
+        }
+        let puts = stats.puts.of("T");
+        let expected = Sizes {
+            classes: [0, 3, 0, 0, 0, 0, 0],
+            bytes: 6200,
+        };
+        assert_eq!(puts.by_type().collect::<Vec<_>>(), [("normal", expected)]);
+    }
+}

@@ -1,0 +1,363 @@
+//! Counts and sizes of messages by topic, group and queue, for the last minute, hour and day (`BrokerStatsManager` of
+//! RocketMQ 4.9.8), and the statistics of the store for request 28 ([`StoreFigures`]).
+//!
+//! Counters are atomics, and all messages of a read are added at once. Each connection remembers its counters
+//! ([`PutCache`], [`GetCache`]), so a name is only looked up, under a lock, when it is new to the connection.
+
+mod cache;
+mod item;
+mod puts;
+mod sampling;
+mod stages;
+mod store_figures;
+mod table;
+mod transactions;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+
+use minimq_protocol::body::BrokerStatsData;
+use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::name;
+use minimq_store::{AppendMessage, AppendOutcome};
+
+use crate::base::{RwLock, rank};
+
+pub use cache::{GetCache, GetItems, PutCache, Stored, StoredMessages};
+pub use item::{Item, Period};
+pub use puts::{MessageType, Puts, SIZE_ENDS, Sizes};
+pub use stages::{ReadTimer, SendStages};
+pub use store_figures::{Rate, StoreFigures, Totals};
+pub use table::Table;
+pub use transactions::{Ending, FINISH_ENDS_S, Transactions};
+
+/// Group under which delayed messages are counted when they are delivered.
+const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
+/// Most keys of one kind; all further ones share a counter that is not shown.
+const MAX_KEYS: usize = 500_000;
+
+macro_rules! kinds {
+    ($($(#[doc = $doc:literal])+ $kind:ident = $name:literal,)*) => {
+        /// What is counted. Tools use these names in their requests.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Kind { $($(#[doc = $doc])+ $kind,)* }
+
+        impl Kind {
+            const ALL: &'static [(Kind, &'static str)] = &[$((Kind::$kind, $name),)*];
+        }
+    };
+}
+
+kinds! {
+    /// Messages stored, by topic.
+    TopicPutNums = "TOPIC_PUT_NUMS",
+    /// Their bytes.
+    TopicPutSize = "TOPIC_PUT_SIZE",
+    /// Messages sent to consumers, by `topic@group`.
+    GroupGetNums = "GROUP_GET_NUMS",
+    /// Their bytes.
+    GroupGetSize = "GROUP_GET_SIZE",
+    /// Messages that consumers sent back, by `topic@group`.
+    SendBackNums = "SNDBCK_PUT_NUMS",
+    /// Messages that became dead letters, by `topic@group`; 5.x has this name.
+    DeadLetters = "SNDBCK2DLQ_TIMES",
+    /// Messages stored, by cluster.
+    BrokerPutNums = "BROKER_PUT_NUMS",
+    /// Messages sent to consumers, by cluster.
+    BrokerGetNums = "BROKER_GET_NUMS",
+    /// Time of a read, ms, by `queueId@topic@group` or `topic@group`.
+    GroupGetLatency = "GROUP_GET_LATENCY",
+    /// Delayed messages stored, by `topic@queueId`.
+    QueuePutNums = "QUEUE_PUT_NUMS",
+    /// Their bytes.
+    QueuePutSize = "QUEUE_PUT_SIZE",
+    /// Delayed messages delivered, by `topic@queueId@group`.
+    QueueGetNums = "QUEUE_GET_NUMS",
+    /// Their bytes.
+    QueueGetSize = "QUEUE_GET_SIZE",
+}
+
+/// Names that exist and are never fed, as in 4.9.8.
+pub(crate) const NEVER_FED: [&str; 4] = [
+    "GROUP_GET_FROM_DISK_NUMS",
+    "GROUP_GET_FROM_DISK_SIZE",
+    "BROKER_GET_FROM_DISK_NUMS",
+    "BROKER_GET_FROM_DISK_SIZE",
+];
+
+type Items = HashMap<Box<str>, Arc<Item>>;
+
+/// Counts of one delay level's queue.
+#[derive(Debug)]
+struct DelayItems {
+    put_nums: Arc<Item>,
+    put_size: Arc<Item>,
+    get_nums: Arc<Item>,
+    get_size: Arc<Item>,
+}
+
+/// All statistics.
+#[derive(Debug)]
+pub struct Stats {
+    kinds: Vec<RwLock<Items, { rank::TABLE }>>,
+    /// Changes when items are dropped: connections then forget the counters that they remember.
+    generation: AtomicU64,
+    broker_put: Arc<Item>,
+    broker_get: Arc<Item>,
+    delay: Vec<DelayItems>,
+    /// Shared by all names beyond `MAX_KEYS`.
+    beyond: Arc<Item>,
+    /// Messages stored, by topic.
+    pub puts: Table<Puts>,
+    /// How far consumers have pulled, by `queueId@topic@group`.
+    pulled: Table<AtomicI64>,
+    /// Ends of transactions, by topic.
+    pub transactions: Table<Transactions>,
+    /// Rates and times of the store.
+    pub store: StoreFigures,
+    /// How long the stages of sends take.
+    pub send: SendStages,
+}
+
+impl Stats {
+    /// Nothing counted yet.
+    pub fn new(cluster: &str, levels: &DelayLevels, now_ms: i64) -> Self {
+        let kinds: Vec<RwLock<Items, { rank::TABLE }>> =
+            Kind::ALL.iter().map(|_| RwLock::default()).collect();
+        let mut stats = Self {
+            kinds,
+            generation: AtomicU64::new(0),
+            broker_put: Arc::default(),
+            broker_get: Arc::default(),
+            delay: Vec::new(),
+            beyond: Arc::default(),
+            puts: Table::default(),
+            pulled: Table::default(),
+            transactions: Table::default(),
+            store: StoreFigures::new(now_ms),
+            send: SendStages::default(),
+        };
+        stats.broker_put = stats.item(Kind::BrokerPutNums, cluster);
+        stats.broker_get = stats.item(Kind::BrokerGetNums, cluster);
+        for queue_id in 0..levels.max_level().max(0) {
+            let put = format!("{}@{queue_id}", name::SCHEDULE_TOPIC);
+            let get = format!("{put}@{SCHEDULE_GROUP}");
+            let items = DelayItems {
+                put_nums: stats.item(Kind::QueuePutNums, &put),
+                put_size: stats.item(Kind::QueuePutSize, &put),
+                get_nums: stats.item(Kind::QueueGetNums, &get),
+                get_size: stats.item(Kind::QueueGetSize, &get),
+            };
+            stats.delay.push(items);
+        }
+        stats
+    }
+
+    fn table(&self, kind: Kind) -> &RwLock<Items, { rank::TABLE }> {
+        &self.kinds[kind as usize]
+    }
+
+    /// The item of a key. Created if it does not exist.
+    pub fn item(&self, kind: Kind, key: &str) -> Arc<Item> {
+        if let Some(known) = self.table(kind).read().get(key) {
+            return known.clone();
+        }
+        let mut items = self.table(kind).write();
+        if items.len() >= MAX_KEYS && !items.contains_key(key) {
+            return self.beyond.clone();
+        }
+        items.entry(key.into()).or_default().clone()
+    }
+
+    /// Names and sums of a kind.
+    pub fn sums(&self, kind: Kind) -> Vec<(Box<str>, u64)> {
+        let items = self.table(kind).read();
+        let sum = |item: &Item| u64::try_from(item.sum()).unwrap_or(0);
+        items.iter().map(|(k, i)| (k.clone(), sum(i))).collect()
+    }
+
+    /// Figures of a key; `None` if nothing was counted under it.
+    pub fn view(&self, stats_name: &str, key: &str) -> Option<BrokerStatsData> {
+        let (kind, _) = Kind::ALL.iter().find(|(_, name)| *name == stats_name)?;
+        let item = self.table(*kind).read().get(key).cloned()?;
+        Some(BrokerStatsData {
+            stats_minute: item.figures(Period::Minute),
+            stats_hour: item.figures(Period::Hour),
+            stats_day: item.figures(Period::Day),
+        })
+    }
+
+    /// Messages that a group has pulled from a topic per second, during the last minute.
+    pub fn group_tps(&self, topic: &str, group: &str) -> f64 {
+        let items = self.table(Kind::GroupGetNums).read();
+        let item = items.get(format!("{topic}@{group}").as_str());
+        item.map_or(0.0, |item| item.figures(Period::Minute).tps)
+    }
+
+    /// Counts a message that a consumer sent back.
+    pub fn sent_back(&self, topic: &str, group: &str) {
+        self.item(Kind::SendBackNums, &format!("{topic}@{group}"))
+            .add(1, 1);
+    }
+
+    /// A message that a group could not consume was put aside.
+    pub fn became_dead_letter(&self, topic: &str, group: &str) {
+        self.item(Kind::DeadLetters, &format!("{topic}@{group}"))
+            .add(1, 1);
+    }
+
+    /// Counts normal messages that the broker itself stored.
+    pub fn stored_by_broker(&self, messages: &[AppendMessage<'_>], outcomes: &[AppendOutcome]) {
+        self.stored_by_broker_as(MessageType::Normal, messages, outcomes);
+    }
+
+    /// Counts messages of one type that the broker itself stored.
+    pub fn stored_by_broker_as(
+        &self,
+        of: MessageType,
+        messages: &[AppendMessage<'_>],
+        outcomes: &[AppendOutcome],
+    ) {
+        for (message, outcome) in messages.iter().zip(outcomes) {
+            let Ok(result) = outcome else { continue };
+            let bytes = i64::from(result.size);
+            self.item(Kind::TopicPutNums, message.topic).add(1, 1);
+            self.item(Kind::TopicPutSize, message.topic).add(bytes, 1);
+            let mut sizes = Sizes::default();
+            sizes.add(result.size);
+            self.puts.of(message.topic).add(of, &sizes);
+            self.broker_put.add(1, 1);
+            self.delayed(message.topic, message.queue_id, 1, bytes);
+        }
+    }
+
+    /// Counts messages that are added to the queue of a delay level.
+    fn delayed(&self, topic: &str, queue_id: i32, count: i64, bytes: i64) {
+        if topic != name::SCHEDULE_TOPIC {
+            return;
+        }
+        let items = usize::try_from(queue_id)
+            .ok()
+            .and_then(|at| self.delay.get(at));
+        if let Some(items) = items {
+            items.put_nums.add(count, 1);
+            items.put_size.add(bytes, 1);
+        }
+    }
+
+    /// Delayed messages were delivered.
+    pub fn delivered(&self, queue_id: i32, count: usize, bytes: usize) {
+        let items = usize::try_from(queue_id)
+            .ok()
+            .and_then(|at| self.delay.get(at));
+        if let Some(items) = items.filter(|_| count > 0) {
+            items.get_nums.add(count as i64, 1);
+            items.get_size.add(bytes as i64, 1);
+        }
+    }
+
+    /// Removes the statistics of a topic.
+    pub fn topic_deleted(&self, topic: &str) {
+        self.drop_keys(|key| key.split('@').any(|part| part == topic));
+    }
+
+    /// Removes the statistics of a group.
+    pub fn group_deleted(&self, group: &str) {
+        self.drop_keys(|key| key.rsplit_once('@').is_some_and(|(_, last)| last == group));
+    }
+
+    fn drop_keys(&self, gone: impl Fn(&str) -> bool) {
+        let cluster_wide = [Kind::BrokerPutNums as usize, Kind::BrokerGetNums as usize];
+        for (at, table) in self.kinds.iter().enumerate() {
+            if !cluster_wide.contains(&at) {
+                table.write().retain(|key, _| !gone(key));
+            }
+        }
+        self.puts.forget(&gone);
+        self.pulled.forget(&gone);
+        self.transactions.forget(&gone);
+        self.generation.fetch_add(1, Ordering::Release);
+    }
+
+    fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    /// Takes a sample of every item.
+    pub fn sample(&self, period: Period, now_ms: i64) {
+        for table in &self.kinds {
+            // The list is copied first, so that creating an item does not wait for all samples.
+            let items: Vec<Arc<Item>> = table.read().values().cloned().collect();
+            for item in items {
+                item.sample(period, now_ms);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn kinds_are_listed_in_the_order_of_their_numbers() {
+        for (at, (kind, _)) in Kind::ALL.iter().enumerate() {
+            assert_eq!(*kind as usize, at);
+        }
+    }
+
+    #[test]
+    fn statistics_of_deleted_topics_and_groups_are_dropped() {
+        let stats = Stats::new("C1", &DelayLevels::parse("1s").unwrap(), 0);
+        for (kind, key) in [
+            (Kind::TopicPutNums, "T"),
+            (Kind::GroupGetNums, "T@G"),
+            (Kind::GroupGetLatency, "0@T@G"),
+            (Kind::GroupGetNums, "T2@G"),
+        ] {
+            stats.item(kind, key).add(1, 1);
+        }
+        stats.topic_deleted("T");
+        assert!(stats.view("TOPIC_PUT_NUMS", "T").is_none());
+        assert!(stats.view("GROUP_GET_LATENCY", "0@T@G").is_none());
+        assert!(stats.view("GROUP_GET_NUMS", "T2@G").is_some());
+        stats.group_deleted("G");
+        assert!(stats.view("GROUP_GET_NUMS", "T2@G").is_none());
+        assert!(stats.view("BROKER_PUT_NUMS", "C1").is_some());
+    }
+
+    #[test]
+    fn counting_for_a_known_name_allocates_nothing() {
+        let stats = Stats::new("C1", &DelayLevels::parse("1s").unwrap(), 0);
+        let mut puts = PutCache::default();
+        let mut gets = GetCache::default();
+        let mut count = || {
+            for topic in ["T", name::SCHEDULE_TOPIC] {
+                let mut sizes = Sizes::default();
+                sizes.add(100);
+                sizes.add(200);
+                let stored = StoredMessages {
+                    topic,
+                    queue_id: 0,
+                    calls: 1,
+                    ordered: false,
+                    sizes,
+                };
+                puts.count_messages(&stats, &stored);
+            }
+            stats.store.put_took(2, Duration::from_micros(3));
+            let items = gets.items(&stats, "G", "T", 0, true);
+            items.took(1);
+            stats.got(&items, 2, 300);
+            stats.store.get_took(2, Duration::from_micros(3));
+            stats.delivered(0, 1, 100);
+        };
+        count();
+        let allocated = allocation_counter::measure(&mut count);
+        assert_eq!(allocated.count_total, 0);
+        assert_eq!(stats.group_tps("T", "G"), 0.0, "not sampled yet");
+    }
+}

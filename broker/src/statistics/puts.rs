@@ -1,0 +1,142 @@
+//! Stored messages of a topic by type and size, for the metrics of RocketMQ 5.x (`BrokerMetricsManager` of RocketMQ
+//! 5.3.3).
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Upper limits of the size classes, bytes. A further class has all larger messages.
+pub const SIZE_ENDS: [i32; 6] = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
+const CLASSES: usize = SIZE_ENDS.len() + 1;
+
+/// What a message is sent for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MessageType {
+    /// Nothing special.
+    Normal,
+    /// To be consumed in order with those of the same sharding key.
+    Fifo,
+    /// Delivered later.
+    Delay,
+    /// Part of a transaction.
+    Transaction,
+}
+
+impl MessageType {
+    /// All of them with their names.
+    pub const ALL: [(Self, &'static str); 4] = [
+        (Self::Normal, "normal"),
+        (Self::Fifo, "fifo"),
+        (Self::Delay, "delay"),
+        (Self::Transaction, "transaction"),
+    ];
+}
+
+/// Messages by the size of their records.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Sizes {
+    /// Number of messages in each class. Each message is only in one class.
+    pub classes: [u64; CLASSES],
+    /// Bytes of all of them.
+    pub bytes: u64,
+}
+
+impl Sizes {
+    /// Counts a record.
+    pub fn add(&mut self, size: i32) {
+        self.add_equal(1, size);
+    }
+
+    /// Counts `records` records that each have `size` bytes.
+    pub fn add_equal(&mut self, records: u64, size: i32) {
+        let class = SIZE_ENDS.iter().filter(|end| size > **end).count();
+        if let Some(count) = self.classes.get_mut(class) {
+            *count += records;
+        }
+        self.bytes += records * u64::try_from(size).unwrap_or(0);
+    }
+
+    /// Counts what another has counted.
+    pub fn join(&mut self, other: &Self) {
+        for (count, more) in self.classes.iter_mut().zip(other.classes) {
+            *count += more;
+        }
+        self.bytes += other.bytes;
+    }
+
+    /// Messages of all classes.
+    pub fn messages(&self) -> u64 {
+        self.classes.iter().sum()
+    }
+}
+
+#[derive(Debug, Default)]
+struct Counters {
+    classes: [AtomicU64; CLASSES],
+    bytes: AtomicU64,
+}
+
+/// What one topic got.
+#[derive(Debug, Default)]
+pub struct Puts {
+    /// By type; a topic rarely has more than one.
+    types: [OnceLock<Box<Counters>>; MessageType::ALL.len()],
+}
+
+impl Puts {
+    /// Messages were stored.
+    pub fn add(&self, of: MessageType, sizes: &Sizes) {
+        let Some(counters) = self.types.get(of as usize) else {
+            return;
+        };
+        let counters = counters.get_or_init(Box::default);
+        for (counter, count) in counters.classes.iter().zip(sizes.classes) {
+            if count > 0 {
+                counter.fetch_add(count, Ordering::Relaxed);
+            }
+        }
+        counters.bytes.fetch_add(sizes.bytes, Ordering::Relaxed);
+    }
+
+    /// All that was stored, by the name of its type.
+    pub fn by_type(&self) -> impl Iterator<Item = (&'static str, Sizes)> {
+        let types = self.types.iter().zip(MessageType::ALL);
+        types.filter_map(|(counters, (_, name))| {
+            let counters = counters.get()?;
+            let mut sizes = Sizes {
+                bytes: counters.bytes.load(Ordering::Relaxed),
+                ..Sizes::default()
+            };
+            for (count, counter) in sizes.classes.iter_mut().zip(&counters.classes) {
+                *count = counter.load(Ordering::Relaxed);
+            }
+            Some((name, sizes))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_told_by_type_and_size() {
+        for (at, (of, _)) in MessageType::ALL.iter().enumerate() {
+            assert_eq!(*of as usize, at);
+        }
+        let puts = Puts::default();
+        let mut sizes = Sizes::default();
+        for size in [100, 1024, 1025, 5 << 20] {
+            sizes.add(size);
+        }
+        puts.add(MessageType::Normal, &sizes);
+        puts.add(MessageType::Normal, &sizes);
+        puts.add(MessageType::Delay, &Sizes::default());
+        let all: Vec<_> = puts.by_type().collect();
+        let expected = Sizes {
+            classes: [4, 2, 0, 0, 0, 0, 2],
+            bytes: 2 * (2149 + (5 << 20)),
+        };
+        assert_eq!(all, [("normal", expected), ("delay", Sizes::default())]);
+        assert_eq!(expected.messages(), 8);
+    }
+}

@@ -1,0 +1,157 @@
+//! The tasks that a broker runs beside its requests. Each ends when the broker stops.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use minimq_remoting::CloseReason;
+use tokio::time::MissedTickBehavior;
+
+use crate::arrivals::ArrivalListener;
+use crate::base::{Refusal, in_thread};
+use crate::requests::access::watch_access;
+use crate::requests::outgoing::send_notices;
+use crate::services::Broker;
+
+/// How long commits of offsets are gathered.
+const JOURNAL_TICK: Duration = Duration::from_millis(100);
+/// Interval between searches for clients and filter servers that have fallen silent.
+const SCAN: Duration = Duration::from_secs(10);
+
+/// Boxed, so that the code of a task is compiled once for all of them.
+type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+impl Broker {
+    pub(crate) fn start_tasks(self: &Arc<Self>) {
+        let tasks: [Task; _] = [
+            Box::pin(self.registrar.clone().keep_registered()),
+            Box::pin(expire_filter_servers(self.clone())),
+            Box::pin(send_notices(self.clone())),
+            Box::pin(expire_clients(self.clone())),
+            Box::pin(self.pulls.clone().answer_due_pulls()),
+            Box::pin(keep_journal(self.clone())),
+            Box::pin(export_tables(self.clone())),
+            Box::pin(self.replication.clone().tell_replaced_master()),
+            Box::pin(sample_statistics(self.clone())),
+            Box::pin(self.transactions.clone().check_transactions()),
+            Box::pin(watch_access(self.clone())),
+            Box::pin(watch_slaves(self.clone())),
+            Box::pin(self.replication.clone().take_part_in_elections()),
+        ];
+        for task in tasks {
+            self.tasks.spawn(task);
+        }
+        if self.config.get().broker.enable_calc_filter_bit_map {
+            let filters = self.registered_filters.clone();
+            self.store.set_filter_bits(Some(filters));
+        }
+        let runtime = tokio::runtime::Handle::current();
+        self.store
+            .on_dispatch(Some(Arc::new(ArrivalListener::new(self, runtime))));
+        let waiting = self.waiting.clone();
+        self.tasks.spawn_blocking(move || waiting.deliver_delayed());
+    }
+
+    /// Whether the journal's next tick may have something to do.
+    pub(crate) fn has_journal_work(&self) -> bool {
+        let lacks_items = self.catalog.lacks_system_items.load(Ordering::Acquire);
+        self.log.has_work() || lacks_items && !self.config.get().is_slave()
+    }
+}
+
+/// Moves the limit of retention, and does what is due in the journal.
+pub(crate) async fn keep_journal(broker: Arc<Broker>) {
+    let mut ticks = tokio::time::interval(JOURNAL_TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while broker
+        .stopping
+        .run_until_cancelled(ticks.tick())
+        .await
+        .is_some()
+    {
+        broker.waiting.advance_retention();
+        if broker.has_journal_work() {
+            let replication = broker.replication.clone();
+            let outcome = in_thread(move || replication.tend_journal()).await;
+            broker
+                .log
+                .note_tick(outcome.unwrap_or_else(|error| Err(Refusal::error(error.to_string()))));
+        }
+    }
+}
+
+async fn export_tables(broker: Arc<Broker>) {
+    broker
+        .log
+        .export_periodically(&broker.stopping, &broker.settings_changed)
+        .await;
+}
+
+async fn sample_statistics(broker: Arc<Broker>) {
+    broker
+        .stats
+        .keep_sampling(&broker.store, &broker.clock, &broker.stopping)
+        .await;
+}
+
+/// Removes clients without heartbeats, and old locks, until the broker stops.
+async fn expire_clients(broker: Arc<Broker>) {
+    loop {
+        tokio::select! {
+            () = broker.stopping.cancelled() => return,
+            () = tokio::time::sleep(SCAN) => {}
+        }
+        let now_ms = broker.clock.now_ms();
+        broker.locking.free_expired_locks();
+        for connection in broker.clients.expire(now_ms) {
+            tracing::info!(peer = %connection.peer(), "client without a heartbeat for 120 s, closed");
+            connection.close(minimq_remoting::CloseReason::Requested(
+                "no heartbeat for 120 s",
+            ));
+        }
+    }
+}
+
+/// The periodic scan for silent filter servers; ends when the broker stops.
+async fn expire_filter_servers(broker: Arc<Broker>) {
+    let expiry = Duration::from_millis(broker.config.get().filter_server_expiry);
+    loop {
+        tokio::select! {
+            () = broker.stopping.cancelled() => return,
+            () = tokio::time::sleep(SCAN.min(expiry / 3)) => {}
+        }
+        for (connection, address) in broker.filter_servers.expire(expiry, Instant::now()) {
+            tracing::warn!(address, ?expiry, "filter server silent, forgotten");
+            connection.close(CloseReason::Requested("silent for too long"));
+            broker.registration.changed();
+        }
+    }
+}
+
+/// Removes slaves that fall behind from the in-sync set, and answers held pulls as soon as consumers may read messages that
+/// were hidden after a restart. Ends when the broker stops.
+pub(crate) async fn watch_slaves(broker: Arc<Broker>) {
+    let mut hides = broker.store.hides_messages();
+    loop {
+        let max_lag = broker.config.get().store.ha_max_time_slave_not_catchup;
+        tokio::select! {
+            () = broker.slaves.ended.cancelled() => return,
+            () = tokio::time::sleep(Duration::from_millis((max_lag / 8).min(500))) => {}
+        }
+        broker.slaves.pass(&broker.config.get());
+        broker.note_health();
+        if std::mem::replace(&mut hides, broker.store.hides_messages()) && !hides {
+            broker.pulls.release_pulls();
+        }
+        let broker = broker.clone();
+        // If this fails, the next round tries again.
+        let _ = in_thread(move || {
+            if !hides {
+                broker.store.log_store().forget_shown()?;
+            }
+            broker.replication.save_in_sync_set()
+        })
+        .await;
+    }
+}

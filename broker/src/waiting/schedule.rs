@@ -1,0 +1,248 @@
+//! Which timers are due next. Memory holds only the first timer of each block; the others are read from the queue when that one is
+//! due. So ten million timers take a few megabytes, however their times are spread.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
+
+use minimq_store::StoreError;
+
+use crate::state::{BLOCK, FinishedTimers};
+
+/// A waiting message. Timers are ordered by due time, and then by arrival.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Timer {
+    pub(crate) due_ms: i64,
+    /// In its queue.
+    pub(crate) offset: i64,
+    /// Its record in the log. The size is 0 if the record is lost.
+    pub(crate) at: i64,
+    pub(crate) size: i64,
+}
+
+impl Timer {
+    pub(super) fn block(&self) -> i64 {
+        self.offset / BLOCK
+    }
+}
+
+/// The queue of timers. The simulation has its own.
+pub(crate) trait Entries {
+    /// The offsets that can be read.
+    fn offsets(&self) -> Range<i64>;
+
+    /// The timers of a block that have these bits.
+    fn read(&self, block: i64, bits: u128) -> Result<Vec<Timer>, StoreError>;
+}
+
+/// An order of the waiting timers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Schedule {
+    /// The timers below this offset are known.
+    known: i64,
+    /// The first timer of each block. It may be done by now.
+    firsts: BTreeSet<Timer>,
+    /// By block: its first timer, and the bytes of all.
+    blocks: HashMap<i64, (Timer, i64)>,
+    bytes: i64,
+}
+
+impl Schedule {
+    /// Adds the timers that have arrived since the last call.
+    pub(crate) fn learn(
+        &mut self,
+        entries: &impl Entries,
+        done: &FinishedTimers,
+    ) -> Result<(), StoreError> {
+        let offsets = entries.offsets();
+        loop {
+            let first = done.first_waiting(self.known.max(offsets.start));
+            if first >= offsets.end {
+                self.known = self.known.max(offsets.end);
+                return Ok(());
+            }
+            let block = first / BLOCK;
+            self.add(&entries.read(block, done.waiting(block, &(first..offsets.end)))?);
+            self.known = offsets.end.min((block + 1) * BLOCK);
+        }
+    }
+
+    /// Adds timers of one block.
+    pub(super) fn add(&mut self, timers: &[Timer]) {
+        let Some(&first) = timers.iter().min() else {
+            return;
+        };
+        debug_assert!(timers.iter().all(|timer| timer.block() == first.block()));
+        let bytes = timers.iter().map(|timer| timer.size).sum::<i64>();
+        let (first, bytes) = match self.remove(first.block()) {
+            Some((other, more)) => (first.min(other), bytes + more),
+            None => (first, bytes),
+        };
+        self.firsts.insert(first);
+        self.blocks.insert(first.block(), (first, bytes));
+        self.bytes += bytes;
+    }
+
+    fn remove(&mut self, block: i64) -> Option<(Timer, i64)> {
+        let (first, bytes) = self.blocks.remove(&block)?;
+        self.firsts.remove(&first);
+        self.bytes -= bytes;
+        Some((first, bytes))
+    }
+
+    /// Removes a block, and returns its timers that wait and were not taken before.
+    fn take_block(
+        &mut self,
+        block: i64,
+        entries: &impl Entries,
+        done: &FinishedTimers,
+    ) -> Result<Vec<Timer>, StoreError> {
+        let mut timers = entries.read(
+            block,
+            done.waiting(block, &(entries.offsets().start..self.known)),
+        )?;
+        let first = self.remove(block).map(|(first, _)| first);
+        timers.retain(|timer| first.is_some_and(|first| *timer >= first));
+        Ok(timers)
+    }
+
+    /// Forgets the timers of a block that are done before their time.
+    pub(super) fn refresh(&mut self, block: i64, entries: &impl Entries, done: &FinishedTimers) {
+        // Otherwise they are forgotten when they are due.
+        if let Ok(timers) = self.take_block(block, entries, done) {
+            self.add(&timers);
+        }
+    }
+
+    /// Removes the next timers that are due before `now_ms`, and returns them in order. Stops when it has `enough`.
+    pub(crate) fn take_due(
+        &mut self,
+        now_ms: i64,
+        enough: usize,
+        entries: &impl Entries,
+        done: &FinishedTimers,
+    ) -> Result<Vec<Timer>, StoreError> {
+        let mut due = Vec::new();
+        while let Some(first) = self
+            .firsts
+            .first()
+            .filter(|first| first.due_ms < now_ms && due.len() < enough)
+        {
+            let mut timers = match self.take_block(first.block(), entries, done) {
+                Ok(timers) => timers,
+                Err(error) if due.is_empty() => return Err(error),
+                Err(_) => break,
+            };
+            let next = self.firsts.first();
+            let taken = due.len();
+            due.extend(timers.extract_if(.., |timer| {
+                timer.due_ms < now_ms && next.is_none_or(|next| *timer < *next)
+            }));
+            due[taken..].sort_unstable();
+            self.add(&timers);
+        }
+        debug_assert!(due.is_sorted());
+        Ok(due)
+    }
+
+    /// Forgets the timers up to this due time and offset.
+    pub(super) fn skip_to(
+        &mut self,
+        last: (i64, i64),
+        entries: &impl Entries,
+        done: &FinishedTimers,
+    ) -> Result<(), StoreError> {
+        let is_later = |timer: &Timer| (timer.due_ms, timer.offset) > last;
+        while let Some(first) = self.firsts.first().filter(|first| !is_later(first)) {
+            let mut timers = self.take_block(first.block(), entries, done)?;
+            timers.retain(is_later);
+            self.add(&timers);
+        }
+        Ok(())
+    }
+
+    /// No timer is due before this time.
+    pub(super) fn next_due_ms(&self) -> Option<i64> {
+        self.firsts.first().map(|first| first.due_ms)
+    }
+
+    /// The bytes that the timers take in the log.
+    pub(super) fn bytes(&self) -> i64 {
+        self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The due times, by offset.
+    impl Entries for Vec<i64> {
+        fn offsets(&self) -> Range<i64> {
+            0..self.len() as i64
+        }
+
+        fn read(&self, block: i64, bits: u128) -> Result<Vec<Timer>, StoreError> {
+            let offsets = (0..BLOCK)
+                .filter(|bit| bits >> bit & 1 == 1)
+                .map(|bit| block * BLOCK + bit);
+            Ok(offsets
+                .map(|offset| Timer {
+                    due_ms: self[offset as usize],
+                    offset,
+                    at: offset,
+                    size: 1,
+                })
+                .collect())
+        }
+    }
+
+    #[test]
+    fn timers_come_once_and_in_order_and_never_early() {
+        for seed in 0..20 {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let mut queue = Vec::new();
+            let done = FinishedTimers::default();
+            let mut schedule = Schedule::default();
+            let finish = |offset: i64| {
+                done.insert(offset / BLOCK..offset / BLOCK + 1, 1 << (offset % BLOCK))
+            };
+            let mut waiting = BTreeSet::new();
+            let mut now = 0;
+            for round in 0..300 {
+                for _ in 0..rng.usize(..20) * usize::from(round < 200) {
+                    let due = now + rng.i64(0..50);
+                    waiting.insert((due, queue.len() as i64));
+                    queue.push(due);
+                }
+                if let Some(recalled) = rng.choice(waiting.clone()) {
+                    waiting.remove(&recalled);
+                    finish(recalled.1);
+                }
+                // The clock steps back at times, and the broker restarts.
+                now += rng.i64(-2..6);
+                if rng.u8(..20) == 0 {
+                    schedule = Schedule::default();
+                }
+                schedule.learn(&queue, &done).unwrap();
+                let enough = rng.usize(1..100);
+                let due = schedule.take_due(now, enough, &queue, &done).unwrap();
+                if rng.u8(..10) == 0 {
+                    due.chunks(1).for_each(|refused| schedule.add(refused));
+                    continue;
+                }
+                for timer in &due {
+                    assert_eq!(
+                        waiting.pop_first(),
+                        Some((timer.due_ms, timer.offset)),
+                        "seed {seed}"
+                    );
+                    assert!(timer.due_ms < now);
+                    finish(timer.offset);
+                }
+                assert!(due.len() >= enough || waiting.first().is_none_or(|(due, _)| *due >= now));
+                assert!(schedule.firsts.len() as i64 <= queue.len() as i64 / BLOCK + 1);
+            }
+            assert_eq!((waiting.len(), schedule.bytes()), (0, 0), "seed {seed}");
+        }
+    }
+}
