@@ -91,10 +91,33 @@ impl CheckpointContent {
             dispatched_offset: Some(from),
             ..*self
         };
+        content.write(disk, root)
+    }
+
+    /// Called before a damaged part of the log from `from` on is replaced. Its records have never had entries, so one whose queue is
+    /// unknown must not pass for a record of a deleted topic.
+    pub(crate) fn forget_entries(
+        &self,
+        disk: &dyn Disk,
+        root: &Path,
+        from: i64,
+    ) -> Result<(), StoreError> {
+        let Some(dispatched) = self.dispatched_offset else {
+            return Ok(());
+        };
+        let content = Self {
+            dispatched_offset: Some(dispatched.min(from)),
+            entered_offset: self.entered_offset.map(|entered| entered.min(from)),
+            ..*self
+        };
+        content.write(disk, root)
+    }
+
+    fn write(&self, disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
         let path = root.join("checkpoint");
         disk.open(&path)
             .and_then(|file| {
-                file.write_all_at(&content.encode(), 0)?;
+                file.write_all_at(&self.encode(), 0)?;
                 file.sync_data()
             })
             .map_err(|error| StoreError::io(&path, "write", error))

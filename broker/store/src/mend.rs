@@ -139,7 +139,7 @@ pub fn mend(config: &StoreConfig, disk: &dyn Disk, patches: &[Patch]) -> Result<
     mark_running(disk, root)?;
     for Patch { at, bytes } in patches {
         let place = *at..at + bytes.len() as i64;
-        Checkpoint::load(disk, root)?.put_down(disk, root, place.start)?;
+        Checkpoint::load(disk, root)?.forget_entries(disk, root, place.start)?;
         damage.remove(disk, &place)?;
         for file in &files {
             let (from, to) = (place.start.max(file.base), place.end.min(file.end()));
