@@ -288,6 +288,13 @@ impl Flusher {
         flushed.map(|()| answered)
     }
 
+    /// A failure shuts the gate, and the waiters hear of it.
+    pub(crate) fn flush_if_wanted(&self) {
+        if self.is_wanted() {
+            let _ = self.flush();
+        }
+    }
+
     fn flush_published(&self) -> Result<(), Arc<Refusal>> {
         // After a failure, another sync could report success although bytes were lost.
         if let Some(failure) = self.gate.failure() {

@@ -1,9 +1,10 @@
 //! What the broker and `mqadmin` need of the store. No promise covers it.
 
+pub use crate::io::simulated::{disk_after_kill, disk_without_threads};
 pub use crate::mend::{Patch, is_torn_by_power_cut, lost_journal_end, mend};
 pub use crate::numbering::{continue_queues, next_offsets, numbered_topics};
 pub use crate::sizes::shorter_log_files;
-pub use crate::store::unused_topics;
+pub use crate::store::{do_background_work, unused_topics};
 pub use crate::verify::verify_and_show;
 
 use crate::{Store, StoreError};

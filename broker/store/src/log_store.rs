@@ -102,6 +102,12 @@ impl LogStore {
         self.appender.keep_room(bytes);
     }
 
+    /// Does on this thread what the preallocator and the flusher would do now.
+    pub(crate) fn work_here(&self) {
+        self.preallocator.work_here();
+        self.flusher.flush_if_wanted();
+    }
+
     pub(crate) fn appender(&self) -> &Appender {
         &self.appender
     }

@@ -175,7 +175,9 @@ impl Store {
             deletion: Mutex::default(),
             threads: Mutex::default(),
         };
-        store.start()?;
+        if !store.log_store.disk().is_without_threads() {
+            store.start()?;
+        }
         Ok(store)
     }
 
@@ -540,4 +542,22 @@ impl Drop for Store {
     fn drop(&mut self) {
         self.stop_threads();
     }
+}
+
+/// For a store without threads: does what they would do now. With `checkpoint`, it also writes log, queues and index to the disk.
+/// Nothing is deleted: see [`Cleaner::round`].
+///
+/// # Errors
+/// When the disk fails.
+pub fn do_background_work(store: &Store, checkpoint: bool) -> Result<(), StoreError> {
+    store.log_store.work_here();
+    store.dispatcher.work_here();
+    if let Some(indexer) = &store.indexer {
+        indexer.work_here();
+    }
+    if checkpoint {
+        store.log_store.flush()?;
+        store.checkpointer.flush_all()?;
+    }
+    Ok(())
 }

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::message::MessageView;
+use minimq_store::internal::{self, Patch};
 use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
 use minimq_store::{
     AppendResult, Blocking, LogRead, PhysicalOffset, QueueOffset, Store, StoreClock, StoreConfig,
 };
 
-use crate::support::store::{LONG, bodies, dispatched};
+use crate::support::store::{self, LONG, bodies, dispatched};
 use crate::support::{message, small_config};
 
 const PROPERTIES: &str = "KEYS\u{1}k\u{2}TAGS\u{1}TagA\u{2}UNIQ_KEY\u{1}0123456789ABCDEF";
@@ -814,4 +815,43 @@ fn a_store_opens_with_any_configured_file_sizes_and_its_files_keep_theirs() {
             assert_eq!(file.unwrap().metadata().unwrap().len(), len, "{part}");
         }
     }
+}
+
+#[test]
+fn a_mended_hole_gives_back_a_queue_that_began_in_it() {
+    let config = small_config("/store");
+    let disk = internal::disk_without_threads();
+    let open = |disk: &SimulatedDisk| open_on(&config, &(Arc::new(disk.clone()) as Arc<dyn Disk>));
+    let store = open(&disk);
+    store::append(&store, message("Old", 0, b"before", PROPERTIES));
+    let lost = store::append(&store, message("New", 0, b"in the hole", PROPERTIES));
+    // A whole record at the start of the next file shows that the log goes on behind the hole.
+    while store.log().max_offset().get() <= store.log().file_size() {
+        store::append(&store, message("Old", 0, &[b'x'; 500], PROPERTIES));
+    }
+    let first_file = Path::new("/store/commitlog/00000000000000000000");
+    let disk = internal::disk_after_kill(&disk);
+    let whole = disk.content(first_file).unwrap();
+    let hole = lost.physical_offset.get() as usize;
+    let mut damaged = whole.clone();
+    damaged[hole..].fill(0);
+    disk.put(first_file, damaged);
+    for path in disk
+        .paths()
+        .iter()
+        .filter(|path| path.starts_with("/store/consumequeue"))
+    {
+        disk.remove_file(path).unwrap();
+    }
+
+    let store = open(&disk);
+    assert!(bodies(&store, "New", 0).is_empty());
+    internal::do_background_work(&store, true).unwrap();
+    let disk = internal::disk_after_kill(&disk);
+    let patch = Patch {
+        at: hole as i64,
+        bytes: whole[hole..].to_vec().into(),
+    };
+    internal::mend(&config, &disk, &[patch]).unwrap();
+    assert_eq!(bodies(&open(&disk), "New", 0), ["in the hole"]);
 }

@@ -272,6 +272,10 @@ impl Preallocator {
 
     /// Waits until the state has changed since the ticket was issued. Returns false if it has not until `deadline`.
     pub(crate) fn wait(&self, ticket: RoomTicket, deadline: Instant) -> bool {
+        if self.log.disk.is_without_threads() {
+            self.work_here();
+            return self.ticket() != ticket;
+        }
         let mut state = self.state.lock();
         while self.ticket() == ticket {
             if self.changed.wait_until(&mut state, deadline).timed_out() {
@@ -279,6 +283,33 @@ impl Preallocator {
             }
         }
         true
+    }
+
+    /// Does on this thread what the two threads would do now.
+    pub(crate) fn work_here(&self) {
+        let missing = self.state.lock().missing();
+        let failure = missing.and_then(|base| self.make_spare(base).err());
+        self.measure_limit(failure.as_ref().is_some_and(lacks_space));
+        if let Some(error) = failure {
+            self.announce(|state| state.spare_refusal = Some(Arc::new(refusal_of(error))));
+        }
+        while self.fill_pages(self.idle) == Some(true) {}
+    }
+
+    /// One step of the work on pages. Returns whether there was any; `None` if it has failed.
+    fn fill_pages(&self, ahead: i64) -> Option<bool> {
+        match self.work_once(ahead) {
+            Ok(has_worked) => {
+                if has_worked && self.state.lock().page_refusal.is_some() {
+                    self.announce(|state| state.page_refusal = None);
+                }
+                Some(has_worked)
+            }
+            Err(refusal) => {
+                self.announce(|state| state.page_refusal = Some(Arc::new(refusal)));
+                None
+            }
+        }
     }
 
     fn nudge(&self) {
@@ -346,18 +377,10 @@ impl Preallocator {
         while !self.stop.load(Ordering::Acquire) {
             self.nudged.store(false, Ordering::Release);
             self.log.cool();
-            let pause = match self.work_once(ahead) {
-                Ok(true) => {
-                    if self.state.lock().page_refusal.is_some() {
-                        self.announce(|state| state.page_refusal = None);
-                    }
-                    continue;
-                }
-                Ok(false) => QUIET,
-                Err(refusal) => {
-                    self.announce(|state| state.page_refusal = Some(Arc::new(refusal)));
-                    RETRY
-                }
+            let pause = match self.fill_pages(ahead) {
+                Some(true) => continue,
+                Some(false) => QUIET,
+                None => RETRY,
             };
             let refilled = Instant::now();
             let nudged = self.work.wait(pause, || {

@@ -98,6 +98,16 @@ pub struct Dispatcher {
     trouble: Mutex<Option<Arc<Refusal>>>,
 }
 
+/// What came of an attempt to dispatch.
+enum Progress {
+    Made,
+    /// The rest of a record lies beyond this limit.
+    RecordIncomplete {
+        limit: PhysicalOffset,
+    },
+    Failed,
+}
+
 impl std::fmt::Debug for Dispatcher {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
@@ -179,6 +189,10 @@ impl Dispatcher {
 
     /// Waits until everything below `end` is in the queues. Returns false if it is not within `limit`.
     pub fn wait_for(&self, end: PhysicalOffset, limit: Duration) -> bool {
+        if self.log.disk.is_without_threads() {
+            self.work_here();
+            return self.position() >= end;
+        }
         self.progress
             .wait(limit, || self.position() >= end || self.is_stopped())
             && self.position() >= end
@@ -240,6 +254,39 @@ impl Dispatcher {
         self.log.grown().notify();
     }
 
+    /// Does on this thread what the dispatcher's would do now.
+    pub(crate) fn work_here(&self) {
+        while self.is_behind() && !self.is_stopped() && matches!(self.next_batch(), Progress::Made)
+        {
+        }
+    }
+
+    fn next_batch(&self) -> Progress {
+        let (before, limit, batch) = {
+            let mut pass = self.pass.lock();
+            let before = self.position.load(Ordering::Relaxed);
+            let limit = self.log.dispatch_limit();
+            if limit.get() <= before {
+                return Progress::Made;
+            }
+            let batch = self.batch(&mut pass, before, limit.get());
+            (before, limit, batch)
+        };
+        let trouble = match batch {
+            Ok(Batch::Until(end)) if end > before => {
+                self.set_trouble(None);
+                return Progress::Made;
+            }
+            Ok(Batch::Until(_)) => return Progress::RecordIncomplete { limit },
+            Ok(Batch::Stuck { at, reason }) => {
+                format!("no record at offset {at} of the commit log: {reason}")
+            }
+            Err(error) => error.to_string(),
+        };
+        self.set_trouble(Some(trouble));
+        Progress::Failed
+    }
+
     fn is_behind(&self) -> bool {
         self.log.dispatch_limit().get() > self.position.load(Ordering::Relaxed)
     }
@@ -253,33 +300,13 @@ impl Dispatcher {
             if self.is_stopped() {
                 return;
             }
-            let (before, limit, batch) = {
-                let mut pass = self.pass.lock();
-                let before = self.position.load(Ordering::Relaxed);
-                let limit = self.log.dispatch_limit();
-                if limit.get() <= before {
-                    continue;
-                }
-                let batch = self.batch(&mut pass, before, limit.get());
-                (before, limit, batch)
-            };
-            match batch {
-                Ok(Batch::Until(end)) if end > before => self.set_trouble(None),
-                // The rest of a record is still missing.
-                Ok(Batch::Until(_)) => {
+            match self.next_batch() {
+                Progress::Made => {}
+                Progress::RecordIncomplete { limit } => {
                     let grown = || self.log.dispatch_limit() > limit || self.is_stopped();
                     self.log.grown().wait(LONG, grown);
                 }
-                Ok(Batch::Stuck { at, reason }) => {
-                    self.set_trouble(Some(format!(
-                        "no record at offset {at} of the commit log: {reason}"
-                    )));
-                    self.pause();
-                }
-                Err(error) => {
-                    self.set_trouble(Some(error.to_string()));
-                    self.pause();
-                }
+                Progress::Failed => self.pause(),
             }
         }
     }

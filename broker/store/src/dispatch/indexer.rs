@@ -67,6 +67,10 @@ impl Indexer {
 
     /// Waits until everything below `end` is in the index. Returns false if it is not within `limit`.
     pub fn wait_for(&self, end: PhysicalOffset, limit: Duration) -> bool {
+        if self.log.disk.is_without_threads() {
+            self.work_here();
+            return self.position() >= end;
+        }
         self.progress
             .wait(limit, || self.position() >= end || self.is_stopped())
             && self.position() >= end
@@ -83,8 +87,17 @@ impl Indexer {
         self.progress.notify();
     }
 
-    /// The loop of the thread.
-    pub(crate) fn run(&self) {
+    /// Does on this thread what the threads of the dispatcher and the indexer would do now.
+    pub(crate) fn work_here(&self) {
+        self.dispatcher.work_here();
+        let is_behind = || self.position() < self.dispatcher.position() && !self.is_stopped();
+        if is_behind() {
+            let mut follower = self.follower();
+            while is_behind() && self.batch(&mut follower, &mut Vec::new()).is_ok() {}
+        }
+    }
+
+    fn follower(&self) -> Follower {
         let (log, damage) = (Arc::clone(&self.log), Arc::clone(&self.damage));
         let mut follower = Follower::new(
             log,
@@ -93,6 +106,12 @@ impl Indexer {
             self.position().get(),
         );
         follower.set_again(true);
+        follower
+    }
+
+    /// The loop of the thread.
+    pub(crate) fn run(&self) {
+        let mut follower = self.follower();
         let (mut keys, mut failing) = (Vec::new(), false);
         loop {
             self.dispatcher.progress().wait(LONG, || {

@@ -5,7 +5,7 @@
 //! after [`Disk::sync_folder`] has returned. Before that, any of the written 512-byte sectors may be lost.
 
 mod real;
-mod simulated;
+pub(crate) mod simulated;
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -141,6 +141,12 @@ pub trait Disk: Debug + Send + Sync {
     /// # Errors
     /// The system's.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
+
+    /// Whether a store on this disk starts no threads. Its user then calls [`crate::internal::do_background_work`].
+    #[doc(hidden)]
+    fn is_without_threads(&self) -> bool {
+        false
+    }
 }
 
 /// An open file. All offsets are absolute.

@@ -50,6 +50,7 @@ pub struct SimulatedDisk {
     faults: Arc<Faults>,
     /// Number of power cuts so far.
     cuts: u64,
+    is_without_threads: bool,
 }
 
 #[derive(Default)]
@@ -149,6 +150,7 @@ impl SimulatedDisk {
             state: Arc::default(),
             faults: Arc::default(),
             cuts: 0,
+            is_without_threads: false,
         }
     }
 
@@ -243,6 +245,7 @@ impl SimulatedDisk {
         }
         let after = Self {
             cuts: self.cuts + 1,
+            is_without_threads: self.is_without_threads,
             ..Self::new()
         };
         after.faults.rules.lock().copies = self.faults.rules.lock().copies;
@@ -289,7 +292,29 @@ impl SimulatedDisk {
     }
 }
 
+/// An empty disk on which a store starts no threads, so that a run can be repeated exactly.
+#[must_use]
+pub fn disk_without_threads() -> SimulatedDisk {
+    SimulatedDisk {
+        is_without_threads: true,
+        ..SimulatedDisk::new()
+    }
+}
+
+/// What a killed process leaves: all that it has written, on a machine that was not restarted.
+#[must_use]
+pub fn disk_after_kill(disk: &SimulatedDisk) -> SimulatedDisk {
+    SimulatedDisk {
+        cuts: disk.cuts,
+        ..disk.cut(|| true)
+    }
+}
+
 impl Disk for SimulatedDisk {
+    fn is_without_threads(&self) -> bool {
+        self.is_without_threads
+    }
+
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let file = self
             .state

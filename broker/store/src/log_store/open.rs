@@ -265,8 +265,12 @@ fn start(
             }
         })?;
     }
-    let preallocator_threads = preallocator.start()?;
-    let threads = flusher.start()?;
+    let (preallocator_threads, threads) = if disk.is_without_threads() {
+        preallocator.work_here();
+        (Vec::new(), Vec::new())
+    } else {
+        (preallocator.start()?, flusher.start()?)
+    };
     Ok(LogStore {
         disk,
         root,
