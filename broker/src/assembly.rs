@@ -280,7 +280,6 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         waiting: waiting.clone(),
         positions: positions.clone(),
         peers: peers.clone(),
-        client: client.clone(),
         account: account.clone(),
         access: access.clone(),
         stopping: stopping.clone(),

@@ -27,6 +27,7 @@ mod ha;
 mod health;
 #[doc(hidden)]
 pub mod internal;
+mod listeners;
 mod log;
 mod metrics;
 mod opening;
@@ -35,6 +36,8 @@ mod registration;
 mod requests;
 mod services;
 mod settle;
+#[cfg(test)]
+mod simulation;
 mod start;
 mod start_check;
 mod state;

@@ -16,8 +16,8 @@ use minimq_store::StoreError;
 use crate::base::StartError;
 use crate::config::BrokerConfig;
 use crate::ha;
+use crate::listeners::{Listeners, identity};
 use crate::requests::access;
-use crate::start::{Listeners, identity};
 
 /// Runs the checks of a start without starting anything.
 ///

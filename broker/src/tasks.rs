@@ -24,24 +24,30 @@ type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl Broker {
     pub(crate) fn start_tasks(self: &Arc<Self>) {
-        let tasks: [Task; _] = [
+        self.spawn_all([
             Box::pin(self.registrar.clone().keep_registered()),
             Box::pin(expire_filter_servers(self.clone())),
             Box::pin(send_notices(self.clone())),
             Box::pin(expire_clients(self.clone())),
             Box::pin(self.pulls.clone().answer_due_pulls()),
-            Box::pin(keep_journal(self.clone())),
             Box::pin(export_tables(self.clone())),
             Box::pin(self.replication.clone().tell_replaced_master()),
             Box::pin(sample_statistics(self.clone())),
-            Box::pin(self.transactions.clone().check_transactions()),
             Box::pin(watch_access(self.clone())),
+        ]);
+        self.start_log_tasks();
+        let waiting = self.waiting.clone();
+        self.tasks.spawn_blocking(move || waiting.deliver_delayed());
+    }
+
+    /// Starts the tasks that decide what the log holds. The simulation runs them too.
+    pub(crate) fn start_log_tasks(self: &Arc<Self>) {
+        self.spawn_all([
+            Box::pin(keep_journal(self.clone())),
+            Box::pin(self.transactions.clone().check_transactions()),
             Box::pin(watch_slaves(self.clone())),
             Box::pin(self.replication.clone().take_part_in_elections()),
-        ];
-        for task in tasks {
-            self.tasks.spawn(task);
-        }
+        ]);
         if self.config.get().broker.enable_calc_filter_bit_map {
             let filters = self.registered_filters.clone();
             self.store.set_filter_bits(Some(filters));
@@ -49,8 +55,12 @@ impl Broker {
         let runtime = tokio::runtime::Handle::current();
         self.store
             .on_dispatch(Some(Arc::new(ArrivalListener::new(self, runtime))));
-        let waiting = self.waiting.clone();
-        self.tasks.spawn_blocking(move || waiting.deliver_delayed());
+    }
+
+    fn spawn_all<const COUNT: usize>(&self, tasks: [Task; COUNT]) {
+        for task in tasks {
+            self.tasks.spawn(task);
+        }
     }
 
     /// Whether the journal's next tick may have something to do.
@@ -61,7 +71,7 @@ impl Broker {
 }
 
 /// Moves the limit of retention, and does what is due in the journal.
-pub(crate) async fn keep_journal(broker: Arc<Broker>) {
+async fn keep_journal(broker: Arc<Broker>) {
     let mut ticks = tokio::time::interval(JOURNAL_TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while broker
@@ -99,6 +109,7 @@ async fn sample_statistics(broker: Arc<Broker>) {
 async fn expire_clients(broker: Arc<Broker>) {
     loop {
         tokio::select! {
+            biased;
             () = broker.stopping.cancelled() => return,
             () = tokio::time::sleep(SCAN) => {}
         }
@@ -118,6 +129,7 @@ async fn expire_filter_servers(broker: Arc<Broker>) {
     let expiry = Duration::from_millis(broker.config.get().filter_server_expiry);
     loop {
         tokio::select! {
+            biased;
             () = broker.stopping.cancelled() => return,
             () = tokio::time::sleep(SCAN.min(expiry / 3)) => {}
         }
@@ -131,11 +143,12 @@ async fn expire_filter_servers(broker: Arc<Broker>) {
 
 /// Removes slaves that fall behind from the in-sync set, and answers held pulls as soon as consumers may read messages that
 /// were hidden after a restart. Ends when the broker stops.
-pub(crate) async fn watch_slaves(broker: Arc<Broker>) {
+async fn watch_slaves(broker: Arc<Broker>) {
     let mut hides = broker.store.hides_messages();
     loop {
         let max_lag = broker.config.get().store.ha_max_time_slave_not_catchup;
         tokio::select! {
+            biased;
             () = broker.slaves.ended.cancelled() => return,
             () = tokio::time::sleep(Duration::from_millis((max_lag / 8).min(500))) => {}
         }

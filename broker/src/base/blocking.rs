@@ -15,5 +15,10 @@ pub(crate) fn may_block<R>(work: impl FnOnce() -> R) -> R {
 pub(crate) async fn in_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
+    // The simulation has one thread, so that a seed repeats exactly.
+    #[cfg(test)]
+    if super::time::SIMULATED.get().is_some() {
+        return Ok(work());
+    }
     tokio::task::spawn_blocking(work).await
 }

@@ -2,22 +2,24 @@
 
 mod blocking;
 mod environment;
+mod hash_map;
 mod identity;
 mod locks;
 mod peers;
 mod refusal;
 mod saved_file;
 mod start_error;
-mod time;
+pub(crate) mod time;
 mod turns;
 
 pub(crate) use blocking::{in_thread, may_block};
 pub use environment::{Environment, Timings};
+pub(crate) use hash_map::HashMap;
 pub use identity::Identity;
 pub(crate) use identity::{bracketed, name_servers_of};
 pub(crate) use locks::{Mutex, MutexGuard, RwLock, rank};
 pub(crate) use peers::{
-    Call, MasterTable, PeerError, Peers, Registered, Target, account_of, client_of,
+    Call, LogStream, MasterTable, PeerError, Peers, Registered, Target, account_of, client_of,
 };
 pub use refusal::Refusal;
 pub(crate) use saved_file::{SavedFile, read_saved};

@@ -1,6 +1,7 @@
 //! What this broker asks of name servers and of other brokers. `requests/outgoing` sends the requests.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use minimq_protocol::header::{
     ReportMemberResponse, UnRegisterBrokerRequest,
 };
 use minimq_remoting::{CallError, Client, ClientConfig, Credentials, TlsError};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::config::BrokerConfig;
 
@@ -67,6 +69,16 @@ pub(crate) enum MasterTable {
     Settings,
 }
 
+/// A connection over which a log is copied.
+pub(crate) type LogStream = Box<dyn Duplex>;
+
+pub(crate) trait Duplex:
+    AsyncRead + AsyncWrite + Send + Sync + Unpin + std::fmt::Debug
+{
+}
+
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin + std::fmt::Debug> Duplex for S {}
+
 /// The calls to other servers.
 pub(crate) trait Peers: Send + Sync {
     /// `master_epoch`: the epoch in which this broker was elected master.
@@ -107,6 +119,9 @@ pub(crate) trait Peers: Send + Sync {
 
     /// A table in the form of its file.
     fn table(&self, master: Target<'_>, table: MasterTable) -> Call<Bytes>;
+
+    /// Connects to a master's port for slaves.
+    fn connect_for_log(&self, address: &str) -> BoxFuture<'static, io::Result<LogStream>>;
 
     /// Bytes of another broker's log.
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes>;

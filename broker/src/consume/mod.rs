@@ -8,6 +8,7 @@
 //! | `filters` | filters that are deployed by name |
 //! | `pull` | groups that pull |
 //! | `receive` | groups that receive and acknowledge single messages |
+
 pub(crate) mod filters;
 mod locks;
 pub(crate) mod positions;

@@ -2,17 +2,18 @@
 //! master's; new bytes are appended as soon as they form whole records.
 
 use std::convert::Infallible;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::BytesMut;
-use minimq_remoting::Stream;
 use minimq_store::{
     Appended, Epoch, FlushOutcome, PhysicalOffset, ReplicaAppended, ReplicaError, RoomTicket,
     StoreError, whole_len,
 };
 use tokio::io::AsyncReadExt;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
+use crate::base::LogStream;
 use crate::log::journal::Gap;
 
 use super::exchange::{ConnectionError, send, send_offset};
@@ -128,7 +129,11 @@ impl Protocol {
     }
 
     /// Asks the master to send its log from `offset` on.
-    async fn request_log(&self, stream: &mut Stream, offset: i64) -> Result<(), ConnectionError> {
+    async fn request_log(
+        &self,
+        stream: &mut LogStream,
+        offset: i64,
+    ) -> Result<(), ConnectionError> {
         match self {
             Self::Blocks(_) => send_offset(stream, offset).await?,
             Self::Frames { .. } => send(stream, &Frame::StartAt(offset)).await?,
@@ -137,7 +142,7 @@ impl Protocol {
     }
 
     /// Tells the master that the slave has the log up to `end`.
-    async fn acknowledge(&self, stream: &mut Stream, end: i64) -> Result<(), ConnectionError> {
+    async fn acknowledge(&self, stream: &mut LogStream, end: i64) -> Result<(), ConnectionError> {
         match self {
             Self::Blocks(_) => send_offset(stream, end).await?,
             Self::Frames { time, .. } => send(stream, &Frame::Ack { end, time: *time }).await?,
@@ -212,7 +217,7 @@ impl<'b> LogCopy<'b> {
         self.is_compared
     }
 
-    pub(super) async fn run(&mut self, mut stream: Stream) -> Result<Infallible, CopyError> {
+    pub(super) async fn run(&mut self, mut stream: LogStream) -> Result<Infallible, CopyError> {
         let mut received = BytesMut::new();
         let from = self.start.from;
         // A master that restores its log decides by itself what its consumers see, and when it is intact.
@@ -274,7 +279,7 @@ impl<'b> LogCopy<'b> {
     /// Waits for bytes, and repeats the last acknowledgement as a heartbeat while none arrive.
     async fn read(
         &mut self,
-        stream: &mut Stream,
+        stream: &mut LogStream,
         received: &mut BytesMut,
     ) -> Result<(), CopyError> {
         loop {
@@ -295,7 +300,7 @@ impl<'b> LogCopy<'b> {
                     send(stream, &Frame::Leave).await.map_err(ConnectionError::from)?;
                     continue;
                 }
-                read = tokio::time::timeout_at(until.into(), stream.read_buf(received)) => read,
+                read = tokio::time::timeout_at(until, stream.read_buf(received)) => read,
             };
             match read {
                 Ok(Ok(0)) => return Err(CopyError::Closed),
@@ -314,7 +319,7 @@ impl<'b> LogCopy<'b> {
         }
     }
 
-    async fn acknowledge(&mut self, stream: &mut Stream, end: i64) -> Result<(), CopyError> {
+    async fn acknowledge(&mut self, stream: &mut LogStream, end: i64) -> Result<(), CopyError> {
         self.ha.role.grant_lease();
         self.protocol.acknowledge(stream, end).await?;
         self.last_ack = (end, Instant::now());

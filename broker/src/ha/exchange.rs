@@ -5,18 +5,19 @@ use std::io::IoSlice;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use minimq_remoting::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::Instant;
 
+use crate::base::LogStream;
+
 use super::frame::{BadFrame, Frame, LONGEST_JOIN, LONGEST_PAYLOAD};
 
-pub(super) type ReadHalf<'s> = tokio::io::ReadHalf<&'s mut Stream>;
-pub(super) type WriteHalf<'s> = tokio::io::WriteHalf<&'s mut Stream>;
+pub(super) type ReadHalf<'s> = tokio::io::ReadHalf<&'s mut LogStream>;
+pub(super) type WriteHalf<'s> = tokio::io::WriteHalf<&'s mut LogStream>;
 
 /// Why the connection failed. "It" is the other side.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ConnectionError {
+pub(crate) enum ConnectionError {
     #[error("it closed the connection")]
     Closed,
     #[error("the connection failed: {0}")]

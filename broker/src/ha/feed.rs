@@ -6,18 +6,18 @@ use std::io;
 use std::io::IoSlice;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use minimq_common::internal::{EvictionToken, UnidentifiedConnections};
-use minimq_remoting::Stream;
 use minimq_remoting::tls::Acceptor;
 use minimq_store::{CommitLog, StoreError};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::base::boot_time;
+use crate::base::{LogStream, boot_time};
 use crate::log::slaves::Crowded;
 
 use super::exchange::{ConnectionError, FrameReader, WriteHalf, send, write_all};
@@ -37,7 +37,7 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(200);
 
 /// Why the connection to a slave ended. "It" is the slave.
 #[derive(Debug, thiserror::Error)]
-enum FeedError {
+pub(crate) enum FeedError {
     #[error(transparent)]
     Connection(#[from] ConnectionError),
     #[error(transparent)]
@@ -85,6 +85,7 @@ impl Replication {
         let serve = async {
             let port = listener.local_addr().map_or(0, |addr| addr.port());
             let request = tokio::select! {
+                biased;
                 never = self.accept_slaves(&listener, tls) => match never {},
                 request = port::requested_by_other_broker(&self, port) => request,
             };
@@ -95,6 +96,7 @@ impl Replication {
             std::future::pending().await
         };
         tokio::select! {
+            biased;
             () = self.slaves.ended.cancelled() => {}
             () = serve => {}
             () = self.slaves.expire() => {}
@@ -112,8 +114,9 @@ impl Replication {
             match listener.accept().await {
                 Ok((stream, peer)) => {
                     let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+                    let opening = open_connection(stream, tls.clone(), self.receive_limit());
                     self.tasks.spawn(self.clone().feed(
-                        (stream, tls.clone()),
+                        opening,
                         peer,
                         offers.clone(),
                         unidentified.add(),
@@ -127,15 +130,17 @@ impl Replication {
         }
     }
 
-    async fn feed(
+    /// Serves one connection, from when it is open.
+    pub(crate) async fn feed(
         self: Arc<Self>,
-        stream: (TcpStream, Option<Arc<Acceptor>>),
+        stream: impl Future<Output = Result<LogStream, FeedError>>,
         peer: SocketAddr,
         offers: Arc<Offers>,
         eviction: EvictionToken,
     ) {
         let evicted = CancellationToken::clone(&eviction);
         let ended = tokio::select! {
+            biased;
             () = evicted.cancelled() => return,
             () = self.slaves.ended.cancelled() => return,
             ended = self.serve_slave(stream, peer, &offers, eviction) => ended,
@@ -169,24 +174,14 @@ impl Replication {
 
     async fn serve_slave(
         &self,
-        (stream, tls): (TcpStream, Option<Arc<Acceptor>>),
+        stream: impl Future<Output = Result<LogStream, FeedError>>,
         peer: SocketAddr,
         offers: &Offers,
         eviction: EvictionToken,
     ) -> Result<Infallible, FeedError> {
         // Taken before the role is checked, so that it fires for every connection that a master has admitted.
         let steps_down = self.slaves.steps_down();
-        stream.set_nodelay(true).map_err(ConnectionError::from)?;
-        let limit = self.receive_limit();
-        let mut stream = match tls {
-            Some(tls) => {
-                let accepted = tokio::time::timeout(limit, tls.accept(stream, limit)).await;
-                accepted
-                    .map_err(|_| ConnectionError::Silent(limit))?
-                    .map_err(FeedError::Tls)?
-            }
-            None => Stream::Plain(stream),
-        };
+        let mut stream = stream.await?;
         let (mut reading, mut writing) = tokio::io::split(&mut stream);
         let mut offsets = Offsets::default();
         // A mini-MQ slave begins with the offset −1, and continues with frames. If this master is slow, a real offset may
@@ -254,6 +249,7 @@ impl Replication {
             }
         };
         tokio::select! {
+            biased;
             ended = acknowledged => ended,
             ended = self.send_log(writing, peer, at, framed, &steps_down) => ended,
             () = has_left => Err(FeedError::Left),
@@ -337,8 +333,9 @@ impl Replication {
                 confirmed = self.write(&mut writing, at, Bytes::new(), framed).await?;
                 last_write = Instant::now();
             }
-            let wait = tokio::time::timeout_at((last_write + interval).into(), growth(log, at));
+            let wait = tokio::time::timeout_at(last_write + interval, growth(log, at));
             tokio::select! {
+                biased;
                 _ = wait => {}
                 () = steps_down.cancelled(), if framed => {
                     send(&mut writing, &Frame::StepDown).await.map_err(ConnectionError::from)?;
@@ -384,6 +381,21 @@ impl Replication {
         send(writing, &Frame::Data(data)).await?;
         Ok(confirmed)
     }
+}
+
+/// Does the handshake of TLS, if the slave asks for it.
+async fn open_connection(
+    stream: TcpStream,
+    tls: Option<Arc<Acceptor>>,
+    limit: Duration,
+) -> Result<LogStream, FeedError> {
+    stream.set_nodelay(true).map_err(ConnectionError::from)?;
+    let Some(tls) = tls else {
+        return Ok(Box::new(stream));
+    };
+    let accepted = tokio::time::timeout(limit, tls.accept(stream, limit)).await;
+    let stream = accepted.map_err(|_| ConnectionError::Silent(limit))?;
+    Ok(Box::new(stream.map_err(FeedError::Tls)?))
 }
 
 /// Returns when the log is longer than `at`.

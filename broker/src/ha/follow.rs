@@ -7,14 +7,14 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_store::commit_log::scanner::{LogScanner, Step};
 use minimq_store::{PhysicalOffset, Store};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
-use crate::base::{Refusal, Target};
+use crate::base::{Refusal, Target, in_thread};
 use crate::log::journal::Gap;
 
 use super::copy::{CopyError, LogCopy, TIMEOUT};
@@ -264,11 +264,7 @@ impl Follower<'_> {
         if master.log == self.ha.identity.ha_address {
             return Err(CopyError::OwnAddress);
         }
-        let connecting = async {
-            let stream = TcpStream::connect(&master.log).await?;
-            stream.set_nodelay(true)?;
-            self.ha.client.secure(&master.log, stream).await
-        };
+        let connecting = self.ha.peers.connect_for_log(&master.log);
         let stream = tokio::time::timeout(TIMEOUT, connecting)
             .await
             .map_err(|_| CopyError::ConnectTimeout)?;
@@ -314,6 +310,7 @@ impl Follower<'_> {
         let mut known = self.ha.master.watch();
         let other_master = known.wait_for(|now| now.as_ref() != Some(master));
         let ended = tokio::select! {
+            biased;
             Err(ended) = copy.run(stream) => ended,
             Some(gap) = new_gap => CopyError::NeedsSnapshot(gap),
             _ = other_master, if self.ha.role.is_elected() => CopyError::OtherMaster,
@@ -349,7 +346,7 @@ impl Follower<'_> {
     /// Removes from the slave's log what the master's does not have, which takes a restart of the broker. Starts that restart.
     async fn cut_log(&self, mismatch: LogMismatch) -> Result<(), CopyError> {
         let store = self.ha.store.clone();
-        let cutting = self.ha.master.copying.spawn_blocking(move || match mismatch {
+        let cut = move || match mismatch {
             LogMismatch::Differs(at) => cut_at_next_start(&store, at, store.log().file_size()),
             LogMismatch::Lost(at) => cut_at_next_start(&store, at, i64::MAX),
             LogMismatch::Deleted { first, end } => {
@@ -360,8 +357,10 @@ impl Follower<'_> {
                 Ok(store.log_store().begin_anew()?)
             }
             mismatch => Err(mismatch.into()),
-        });
-        cutting.await.unwrap_or(Err(CopyError::Closed))?;
+        };
+        // A task of its own, so that a promotion waits for it.
+        let cutting = self.ha.master.copying.spawn(in_thread(cut));
+        cutting.await.flatten().unwrap_or(Err(CopyError::Closed))?;
         self.ha.start_again.cancel();
         Ok(())
     }

@@ -133,7 +133,7 @@ pub(super) enum Frame {
 
 /// The received bytes are not a frame. Where the next frame begins is unknown, so the connection has to be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum BadFrame {
+pub(crate) enum BadFrame {
     #[error("the network changed bytes: the checksum of a frame's {0} is wrong")]
     Checksum(&'static str),
     #[error("a frame announces {0} bytes, more than are allowed")]

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::acl_signature::Proof;
-use minimq_remoting::Stream;
 use minimq_store::{Member, StoreError, StoreRole};
 use tokio::io::AsyncReadExt;
+
+use crate::base::LogStream;
 
 use super::exchange::{
     ConnectionError, FrameReader, ReadHalf, WriteHalf, send, send_offset, write_all,
@@ -23,7 +24,7 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the handshake failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum JoinError {
+pub(crate) enum JoinError {
     #[error(transparent)]
     Connection(#[from] ConnectionError),
     /// The reason, which the master also sends to the slave.
@@ -56,7 +57,7 @@ impl Replication {
     /// offset.
     pub(super) async fn join(
         self: &Arc<Self>,
-        stream: &mut Stream,
+        stream: &mut LogStream,
     ) -> Result<Option<MasterLog>, JoinError> {
         send_offset(stream, -1).await?;
         let mut greeting = [0; Greeting::LEN];

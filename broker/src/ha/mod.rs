@@ -37,9 +37,9 @@ mod restore;
 mod role;
 mod role_files;
 #[cfg(test)]
-mod simulated_elections;
+mod simulated_copies;
 #[cfg(test)]
-mod simulation;
+mod simulated_elections;
 mod status;
 mod tables;
 mod transition;
@@ -50,7 +50,7 @@ use bytes::Bytes;
 use minimq_common::acl::AccessControl;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
-use minimq_remoting::{Client, Credentials};
+use minimq_remoting::Credentials;
 use minimq_store::{CommitLog, LogRead, PhysicalOffset, Store, StoreError};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -95,7 +95,6 @@ pub(crate) struct Replication {
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) peers: Arc<dyn Peers>,
-    pub(crate) client: Client,
     pub(crate) account: Option<Credentials>,
     pub(crate) access: Option<Arc<AccessControl>>,
     pub(crate) stopping: CancellationToken,

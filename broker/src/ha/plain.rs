@@ -56,7 +56,7 @@ pub(super) struct LogState {
 
 /// Why the master refuses the offset that a RocketMQ 4.9.8 slave requests, and what helps. "It" is the slave.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum BadOffset {
+pub(crate) enum BadOffset {
     #[error("it requests offset {0}; only offsets from 0 on exist, so it is not a slave")]
     Negative(i64),
     #[error(

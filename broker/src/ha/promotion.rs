@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_protocol::code::response;
 use minimq_protocol::header::HandOverRequest;
 use minimq_remoting::CallError;
+use tokio::time::Instant;
 
 use crate::base::{PeerError, Peers, Refusal, Target, name_servers_of};
 use crate::config::BrokerRole;
@@ -348,6 +349,7 @@ impl Replication {
                 Err(_) => {}
             }
             tokio::select! {
+                biased;
                 () = self.stopping.cancelled() => return,
                 () = tokio::time::sleep(RETRY) => {}
             }

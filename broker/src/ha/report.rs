@@ -98,6 +98,7 @@ impl Replication {
                     Duration::from_millis(self.config.get().store.broker_heartbeat_interval)
                 };
                 tokio::select! {
+                    biased;
                     () = tokio::time::sleep_until(begun + pause) => {}
                     () = self.role.hurry.notified() => {}
                 }

@@ -9,10 +9,9 @@
 
 use std::time::Duration;
 
-use minimq_remoting::Stream;
 use minimq_store::{Beginning, Epoch, PhysicalOffset, StoreError, StoreRole, common_point};
 
-use crate::base::Mutex;
+use crate::base::{LogStream, Mutex};
 
 use super::copy::{CopyError, LogCopy, TIMEOUT};
 use super::exchange::{ConnectionError, FrameReader, send};
@@ -26,9 +25,9 @@ const GATHER: Duration = Duration::from_secs(3);
 
 /// What the slaves offer to their master.
 #[derive(Debug, Default)]
-pub(super) struct Offers {
+pub(crate) struct Offers {
     /// The log that continues the master's furthest, and the connection to its slave.
-    best: Mutex<Option<(MasterLog, Stream)>>,
+    best: Mutex<Option<(MasterLog, LogStream)>>,
     /// Held by the task that gathers offers and then copies.
     restoring: tokio::sync::Mutex<()>,
 }
@@ -63,7 +62,7 @@ impl Replication {
     /// The master's side: takes the offer of one slave. The task of the first one also copies from the best.
     pub(super) async fn restore(
         &self,
-        mut stream: Stream,
+        mut stream: LogStream,
         offers: &Offers,
     ) -> Result<(), CopyError> {
         send(&mut stream, &Frame::Restore)
@@ -101,7 +100,7 @@ impl Replication {
         Ok(())
     }
 
-    async fn copy_back(&self, theirs: MasterLog, stream: Stream) -> Result<(), CopyError> {
+    async fn copy_back(&self, theirs: MasterLog, stream: LogStream) -> Result<(), CopyError> {
         let MasterLog {
             first, end, epochs, ..
         } = self.describe_log(StoreRole::Master).await?;
@@ -124,7 +123,7 @@ impl Replication {
     }
 
     /// The slave's side: describes its log, and sends it if the master wants it. The master closes the connection in any case.
-    pub(super) async fn offer_log(&self, stream: &mut Stream) -> Result<(), CopyError> {
+    pub(super) async fn offer_log(&self, stream: &mut LogStream) -> Result<(), CopyError> {
         let (mut reading, mut writing) = tokio::io::split(stream);
         let mut write = async move |frame: Frame| {
             let written = tokio::time::timeout(TIMEOUT, send(&mut writing, &frame)).await;

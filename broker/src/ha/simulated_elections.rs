@@ -1,7 +1,7 @@
 //! Three brokers that elect their master by three name servers, in one thread. Network, disks and time are simulated. The code
 //! that runs decides who is elected (`minimq_namesrv::consensus`), which role a broker has ([`Machine`]), which slaves a master
-//! counts on ([`InSync`]) and what its tables hold (the journal). How logs are copied is simplified here, and simulated in
-//! `simulation`.
+//! counts on ([`InSync`]) and what its tables hold (the journal). All else is simplified here, so that many orders of
+//! reports and elections can be tried. `crate::simulation` runs whole brokers.
 //!
 //! Each seed is another schedule of requests (`clients`), kills, power cuts, handovers, partitions and late answers. After each
 //! step this must be so:
@@ -10,7 +10,6 @@
 //! * Two brokers never acknowledge messages at the same time.
 //! * What was acknowledged is in the log and in the tables of each later master, unless all brokers in sync lost their page cache.
 //! * Brokers that have applied the same records have the same tables.
-//! * A delayed or committed message is in its topic at most once, and in the end exactly once.
 //! * A queue has at most one lock holder.
 //!
 //! `MINIMQ_SCHEDULES` says how many schedules are tried.
@@ -28,7 +27,7 @@ use minimq_store::{Beginning, Member};
 
 use crate::log::journal::memory::{Entry, MemoryLog};
 use crate::log::journal::{Journal, JournalLog};
-use crate::log::slaves::{InSync, Now, RELIED_ON};
+use crate::log::slaves::in_sync::{InSync, Now, RELIED_ON};
 
 use super::master::Places;
 use super::role::{Action, Agreed, Event, Machine, Phase};
@@ -50,7 +49,7 @@ struct Disk {
     newest_seen: i64,
 }
 
-struct Broker {
+struct Node {
     disk: Disk,
     is_up: bool,
     machine: Machine,
@@ -69,7 +68,7 @@ struct Broker {
     acks: Vec<(usize, i64, usize, Duration)>,
 }
 
-impl Broker {
+impl Node {
     fn start(id: usize, disk: Disk, now: Duration) -> Self {
         disk.log.0.borrow_mut().limit = 0;
         Self {
@@ -96,7 +95,7 @@ impl Broker {
         self.disk.log.0.borrow().epoch
     }
 
-    /// Whether it is master, and no slave can have been elected in its place, as `slaves::set` decides it.
+    /// Whether it is master, and no slave can have been elected in its place, as `log::slaves` decides it.
     fn takes_requests(&self, now: Duration) -> bool {
         let holds = |id| self.leases.get(&id).is_some_and(|until| *until >= now);
         self.machine.phase() == Phase::Leading && self.in_sync.may_take_over().all(holds)
@@ -119,7 +118,7 @@ struct NameServer {
 struct World {
     rng: Rng,
     time: Duration,
-    brokers: Vec<Broker>,
+    brokers: Vec<Node>,
     servers: Vec<NameServer>,
     leader: usize,
     sets: Sets,
@@ -144,7 +143,7 @@ impl World {
         let broker = |id| {
             let disk = Disk::default();
             disk.log.0.borrow_mut().longest_body = longest_body;
-            Broker::start(id, disk, time)
+            Node::start(id, disk, time)
         };
         Self {
             time,
@@ -242,7 +241,7 @@ impl World {
         self.time.as_millis() as i64
     }
 
-    /// As `Broker::change_role`. Returns whether the broker took the event.
+    /// As `Replication::change_role`. Returns whether the broker took the event.
     fn event(&mut self, id: usize, event: Event) -> bool {
         let broker = &mut self.brokers[id];
         if !broker.is_up {
@@ -393,19 +392,11 @@ impl World {
         }
     }
 
-    /// As the journal's tick, and the thread that delivers delayed messages.
+    /// As the journal's tick.
     fn tend_journal(&mut self, id: usize) {
         let broker = &self.brokers[id];
         if !broker.is_up {
             return;
-        }
-        if broker.takes_requests(self.time) {
-            let confirmed = broker
-                .in_sync
-                .limit(self.least)
-                .map_or(usize::MAX, |end| end as usize);
-            clients::deliver_delayed(&broker.journal, confirmed);
-            self.clients.deliver_timed(&broker.journal, confirmed);
         }
         // A master whose log is shut cannot write.
         match (broker.journal.writer(), self.rng.u8(..8)) {
@@ -573,20 +564,17 @@ impl World {
     }
 
     fn start(&mut self, id: usize) {
-        self.brokers[id] = Broker::start(id, self.brokers[id].disk.clone(), self.time);
+        self.brokers[id] = Node::start(id, self.brokers[id].disk.clone(), self.time);
     }
 
-    /// Goes on without faults until a master has delivered all that waits.
+    /// Goes on without faults until there is a master.
     fn finish(&mut self) {
         self.apart.clear();
         for _ in 0..100 * STEPS {
             self.step(false);
-            if let Some(master) = self
-                .brokers
-                .iter()
-                .find(|broker| broker.is_up && broker.takes_requests(self.time))
-            {
-                return self.clients.finish(&master.journal);
+            let is_master = |broker: &Node| broker.is_up && broker.takes_requests(self.time);
+            if self.brokers.iter().any(is_master) {
+                return;
             }
         }
         panic!("no master is elected");
@@ -613,8 +601,8 @@ fn elected_masters_never_acknowledge_beside_each_other_and_lose_nothing() {
             (world.masters.len(), world.acknowledged.len())
         });
         let (masters, records) = run.unwrap_or_else(|_| panic!("seed {seed}"));
-        elected = elected + masters;
-        acknowledged = acknowledged + records;
+        elected += masters;
+        acknowledged += records;
     }
     println!(
         "{schedules} schedules: {acknowledged} records acknowledged, {elected} masters elected"

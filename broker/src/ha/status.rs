@@ -1,8 +1,9 @@
 //! The state of replication for operators: `mqadmin haStatus` (`DefaultHAService` of RocketMQ 5.x) and metrics.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_protocol::body::{HaClientRuntimeInfo, HaConnectionRuntimeInfo, HaRuntimeInfo};
+use tokio::time::Instant;
 
 use crate::base::Mutex;
 use crate::log::slaves::Flow;

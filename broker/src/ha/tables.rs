@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_common::atomic_file::AtomicFileError;
@@ -13,6 +13,7 @@ use minimq_protocol::body::{
 };
 use minimq_protocol::name;
 use minimq_store::StoreError;
+use tokio::time::Instant;
 
 use crate::base::{MasterTable, PeerError, Target, may_block};
 use crate::state::Item;

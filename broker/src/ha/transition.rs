@@ -11,7 +11,7 @@ use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
 use minimq_store::{QueueOffset, Refusal as Shut, StoreError};
 use tokio::sync::{Notify, watch};
 
-use crate::base::{Mutex, Refusal, boot_time, may_block};
+use crate::base::{Mutex, Refusal, boot_time, in_thread, may_block};
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::state::Tables;
 
@@ -157,6 +157,7 @@ impl Replication {
                 continue;
             }
             tokio::select! {
+                biased;
                 () = self.stopping.cancelled() => {}
                 () = self.role.woken.notified() => {}
                 () = tokio::time::sleep(left.unwrap_or_default()), if left.is_some() => {}
@@ -310,10 +311,7 @@ impl Replication {
         self.store.log_store().gate().set_slave(None);
         let ha = self.clone();
         // What cannot be written now is reported, and tried again, by the journal's next tick.
-        let _ = tokio::task::spawn_blocking(move || {
-            ha.catalog.register_topics_anew().and(ha.tend_journal())
-        })
-        .await;
+        let _ = in_thread(move || ha.catalog.register_topics_anew().and(ha.tend_journal())).await;
         self.role.is_known.send_replace(true);
         self.tasks.spawn(self.clone().tell_replaced_master());
         self.registration.soon_told(&self.stopping).await;

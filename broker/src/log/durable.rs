@@ -2,11 +2,12 @@
 //! anything is answered with 0 before that.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_protocol::code::response;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::{AppendError, FlushOutcome, PhysicalOffset};
+use tokio::time::Instant;
 
 use crate::base::Refusal;
 use crate::config::{BrokerConfig, BrokerRole, FlushDiskType};

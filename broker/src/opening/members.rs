@@ -9,12 +9,11 @@ use minimq_protocol::message::{Verdict, VerifyBody, check};
 use minimq_store::internal::Patch;
 use tokio::runtime::Handle;
 
-use crate::base::{PeerError, Peers, StartError, Target, client_of, name_servers_of};
+use crate::base::{PeerError, Peers, Target, name_servers_of};
 use crate::config::BrokerConfig;
 use crate::ha::{RoleFiles, members_of_set};
 use crate::log::journal::{Cause, Gap, JournalLog, is_journal_record};
 use crate::log::records::read_bytes;
-use crate::requests::outgoing::RemotePeers;
 
 use super::Opened;
 
@@ -26,31 +25,28 @@ const LONGEST_PART: i64 = 64 << 20;
 const COMPARED: i64 = 64;
 
 /// The brokers that may have the same log.
-pub(super) struct Members {
-    peers: RemotePeers,
+pub(super) struct Members<'p> {
+    peers: &'p dyn Peers,
     addresses: Vec<String>,
 }
 
-impl Members {
+impl<'p> Members<'p> {
     /// Asks the name servers.
-    pub(super) fn find(keys: &BrokerConfig) -> Result<Self, StartError> {
-        let peers = RemotePeers(client_of(keys)?);
-        let members = members_of_set(&peers, name_servers_of(keys), &keys.broker.broker_name);
+    pub(super) fn find(keys: &BrokerConfig, peers: &'p dyn Peers) -> Self {
+        let members = members_of_set(peers, name_servers_of(keys), &keys.broker.broker_name);
         let mut addresses: Vec<String> =
             Handle::current().block_on(members).into_values().collect();
         let last_master = RoleFiles::open(keys)
             .ok()
             .and_then(|files| files.last_master());
         addresses.extend(last_master.filter(|master| !addresses.contains(master)));
-        Ok(Self { peers, addresses })
+        Self { peers, addresses }
     }
 
     /// Sound bytes for as many gaps as possible.
     pub(super) fn patches(mut self, opened: &Opened, gaps: &[Gap]) -> Vec<Patch> {
         let damaged = gaps.iter().filter(|gap| gap.cause == Cause::Damaged);
-        let patches = damaged.filter_map(|gap| self.patch(opened, gap)).collect();
-        self.peers.0.close_all();
-        patches
+        damaged.filter_map(|gap| self.patch(opened, gap)).collect()
     }
 
     fn patch(&mut self, opened: &Opened, gap: &Gap) -> Option<Patch> {

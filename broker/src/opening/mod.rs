@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use minimq_store::{RecoveryProgress, Store, StoreConfig, StoreError, internal};
 
-use crate::base::{Environment, StartError};
+use crate::base::{Environment, Peers, StartError};
 use crate::config::BrokerConfig;
 use crate::filter::registered::{RegisteredFilters, StoredBefore};
 use crate::log::exports::Exports;
@@ -40,6 +40,7 @@ pub(crate) struct Opener<'a> {
     pub(crate) keys: &'a BrokerConfig,
     pub(crate) store_config: StoreConfig,
     pub(crate) environment: &'a Environment,
+    pub(crate) peers: &'a dyn Peers,
     pub(crate) progress: &'a mut dyn FnMut(RecoveryProgress),
 }
 
@@ -77,7 +78,7 @@ impl Opener<'_> {
             if gaps.is_empty() || gaps == tried {
                 break;
             }
-            let patches = Members::find(self.keys)?.patches(&opened, &gaps);
+            let patches = Members::find(self.keys, self.peers).patches(&opened, &gaps);
             if patches.is_empty() {
                 break;
             }

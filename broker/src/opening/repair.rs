@@ -3,8 +3,9 @@
 
 use minimq_store::{StoreConfig, StoreRole, internal};
 
-use crate::base::{Environment, StartError};
+use crate::base::{Environment, StartError, client_of};
 use crate::config::BrokerConfig;
+use crate::requests::outgoing::RemotePeers;
 
 use super::{Opener, of_later_release};
 
@@ -33,6 +34,7 @@ pub(crate) fn repair_journal(keys: &BrokerConfig) -> Result<Vec<String>, StartEr
             ..keys.store_config()
         },
         environment: &environment,
+        peers: &RemotePeers(client_of(keys)?),
         progress: &mut |_| {},
     };
     let opened = opener.open_mended()?;

@@ -18,7 +18,7 @@ mod pull;
 mod query;
 mod receive;
 mod received_queues;
-mod replication;
+pub(crate) mod replication;
 mod reset;
 mod retries;
 mod sdk;

@@ -1,12 +1,13 @@
 //! Receives a pull: checks it, and then reads and answers, or holds it until there are messages.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{FOR_GROUP, PullMessageRequest};
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_store::{Blocking, ReadError};
+use tokio::time::Instant;
 
 use crate::base::Refusal;
 use crate::consume::pull::{Held, PullRequest, status_name, unreadable};

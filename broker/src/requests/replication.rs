@@ -29,7 +29,7 @@ pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) {
 }
 
 /// Answers with the end of the log.
-async fn take_step(broker: &Arc<Broker>, command: &Command) -> Handled {
+pub(crate) async fn take_step(broker: &Arc<Broker>, command: &Command) -> Handled {
     let header: HandOverRequest<'_> = command.header()?;
     if header.broker_name != broker.identity.name {
         return Err(Refusal::error(format!(

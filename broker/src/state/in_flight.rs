@@ -1,9 +1,9 @@
 //! What all groups have in flight, and whether their stock consumers pull or receive. Only the journal changes it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::{RwLock, rank};
+use crate::base::{HashMap, RwLock, rank};
 
 use super::change::Change;
 use super::in_flight_queue::{Queue, Step};

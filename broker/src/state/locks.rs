@@ -1,10 +1,8 @@
 //! The table of locks.
 
-use std::collections::HashMap;
-
 use minimq_protocol::body::MessageQueue;
 
-use crate::base::Mutex;
+use crate::base::{HashMap, Mutex};
 
 /// Life of a lock that is not refreshed, ms.
 const LIFE_MS: i64 = 60_000;

@@ -1,12 +1,12 @@
 //! The table group → topic → queue → offset. A commit changes it at once; the journal writes the changed offsets soon after.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use minimq_protocol::body::ConsumerOffsetWrapper;
 
-use crate::base::{Mutex, RwLock};
+use crate::base::{HashMap, Mutex, RwLock};
 
 /// Between topic and group in the keys of `consumerOffset.json`.
 const SEPARATOR: char = '@';

@@ -1,12 +1,12 @@
 //! A table of named items with a version: the topics, or the groups. Only the journal changes it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use minimq_protocol::body::{BodyError, DataVersion, Extended};
 
-use crate::base::RwLock;
+use crate::base::{HashMap, RwLock};
 
 /// An item of a table: a topic or a group.
 pub trait Item: Clone + Debug + Send + Sync + 'static {
@@ -41,7 +41,7 @@ struct Content<V: Item> {
 impl<V: Item> Default for Table<V> {
     fn default() -> Self {
         Self(RwLock::new(Content {
-            items: HashMap::new(),
+            items: HashMap::default(),
             version: DataVersion::default(),
         }))
     }

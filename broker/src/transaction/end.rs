@@ -15,7 +15,7 @@ use minimq_protocol::sys_flag::message as message_flag;
 use minimq_store::{AppendMessage, Blocking, PhysicalOffset, ReadError, Store};
 use tokio::sync::Semaphore;
 
-use crate::base::{Refusal, may_block};
+use crate::base::{Refusal, in_thread, may_block};
 use crate::config::BrokerConfig;
 use crate::log::journal::{Origin, first_half};
 use crate::log::records::{append_refusal, copy_of, delay_place, with_properties};
@@ -324,8 +324,7 @@ impl RepeatedEnd {
         self.durability.wait(&transactions.log, log_end).await?;
         let _permit = permits.acquire().await;
         let store = transactions.store.clone();
-        let searched =
-            tokio::task::spawn_blocking(move || is_rolled_back(&store, first, log_end)).await;
+        let searched = in_thread(move || is_rolled_back(&store, first, log_end)).await;
         let is_rolled_back = searched.map_err(|error| Refusal::error(error.to_string()))??;
         let why = match (self.commit, is_rolled_back) {
             (true, false) | (false, true) => return Ok(()),

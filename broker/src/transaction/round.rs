@@ -10,7 +10,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_protocol::message::MessageView;
@@ -20,6 +20,7 @@ use minimq_store::{
     AppendMessage, AppendResult, Blocking, GetRequest, GetStatus, NoFilter, QueueOffset,
 };
 use tokio::task::JoinError;
+use tokio::time::Instant;
 
 use crate::base::{Refusal, in_thread};
 use crate::config::BrokerConfig;
@@ -75,6 +76,7 @@ impl Transactions {
             let period = self.config.get().broker.transaction_check_interval.max(100) as u64;
             let next_check = Duration::from_millis(period).saturating_sub(last_check.elapsed());
             let moves_below = tokio::select! {
+                biased;
                 () = self.stopping.cancelled() => return,
                 () = tokio::time::sleep(next_check) => None,
                 () = self.waiting.waits.halves_hold_back.notified() => Some(self.waiting.moves_below().unwrap_or(0)),

@@ -49,7 +49,6 @@ use crate::statistics::Stats;
 pub(crate) use accept::{due_of, no_number, refuse_timer};
 pub(crate) use copy::fits;
 pub(crate) use queue::{WaitQueue, is_topic_deleted};
-pub(crate) use schedule::{Entries, Schedule, Timer};
 pub(crate) use timers::{LATE_ENDS_MS, Timers};
 
 /// Keeps, delivers and moves the messages that wait.

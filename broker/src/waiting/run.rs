@@ -1,7 +1,9 @@
 //! The thread that delivers and moves waiting messages. It sleeps until the next one is due or one arrives.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::base::Refusal;
 

@@ -1,11 +1,12 @@
 //! Asks a filter server which messages a deployed filter keeps, and applies the error policy of its attachment.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::properties::name as property;
+use tokio::time::Instant;
 
 use crate::base::{Refusal, in_thread};
 use crate::consume::retries::LetterCause;

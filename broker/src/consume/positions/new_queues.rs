@@ -5,9 +5,10 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_protocol::body::MessageModel;
+use tokio::time::Instant;
 
 use crate::base::Mutex;
 use crate::state::MAX_QUEUES;

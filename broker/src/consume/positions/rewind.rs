@@ -4,9 +4,10 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_store::LogStore;
+use tokio::time::Instant;
 
 use crate::base::Mutex;
 

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::name;
 use minimq_remoting::Responder;
 use minimq_store::{Blocking, GetStatus, QueueOffset};
+use tokio::time::Instant;
 
 use crate::base::{Refusal, may_block};
 

@@ -4,9 +4,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_remoting::Responder;
+use tokio::time::Instant;
 
 use crate::base::Mutex;
 use crate::filter::PullFilter;

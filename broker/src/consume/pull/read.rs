@@ -1,7 +1,6 @@
 //! Reading for a pull, and its answer.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
 use minimq_protocol::body::{MessageQueue, OffsetMovedEvent};
@@ -11,8 +10,9 @@ use minimq_protocol::name;
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_remoting::Responder;
 use minimq_store::{Author, Blocking, GetRequest, GetResult, GetStatus, QueueOffset, ReadError};
+use tokio::time::Instant;
 
-use crate::base::Refusal;
+use crate::base::{Refusal, in_thread};
 use crate::config::BrokerConfig;
 use crate::filter::stored_bits::Wanted;
 use crate::log::records::{append_one, own_message};
@@ -179,7 +179,7 @@ impl Plan {
         let group = self.group.clone();
         let tasks = &pulls.tasks;
         let pulls = pulls.clone();
-        tasks.spawn_blocking(move || {
+        tasks.spawn(in_thread(move || {
             let mut properties = PropertiesBuf::new();
             properties.push(property::TAGS, &group);
             properties.push(property::KEYS, &group);
@@ -192,7 +192,7 @@ impl Plan {
             if let Err(error) = stored {
                 tracing::warn!(%error, "the event of a moved offset was not stored");
             }
-        });
+        }));
     }
 
     /// Reads on this thread, which may wait for the disk, and answers.

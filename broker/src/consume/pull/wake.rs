@@ -2,10 +2,11 @@
 //! their filter rejects.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_protocol::code::response;
 use minimq_store::Blocking;
+use tokio::time::Instant;
 
 use crate::config::BrokerConfig;
 

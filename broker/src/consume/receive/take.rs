@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_protocol::code::response;
@@ -12,6 +12,7 @@ use minimq_protocol::header::POLLING_FULL;
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_store::{Blocking, GetRequest, GetStatus, QueueOffset, ReadError};
+use tokio::time::Instant;
 
 use crate::base::{Refusal, may_block};
 use crate::consume::filters::NoVerdict;

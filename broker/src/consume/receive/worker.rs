@@ -1,7 +1,7 @@
 //! One task for each group and topic does its requests in turn, so that no message is handed out twice. It ends when it is idle.
 //! Acknowledgements that arrive while it works go into one record. While it waits for a filter server, it does them at once.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use minimq_protocol::refusal::RefusalKind;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::base::{Mutex, Refusal, rank};
+use crate::base::{HashMap, Mutex, Refusal, rank};
 use crate::state::{Queue, Step, Steps, step_changes};
 use crate::statistics::GetCache;
 
@@ -186,7 +186,7 @@ impl Receives {
             topic,
             mailbox,
             waiters: VecDeque::new(),
-            holders: HashMap::new(),
+            holders: HashMap::default(),
             attempts: VecDeque::new(),
             gets: GetCache::default(),
         };

@@ -17,8 +17,8 @@ fn epochs() -> impl Strategy<Value = Vec<Epoch>> {
         let mut number = 0;
         let mut start = 0;
         let step = |(later, on, mark)| {
-            number = number + later;
-            start = start + on;
+            number += later;
+            start += on;
             let start = PhysicalOffset(start);
             Epoch {
                 number,

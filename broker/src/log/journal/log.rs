@@ -340,11 +340,16 @@ impl JournalLog for StoreLog {
     }
 
     fn numbered_topics(&self) -> Vec<String> {
-        internal::numbered_topics(&self.store)
+        let mut topics = internal::numbered_topics(&self.store);
+        // So that equal stores have equal snapshots.
+        topics.sort_unstable();
+        topics
     }
 
     fn queue_ends(&self, topic: &str) -> Vec<(i32, i64)> {
-        internal::next_offsets(&self.store, topic)
+        let mut ends = internal::next_offsets(&self.store, topic);
+        ends.sort_unstable();
+        ends
     }
 
     fn continue_queues(&self, topic: &str, ends: &[(i32, i64)], at: i64) {

@@ -22,7 +22,7 @@ mod log;
 pub(crate) mod memory;
 mod origin;
 mod reader;
-mod record;
+pub(crate) mod record;
 mod salvage;
 mod snapshot;
 #[cfg(test)]
@@ -31,11 +31,11 @@ mod upkeep;
 mod writer;
 
 use std::ops::Range;
-use std::time::Instant;
 
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::StoreError;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::base::{Mutex, MutexGuard, Refusal, may_block, rank};
 use crate::state::{Change, Tables};

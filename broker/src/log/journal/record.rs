@@ -87,3 +87,10 @@ impl Record {
 pub(super) fn changes(mut bytes: &[u8]) -> Option<Vec<Change>> {
     std::iter::from_fn(|| (!bytes.is_empty()).then(|| Change::decode(&mut bytes))).collect()
 }
+
+/// The changes in the body of a record that is no part of a snapshot.
+#[cfg(test)]
+pub(crate) fn changes_in(body: &[u8]) -> Vec<Change> {
+    let record = Record::of(body).filter(|record| record.head.kind == Kind::Changes);
+    record.map_or_else(Vec::new, |record| record.changes)
+}

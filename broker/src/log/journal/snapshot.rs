@@ -3,9 +3,10 @@
 //! A reader applies parts and changes in log order. That gives the right tables, because each batch says how its items are at its
 //! place in the log, and replaces whatever the changes before it have made of them.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_protocol::refusal::RefusalKind;
+use tokio::time::Instant;
 
 use crate::base::{MutexGuard, Refusal};
 use crate::state::{Change, QUEUE_ENDS};

@@ -133,14 +133,8 @@ fn deployed_filters_are_in_records_and_snapshots_and_a_module_counts_only_whole(
     ]);
     master.writer().unwrap().write(changes).unwrap();
     let wanted: Vec<_> = deploy(2).chain([attach("G")]).collect();
-    let has = |journal: &Journal<MemoryLog>| {
-        journal
-            .tables
-            .deployed
-            .changes(100)
-            .into_iter()
-            .collect::<Vec<_>>()
-    };
+    let has =
+        |journal: &Journal<MemoryLog>| journal.tables.deployed.changes(100).collect::<Vec<_>>();
     for _ in 0..2 {
         slave.catch_up().unwrap();
         for journal in [&master, &slave, &log.journal()] {

@@ -1,6 +1,8 @@
 //! The rate at which a log is copied.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -3,7 +3,7 @@
 //! A send waits for all mini-MQ slaves that are in sync (`in_sync`). Without any, one RocketMQ 4.9.8 slave is enough.
 
 mod flow;
-mod in_sync;
+pub(crate) mod in_sync;
 mod set;
 mod waiting;
 
@@ -12,10 +12,11 @@ use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_store::{Member, PhysicalOffset, Store};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::{Mutex, rank};
@@ -25,7 +26,7 @@ use set::Set;
 use waiting::{Over, WaitingSends};
 
 pub(crate) use flow::Flow;
-pub(crate) use in_sync::{InSync, LEASE, Now, RELIED_ON};
+pub(crate) use in_sync::LEASE;
 pub(crate) use waiting::Waiter;
 
 /// Maximum number of connected slaves.
@@ -423,7 +424,8 @@ impl Slaves {
                 continue;
             };
             tokio::select! {
-                () = tokio::time::sleep_until(first.into()) => {}
+                biased;
+                () = tokio::time::sleep_until(first) => {}
                 () = self.deadlines.notified() => continue,
             }
             let late = self.state.lock().waiting.late(Instant::now());
@@ -544,6 +546,7 @@ mod tests {
         let first = note(&slaves, 5, Duration::from_millis(20));
         let second = note(&slaves, 6, FAR);
         tokio::select! {
+            biased;
             () = slaves.expire() => {}
             () = async {
                 while first.load(Ordering::SeqCst) == 0 {

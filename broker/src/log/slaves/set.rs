@@ -4,9 +4,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_store::{Member, PhysicalOffset, Refusal, Store};
+use tokio::time::Instant;
 
 use crate::base::boot_time;
 use crate::config::{BrokerConfig, BrokerRole};

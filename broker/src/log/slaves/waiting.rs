@@ -1,7 +1,8 @@
 //! Sends that wait until slaves have their messages, in the order of their deadlines.
 
 use std::collections::VecDeque;
-use std::time::Instant;
+
+use tokio::time::Instant;
 
 /// Called once: with `true` as soon as slaves have the message, with `false` when the time is over.
 pub(crate) type Waiter = Box<dyn FnOnce(bool) + Send>;

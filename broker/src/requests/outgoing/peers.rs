@@ -2,9 +2,11 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
 use minimq_protocol::body::{ClusterInfo, DataVersion, KvTable};
 use minimq_protocol::code::{request, response};
@@ -15,8 +17,9 @@ use minimq_protocol::header::{
     UnRegisterBrokerRequest,
 };
 use minimq_remoting::Client;
+use tokio::net::TcpStream;
 
-use crate::base::{Call, MasterTable, PeerError, Peers, Registered, Target};
+use crate::base::{Call, LogStream, MasterTable, PeerError, Peers, Registered, Target};
 
 /// The servers that this client reaches.
 pub(crate) struct RemotePeers(pub(crate) Client);
@@ -183,6 +186,16 @@ impl Peers for RemotePeers {
             MasterTable::Settings => request::GET_BROKER_CONFIG,
         };
         self.call(master, Command::request(code), |answer| Ok(answer.body))
+    }
+
+    fn connect_for_log(&self, address: &str) -> BoxFuture<'static, io::Result<LogStream>> {
+        let client = self.0.clone();
+        let address = address.to_owned();
+        Box::pin(async move {
+            let stream = TcpStream::connect(&address).await?;
+            stream.set_nodelay(true)?;
+            Ok(Box::new(client.secure(&address, stream).await?) as LogStream)
+        })
     }
 
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes> {

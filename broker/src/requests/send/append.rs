@@ -1,7 +1,6 @@
 //! All sends of one read are stored under one hold of the append lock and answered together.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use minimq_protocol::code::response;
 use minimq_protocol::header::{SendMessageAnswer, SendMessageRefusal};
@@ -13,6 +12,7 @@ use minimq_protocol::timer::RecallHandle;
 use minimq_protocol::{Command, RequestId};
 use minimq_remoting::{Answers, DeferredAnswers};
 use minimq_store::{AppendError, AppendOutcome, AppendResult, Store};
+use tokio::time::Instant;
 
 use crate::base::Refusal;
 use crate::config::BrokerConfig;

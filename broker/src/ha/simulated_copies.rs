@@ -22,7 +22,7 @@ use fastrand::Rng;
 use minimq_protocol::acl_signature::Proof;
 use minimq_store::{Beginning, EpochsContent, Member, PhysicalOffset};
 
-use crate::log::slaves::{InSync, Now};
+use crate::log::slaves::in_sync::{InSync, Now};
 
 use super::frame::{Data, Frame, Join, MasterLog};
 use super::range::{CopyStart, LogMismatch, Range};
@@ -34,7 +34,7 @@ const RECORD: usize = 4;
 const COMPARED: i64 = 4 * RECORD as i64;
 const PATIENCE: Duration = Duration::from_millis(800);
 
-struct Broker {
+struct Node {
     log: Vec<u8>,
     /// What a power cut leaves.
     flushed: usize,
@@ -50,7 +50,7 @@ struct Broker {
     in_sync: InSync,
 }
 
-impl Broker {
+impl Node {
     fn end(&self) -> i64 {
         self.log.len() as i64
     }
@@ -82,7 +82,7 @@ struct World {
     seed: u64,
     rng: Rng,
     time: Duration,
-    brokers: Vec<Broker>,
+    brokers: Vec<Node>,
     links: Vec<Link>,
     /// Who was elected last.
     master: usize,
@@ -110,7 +110,7 @@ fn equal_len(one: &[u8], other: &[u8]) -> usize {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let broker = |number: usize| Broker {
+        let broker = |number: usize| Node {
             log: Vec::new(),
             flushed: 0,
             epochs: EpochsContent::new(number as u128),
@@ -411,7 +411,7 @@ impl World {
     /// A slave takes the place of a master that is lost, if it has a log, and no other slave has more.
     fn elect(&mut self, number: usize) {
         let before = self.master;
-        let rank = |broker: &Broker| {
+        let rank = |broker: &Node| {
             let end = PhysicalOffset(broker.end());
             (broker.epochs.last_epoch(end), end)
         };
@@ -494,7 +494,7 @@ impl World {
 
 impl Copying {
     /// Compares and appends, as `copy` does.
-    fn take(&mut self, broker: &mut Broker, data: &Data) -> Result<(), LogMismatch> {
+    fn take(&mut self, broker: &mut Node, data: &Data) -> Result<(), LogMismatch> {
         assert_eq!(data.at, self.at);
         let both = (self.begin.own.end - self.at).clamp(0, data.bytes.len() as i64) as usize;
         let (theirs, new) = data.bytes.split_at(both);

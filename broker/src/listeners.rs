@@ -1,0 +1,128 @@
+//! The sockets on which a broker serves clients, and the addresses under which others know them.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_common::memory;
+use minimq_remoting::{Latencies, Limits, Server, ServerConfig, ServerHandle, address};
+
+use crate::base::{Identity, StartError, bracketed};
+use crate::config::BrokerConfig;
+use crate::requests::BrokerService;
+use crate::services::Broker;
+
+/// The addresses on which the broker will listen.
+pub(crate) struct Listeners {
+    pub(crate) addrs: Vec<SocketAddr>,
+    pub(crate) port: u16,
+    /// Holds a port that the system chose until the server listens on it.
+    _reserved: Option<tokio::net::TcpSocket>,
+}
+
+impl Listeners {
+    /// Which addresses to bind; a free main port is looked for here, `port` first.
+    pub(crate) fn bind(keys: &BrokerConfig, port: u16) -> Result<Self, StartError> {
+        let ip = keys.bind_ip().map_err(StartError::Setting)?;
+        let main = SocketAddr::new(ip, keys.server.listen_port);
+        if main.port() == 0 {
+            let probe = |port| {
+                let socket = minimq_remoting::address::reserve(SocketAddr::new(ip, port))?;
+                socket.local_addr().map(|addr| (addr, socket))
+            };
+            let (addr, socket) = probe(port).or_else(|_| probe(0)).map_err(|error| {
+                StartError::Listen(minimq_remoting::cannot_listen(&main, &error))
+            })?;
+            return Ok(Self {
+                addrs: vec![addr],
+                port: addr.port(),
+                _reserved: Some(socket),
+            });
+        }
+        let vip = SocketAddr::new(ip, main.port().saturating_sub(2).max(1));
+        Ok(Self {
+            addrs: vec![main, vip],
+            port: main.port(),
+            _reserved: None,
+        })
+    }
+
+    pub(crate) fn serve(
+        self,
+        broker: &Arc<Broker>,
+        keys: &BrokerConfig,
+        latencies: Option<Arc<Latencies>>,
+    ) -> Result<ServerHandle, StartError> {
+        let idle = u64::try_from(keys.server.server_channel_max_idle_time_seconds).unwrap_or(120);
+        let mut config = ServerConfig::new(self.addrs[0]);
+        config.addrs = self.addrs;
+        let usual = Limits::default();
+        config.limits = Limits {
+            begun_bytes_all: memory::at_most(usual.begun_bytes_all, 4),
+            outbox_bytes_all: memory::at_most(usual.outbox_bytes_all, 4),
+            connections: keys.max_connections,
+            idle: Duration::from_secs(idle.max(1)),
+            ..usual
+        };
+        config.tls = keys.server_tls();
+        let server = Server::bind(config, Arc::new(BrokerService::new(broker.clone())))
+            .map_err(StartError::Listen)?;
+        if let Some(latencies) = latencies {
+            server.measure(latencies);
+        }
+        Ok(server.spawn())
+    }
+}
+
+pub(crate) async fn identity(
+    keys: &BrokerConfig,
+    port: u16,
+    ha_port: u16,
+) -> Result<Identity, StartError> {
+    let host = keys
+        .broker
+        .broker_ip1
+        .clone()
+        .unwrap_or_else(|| match keys.bind_ip() {
+            Ok(ip) if !ip.is_unspecified() => ip.to_string(),
+            _ => address::own_ip().to_string(),
+        });
+    let address = format!("{}:{port}", bracketed(&host));
+    let store_host = address::resolve(&address).await.map_err(|_| {
+        StartError::Setting(format!(
+            "brokerIP1: the host \"{host}\" has no address; set it to one that clients reach"
+        ))
+    })?;
+    let ha_host = keys.broker.broker_ip2.clone().unwrap_or(host);
+    Ok(Identity {
+        cluster: keys.broker.broker_cluster_name.clone(),
+        name: keys.broker.broker_name.clone(),
+        id: keys.broker.broker_id,
+        address,
+        store_host,
+        ha_address: format!("{}:{ha_port}", bracketed(&ha_host)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use minimq_common::config::{Config, Sources};
+
+    use super::*;
+
+    #[test]
+    fn a_free_port_that_was_chosen_goes_to_no_other_listener() {
+        let mut sources = Sources::default();
+        sources.set_key("bindAddress", "127.0.0.1");
+        sources.set_key("listenPort", "0");
+        let keys = Config::<BrokerConfig>::load(&sources).unwrap().to_arc();
+        let chosen: Vec<_> = (0..100)
+            .map(|_| Listeners::bind(&keys, 0).unwrap())
+            .collect();
+        for _ in 0..2000 {
+            let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            let port = other.local_addr().unwrap().port();
+            assert!(chosen.iter().all(|one| one.port != port), "{port}");
+        }
+    }
+}

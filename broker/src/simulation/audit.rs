@@ -1,0 +1,222 @@
+//! Reads each record of the log once, when it is confirmed, and compares the members with each other.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use minimq_protocol::message::RecordRef;
+use minimq_protocol::name;
+use minimq_store::commit_log::scanner::LogScanner;
+
+use crate::log::journal::is_journal_record;
+use crate::log::journal::record::changes_in;
+use crate::log::records::read_bytes;
+use crate::services::Broker;
+use crate::state::{Change, Tables};
+
+use super::host::Host;
+use super::model::{GROUPS, Model, Outcome, TOPICS, number_of};
+
+#[derive(Default)]
+pub(super) struct Audit {
+    /// The log is read up to here.
+    position: i64,
+    /// Place and bytes of the last record. Each later master must have them.
+    last: Option<(Range<i64>, Vec<u8>)>,
+    /// The last offset of each queue.
+    queues: BTreeMap<(String, i32), i64>,
+    /// The tables after the journal's record at a log offset.
+    tables: BTreeMap<i64, Vec<String>>,
+}
+
+/// The content of the tables, in a form that is equal on all members.
+pub(super) fn content_of(tables: &Tables) -> Vec<String> {
+    let text = |change| match change {
+        // Renewals are not in the journal.
+        Change::Lock {
+            group,
+            queue,
+            holder,
+            ..
+        } => format!("{group} {queue:?} {holder:?}"),
+        change => format!("{change:?}"),
+    };
+    let mut content: Vec<String> = tables
+        .snapshot(usize::MAX, usize::MAX)
+        .flatten()
+        .map(text)
+        .collect();
+    content.sort();
+    content
+}
+
+/// Fails with the lines that only one of the two has.
+pub(super) fn assert_same(one: &[String], other: &[String], what: &str) {
+    let only = |own: &[String], others: &[String]| -> Vec<String> {
+        own.iter()
+            .filter(|line| !others.contains(line))
+            .cloned()
+            .collect()
+    };
+    assert!(
+        one == other,
+        "{what}: {:#?} against {:#?}",
+        only(one, other),
+        only(other, one)
+    );
+}
+
+impl Audit {
+    pub(super) fn position(&self) -> i64 {
+        self.position
+    }
+
+    pub(super) fn read_log(&mut self, master: &Broker, model: &mut Model) {
+        let log = master.store.log();
+        if let Some((place, bytes)) = self
+            .last
+            .as_ref()
+            .filter(|(place, _)| place.start >= log.min_offset().get())
+        {
+            let own = read_bytes(&master.store, place.clone()).unwrap();
+            assert!(
+                own.is_some_and(|own| own == bytes),
+                "the master lacks the confirmed record at {place:?}"
+            );
+        }
+        let confirmed = master
+            .store
+            .dispatcher()
+            .position()
+            .min(log.dispatch_limit())
+            .get();
+        if confirmed <= self.position {
+            return;
+        }
+        let mut scanner = LogScanner::over(log.clone(), self.position);
+        let scanned = scanner.each(confirmed, |record| {
+            self.check_numbering(record);
+            check_content(record, model);
+            let at = record.physical_offset();
+            self.last = Some((at..at + record.size() as i64, record.raw().to_vec()));
+            Ok(())
+        });
+        scanned.unwrap();
+        self.position = confirmed;
+    }
+
+    /// No offset is used again or skipped, unless the topic was deleted.
+    fn check_numbering(&mut self, record: &RecordRef<'_>) {
+        let queue = (record.topic().to_owned(), record.queue_id());
+        let expected = self
+            .queues
+            .insert(queue, record.queue_offset())
+            .map_or(0, |last| last + 1);
+        assert_eq!(
+            record.queue_offset(),
+            expected,
+            "the offset in queue {} of {} at {}",
+            record.queue_id(),
+            record.topic(),
+            record.physical_offset()
+        );
+        for topic in deleted_topics(record) {
+            self.queues.retain(|(name, _), _| *name != topic);
+        }
+    }
+
+    /// Members that have applied the same confirmed records have the same tables.
+    pub(super) fn compare_tables(&mut self, hosts: &[Host]) {
+        for host in hosts.iter().filter(|host| host.is_up()) {
+            let journal = &host.broker().log.journal;
+            // A former master keeps the commits that it could no longer write.
+            let has_gathered = journal.tables().offsets.has_unwritten()
+                || journal.writer().is_ok_and(|writer| writer.has_gathered());
+            let is_from_log = journal.is_source() && journal.gap().is_none() && !has_gathered;
+            let Some(at) = journal
+                .last_record()
+                .filter(|at| is_from_log && *at < self.position)
+            else {
+                continue;
+            };
+            let own = content_of(journal.tables());
+            let known = self.tables.entry(at).or_insert_with(|| own.clone());
+            assert_same(
+                known,
+                &own,
+                &format!("the tables of {} after the record at {at}", host.id),
+            );
+        }
+    }
+}
+
+fn deleted_topics(record: &RecordRef<'_>) -> Vec<String> {
+    let changes = if is_journal_record(record) {
+        changes_in(record.body())
+    } else {
+        Vec::new()
+    };
+    let deleted = |change| match change {
+        Change::TopicDeleted(_, topic) => Some(topic),
+        _ => None,
+    };
+    changes.into_iter().filter_map(deleted).collect()
+}
+
+fn check_content(record: &RecordRef<'_>, model: &mut Model) {
+    for topic in deleted_topics(record) {
+        let topic = TOPICS.into_iter().find(|known| *known == topic).unwrap();
+        *model.deletions.entry(topic).or_default() += 1;
+    }
+    let Some(number) = number_of(record) else {
+        return;
+    };
+    let at = record.physical_offset();
+    model.note(format!("message {number} is in {} at {at}", record.topic()));
+    let deletions = model.deletions_of(model.messages[number].topic);
+    let message = &mut model.messages[number];
+    assert_ne!(
+        message.sent,
+        Outcome::Refused,
+        "message {number} was refused, and is stored"
+    );
+    if message.stored_in.is_none() && message.delay_ms > 0 {
+        message.due_ms = record.store_timestamp() + message.delay_ms;
+    }
+    let stored_in = *message.stored_in.get_or_insert(deletions);
+    let group_of = |topic_of: fn(&str) -> String| {
+        GROUPS
+            .into_iter()
+            .find(|group| topic_of(group) == record.topic())
+    };
+    if record.topic() == message.topic {
+        assert_eq!(
+            message.arrived_at.replace(at),
+            None,
+            "message {number} is in its topic twice"
+        );
+        assert_eq!(
+            stored_in, deletions,
+            "message {number} reaches a later topic of its name"
+        );
+        assert!(
+            record.store_timestamp() >= message.due_ms,
+            "message {number} is early"
+        );
+        assert_ne!(
+            message.commits,
+            Some(false),
+            "message {number} was rolled back"
+        );
+        assert_ne!(
+            message.recall,
+            Some(Outcome::Acknowledged),
+            "message {number} was recalled"
+        );
+    } else if let Some(group) = group_of(name::dlq_topic) {
+        message.finished_by.insert(group);
+    } else if let Some(group) = group_of(name::retry_topic) {
+        // Also if it was a dead letter before, the group has to get it again.
+        message.finished_by.remove(group);
+        message.retried_at.insert(group, at);
+    }
+}

@@ -1,0 +1,265 @@
+//! Sends of all kinds, recalls, and the ends of transactions.
+
+use minimq_protocol::header::{
+    EndTransactionRequest, RecallMessageRequest, SendMessageRequest, TRANSACTION_COMMIT,
+    TRANSACTION_ROLLBACK,
+};
+use minimq_protocol::message::MessageView;
+use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
+use minimq_protocol::sys_flag::message as message_flag;
+use minimq_protocol::timer::RecallHandle;
+use minimq_store::AppendResult;
+
+use crate::produce::SendMessage;
+use crate::transaction::Producers;
+
+use super::host::LEVEL_MS;
+use super::model::{Message, Model, Outcome, Question, TOPICS, number_of};
+use super::{Client, Request, Shared, Work};
+
+/// The kinds of work, and how often each is chosen.
+pub(super) const WORK: &[(Work, usize)] = &[
+    (send, 2),
+    (send_with_level, 2),
+    (send_timer, 2),
+    (recall, 1),
+    (send_in_transaction, 2),
+    (answer_checks, 1),
+];
+
+const GROUP: &str = "Producers";
+
+fn id_of(number: usize) -> String {
+    format!("ID{number}")
+}
+
+impl Client {
+    /// Sends a message with these properties. Returns its number and its place if it is acknowledged.
+    async fn send(
+        &mut self,
+        message: Message,
+        added: &[(&str, &str)],
+    ) -> Option<(usize, AppendResult)> {
+        let topic = TOPICS[self.rng.usize(..TOPICS.len())];
+        let is_half = message.commits.is_some();
+        let number = self.model.get().messages.len();
+        self.model.get().messages.push(Message { topic, ..message });
+        let mut properties = PropertiesBuf::new();
+        properties.push(property::UNIQ_KEY, &id_of(number));
+        properties.push(property::SHARDING_KEY, &self.rng.u8(..3).to_string());
+        for (name, value) in added {
+            properties.push(name, value);
+        }
+        let body = format!("message {number}{}", " ".repeat(self.rng.usize(..400)));
+        let header = SendMessageRequest {
+            producer_group: GROUP,
+            topic,
+            queue_id: -1,
+            sys_flag: if is_half {
+                message_flag::TRANSACTION_PREPARED
+            } else {
+                0
+            },
+            born_timestamp: self.broker.clock.now_ms(),
+            properties: Some(properties.as_str()),
+            ..SendMessageRequest::default()
+        };
+        let durability = self.broker.log.begin_change();
+        let stored = self.store(number, header, body.as_bytes()).await;
+        let outcome = match &stored {
+            Some(stored)
+                if durability
+                    .wait(&self.broker.log, stored.end().get())
+                    .await
+                    .is_ok() =>
+            {
+                Outcome::Acknowledged
+            }
+            Some(_) => Outcome::Unknown,
+            None => Outcome::Refused,
+        };
+        let mut model = self.model.get();
+        model.messages[number].sent = outcome;
+        model.note(format!(
+            "message {number} for {topic} with {added:?} at {}: {outcome:?}",
+            self.broker.identity.id
+        ));
+        Some((number, stored?)).filter(|_| outcome == Outcome::Acknowledged)
+    }
+
+    async fn store(
+        &self,
+        number: usize,
+        header: SendMessageRequest<'_>,
+        body: &[u8],
+    ) -> Option<AppendResult> {
+        let config = self.broker.config.to_arc();
+        let mut planner = self
+            .broker
+            .sends
+            .planner(&config, ([127, 0, 0, 1], 9).into());
+        let mut scratch = Vec::new();
+        let plan = planner
+            .plan(
+                SendMessage {
+                    header,
+                    body,
+                    version: 0,
+                    sdk_peer: None,
+                },
+                &mut scratch,
+            )
+            .ok()?;
+        if let Some(due_ms) = plan.due_ms {
+            let properties = Properties::new(plan.header.properties?);
+            let handle = RecallHandle::text(
+                plan.header.topic,
+                &self.broker.identity.name,
+                due_ms,
+                properties,
+            );
+            let mut model = self.model.get();
+            model.messages[number].due_ms = due_ms;
+            model.timers.push((number, handle.unwrap()));
+        }
+        let mut messages = Vec::new();
+        planner.messages(&plan, &scratch, &mut messages);
+        let mut outcomes = Vec::new();
+        self.broker.sends.append_all(&messages, &mut outcomes).await;
+        self.broker.store.dispatch_appended();
+        outcomes.pop()?.ok()
+    }
+
+    /// Commits or rolls back, as the producer has decided.
+    fn end(&self, question: &Question) {
+        let commits = self.model.get().messages[question.number].commits == Some(true);
+        let header = EndTransactionRequest {
+            producer_group: GROUP,
+            tran_state_table_offset: question.queue_offset,
+            commit_log_offset: question.log_offset,
+            commit_or_rollback: if commits {
+                TRANSACTION_COMMIT
+            } else {
+                TRANSACTION_ROLLBACK
+            },
+            msg_id: &id_of(question.number),
+            ..EndTransactionRequest::default()
+        };
+        // Stock producers do not read the answer.
+        let _ = self.unchanged_if_refused("the end of a transaction", || {
+            self.broker.transactions.end(&header, false)
+        });
+    }
+}
+
+pub(super) fn send(mut client: Client) -> Request {
+    Box::pin(async move { _ = client.send(Message::default(), &[]).await })
+}
+
+fn send_with_level(mut client: Client) -> Request {
+    Box::pin(async move {
+        let level = client.rng.i64(1..=3);
+        let message = Message {
+            delay_ms: level * LEVEL_MS,
+            ..Message::default()
+        };
+        client
+            .send(message, &[(property::DELAY, &level.to_string())])
+            .await;
+    })
+}
+
+fn send_timer(mut client: Client) -> Request {
+    Box::pin(async move {
+        let delay_ms = client.rng.u32(1..15_000).to_string();
+        client
+            .send(Message::default(), &[(property::TIMER_DELAY_MS, &delay_ms)])
+            .await;
+    })
+}
+
+fn recall(mut client: Client) -> Request {
+    Box::pin(async move {
+        let timer = {
+            let mut model = client.model.get();
+            let at = model.timers.len().checked_sub(client.rng.usize(1..8));
+            at.map(|at| model.timers.remove(at))
+        };
+        let Some((number, handle)) = timer.filter(|(number, _)| {
+            client.model.get().messages[*number].sent == Outcome::Acknowledged
+        }) else {
+            return;
+        };
+        let topic = client.model.get().messages[number].topic;
+        let header = RecallMessageRequest {
+            producer_group: None,
+            topic,
+            recall_handle: &handle,
+        };
+        let Ok((change, _)) =
+            client.unchanged_if_refused("a recall", || client.broker.waiting.recall(&header))
+        else {
+            return;
+        };
+        client.model.get().messages[number].recall = Some(Outcome::Unknown);
+        if change.wait(&client.broker.log).await.is_ok() {
+            let mut model = client.model.get();
+            model.note(format!("message {number} is recalled"));
+            assert_eq!(
+                model.messages[number].arrived_at, None,
+                "message {number} was delivered before its recall"
+            );
+            model.messages[number].recall = Some(Outcome::Acknowledged);
+        }
+    })
+}
+
+fn send_in_transaction(mut client: Client) -> Request {
+    Box::pin(async move {
+        let message = Message {
+            commits: Some(client.rng.u8(..3) > 0),
+            ..Message::default()
+        };
+        let sent = client
+            .send(
+                message,
+                &[(property::TRAN_MSG, "true"), (property::PGROUP, GROUP)],
+            )
+            .await;
+        let Some((number, half)) = sent else { return };
+        let question = Question {
+            number,
+            log_offset: half.physical_offset.get(),
+            queue_offset: half.queue_offset.get(),
+        };
+        match client.rng.u8(..3) {
+            0 => client.end(&question),
+            // It ends later, perhaps at another master, and perhaps after a check has ended it.
+            1 => client.model.get().questions.push(question),
+            _ => {}
+        }
+    })
+}
+
+pub(super) fn answer_checks(client: Client) -> Request {
+    Box::pin(async move {
+        let questions = std::mem::take(&mut client.model.get().questions);
+        // The last ones are about the newest copies.
+        for question in questions.iter().rev().take(20) {
+            client.end(question);
+        }
+    })
+}
+
+/// Notes the questions of a broker for [`answer_checks`].
+pub(super) struct SimulatedProducers(pub(super) Shared<Model>);
+
+impl Producers for SimulatedProducers {
+    fn ask(&self, half: &MessageView, _: &PropertiesBuf, copy: &AppendResult) {
+        self.0.get().questions.push(Question {
+            number: number_of(half).unwrap(),
+            log_offset: copy.physical_offset.get(),
+            queue_offset: copy.queue_offset.get(),
+        });
+    }
+}
