@@ -2,6 +2,7 @@
 
 mod allocations;
 mod cases;
+mod layers;
 mod requests;
 mod sql_differential;
 mod sql_golden;

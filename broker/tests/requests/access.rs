@@ -301,7 +301,7 @@ async fn every_code_declares_what_it_needs_or_is_not_supported() {
         let answer = broker.call(user(Command::request(code))).await;
         assert_eq!(
             answer.code, 3,
-            "add {code} to is_for_others in broker/src/access/mod.rs"
+            "add {code} to is_for_others in broker/src/requests/access/mod.rs"
         );
     }
     broker.stop().await;
