@@ -203,10 +203,14 @@ fn verify(cx: &Context) -> Outcome {
     if more > 0 {
         out = out.line(format!("and {more} more"));
     }
-    let mut damaged_records = report.log.damaged.iter().flat_map(|range| &range.record);
-    if of_journal.is_empty() && damaged_records.any(|record| record.topic == JOURNAL_TOPIC) {
+    // A part without a readable head may have been of the journal too.
+    let may_be_of_journal = report.log.damaged.iter().any(|range| {
+        let record = range.record.as_ref();
+        record.is_none_or(|record| record.topic == JOURNAL_TOPIC)
+    });
+    if of_journal.is_empty() && may_be_of_journal {
         out = out.line(
-            "a broker can start with this store: the journal no longer needs its damaged records. They stay until retention deletes their files",
+            "a broker can start with this store: its journal needs none of the damaged parts. They stay until retention deletes their files",
         );
     }
     Ok(out.partly(format!("{damage_total} findings")))
