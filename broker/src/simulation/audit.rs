@@ -124,6 +124,25 @@ impl Audit {
         }
     }
 
+    /// A member with the whole log knows where each queue goes on, even if all of its messages have expired.
+    fn compare_queue_ends(&self, host: &Host) {
+        let Broker { store, log, .. } = &**host.broker();
+        let has_applied_all =
+            store.dispatcher().position().get() == self.position && !log.has_work();
+        if log.end() != self.position || !has_applied_all {
+            return;
+        }
+        for ((topic, queue_id), last) in &self.queues {
+            let next = store.log_store().next_queue_offset(topic, *queue_id).get();
+            assert_eq!(
+                next,
+                last + 1,
+                "the next offset in queue {queue_id} of {topic} at {}",
+                host.id
+            );
+        }
+    }
+
     /// Members that have applied the same confirmed records have the same tables.
     pub(super) fn compare_tables(&mut self, hosts: &[Host]) {
         for host in hosts.iter().filter(|host| host.is_up()) {
@@ -138,6 +157,7 @@ impl Audit {
             else {
                 continue;
             };
+            self.compare_queue_ends(host);
             let own = content_of(journal.tables());
             let known = self.tables.entry(at).or_insert_with(|| own.clone());
             assert_same(
@@ -214,6 +234,13 @@ fn check_content(record: &RecordRef<'_>, model: &mut Model) {
         );
     } else if let Some(group) = group_of(name::dlq_topic) {
         message.finished_by.insert(group);
+        let is_first = message.dead_for.insert(group);
+        // A message that was sent back or replayed twice is two messages.
+        let has_copies = message.retried_at.contains_key(group);
+        assert!(
+            is_first || has_copies,
+            "message {number} is a dead letter of {group} twice"
+        );
     } else if let Some(group) = group_of(name::retry_topic) {
         // Also if it was a dead letter before, the group has to get it again.
         message.finished_by.remove(group);

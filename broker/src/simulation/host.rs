@@ -30,10 +30,10 @@ use super::{Request, Shared, TICK};
 /// The year 2096. The simulated disk dates its files by the real clock, so retention takes each of them for expired.
 const START_MS: i64 = 4_000_000_000_000;
 pub(super) const LOG_FILE_SIZE: u64 = 16 << 10;
-/// The delay of level 1. Level 2 has twice that, and level 3 three times.
-pub(super) const LEVEL_MS: i64 = 1_000;
+/// The delays of the levels. The last one outlasts several log files.
+pub(super) const LEVELS_MS: [i64; 3] = [1_000, 2_000, 20_000];
 
-const KEYS: [(&str, &str); 17] = [
+const KEYS: [(&str, &str); 16] = [
     ("brokerName", "a"),
     ("brokerRole", "SYNC_MASTER"),
     ("enableControllerMode", "true"),
@@ -45,9 +45,8 @@ const KEYS: [(&str, &str); 17] = [
     ("maxIndexNum", "256"),
     ("deleteCommitLogFilesInterval", "0"),
     ("deleteConsumeQueueFilesInterval", "0"),
-    ("messageDelayLevel", "1s 2s 3s"),
+    ("messageDelayLevel", "1s 2s 20s"),
     ("autoCreateTopicEnable", "false"),
-    ("transactionCheckInterval", "1000"),
     ("transactionTimeOut", "1000"),
     ("transactionCheckMax", "1000"),
     ("coldDataFlowControlEnable", "false"),
@@ -133,6 +132,9 @@ impl Host {
         for (key, value) in KEYS {
             sources.set_key(key, value);
         }
+        // With a long interval, a half message stays in its file until retention wants that.
+        let interval = if self.id == 1 { "1000" } else { "20000" };
+        sources.set_key("transactionCheckInterval", interval);
         sources.set_key("brokerId", &self.id.to_string());
         sources.set_key("mappedFileSizeCommitLog", &LOG_FILE_SIZE.to_string());
         sources.set_key("storePathRootDir", self.root().to_str().unwrap());

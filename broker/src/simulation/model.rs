@@ -56,6 +56,8 @@ pub(super) struct Message {
     pub(super) arrived_at: Option<i64>,
     /// The groups that have handled it, or have it as a dead letter.
     pub(super) finished_by: BTreeSet<&'static str>,
+    /// The groups that have it as a dead letter.
+    pub(super) dead_for: BTreeSet<&'static str>,
     /// The log offset of its last copy in the retry topic of a group.
     pub(super) retried_at: BTreeMap<&'static str, i64>,
 }

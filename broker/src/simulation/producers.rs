@@ -11,9 +11,9 @@ use minimq_protocol::timer::RecallHandle;
 use minimq_store::AppendResult;
 
 use crate::produce::SendMessage;
-use crate::transaction::Producers;
+use crate::transaction::{EndOutcome, Producers};
 
-use super::host::LEVEL_MS;
+use super::host::LEVELS_MS;
 use super::model::{Message, Model, Outcome, Question, TOPICS, number_of};
 use super::{Client, Request, Shared, Work};
 
@@ -130,9 +130,38 @@ impl Client {
         outcomes.pop()?.ok()
     }
 
-    /// Commits or rolls back, as the producer has decided.
-    fn end(&self, question: &Question) {
+    /// Commits or rolls back, as the producer has decided. Stock producers do not read the answer.
+    fn end(&self, question: &Question) -> Option<EndOutcome> {
         let commits = self.model.get().messages[question.number].commits == Some(true);
+        self.end_as(question, commits)
+    }
+
+    /// Ends a transaction, and then asks for the opposite end, which has to be refused.
+    async fn end_and_contradict(&self, question: &Question) {
+        let Some(EndOutcome::Stored(change)) = self.end(question) else {
+            return;
+        };
+        if change.wait(&self.broker.log).await.is_err() {
+            return;
+        }
+        let number = question.number;
+        let commits = self.model.get().messages[number].commits == Some(true);
+        let is_accepted = match self.end_as(question, !commits) {
+            None => false,
+            Some(EndOutcome::Repeated(repeated)) => repeated
+                .check(&self.broker.transactions, &self.broker.admin_permits)
+                .await
+                .is_ok(),
+            Some(EndOutcome::Stored(_) | EndOutcome::Undecided) => true,
+        };
+        assert!(
+            !is_accepted,
+            "the transaction of message {number} has ended in both ways"
+        );
+    }
+
+    /// `None`: it is refused.
+    fn end_as(&self, question: &Question, commits: bool) -> Option<EndOutcome> {
         let header = EndTransactionRequest {
             producer_group: GROUP,
             tran_state_table_offset: question.queue_offset,
@@ -145,10 +174,10 @@ impl Client {
             msg_id: &id_of(question.number),
             ..EndTransactionRequest::default()
         };
-        // Stock producers do not read the answer.
-        let _ = self.unchanged_if_refused("the end of a transaction", || {
+        self.unchanged_if_refused("the end of a transaction", || {
             self.broker.transactions.end(&header, false)
-        });
+        })
+        .ok()
     }
 }
 
@@ -158,9 +187,9 @@ pub(super) fn send(mut client: Client) -> Request {
 
 fn send_with_level(mut client: Client) -> Request {
     Box::pin(async move {
-        let level = client.rng.i64(1..=3);
+        let level = client.rng.usize(1..=LEVELS_MS.len());
         let message = Message {
-            delay_ms: level * LEVEL_MS,
+            delay_ms: LEVELS_MS[level - 1],
             ..Message::default()
         };
         client
@@ -233,7 +262,7 @@ fn send_in_transaction(mut client: Client) -> Request {
             queue_offset: half.queue_offset.get(),
         };
         match client.rng.u8(..3) {
-            0 => client.end(&question),
+            0 => client.end_and_contradict(&question).await,
             // It ends later, perhaps at another master, and perhaps after a check has ended it.
             1 => client.model.get().questions.push(question),
             _ => {}
