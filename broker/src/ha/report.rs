@@ -123,7 +123,6 @@ impl Replication {
 
     /// Reports this broker's state to all name servers, and posts their answers.
     async fn report(self: &Arc<Self>, logged: &mut Logged, leaving: bool) {
-        let asked = self.clock.now_ms();
         let (mut calls, epoch) = match self.send_reports(leaving).await {
             Ok(sent) => sent,
             Err(error) => {
@@ -132,6 +131,8 @@ impl Replication {
                 )));
             }
         };
+        // The calls begin when they are polled.
+        let asked = self.clock.now_ms();
         // Of several errors, always pick the same one, so that it is logged only once.
         let mut troubles = BTreeSet::new();
         let mut answered = false;

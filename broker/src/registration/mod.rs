@@ -418,13 +418,13 @@ impl Registrar {
 
 /// Removes the permissions that the broker itself lacks from each topic.
 fn mask_permissions(topics: &mut BTreeMap<String, FullTopic>, config: &BrokerConfig) {
-    let registrar = config.broker.broker_permission;
-    if perm::is_readable(registrar) && perm::is_writable(registrar) {
+    let permission = config.broker.broker_permission;
+    if perm::is_readable(permission) && perm::is_writable(permission) {
         return;
     }
     for topic in topics.values_mut() {
         topic.base = Arc::new(TopicConfig {
-            perm: registrar,
+            perm: permission,
             topic_filter_type: TopicFilterType::SingleTag,
             topic_sys_flag: 0,
             order: false,

@@ -1,5 +1,6 @@
 //! Three whole brokers that elect their master, in one thread. Services, journal, store, role machine and replication are the real
 //! ones. Clocks, disks, the network, the agreement of the name servers, and the modules of deployed filters are simulated.
+//! Sockets, registration and the tasks that expire clients do not run.
 //!
 //! | module | what |
 //! |---|---|

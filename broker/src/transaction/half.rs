@@ -18,7 +18,7 @@ use crate::waiting::{WaitQueue, is_topic_deleted};
 use super::Transactions;
 use super::end::rollback_properties;
 
-/// WaitQueue of all half messages, op messages and messages put aside.
+/// Queue of all half messages, op messages and messages put aside.
 pub(super) const QUEUE: i32 = 0;
 /// Tag of an op message.
 const OP_TAG: &str = "d";

@@ -18,7 +18,7 @@ pub(super) struct Kept {
     from: i64,
     /// The next limit, and the end of the log when it was found.
     next: Option<(i64, i64)>,
-    /// WaitQueue offset and log offset of the first waiting message of each queue, so that an idle broker reads nothing.
+    /// Queue offset and log offset of the first waiting message of each queue, so that an idle broker reads nothing.
     firsts: HashMap<Kind, (i64, i64)>,
 }
 

@@ -102,7 +102,7 @@ impl Retries {
         if durability.lacks_slave(&self.log) {
             return Err(Refusal::unavailable(
                 RefusalKind::TooFewInSync,
-                "No slave is in sync (selfRole=SYNC_MASTER)",
+                "No slave is in sync (brokerRole=SYNC_MASTER)",
             ));
         }
         let retry_topic = name::retry_topic(group);

@@ -161,7 +161,7 @@ impl<L: JournalLog> Journal<L> {
                 .is_some_and(|snapshot| snapshot.start >= self.log.start())
     }
 
-    /// JournalLog offset of the last record.
+    /// Log offset of the last record.
     pub(crate) fn last_record(&self) -> Option<i64> {
         self.lock().last.as_ref().map(|last| last.start)
     }

@@ -25,9 +25,9 @@ pub(super) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) kind: Kind,
-    /// JournalLog offset of the newest complete snapshot, or -1. An end names its own snapshot.
+    /// Log offset of the newest complete snapshot, or -1. An end names its own snapshot.
     pub(super) snapshot: i64,
-    /// JournalLog offset of the record before this one, or -1. It shows a reader that it has missed a damaged record.
+    /// Log offset of the record before this one, or -1. It shows a reader that it has missed a damaged record.
     pub(super) previous: i64,
 }
 
