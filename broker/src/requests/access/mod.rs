@@ -128,7 +128,7 @@ pub(crate) async fn watch_access(broker: Arc<Broker>) {
     }
 }
 
-/// Reads a send of the usual form, if it may be handled. Every other frame goes through [`check`], which tells why it is refused.
+/// Reads a send of the usual form, if it may be handled. Every other frame goes through `check`, which tells why it is refused.
 pub fn allowed_send(control: &AccessControl, peer: IpAddr, frame: &Bytes) -> Option<UsualSend> {
     let mut texts = FieldTexts::default();
     let send = UsualSend::read_with_texts(frame, &mut texts)?;
