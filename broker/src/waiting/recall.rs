@@ -70,6 +70,12 @@ impl Waiting {
                 return Err(failed("timestamp invalid: the message is due already"));
             }
             let copies = self.copies(&handle)?;
+            // A master with a faster clock may have delivered it, and retention may have deleted every trace of that.
+            if copies.is_empty() && self.store.log().min_offset().get() > 0 {
+                return Err(failed(
+                    "the message does not wait at this broker, and retention has deleted the part of the log that tells whether it was delivered",
+                ));
+            }
             let is_of_a_copy = |message: &MessageView| match Origin::of(message) {
                 Some(Origin::Timed(origin)) => {
                     let properties = message.properties();

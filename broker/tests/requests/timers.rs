@@ -623,3 +623,24 @@ async fn a_delivered_message_that_a_consumer_sends_on_does_not_wait_again() {
     assert_eq!(texts(&broker, "%DLQ%G").await, ["dead"]);
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slower_clock_recalls_no_delivered_message_that_retention_has_deleted() {
+    let time = Time::new();
+    let broker = time.broker(&RETENTION).await;
+    let timer = [("TIMER_DELAY_SEC", "60"), ("UNIQ_KEY", "id")];
+    let sent = broker.send("T", &timer, "due").await;
+    assert_eq!(time.at(61_000, &broker).await, ["due"]);
+    let written = broker.broker.store.log().max_offset().get();
+    fill(&broker).await;
+    time.at(4 * DAY, &broker).await;
+    clean(&broker, written).await;
+    time.manual.set_ms(time.start);
+    let recall = Command::request(request::RECALL_MESSAGE)
+        .with_ext("topic", "T")
+        .with_ext("recallHandle", sent.ext.get("recallHandle").unwrap());
+    let answer = broker.call(recall).await;
+    assert_eq!(answer.code, response::ILLEGAL_OPERATION);
+    assert!(answer.remark().contains("retention"), "{}", answer.remark());
+    broker.stop().await;
+}
