@@ -85,12 +85,7 @@ impl Planner<'_> {
         request: SendMessage<'c>,
         scratch: &mut Vec<u8>,
     ) -> Result<Plan<'c>, Refusal> {
-        if self.config.is_slave() {
-            return Err(Refusal::unavailable(
-                RefusalKind::NotMaster,
-                "This broker is a slave (brokerRole): its master takes the messages",
-            ));
-        }
+        self.check_master()?;
         let SendMessage {
             header,
             body,
@@ -157,6 +152,17 @@ impl Planner<'_> {
             }
         };
         Ok((topic, queue_id))
+    }
+
+    /// A slave refuses every send, whatever else is wrong with it.
+    pub(crate) fn check_master(&self) -> Result<(), Refusal> {
+        if self.config.is_slave() {
+            return Err(Refusal::unavailable(
+                RefusalKind::NotMaster,
+                "This broker is a slave (brokerRole): its master takes the messages",
+            ));
+        }
+        Ok(())
     }
 
     fn check_open(&self) -> Result<(), Refusal> {

@@ -315,3 +315,16 @@ async fn a_panic_while_the_store_closes_is_no_clean_stop() {
     assert!(error.contains("panicked"), "{error}");
     assert!(disk.content(&folder.path().join("abort")).is_some());
 }
+
+#[tokio::test]
+async fn a_slave_refuses_a_malformed_send_as_it_refuses_any_send() {
+    let slave = Harness::start(&["brokerRole=SLAVE", "brokerId=1"]).await;
+    let answer = slave.call(Command::request(request::SEND_MESSAGE_V2)).await;
+    assert_eq!(
+        answer.code,
+        response::SERVICE_NOT_AVAILABLE,
+        "{}",
+        answer.remark()
+    );
+    slave.stop().await;
+}

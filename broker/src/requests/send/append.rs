@@ -84,7 +84,7 @@ pub(crate) async fn append_collected(
     for request in &requests {
         let planned = match request.message() {
             Ok(message) => planner.plan(message, &mut scratch),
-            Err(error) => Err(error.into()),
+            Err(error) => planner.check_master().and(Err(error.into())),
         };
         match planned {
             Ok(plan) => plans.push((request, plan)),
