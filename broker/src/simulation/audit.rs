@@ -234,11 +234,11 @@ fn check_content(record: &RecordRef<'_>, model: &mut Model) {
         );
     } else if let Some(group) = group_of(name::dlq_topic) {
         message.finished_by.insert(group);
-        let is_first = message.dead_for.insert(group);
-        // A message that was sent back or replayed twice is two messages.
-        let has_copies = message.retried_at.contains_key(group);
+        let earlier = message.dead_at.insert(group, at);
+        let has_open_letter = earlier.is_some_and(|earlier| earlier >= model.expired_below)
+            && !model.replayed.contains(group);
         assert!(
-            is_first || has_copies,
+            !has_open_letter,
             "message {number} is a dead letter of {group} twice"
         );
     } else if let Some(group) = group_of(name::retry_topic) {

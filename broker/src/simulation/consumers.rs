@@ -134,7 +134,10 @@ impl Client {
                     error: None,
                     attempts: Attempts::OneMore,
                 };
-                broker.retries.send_back(&failed)?.wait(&broker.log).await?;
+                // A consumer repeats a request whose answer is late.
+                for _ in 0..self.rng.u8(1..=2) {
+                    broker.retries.send_back(&failed)?.wait(&broker.log).await?;
+                }
             } else {
                 self.model.get().messages[number].finished_by.insert(group);
             }

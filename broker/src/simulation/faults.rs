@@ -7,7 +7,7 @@ use crate::log::journal::is_journal_record;
 
 use super::host::{Host, LOG_FILE_SIZE};
 use super::network::NAME_SERVERS;
-use super::{MEMBERS, World};
+use super::{MEMBERS, MOST_QUIET_TICKS, World, producers};
 
 pub(super) type Fault = fn(&mut World);
 
@@ -27,6 +27,8 @@ pub(super) const ALL: [Fault; 11] = [
 
 /// Clocks differ by at most twice this, ms. A consumer relies on its lock for half of its life, so the difference must be below 30 s.
 const MOST_SKEW_MS: i64 = 12_000;
+/// A smaller disk may hold nothing but waiting messages.
+const FILES_OF_A_USABLE_DISK: i64 = 6;
 
 impl World {
     /// The master, as often as any other host. `None` if that host is down.
@@ -204,6 +206,36 @@ pub(super) fn mend_by_chance(world: &mut World) {
         }
         65..68 => world.model.get().is_filter_server_away = false,
         _ => {}
+    }
+}
+
+/// Fills the master's disk to the last byte, and fails unless its cleaner frees room for messages. Nothing that waits may prevent that.
+pub(super) fn fill_disk_until_cleaned(world: &mut World) {
+    let Some(host) = world.master() else { return };
+    let log = world.hosts[host].broker().store.log().clone();
+    if log.max_offset().get() - log.min_offset().get() < FILES_OF_A_USABLE_DISK * log.file_size() {
+        return;
+    }
+    let disk = &world.hosts[host].disk;
+    let space = disk.space(world.hosts[host].root()).unwrap();
+    disk.set_capacity(Some(space.total - space.free + 2 * LOG_FILE_SIZE));
+    world.note(format!("the disk of {host} gets no larger"));
+    let is_master = |world: &World| world.master() == Some(host);
+    let first = log.min_offset();
+    for _ in 0..200 {
+        world.request(host, producers::send);
+        world.tick();
+    }
+    let last = world.ticks + MOST_QUIET_TICKS;
+    while is_master(world) && log.min_offset() == first {
+        assert!(world.ticks < last, "the disk of {host} stays full");
+        world.hosts[host].broker().store.cleaner().clean_now();
+        clean(world, host);
+        world.tick();
+    }
+    world.hosts[host].disk.set_capacity(None);
+    if world.hosts[host].is_up() {
+        world.hosts[host].broker().store.cleaner().check_disks();
     }
 }
 

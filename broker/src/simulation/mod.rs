@@ -197,6 +197,9 @@ impl World {
     /// Ends all faults, and consumes until each group has had every message.
     fn finish(&mut self) {
         faults::mend_all(self);
+        if self.rng.u8(..4) == 0 {
+            faults::fill_disk_until_cleaned(self);
+        }
         let last = self.ticks + MOST_QUIET_TICKS;
         loop {
             self.request_and_wait(consumers::drain);

@@ -56,8 +56,8 @@ pub(super) struct Message {
     pub(super) arrived_at: Option<i64>,
     /// The groups that have handled it, or have it as a dead letter.
     pub(super) finished_by: BTreeSet<&'static str>,
-    /// The groups that have it as a dead letter.
-    pub(super) dead_for: BTreeSet<&'static str>,
+    /// The log offset of its last dead letter in each group.
+    pub(super) dead_at: BTreeMap<&'static str, i64>,
     /// The log offset of its last copy in the retry topic of a group.
     pub(super) retried_at: BTreeMap<&'static str, i64>,
 }
@@ -84,7 +84,9 @@ pub(super) struct Model {
     /// How often an operator has tried to delete a topic.
     pub(super) deletions_begun: usize,
     /// Some member has deleted its log below this offset.
-    expired_below: i64,
+    pub(super) expired_below: i64,
+    /// The groups for which an operator has tried to replay a dead letter.
+    pub(super) replayed: BTreeSet<&'static str>,
     /// The log offsets of the messages whose acknowledgement was confirmed to a group.
     pub(super) acknowledged: BTreeSet<(&'static str, i64)>,
     /// The log offset of the last message that the ordered group got, by topic, queue and message group.

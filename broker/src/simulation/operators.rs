@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use minimq_protocol::body::{FilterAttachment, SubscriptionGroupConfig, TopicConfig};
-use minimq_protocol::header::{FilterVersionRequest, HandleDeadLettersRequest, ranges_text};
+use minimq_protocol::header::{
+    FilterVersionRequest, HandleDeadLettersRequest, UpdateConsumerOffsetRequest, ranges_text,
+};
 
 use crate::base::Refusal;
 use crate::log::PendingChange;
@@ -17,6 +19,7 @@ pub(super) const WORK: &[(Work, usize)] = &[
     (change_group, 1),
     (replay_dead_letters, 1),
     (deploy_filter, 1),
+    (set_offset_beyond_end, 1),
 ];
 
 const MOST_QUEUES: i32 = 4;
@@ -198,6 +201,7 @@ fn replay_dead_letters(mut client: Client) -> Request {
             offsets: &offsets,
             replay: true,
         };
+        client.model.get().replayed.insert(group);
         let replayed = retries.handle_letters(&header);
         client.model.get().note(format!(
             "letter {first} of {group} is replayed: {}",
@@ -210,5 +214,26 @@ fn deploy_filter(mut client: Client) -> Request {
     Box::pin(async move {
         let version = client.rng.i32(1..=3);
         let _ = client.attach_filter(version);
+    })
+}
+
+/// Gives a group an offset that its queue never reaches, as a file of another broker may. The group must skip nothing.
+fn set_offset_beyond_end(mut client: Client) -> Request {
+    Box::pin(async move {
+        if client.rng.u8(..8) > 0 {
+            return;
+        }
+        let commit = UpdateConsumerOffsetRequest {
+            consumer_group: CHANGING,
+            topic: TOPICS[0],
+            queue_id: 0,
+            commit_offset: 1_000_000,
+            bname: None,
+        };
+        let committed = client.broker.positions.commit(&commit, 2, false);
+        client.model.get().note(format!(
+            "{CHANGING} is set beyond the end: {}",
+            committed.is_ok()
+        ));
     })
 }
