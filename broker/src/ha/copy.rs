@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use minimq_store::{
-    Appended, Epoch, FlushOutcome, PhysicalOffset, ReplicaAppended, ReplicaError, RoomTicket,
-    StoreError, whole_len,
+    Appended, Epoch, FlushOutcome, PhysicalOffset, ReplicaAppended, ReplicaError, StoreError,
+    whole_len,
 };
 use tokio::io::AsyncReadExt;
 use tokio::sync::oneshot;
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::base::LogStream;
 use crate::log::journal::Gap;
+use crate::log::records::wait_for_room;
 
 use super::exchange::{ConnectionError, send, send_offset};
 use super::frame::{Frame, MasterLog};
@@ -439,24 +440,12 @@ impl<'b> LogCopy<'b> {
                 },
             };
             match appended {
-                Appended::Waiting(ticket) => self.wait_for_room(ticket).await,
+                Appended::Waiting(ticket) => wait_for_room(&self.ha.store, ticket).await,
                 Appended::All if at(log.max_offset().get()) >= records.len() => return Ok(()),
                 Appended::All if good.is_empty() => damaged = None,
                 Appended::All => {}
             }
         }
-    }
-
-    /// Waits until the next log file is ready.
-    async fn wait_for_room(&self, ticket: RoomTicket) {
-        std::future::poll_fn(|cx| {
-            if self.ha.store.log_store().poll_room(ticket, cx.waker()) {
-                std::task::Poll::Ready(())
-            } else {
-                std::task::Poll::Pending
-            }
-        })
-        .await;
     }
 
     /// Writes progress to the broker's log until the slave has everything that the master had when the slave connected.

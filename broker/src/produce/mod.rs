@@ -6,17 +6,17 @@ mod properties;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use minimq_common::clock::Clock;
 use minimq_protocol::delay_level::DelayLevels;
-use minimq_store::{AppendMessage, AppendOutcome, Appended, RoomTicket, Store};
+use minimq_store::{AppendMessage, AppendOutcome, Appended, Store};
 
 use crate::base::{Identity, may_block};
 use crate::catalog::Catalog;
 use crate::config::BrokerConfig;
 use crate::log::Log;
+use crate::log::records::wait_for_room;
 use crate::state::TopicTable;
 use crate::statistics::Stats;
 use crate::waiting::Waiting;
@@ -70,7 +70,7 @@ impl Sends {
             else {
                 return;
             };
-            if tokio::time::timeout(ROOM_WAIT, self.room(ticket))
+            if tokio::time::timeout(ROOM_WAIT, wait_for_room(&self.store, ticket))
                 .await
                 .is_err()
             {
@@ -80,16 +80,5 @@ impl Sends {
                 return;
             }
         }
-    }
-
-    async fn room(&self, ticket: RoomTicket) {
-        std::future::poll_fn(|cx| {
-            if self.store.log_store().poll_room(ticket, cx.waker()) {
-                Poll::Ready(())
-            } else {
-                Poll::Pending
-            }
-        })
-        .await;
     }
 }

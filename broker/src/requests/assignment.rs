@@ -64,9 +64,8 @@ pub(crate) fn set_mode(
         share,
     }])?;
     tracing::info!(group, topic, mode = wanted.mode, "consume mode set");
-    Ok(PendingResponse::when(
-        durability,
-        writer.end(),
+    Ok(PendingResponse::after(
+        durability.until(writer.end()),
         success(request),
     ))
 }

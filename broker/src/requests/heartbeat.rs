@@ -121,6 +121,8 @@ fn register(
         }
     };
     // When a consumer has started, tools may ask the name servers for the retry topic of its group.
-    Ok(PendingResponse::when(durability, end, success(request))
-        .and_registered(versions().0 != before.0))
+    Ok(
+        PendingResponse::after(durability.until(end), success(request))
+            .and_registered(versions().0 != before.0),
+    )
 }

@@ -83,7 +83,10 @@ pub(crate) fn move_queue_offset(
     let from = header.from;
     let to = header.to;
     tracing::info!(group, topic, queue_id, from, to, "offset moved on request");
-    Ok(PendingResponse::when(durability, end, success(request)))
+    Ok(PendingResponse::after(
+        durability.until(end),
+        success(request),
+    ))
 }
 
 fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Refusal> {

@@ -224,7 +224,7 @@ fn settle(
                 })??);
             }
             let answer = answer(Command::response(id, response::SUCCESS), all)?;
-            PendingResponse::when(durability, all.end, answer)
+            PendingResponse::after(durability.until(all.end), answer)
                 .finish(&broker)
                 .await
         };

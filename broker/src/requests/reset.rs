@@ -134,7 +134,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
     );
     let answer = success(command).with_body(bytes);
     Ok(match end {
-        Some(end) => PendingResponse::when(durability, end, answer),
+        Some(end) => PendingResponse::after(durability.until(end), answer),
         None => answer.into(),
     })
 }

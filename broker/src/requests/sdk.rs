@@ -70,7 +70,9 @@ pub(crate) fn describe(
     }
     let answer = success(request).with_header(&answer);
     Ok(match new {
-        Some(_) => PendingResponse::when(durability, broker.log.end(), answer).and_registered(true),
+        Some(_) => {
+            PendingResponse::after(durability.until(broker.log.end()), answer).and_registered(true)
+        }
         None => answer.into(),
     })
 }

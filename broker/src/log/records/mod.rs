@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::task::Poll;
 
 use bytes::Bytes;
 use minimq_protocol::code::response;
@@ -12,7 +13,7 @@ use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
 use minimq_store::consume_queue::entry::entries;
 use minimq_store::{
     AppendError, AppendMessage, AppendOutcome, Appended, Author, Blocking, LogRead, PhysicalOffset,
-    ReadError, Store, StoreError,
+    ReadError, RoomTicket, Store, StoreError,
 };
 
 use crate::base::{Refusal, may_block};
@@ -189,4 +190,16 @@ pub(crate) fn log_offset(
 /// The topic to which a message was originally sent, before it came to a retry topic.
 pub(crate) fn first_topic<'m>(properties: Properties<'m>, topic: &'m str) -> &'m str {
     properties.get(property::RETRY_TOPIC).unwrap_or(topic)
+}
+
+/// Waits until the log may have room for the append that got this ticket.
+pub(crate) async fn wait_for_room(store: &Store, ticket: RoomTicket) {
+    std::future::poll_fn(|cx| {
+        if store.log_store().poll_room(ticket, cx.waker()) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    })
+    .await;
 }

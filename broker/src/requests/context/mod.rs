@@ -12,7 +12,7 @@ use minimq_remoting::{Answers, Connection};
 use tokio::sync::Semaphore;
 
 use crate::base::{Peer, Refusal};
-use crate::log::{Durability, PendingChange};
+use crate::log::PendingChange;
 use crate::services::Broker;
 
 pub(crate) use collected::{Collected, Planned, SendRequest};
@@ -52,11 +52,6 @@ impl From<Command> for PendingResponse {
 }
 
 impl PendingResponse {
-    /// The answer to a request whose changes end at `end` in the log.
-    pub(crate) fn when(durability: Durability, end: i64, answer: Command) -> Self {
-        Self::after(durability.until(end), answer)
-    }
-
     /// The answer to a request that has made this change.
     pub(crate) fn after(change: PendingChange, answer: Command) -> Self {
         Self {

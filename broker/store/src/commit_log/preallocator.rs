@@ -49,6 +49,13 @@ const BUSY: Duration = Duration::from_millis(20);
 /// If no pages are needed for this time, there is no load.
 const QUIET: Duration = Duration::from_secs(1);
 
+/// The outcome of one step of the work on spare files.
+enum SpareStep {
+    Made,
+    Refused,
+    NotNeeded { room_in_files: i64 },
+}
+
 /// The state of the preallocator that an append saw. Waiting with it cannot miss a later change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoomTicket(u64);
@@ -287,12 +294,7 @@ impl Preallocator {
 
     /// Does on this thread what the two threads would do now.
     pub(crate) fn work_here(&self) {
-        let missing = self.state.lock().missing();
-        let failure = missing.and_then(|base| self.make_spare(base).err());
-        self.measure_limit(failure.as_ref().is_some_and(lacks_space));
-        if let Some(error) = failure {
-            self.announce(|state| state.spare_refusal = Some(Arc::new(refusal_of(error))));
-        }
+        self.tend_spares();
         while self.fill_pages(self.idle) == Some(true) {}
     }
 
@@ -331,24 +333,35 @@ impl Preallocator {
 
     fn run_spares(&self) {
         while !self.stop.load(Ordering::Acquire) {
-            let missing = self.state.lock().missing();
-            let made = missing.map(|base| self.make_spare(base));
-            let is_refused = matches!(&made, Some(Err(error)) if lacks_space(error));
-            let files = self.measure_limit(is_refused);
-            match made {
-                Some(Ok(())) => self.nudge(),
-                Some(Err(error)) => {
-                    self.announce(|state| state.spare_refusal = Some(Arc::new(refusal_of(error))));
+            match self.tend_spares() {
+                SpareStep::Made => self.nudge(),
+                SpareStep::Refused => {
                     self.spare_wanted
                         .wait(RETRY, || self.stop.load(Ordering::Acquire));
                 }
-                None => {
-                    let pause = if files == 0 { RETRY } else { QUIET };
+                SpareStep::NotNeeded { room_in_files } => {
+                    let pause = if room_in_files == 0 { RETRY } else { QUIET };
                     self.spare_wanted.wait(pause, || {
                         self.stop.load(Ordering::Acquire) || self.state.lock().missing().is_some()
                     });
                 }
             }
+        }
+    }
+
+    /// Makes the next spare file if one is missing, and measures the disk.
+    fn tend_spares(&self) -> SpareStep {
+        let missing = self.state.lock().missing();
+        let made = missing.map(|base| self.make_spare(base));
+        let is_refused = matches!(&made, Some(Err(error)) if lacks_space(error));
+        let room_in_files = self.measure_limit(is_refused);
+        match made {
+            Some(Ok(())) => SpareStep::Made,
+            Some(Err(error)) => {
+                self.announce(|state| state.spare_refusal = Some(Arc::new(refusal_of(error))));
+                SpareStep::Refused
+            }
+            None => SpareStep::NotNeeded { room_in_files },
         }
     }
 
