@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::pin::Pin;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Instant;
 
 use clap::Parser;
 use minimq_common::config::Config;
@@ -12,6 +11,7 @@ use minimq_common::monitoring::Monitored;
 use minimq_common::shutdown::Shutdown;
 use minimq_common::{logging, names, program, ready};
 use minimq_store::RecoveryProgress;
+use tokio::time::Instant;
 
 use crate::config::{BrokerConfig, help};
 use crate::opening::repair_journal;

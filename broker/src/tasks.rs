@@ -3,9 +3,10 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_remoting::CloseReason;
+use tokio::time::Instant;
 use tokio::time::MissedTickBehavior;
 
 use crate::arrivals::ArrivalListener;

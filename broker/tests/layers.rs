@@ -211,3 +211,18 @@ fn only_the_handlers_know_request_codes() {
 fn all_locks_have_a_rank() {
     assert_only_in(&["base/locks"], &["parking_lot"]);
 }
+
+#[test]
+fn no_duration_is_measured_by_a_clock_that_tests_cannot_move() {
+    let mut found = Vec::new();
+    for source in sources() {
+        let paths = source.code.split("std::time::").skip(1);
+        let mut names = paths.filter_map(|rest| rest.split([';', '(']).next());
+        if names.any(|names| names.contains("Instant") || names.contains("SystemTime"))
+            || source.code.contains("thread::sleep")
+        {
+            found.push(source.module);
+        }
+    }
+    assert!(found.is_empty(), "{found:#?}");
+}

@@ -1,8 +1,9 @@
 //! The table of filter servers.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_remoting::Connection;
+use tokio::time::Instant;
 
 use crate::base::{Mutex, Refusal};
 

@@ -1,11 +1,12 @@
 //! Exports the tables to their files, from time to time and at a stop.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_protocol::body::DataVersion;
 use minimq_protocol::json::Flavour::Fastjson;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::log::exports::{DELAYS, GROUPS, OFFSETS, TOPICS};
@@ -43,7 +44,7 @@ impl Log {
             tokio::select! {
                 () = stopping.cancelled() => return,
                 () = settings_changed.notified() => continue,
-                () = tokio::time::sleep_until(first.unwrap_or(now).into()) => {}
+                () = tokio::time::sleep_until(first.unwrap_or(now)) => {}
             }
             let log = self.clone();
             let exporting = tokio::task::spawn_blocking(move || {

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use minimq_common::monitoring::Series;
 use minimq_protocol::name;
 use minimq_store::QueueOffset;
+use tokio::time::Instant;
 
 use crate::services::Broker;
 use crate::state::MAX_QUEUES;

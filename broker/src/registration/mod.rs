@@ -6,7 +6,7 @@ mod rival;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_common::clock::Clock;
@@ -22,6 +22,7 @@ use minimq_protocol::perm;
 use minimq_remoting::Client;
 use tokio::sync::{Notify, OnceCell};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -168,7 +169,7 @@ impl Registrar {
                 }
                 () = self.registration.changed.notified() => {}
                 () = self.settings_changed.notified() => servers.set(name_servers_of(&self.config.get())),
-                () = tokio::time::sleep_until(next_period.into()) => {
+                () = tokio::time::sleep_until(next_period) => {
                     last_period = Instant::now();
                     if self.config.get().broker.force_register {
                         self.registration.changed();
@@ -176,7 +177,7 @@ impl Registrar {
                         self.tasks.spawn(self.clone().tell_if_versions_differ());
                     }
                 }
-                () = tokio::time::sleep_until(deadline.into()) => {}
+                () = tokio::time::sleep_until(deadline) => {}
             }
         }
     }

@@ -2,7 +2,9 @@
 //! clock.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::catalog::PATIENCE;
 

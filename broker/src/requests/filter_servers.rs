@@ -2,11 +2,11 @@
 //! to keep it. Changes of the list are sent to the name servers at once.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use minimq_protocol::Command;
 use minimq_protocol::header::{JUDGES, RegisterFilterServerRequest, RegisterFilterServerResponse};
 use minimq_remoting::Connection;
+use tokio::time::Instant;
 
 use crate::base::Refusal;
 use crate::services::Broker;

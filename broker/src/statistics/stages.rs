@@ -2,7 +2,8 @@
 //! 28, keys `send.…`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+
+use tokio::time::Instant;
 
 /// One in this many reads is timed, so that the cost for each message is negligible.
 const TIME_ONE_IN: u32 = 32;

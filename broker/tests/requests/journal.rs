@@ -1,6 +1,7 @@
 //! The journal of one broker: crashes, edited files, retention and a full disk.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use minimq_broker::Environment;
 use minimq_common::temporary::TemporaryFolder;
@@ -16,7 +17,7 @@ use minimq_testkit::wait::until_async;
 use super::copies::{FILES, NameServer, SLAVE, end};
 use super::promotion::texts;
 use super::receiving::{batch, pop};
-use super::support::{Harness, send_request};
+use super::support::{Harness, let_pass, send_request};
 use super::transactions::{self, GROUP, TX, half};
 
 pub(crate) fn commit(group: &str, topic: &str, offset: i64) -> Command {
@@ -436,4 +437,21 @@ async fn a_slave_keeps_the_tables_of_its_master_when_its_file_was_edited() {
     let aside = slave.folder.path().join("store/config/topics.json.refused");
     assert!(std::fs::read_to_string(aside).unwrap().contains("Edited"));
     slave.stop().await;
+}
+
+#[tokio::test]
+async fn offsets_are_exported_when_their_period_has_passed() {
+    let broker = Harness::start(&["flushConsumerOffsetInterval=3600000"]).await;
+    broker.create_topic("T", 1).await;
+    broker.send("T", &[], "one").await;
+    done(&broker, commit("Exported", "T", 1)).await;
+    let file = broker
+        .folder
+        .path()
+        .join("store/config/consumerOffset.json");
+    let is_exported = || std::fs::read_to_string(&file).is_ok_and(|text| text.contains("Exported"));
+    assert!(!is_exported());
+    let_pass(Duration::from_secs(3600)).await;
+    until_async("the export", async || is_exported()).await;
+    broker.stop().await;
 }
