@@ -177,6 +177,8 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         waiting: waiting.clone(),
     });
     let locking = Arc::new(Locking {
+        identity: identity.clone(),
+        catalog: catalog.clone(),
         config: config.clone(),
         clock: clock.clone(),
         log: log.clone(),
@@ -318,6 +320,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         has_worked: AtomicBool::new(false),
         copies_waiting: CopiesWaiting,
         admin_permits: Arc::new(Semaphore::new(keys.admin_concurrency)),
+        pending_requests: Default::default(),
         peer_turns: PeerTurns::new(keys.admin_concurrency),
         proxy: std::sync::OnceLock::new(),
         config,

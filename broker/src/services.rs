@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::base::{Identity, PeerTurns, Timings};
 use crate::catalog::{Catalog, Registration};
-use crate::clients::{ClientRegistry, FilterServerRegistry, Notices};
+use crate::clients::{ClientRegistry, FilterServerRegistry, Notices, PendingRequests};
 use crate::config::BrokerConfig;
 use crate::consume::Locking;
 use crate::consume::filters::Filters;
@@ -128,6 +128,7 @@ pub struct Broker {
     #[doc(hidden)]
     pub admin_permits: Arc<Semaphore>,
     pub(crate) peer_turns: PeerTurns,
+    pub(crate) pending_requests: PendingRequests,
     /// Notified when settings have changed, so that intervals start again.
     #[doc(hidden)]
     pub settings_changed: Arc<Notify>,

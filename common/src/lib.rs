@@ -20,6 +20,7 @@
 pub mod acl;
 #[doc(hidden)]
 pub mod atomic_file;
+mod byte_count;
 #[doc(hidden)]
 pub mod clock;
 mod compat;

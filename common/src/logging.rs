@@ -1,6 +1,7 @@
 //! Log output with `tracing`: text or JSON, to standard error or to rolling files. A thread of its own writes the
 //! lines. If they come too fast for it, it drops and counts them, so that requests never wait.
 
+mod repeats;
 mod rolling;
 
 use std::io;
@@ -120,6 +121,8 @@ pub enum LoggingError {
 pub struct Logging {
     filter: reload::Handle<EnvFilter, Registry>,
     dropped: ErrorCounter,
+    /// Dropped before the worker, which still writes them.
+    _final_counts: Option<repeats::FinalCounts>,
     _worker: WorkerGuard,
 }
 
@@ -167,8 +170,11 @@ pub fn set_level(level: &LogFilter) -> Result<(), LoggingError> {
 /// # Errors
 /// [`LoggingError`].
 pub fn init(config: &LogConfig, prefix: &str) -> Result<Logging, LoggingError> {
-    let (subscriber, logging) = build(config, prefix)?;
+    let (subscriber, mut logging) = build(config, prefix)?;
+    let repeats = repeats::Repeats::default();
+    let subscriber = subscriber.with(repeats.clone());
     tracing::subscriber::set_global_default(subscriber).map_err(|_| LoggingError::Twice)?;
+    logging._final_counts = Some(repeats.start_counts());
     let _ = PROCESS.set(logging.filter.clone());
     if let Some(problem) = minimq_protocol::time_zone::problem() {
         tracing::warn!("{problem}");
@@ -216,6 +222,7 @@ pub fn build(
         Logging {
             filter: handle,
             dropped,
+            _final_counts: None,
             _worker: worker,
         },
     ))

@@ -1,5 +1,8 @@
 //! Tag expressions of subscriptions, such as `a || b` (`FilterAPI` of RocketMQ 4.9.8).
 
+use std::collections::HashSet;
+use std::hash::Hash;
+
 use crate::hash::java_string_hash;
 
 /// The expression that matches every message.
@@ -44,22 +47,14 @@ impl TagExpression {
         if pieces.clone().all(str::is_empty) {
             return Err(TagExpressionError);
         }
-        let mut expression = Self {
-            text: text.to_owned(),
-            ..Self::default()
-        };
         // Like Java's `trim`, removes blanks and control characters but no other white space.
-        for tag in pieces.map(|piece| piece.trim_matches(|character| character <= ' ')) {
-            if tag.is_empty() || expression.tags.iter().any(|known| known == tag) {
-                continue;
-            }
-            expression.tags.push(tag.to_owned());
-            let code = java_string_hash(tag);
-            if !expression.codes.contains(&code) {
-                expression.codes.push(code);
-            }
-        }
-        Ok(expression)
+        let tags = pieces.map(|piece| piece.trim_matches(|character| character <= ' '));
+        let tags = distinct(tags.filter(|tag| !tag.is_empty()).map(str::to_owned));
+        Ok(Self {
+            text: text.to_owned(),
+            codes: distinct(tags.iter().map(|tag| java_string_hash(tag))),
+            tags,
+        })
     }
 
     /// Whether every message matches.
@@ -80,5 +75,51 @@ impl TagExpression {
     #[must_use]
     pub fn matches(&self, tag: Option<&str>) -> bool {
         self.takes_all() || tag.is_some_and(|tag| self.tags.iter().any(|wanted| wanted == tag))
+    }
+}
+
+/// The items in their order, each once.
+fn distinct<T: Clone + Eq + Hash>(items: impl Iterator<Item = T>) -> Vec<T> {
+    // So many are searched one by one. Most expressions have no more, and need no set.
+    const FEW: usize = 16;
+    let mut all = Vec::new();
+    let mut later = HashSet::new();
+    for item in items {
+        let is_among_first = all.iter().take(FEW).any(|known| *known == item);
+        if !is_among_first && (all.len() < FEW || later.insert(item.clone())) {
+            all.push(item);
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[derive(Clone, Eq)]
+    struct Counted<'c>(usize, &'c Cell<usize>);
+
+    impl PartialEq for Counted<'_> {
+        fn eq(&self, other: &Self) -> bool {
+            self.1.set(self.1.get() + 1);
+            self.0 == other.0
+        }
+    }
+
+    impl Hash for Counted<'_> {
+        fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+            self.0.hash(state);
+        }
+    }
+
+    #[test]
+    fn each_of_many_tags_is_compared_with_few_others() {
+        let comparisons = Cell::new(0);
+        let all = distinct((0..4000).map(|number| Counted(number % 2000, &comparisons)));
+        assert!(all.iter().map(|one| one.0).eq(0..2000));
+        assert!(comparisons.get() < 20 * 4000);
     }
 }

@@ -10,6 +10,7 @@ use minimq_protocol::{Command, version};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::link::{ClientBinding, Link};
+use crate::responses::Responses;
 use crate::routes::Route;
 use crate::server::State;
 use crate::session::{Identity, Session};
@@ -31,6 +32,7 @@ pub(crate) struct Call {
     pub(crate) state: Arc<State>,
     pub(crate) session: Arc<Session>,
     pub(crate) has_renewed: Arc<AtomicBool>,
+    pub(crate) responses: Arc<Responses>,
     pub(crate) deadline: Instant,
     peer: Arc<str>,
     /// The value of `x-mq-date-time` and its signature.
@@ -65,6 +67,7 @@ impl Call {
             session,
             has_renewed,
             deadline: Instant::now() + (time - link.state.timings.deadline_margin.min(time / 10)),
+            responses: link.responses.clone(),
             peer: link.peer_text.clone(),
             signed: credential.map(|(_, signature)| {
                 (
@@ -103,6 +106,9 @@ impl Call {
 
     /// Asks the broker at an address once.
     pub(crate) async fn ask(&self, address: &Arc<str>, request: Command) -> Result<Command> {
+        self.state
+            .memory
+            .check_room_to_brokers(request.body.len())?;
         let answer = self
             .session
             .brokers

@@ -1,22 +1,21 @@
 //! From an HTTP/2 request to the handler of its method, and from the handler's result to the response.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::task::{Poll, ready};
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Request, Response};
-use http_body_util::{BodyStream, StreamBody};
-use hyper::body::Incoming;
+use http_body_util::StreamBody;
+use hyper::body::{Frame, Incoming};
 use prost::Message;
 use tonic::body::Body;
-use tonic::codec::{BufferSettings, DecodeBuf, Decoder, EncodeBody, EncodeBuf, Encoder, Streaming};
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use crate::call::{Call, header};
-use crate::link::Link;
-use crate::server::State;
+use crate::link::{Link, OpenCall};
+use crate::requests::{Requests, damaged};
 use crate::status::{Refusal, Result, code, code_of};
 use crate::wire::{Outcome, SERVICE};
 use crate::{discovery, membership, receive, send, settle, telemetry};
@@ -26,7 +25,7 @@ const SEND_OVERHEAD: usize = 1 << 20;
 /// The size of every other request.
 const LARGEST_REQUEST: usize = 256 << 10;
 
-/// The encoded messages of a response. An error ends it with that status of gRPC.
+/// The messages of a response, as `responses` encodes them. An error ends it with that status of gRPC.
 pub(crate) type Frames = BoxStream<'static, tonic::Result<Bytes>>;
 
 const METHODS: [&str; 13] = [
@@ -76,14 +75,15 @@ pub(crate) async fn serve(link: Arc<Link>, request: Request<Incoming>) -> Respon
                     "refused"
                 );
             }
-            one(&Outcome {
-                status: refusal.status(),
-            })
+            one(
+                &link,
+                &Outcome {
+                    status: refusal.status(),
+                },
+            )
         }
     };
-    let frames = frames.inspect(move |_| _ = &open);
-    let body = EncodeBody::new_server(Raw, frames, None, Default::default(), None);
-    let mut response = Response::new(Body::new(body));
+    let mut response = Response::new(body_of(frames, open));
     response
         .headers_mut()
         .insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
@@ -99,7 +99,7 @@ async fn answer(
 ) -> Result<(i32, Frames)> {
     let state = &link.state;
     if method == "Telemetry" {
-        let commands = Streaming::new_request(Raw, body, None, Some(LARGEST_REQUEST));
+        let commands = Requests::new(body, LARGEST_REQUEST);
         return Ok((
             code::OK,
             telemetry::open(Call::new(link, headers)?, commands),
@@ -110,32 +110,49 @@ async fn answer(
         "SendMessage" => state.config.max_message_size + SEND_OVERHEAD,
         _ => LARGEST_REQUEST,
     };
-    // The request counts to the pending bytes until its reader is dropped.
-    let (bytes, _reader) = read(state, body, limit).await?;
+    let time = state.timings.request_read;
+    let read = tokio::time::timeout(time, Requests::new(body, limit).only(&state.memory));
+    let too_slow = |_| damaged(format!("it has not ended in {} s", time.as_secs_f64()));
+    let (bytes, mut pending) = read.await.map_err(too_slow)??;
     let call = call?;
     // Each task would be as large as the largest handler. The rare ones are boxed.
     let frames = match method {
-        "SendMessage" => one(&send::send(&call, decode(bytes)?).await?),
+        "SendMessage" => one(link, &send::send(&call, bytes, &mut pending).await?),
         "AckMessage" => {
-            let response = settle::acknowledge(&call, decode(bytes)?).await?;
-            return Ok((code_of(&response.status), one(&response)));
+            let response = settle::acknowledge(&call, decode(bytes)?, &mut pending).await?;
+            return Ok((code_of(&response.status), one_if_room(link, &response)?));
         }
         "ChangeInvisibleDuration" => {
+            call.responses.check_room_for(bytes.len())?;
             let response = Box::pin(settle::change(&call, decode(bytes)?)).await;
-            return Ok((code_of(&response.status), one(&response)));
+            return Ok((code_of(&response.status), one(link, &response)));
         }
-        "ReceiveMessage" => Box::pin(receive::receive(call, decode(bytes)?)).await?,
-        "ForwardMessageToDeadLetterQueue" => {
-            one(&Box::pin(settle::forward(&call, decode(bytes)?)).await?)
-        }
-        "EndTransaction" => one(&Box::pin(send::end_transaction(&call, decode(bytes)?)).await?),
-        "RecallMessage" => one(&Box::pin(send::recall(&call, decode(bytes)?)).await?),
-        "QueryRoute" => one(&Box::pin(discovery::route(&call, decode(bytes)?)).await?),
-        "QueryAssignment" => one(&Box::pin(discovery::assignment(&call, decode(bytes)?)).await?),
-        "Heartbeat" => one(&Box::pin(membership::heartbeat(&call, decode(bytes)?)).await?),
-        "NotifyClientTermination" => {
-            one(&Box::pin(membership::leave(&call, decode(bytes)?)).await?)
-        }
+        "ReceiveMessage" => Box::pin(receive::receive(call, decode(bytes)?, pending)).await?,
+        "ForwardMessageToDeadLetterQueue" => one(
+            link,
+            &Box::pin(settle::forward(&call, decode(bytes)?)).await?,
+        ),
+        "EndTransaction" => one(
+            link,
+            &Box::pin(send::end_transaction(&call, decode(bytes)?)).await?,
+        ),
+        "RecallMessage" => one(link, &Box::pin(send::recall(&call, decode(bytes)?)).await?),
+        "QueryRoute" => one_if_room(
+            link,
+            &Box::pin(discovery::route(&call, decode(bytes)?)).await?,
+        )?,
+        "QueryAssignment" => one_if_room(
+            link,
+            &Box::pin(discovery::assignment(&call, decode(bytes)?)).await?,
+        )?,
+        "Heartbeat" => one(
+            link,
+            &Box::pin(membership::heartbeat(&call, decode(bytes)?)).await?,
+        ),
+        "NotifyClientTermination" => one(
+            link,
+            &Box::pin(membership::leave(&call, decode(bytes)?)).await?,
+        ),
         _ => {
             return Err(Refusal::new(
                 code::NOT_IMPLEMENTED,
@@ -147,119 +164,34 @@ async fn answer(
 }
 
 pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M> {
-    M::decode(bytes).map_err(|error| {
-        Refusal::new(
-            code::BAD_REQUEST,
-            format!("the request is damaged: {error}"),
-        )
-    })
+    M::decode(bytes).map_err(damaged)
 }
 
-pub(crate) fn encode(message: &impl Message) -> tonic::Result<Bytes> {
-    Ok(message.encode_to_vec().into())
+fn one(link: &Link, message: &impl Message) -> Frames {
+    stream::iter([Ok(link.responses.encode(message))]).boxed()
 }
 
-fn one(message: &impl Message) -> Frames {
-    stream::iter([encode(message)]).boxed()
+/// For a response that may be large, to a call that can be repeated without harm.
+fn one_if_room(link: &Link, message: &impl Message) -> Result<Frames> {
+    link.responses.check_room_for(message.encoded_len())?;
+    Ok(one(link, message))
 }
 
-/// Bytes that count to `grpcMaxPendingBytes` until this is dropped.
-struct Pending(Arc<State>, usize);
-
-impl Pending {
-    fn add(&mut self, len: usize) -> tonic::Result<()> {
-        self.1 += len;
-        let all = self.0.pending_bytes.fetch_add(len, Ordering::Relaxed) + len;
-        let most = self.0.config.grpc.max_pending_bytes.0;
-        if all as u64 <= most {
-            Ok(())
-        } else {
-            Err(tonic::Status::resource_exhausted(format!(
-                "the open requests of the proxy have {most} bytes, no more are allowed (grpcMaxPendingBytes)"
-            )))
+/// The frames, followed by the status of gRPC. The call is open until then.
+fn body_of(mut frames: Frames, call: OpenCall) -> Body {
+    let mut open = Some(call);
+    Body::new(StreamBody::new(stream::poll_fn(move |cx| {
+        if open.is_none() {
+            return Poll::Ready(None);
         }
-    }
-}
-
-impl Drop for Pending {
-    fn drop(&mut self) {
-        self.0.pending_bytes.fetch_sub(self.1, Ordering::Relaxed);
-    }
-}
-
-/// The only message of a request, and its reader.
-async fn read(
-    state: &Arc<State>,
-    body: Incoming,
-    limit: usize,
-) -> Result<(Bytes, Streaming<Bytes>)> {
-    let mut pending = Pending(state.clone(), 0);
-    let counted = BodyStream::new(body).map(move |frame| {
-        let frame = frame.map_err(|error| tonic::Status::aborted(error.to_string()))?;
-        pending
-            .add(frame.data_ref().map_or(0, Bytes::len))
-            .map(|()| frame)
-    });
-    let mut reader = Streaming::new_request(Raw, StreamBody::new(counted), None, Some(limit));
-    let both = async { Ok((reader.message().await?, reader.message().await?)) };
-    let bad = |why: &str| Refusal::new(code::BAD_REQUEST, format!("the request is damaged: {why}"));
-    let both: tonic::Result<_> = tokio::time::timeout(state.timings.request_read, both)
-        .await
-        .map_err(|_| {
-            bad(&format!(
-                "it has not ended in {} s",
-                state.timings.request_read.as_secs_f64()
-            ))
-        })?;
-    match both {
-        Ok((Some(bytes), None)) => Ok((bytes, reader)),
-        Ok(_) => Err(bad("it must have exactly one message")),
-        Err(status) => Err(match status.code() {
-            tonic::Code::ResourceExhausted => {
-                Refusal::new(code::TOO_MANY_REQUESTS, status.message())
-            }
-            tonic::Code::OutOfRange => Refusal::new(
-                code::PAYLOAD_TOO_LARGE,
-                format!(
-                    "the request has more than {limit} bytes; only a send may be larger than 256 KiB, by maxMessageSize"
-                ),
-            ),
-            _ => bad(status.message()),
-        }),
-    }
-}
-
-/// Leaves the messages encoded. The handlers decode them, so that a damaged one gets a status of the protocol.
-struct Raw;
-
-/// Most responses are small, and the default of 8 KiB would be allocated for each.
-fn buffers() -> BufferSettings {
-    BufferSettings::new(256, 64 << 10)
-}
-
-impl Encoder for Raw {
-    type Item = Bytes;
-    type Error = tonic::Status;
-
-    fn encode(&mut self, item: Bytes, out: &mut EncodeBuf<'_>) -> tonic::Result<()> {
-        out.put_slice(&item);
-        Ok(())
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        buffers()
-    }
-}
-
-impl Decoder for Raw {
-    type Item = Bytes;
-    type Error = tonic::Status;
-
-    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> tonic::Result<Option<Bytes>> {
-        Ok(Some(from.copy_to_bytes(from.remaining())))
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        buffers()
-    }
+        let status = match ready!(frames.poll_next_unpin(cx)) {
+            Some(Ok(bytes)) => return Poll::Ready(Some(Ok(Frame::data(bytes)))),
+            Some(Err(status)) => status,
+            None => tonic::Status::ok(""),
+        };
+        open = None;
+        let mut trailers = HeaderMap::new();
+        let added = status.add_header(&mut trailers);
+        Poll::Ready(Some(added.map(|()| Frame::trailers(trailers))))
+    })))
 }

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `server`, `link` | the port, and one connection at it |
 //! | `grpc` | from an HTTP/2 request to its handler, and back |
+//! | `requests`, `responses`, `memory` | the messages of a call as bytes, and the limit on them |
 //! | `wire`, `status` | the protocol's messages and codes |
 //! | `call` | what every handler works with: the caller, its deadline, requests to brokers |
 //! | `routes` | the brokers of each topic |
@@ -26,9 +27,12 @@ mod grpc;
 pub mod internal;
 mod link;
 mod membership;
+mod memory;
 mod message;
 mod metrics;
 mod receive;
+mod requests;
+mod responses;
 mod routes;
 mod send;
 mod server;

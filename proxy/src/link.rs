@@ -13,6 +13,7 @@ use futures_util::FutureExt;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use minimq_common::internal::Charge;
 use minimq_remoting::{Stream, is_due};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
@@ -20,6 +21,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout};
 
 use crate::grpc;
+use crate::memory::{CALL_BYTES, CONNECTION_BYTES};
+use crate::responses::Responses;
 use crate::server::State;
 use crate::session::{Identity, Session};
 use crate::status::Result;
@@ -30,6 +33,7 @@ const SURPLUS_STREAMS: usize = 100;
 pub(crate) struct Link {
     pub(crate) state: Arc<State>,
     pub(crate) peer_text: Arc<str>,
+    pub(crate) responses: Arc<Responses>,
     /// `None` beyond `grpcMaxConnections`.
     permit: Option<OwnedSemaphorePermit>,
     calls: AtomicU64,
@@ -48,11 +52,14 @@ pub(crate) struct ClientBinding {
 }
 
 /// Counts a call until it is dropped.
-pub(crate) struct OpenCall(Arc<Link>);
+pub(crate) struct OpenCall {
+    link: Arc<Link>,
+    _overhead: Charge,
+}
 
 impl Drop for OpenCall {
     fn drop(&mut self) {
-        self.0.open_calls.fetch_sub(1, Ordering::Relaxed);
+        self.link.open_calls.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -62,7 +69,9 @@ pub(crate) async fn serve(
     peer: SocketAddr,
     permit: Option<OwnedSemaphorePermit>,
 ) {
+    let _overhead = state.memory.overhead.charge(CONNECTION_BYTES);
     let link = Arc::new(Link {
+        responses: Arc::new(Responses::new(&state.memory)),
         state,
         peer_text: peer.to_string().into(),
         permit,
@@ -149,6 +158,10 @@ impl Link {
         tokio::select! {
             ended = &mut connection => return Ok(ended?),
             () = self.until_unused() => {}
+            () = self.responses.until_stalled(state.timings.response_read) => {
+                tracing::warn!(peer = %self.peer_text, "a client does not read its responses: its connection is closed");
+                return Ok(());
+            }
             () = stopping.cancelled() => {}
         }
         connection.as_mut().graceful_shutdown();
@@ -183,7 +196,10 @@ impl Link {
     pub(crate) fn open_call(self: &Arc<Self>) -> std::result::Result<OpenCall, String> {
         self.calls.fetch_add(1, Ordering::Relaxed);
         let others = self.open_calls.fetch_add(1, Ordering::Relaxed);
-        let call = OpenCall(self.clone());
+        let call = OpenCall {
+            link: self.clone(),
+            _overhead: self.state.memory.overhead.charge(CALL_BYTES),
+        };
         let most = self.state.config.grpc.max_streams;
         match &self.permit {
             None => Err(self.too_many()),

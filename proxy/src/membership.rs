@@ -184,10 +184,13 @@ impl Call {
     }
 
     async fn begins_to_publish(&self, topic: &str) -> Result<Option<i32>> {
-        let mut data = self.heartbeat_data();
-        data.producer_data_set = vec![ProducerData {
-            group_name: topic.to_owned(),
-        }];
+        let data = HeartbeatData {
+            client_id: self.session.member.identity.client_id.clone(),
+            consumer_data_set: Vec::new(),
+            producer_data_set: vec![ProducerData {
+                group_name: topic.to_owned(),
+            }],
+        };
         loop {
             let (route, Description { only_type, .. }) = self.describe(topic, None).await?;
             // The description needs only the permission to subscribe. A heartbeat with this topic needs that to publish.

@@ -10,6 +10,8 @@ use minimq_protocol::sys_flag::message as flag;
 use minimq_protocol::{CompressionError, CompressionType, MessageView, hex, name, timer};
 use sha1::{Digest as _, Sha1};
 
+use crate::memory::Pending;
+use crate::requests::{damaged, fields};
 use crate::status::{Refusal, Result, code};
 use crate::wire::{
     DIGEST_SHA1, DeadLetterQueue, Digest, ENCODING_GZIP, ENCODING_IDENTITY, Message, Property,
@@ -48,6 +50,10 @@ const LONGEST_MESSAGE_GROUP: usize = 63;
 const LONGEST_RECOVERY_MS: i64 = 3_600_000;
 /// The bytes of a message id, a host name and a trace context.
 const LONGEST_TEXT: usize = 1024;
+/// The number of the field `body` of a message.
+const BODY_FIELD: u32 = 4;
+/// No message within these limits has more bytes in its other fields.
+const MOST_BESIDE_BODY: usize = 128 << 10;
 /// A stored body may grow to the size of a remoting frame.
 const LARGEST_UNPACKED: usize = 16 << 20;
 
@@ -83,9 +89,28 @@ fn given(text: &Option<String>) -> Option<&str> {
     text.as_deref().filter(|text| !text.is_empty())
 }
 
-pub(crate) fn check(topic: &str, message: Message, largest_body: usize) -> Result<Checked> {
+pub(crate) fn decode(encoded: Bytes) -> Result<Message> {
+    let others = || fields(&encoded).filter(|(number, _)| *number != BODY_FIELD);
+    require(
+        encoded.len() <= MOST_BESIDE_BODY
+            || others().map(|(_, len)| len).sum::<usize>() <= MOST_BESIDE_BODY,
+        code::MESSAGE_PROPERTIES_TOO_LARGE,
+        "a message has at most 128 KiB beside its body, and 16,384 bytes of properties, tag and keys",
+    )?;
+    prost::Message::decode(encoded).map_err(damaged)
+}
+
+/// Adds to `pending` what the message takes beyond its bytes in the request.
+pub(crate) fn check(
+    topic: &str,
+    message: Message,
+    largest_body: usize,
+    pending: &mut Pending,
+) -> Result<Checked> {
     let system = message.system_properties.unwrap_or_default();
+    let packed_len = message.body.len();
     let body = plain_body(message.body, system.body_encoding, largest_body)?;
+    pending.add(size_of::<Checked>() + body.len().saturating_sub(packed_len))?;
     check_properties(&message.user_properties, &system)?;
     let kind = kind_of(&system)?;
     let born_ms = system
@@ -150,6 +175,11 @@ fn plain_body(body: Bytes, encoding: i32, largest: usize) -> Result<Bytes> {
             format!("the body is marked as GZIP, but cannot be unpacked: {error}"),
         )
     };
+    let too_large = || {
+        let why = format!("the body has more than {largest} bytes (maxMessageSize)");
+        Refusal::new(code::MESSAGE_BODY_TOO_LARGE, why)
+    };
+    // A boxed slice has no spare capacity, which would not be counted.
     let body = match (encoding, &*body) {
         (ENCODING_GZIP, packed @ [0x1F, 0x8B, ..]) => {
             let mut plain = Vec::new();
@@ -158,13 +188,14 @@ fn plain_body(body: Bytes, encoding: i32, largest: usize) -> Result<Bytes> {
                 .take(largest as u64 + 1)
                 .read_to_end(&mut plain)
                 .map_err(|error| damaged(&error))?;
-            plain.into()
+            plain.into_boxed_slice().into()
         }
         // The SDK for C++ marks zlib so.
-        (ENCODING_GZIP, packed) => CompressionType::Zlib
-            .decompress(packed, largest)
-            .map_err(|error| damaged(&error))?
-            .into(),
+        (ENCODING_GZIP, packed) => match CompressionType::Zlib.decompress(packed, largest) {
+            Ok(plain) => plain.into_boxed_slice().into(),
+            Err(CompressionError::TooLarge { .. }) => return Err(too_large()),
+            Err(error) => return Err(damaged(&error)),
+        },
         _ => body,
     };
     require(
@@ -173,8 +204,7 @@ fn plain_body(body: Bytes, encoding: i32, largest: usize) -> Result<Bytes> {
         "the body is empty",
     )?;
     if body.len() > largest {
-        let why = format!("the body has more than {largest} bytes (maxMessageSize)");
-        return Err(Refusal::new(code::MESSAGE_BODY_TOO_LARGE, why));
+        return Err(too_large());
     }
     Ok(body)
 }

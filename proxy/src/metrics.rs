@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::Ordering;
 
 use minimq_common::monitoring::{Monitored, Series};
 use parking_lot::Mutex;
@@ -50,7 +49,12 @@ impl Monitored for State {
             (
                 "minimq_proxy_pending_bytes",
                 "Size of the requests that are not answered yet",
-                self.pending_bytes.load(Ordering::Relaxed),
+                self.memory.requests.get(),
+            ),
+            (
+                "minimq_proxy_unread_bytes",
+                "Size of the responses that clients have not read yet",
+                self.memory.responses.get(),
             ),
         ] {
             series.one(name, help, value as i64)?;

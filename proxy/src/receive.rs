@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
@@ -19,17 +20,25 @@ use tokio::time::{Instant, timeout};
 
 use crate::call::Call;
 use crate::discovery::unreadable;
-use crate::grpc::{Frames, encode};
+use crate::grpc::Frames;
 use crate::membership::filter_of;
+use crate::memory::Pending;
 use crate::message;
+use crate::responses::append;
 use crate::routes::Broker;
 use crate::settle::{RENEWED, Receipt};
 use crate::status::{Refusal, Result, code, group_of, ok, topic_of};
-use crate::wire::{ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time};
+use crate::wire::{MessageQueue, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time};
 
 /// The invisible time after which a broker first renews a message.
 const RENEWED_MS: i64 = 30_000;
 const SHORTEST_INVISIBLE_MS: i64 = 1_000;
+/// Messages are passed to HTTP/2 in parts of about this size.
+const PART_BYTES: usize = 64 << 10;
+/// A response takes no further message when it has this size. Only unpacked bodies reach it.
+const FULL_RESPONSE: usize = 16 << 20;
+/// A heartbeat lists all subscriptions. Beyond so many, a new one waits for the client's next heartbeat.
+const MOST_TOLD_AT_ONCE: usize = 64;
 
 /// A call that has passed its checks.
 struct ReceiveRequest {
@@ -38,17 +47,24 @@ struct ReceiveRequest {
     topic: String,
     /// The topic as the client has named it.
     resource: Option<Resource>,
-    /// Brokers compare only the hashes of tags.
-    tags: Option<TagExpression>,
+    /// Brokers compare only the hashes of tags. They are kept as text, which is many times smaller than a list.
+    tags: Option<String>,
     renews: bool,
     invisible_ms: i64,
     /// The request to a broker, but for its `pollTime`.
     pop: Command,
     _waiting: OwnedSemaphorePermit,
+    _pending: Pending,
 }
 
-pub(crate) async fn receive(call: Call, mut request: ReceiveMessageRequest) -> Result<Frames> {
-    let queue = request.message_queue.take().unwrap_or_default();
+pub(crate) async fn receive(
+    call: Call,
+    mut request: ReceiveMessageRequest,
+    pending: Pending,
+) -> Result<Frames> {
+    // The other fields of the queue must not take memory while the call waits.
+    let MessageQueue { topic, broker, .. } = request.message_queue.take().unwrap_or_default();
+    let broker = broker.unwrap_or_default().name;
     let requested = request
         .long_polling_timeout
         .as_ref()
@@ -58,36 +74,34 @@ pub(crate) async fn receive(call: Call, mut request: ReceiveMessageRequest) -> R
         .min(call.state.timings.longest_receive)
         .min(call.time_left() - call.state.timings.receive_margin.min(call.time_left() / 2));
     let until = Instant::now() + wait;
-    let receive = Arc::new(check(call, &request, queue.topic)?);
+    let receive = Arc::new(check(call, &request, topic, pending)?);
     let call = &receive.call;
     let filter = filter_of(&request.filter_expression);
     if call
         .subscribes(&receive.group, &receive.topic, filter, receive.renews)
         .await?
+        && call.session.member.activity.lock().subscriptions.len() <= MOST_TOLD_AT_ONCE
     {
         call.send_heartbeat().await?;
     }
-    let broker = queue.broker.unwrap_or_default().name;
     let batch = call
         .state
         .stopping
         .run_until_cancelled(wait_for_messages(&receive, &broker, until))
         .await;
     match batch.transpose()?.flatten() {
-        Some(batch) => {
+        Some(mut batch) => {
+            call.responses.check_room()?;
             call.has_renewed.fetch_or(receive.renews, Ordering::Relaxed);
-            let status = ReceiveMessageResponse {
-                status: ok(),
-                ..Default::default()
-            };
-            // The push consumer for Python fails without this frame. The SDK for Rust takes it for the due time of each message.
-            let time =
-                (call.session.member.language != Language::Rust).then(|| ReceiveMessageResponse {
-                    delivery_timestamp: Some(Time::of_ms(batch.pop_time)),
-                    ..Default::default()
-                });
-            let frames = std::iter::once(status).chain(batch).chain(time);
-            Ok(stream::iter(frames.map(|frame| encode(&frame))).boxed())
+            let mut parts = batch.encode().into_iter();
+            let frames = std::iter::from_fn(move || {
+                let part = parts.next();
+                if part.is_none() {
+                    batch.mark_delivered();
+                }
+                part.map(Ok)
+            });
+            Ok(stream::iter(frames).boxed())
         }
         None => Err(Refusal::new(code::MESSAGE_NOT_FOUND, "no new message")),
     }
@@ -97,6 +111,7 @@ fn check(
     call: Call,
     request: &ReceiveMessageRequest,
     resource: Option<Resource>,
+    pending: Pending,
 ) -> Result<ReceiveRequest> {
     let topic = topic_of(&resource)?;
     let group = group_of(&request.group)?;
@@ -149,11 +164,12 @@ fn check(
         group: group.to_owned(),
         topic: topic.to_owned(),
         resource,
-        tags,
+        tags: tags.filter(|tags| !tags.takes_all()).map(|tags| tags.text),
         renews: request.auto_renew,
         invisible_ms,
         call,
         _waiting: waiting,
+        _pending: pending,
     })
 }
 
@@ -171,6 +187,7 @@ async fn wait_for_messages(
     let before = terminations();
     let mut is_first_round = true;
     loop {
+        call.responses.check_room()?;
         if route.brokers.is_empty() {
             (route, _) = call.describe(topic, None).await?;
         }
@@ -297,10 +314,14 @@ async fn fetch_batch(
     let header: PopMessageResponse<'_> = answer.header().map_err(|error| damaged(&error))?;
     let records: std::result::Result<Vec<_>, _> = split_records(answer.body.clone()).collect();
     let records = records.map_err(|error| damaged(&error))?;
+    let tags = receive
+        .tags
+        .as_deref()
+        .and_then(|text| TagExpression::parse(Some(text)).ok());
     let is_wanted = |record: &MessageView| {
-        let matches = |tags: &TagExpression| tags.takes_all() || tags.matches(record.tags());
+        let matches = |tags: &TagExpression| tags.matches(record.tags());
         // The group gets its retries and its replayed dead letters whatever it subscribes now.
-        receive.tags.as_ref().is_none_or(matches)
+        tags.as_ref().is_none_or(matches)
             || record.properties().get(property::RETRY_TOPIC) == Some(record.topic())
     };
     let (records, others): (Vec<_>, Vec<_>) = records.into_iter().partition(is_wanted);
@@ -311,16 +332,22 @@ async fn fetch_batch(
         pop_time: header.pop_time,
         checksum: header.revive_qid,
         records,
-        next: 0,
+        encoded: Vec::new(),
     };
     for record in others {
-        batch.send_oneway(batch.receipt(&record).acknowledgement());
+        batch.send_oneway(batch.receipt(place_of(&record)).acknowledgement());
     }
     Ok(Some(batch).filter(|batch| !batch.records.is_empty()))
 }
 
-/// The messages of one answer. They are converted one by one as the client reads, because a body may be unpacked to many times its
-/// size. If the client does not read them all, they are given back.
+/// The queue id and offset of a message.
+type Place = (i32, i64);
+
+fn place_of(record: &MessageView) -> Place {
+    (record.queue_id(), record.queue_offset())
+}
+
+/// The messages of one answer. If the client does not read them all, they are given back.
 struct ReceivedBatch {
     receive: Arc<ReceiveRequest>,
     broker: String,
@@ -328,18 +355,19 @@ struct ReceivedBatch {
     pop_time: i64,
     checksum: i32,
     records: Vec<MessageView>,
-    next: usize,
+    /// The messages that have moved from `records` into the response.
+    encoded: Vec<Place>,
 }
 
 impl ReceivedBatch {
-    fn receipt(&self, record: &MessageView) -> Receipt<'_> {
+    fn receipt(&self, (queue_id, offset): Place) -> Receipt<'_> {
         let handle = ReceiptHandle {
             pop_time: self.pop_time,
             invisible_time: self.receive.invisible_ms,
             revive_qid: self.checksum,
             broker_name: &self.broker,
-            queue_id: record.queue_id(),
-            offset: record.queue_offset(),
+            queue_id,
+            offset,
         };
         Receipt {
             group: &self.receive.group,
@@ -351,60 +379,106 @@ impl ReceivedBatch {
     fn send_oneway(&self, request: Command) {
         self.receive.call.send_oneway(&self.address, request);
     }
-}
 
-impl Iterator for ReceivedBatch {
-    type Item = ReceiveMessageResponse;
+    /// The delivery does not count as an attempt.
+    fn give_back(&self, place: Place) {
+        self.send_oneway(self.receipt(place).change(0, true, None));
+    }
 
-    fn next(&mut self) -> Option<Self::Item> {
-        while let Some(record) = self.records.get(self.next) {
-            self.next += 1;
-            let receipt = self.receipt(record);
-            match message::from_record(record, &self.receive.resource) {
-                Ok(mut message) => {
-                    let system = message.system_properties.get_or_insert_default();
-                    system.receipt_handle = Some(format!(
-                        "{}{}",
-                        receipt.handle,
-                        if self.receive.renews { RENEWED } else { "" }
-                    ));
-                    system.invisible_duration = Some(Time::of_ms(self.receive.invisible_ms));
-                    return Some(ReceiveMessageResponse {
-                        message: Some(message),
-                        ..Default::default()
-                    });
-                }
-                Err(error) => {
-                    let why = format!("the proxy cannot unpack the body: {error}");
-                    tracing::warn!(
-                        group = receipt.group,
-                        topic = receipt.topic,
-                        id = record.unique_key(),
-                        "a dead letter, since {why}"
-                    );
-                    // A group that reads its own dead letters would otherwise copy this one for ever.
-                    self.send_oneway(
-                        if name::group_of_dlq_topic(receipt.topic) == Some(receipt.group) {
-                            receipt.acknowledgement()
-                        } else {
-                            receipt
-                                .change(0, false, Some("reject"))
-                                .with_ext(LAST_ERROR, &why)
-                        },
-                    );
-                }
+    fn mark_delivered(&mut self) {
+        self.encoded.clear();
+    }
+
+    /// The parts of the response. A body may be unpacked to many times its size, so messages that find no room are given back.
+    fn encode(&mut self) -> Vec<Bytes> {
+        let call = &self.receive.call;
+        let mut parts = Vec::new();
+        let mut part = Vec::new();
+        let mut len = 0;
+        let mut is_full = false;
+        let status = ReceiveMessageResponse {
+            status: ok(),
+            ..Default::default()
+        };
+        append(&status, &mut part);
+        for record in std::mem::take(&mut self.records) {
+            if is_full {
+                self.give_back(place_of(&record));
+            } else if let Some(message) = self.convert(&record) {
+                append(&message, &mut part);
+                self.encoded.push(place_of(&record));
+            }
+            if part.len() >= PART_BYTES {
+                len += part.len();
+                parts.push(call.responses.counted(std::mem::take(&mut part)));
+                is_full = len >= FULL_RESPONSE || !call.responses.has_room();
             }
         }
-        self.records.clear();
-        None
+        // The push consumer for Python fails without this frame. The SDK for Rust takes it for the due time of each message.
+        if call.session.member.language != Language::Rust {
+            let time = ReceiveMessageResponse {
+                delivery_timestamp: Some(Time::of_ms(self.pop_time)),
+                ..Default::default()
+            };
+            append(&time, &mut part);
+        }
+        if !part.is_empty() {
+            parts.push(call.responses.counted(part));
+        }
+        parts
+    }
+
+    /// `None` if the body cannot be unpacked. The message then becomes a dead letter.
+    fn convert(&self, record: &MessageView) -> Option<ReceiveMessageResponse> {
+        let receipt = self.receipt(place_of(record));
+        match message::from_record(record, &self.receive.resource) {
+            Ok(mut message) => {
+                let system = message.system_properties.get_or_insert_default();
+                system.receipt_handle = Some(format!(
+                    "{}{}",
+                    receipt.handle,
+                    if self.receive.renews { RENEWED } else { "" }
+                ));
+                system.invisible_duration = Some(Time::of_ms(self.receive.invisible_ms));
+                Some(ReceiveMessageResponse {
+                    message: Some(message),
+                    ..Default::default()
+                })
+            }
+            Err(error) => {
+                let why = format!("the proxy cannot unpack the body: {error}");
+                tracing::warn!(
+                    group = receipt.group,
+                    topic = receipt.topic,
+                    id = record.unique_key(),
+                    "a dead letter, since {why}"
+                );
+                // A group that reads its own dead letters would otherwise copy this one for ever.
+                self.send_oneway(
+                    if name::group_of_dlq_topic(receipt.topic) == Some(receipt.group) {
+                        receipt.acknowledgement()
+                    } else {
+                        receipt
+                            .change(0, false, Some("reject"))
+                            .with_ext(LAST_ERROR, &why)
+                    },
+                );
+                None
+            }
+        }
     }
 }
 
 impl Drop for ReceivedBatch {
     fn drop(&mut self) {
         // An SDK hands messages to its program only when the whole response has come.
-        for record in &self.records {
-            self.send_oneway(self.receipt(record).change(0, true, None));
+        for place in self
+            .records
+            .iter()
+            .map(place_of)
+            .chain(self.encoded.iter().copied())
+        {
+            self.give_back(place);
         }
     }
 }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::code::request;
 use minimq_protocol::hash::java_string_hash;
@@ -15,16 +16,21 @@ use minimq_protocol::{Command, Language, OffsetId};
 
 use crate::call::Call;
 use crate::grpc::decode;
+use crate::memory::Pending;
 use crate::message::{self, Checked};
+use crate::requests::fields;
 use crate::routes::{Broker, Route};
 use crate::status::{Refusal, Result, Retry, code, ok, success, topic_of};
 use crate::wire::{
-    COMMIT, EndTransactionRequest, Message, Outcome, ROLLBACK, RecallMessageRequest,
-    RecallMessageResponse, SOURCE_CHECK, SendMessageRequest, SendMessageResponse, SendResult,
-    message_type,
+    COMMIT, EndTransactionRequest, Outcome, ROLLBACK, RecallMessageRequest, RecallMessageResponse,
+    SOURCE_CHECK, SendMessageRequest, SendMessageResponse, SendResult, message_type,
 };
 
 const LARGEST_BATCH: usize = 4096;
+/// The number of the field `messages` of a send.
+const MESSAGES_FIELD: u32 = 1;
+/// Roughly what the response has for each message, beside its id.
+const RESULT_BYTES: usize = 32;
 
 /// Says where a half message is, so that any proxy can end its transaction at any time.
 pub(crate) struct TransactionId<'a> {
@@ -54,9 +60,18 @@ impl fmt::Display for TransactionId<'_> {
     }
 }
 
-pub(crate) async fn send(call: &Call, request: SendMessageRequest) -> Result<SendMessageResponse> {
-    let (topic, messages) = check(request, call.state.config.max_message_size)
+pub(crate) async fn send(
+    call: &Call,
+    request: Bytes,
+    pending: &mut Pending,
+) -> Result<SendMessageResponse> {
+    let (topic, messages) = check(request, call.state.config.max_message_size, pending)
         .map_err(|refusal| with_known_code(call, refusal))?;
+    // Now, because a send that is stored must not be refused.
+    let results = messages
+        .iter()
+        .map(|message| message.id.len() + RESULT_BYTES);
+    call.responses.check_room_for(results.sum())?;
     let first = &messages[0];
     let only_type = call.publishes(&topic).await?;
     if let Some((_, name)) = message_type::ALL
@@ -117,18 +132,33 @@ fn with_known_code(call: &Call, mut refusal: Refusal) -> Refusal {
 }
 
 /// The topic and its messages. There is at least one.
-fn check(request: SendMessageRequest, largest_body: usize) -> Result<(String, Vec<Checked>)> {
-    if !(1..=LARGEST_BATCH).contains(&request.messages.len()) {
-        return Err(Refusal::new(
+fn check(
+    request: Bytes,
+    largest_body: usize,
+    pending: &mut Pending,
+) -> Result<(String, Vec<Checked>)> {
+    let wrong_count = || {
+        Refusal::new(
             code::MESSAGE_CORRUPTED,
             format!("a send has 1 to {LARGEST_BATCH} messages"),
-        ));
+        )
+    };
+    if fields(&request)
+        .filter(|(number, _)| *number == MESSAGES_FIELD)
+        .nth(LARGEST_BATCH)
+        .is_some()
+    {
+        return Err(wrong_count());
+    }
+    let request: SendMessageRequest = decode(request)?;
+    if request.messages.is_empty() {
+        return Err(wrong_count());
     }
     let mut topic = String::new();
     let mut messages = Vec::<Checked>::new();
     let mut bytes = 0;
     for encoded in request.messages {
-        let message: Message = decode(encoded)?;
+        let message = message::decode(encoded)?;
         let named = topic_of(&message.topic)?;
         if messages.is_empty() {
             topic = named.to_owned();
@@ -138,7 +168,7 @@ fn check(request: SendMessageRequest, largest_body: usize) -> Result<(String, Ve
                 "the messages of one send must have the same topic",
             ));
         }
-        let message = message::check(&topic, message, largest_body)?;
+        let message = message::check(&topic, message, largest_body, pending)?;
         // A batch is stored as a whole, in one queue.
         if messages.first().is_some_and(|first| {
             first.group != message.group || first.kind.max(message.kind) > message_type::FIFO

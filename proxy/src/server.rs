@@ -3,7 +3,6 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use minimq_common::config::{Config, Invalid};
 use minimq_common::internal::UnidentifiedConnections;
@@ -19,6 +18,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::config::ProxyConfig;
 use crate::link;
+use crate::memory::Memory;
 use crate::metrics::Counts;
 use crate::routes::Routes;
 use crate::session::Sessions;
@@ -60,8 +60,7 @@ pub(crate) struct State {
     /// The permits of `grpcMaxConnections` and `grpcMaxWaitingReceives`.
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) receives: Arc<Semaphore>,
-    /// What counts to `grpcMaxPendingBytes`.
-    pub(crate) pending_bytes: AtomicUsize,
+    pub(crate) memory: Memory,
     pub(crate) counts: Counts,
     /// When a connection without a call, and one beyond the limit, was last logged.
     pub(crate) failure_logged: Mutex<Option<Instant>>,
@@ -93,7 +92,7 @@ impl Proxy {
             sessions: Sessions::new(keys.client_tls()),
             connections: Arc::new(Semaphore::new(keys.grpc.max_connections)),
             receives: Arc::new(Semaphore::new(keys.grpc.max_waiting)),
-            pending_bytes: AtomicUsize::new(0),
+            memory: Memory::new(keys.grpc.max_pending_bytes.0),
             counts: Counts::default(),
             failure_logged: Mutex::default(),
             limit_logged: Mutex::default(),
@@ -128,6 +127,13 @@ impl Proxy {
                 .clone()
                 .run_until_cancelled_owned(state.routes.clone().maintain()),
         );
+        let watched = state.clone();
+        tasks.spawn(stopping.clone().run_until_cancelled_owned(async move {
+            watched
+                .memory
+                .release_when_idle(timings.memory_release)
+                .await;
+        }));
         Ok(Running {
             address,
             state,

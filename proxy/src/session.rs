@@ -11,13 +11,11 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::{Command, Language};
 use minimq_remoting::{Answers, Client, ClientConfig, ClientTls, ServerRequests};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 
 use crate::call::header;
 use crate::server::State;
 use crate::status::{Refusal, Result, code};
 use crate::telemetry;
-use crate::wire::TelemetryCommand;
 
 /// A client chooses its id, so one of another account is another client.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -36,7 +34,7 @@ pub(crate) struct Activity {
     pub(crate) is_push: bool,
     pub(crate) subscriptions: BTreeMap<String, SubscriptionData>,
     /// Its open stream of Telemetry.
-    pub(crate) stream: Option<mpsc::Sender<tonic::Result<TelemetryCommand>>>,
+    pub(crate) stream: Option<telemetry::Sender>,
     /// How often it has said that it ends. Its waiting calls then end too.
     pub(crate) terminations: u64,
 }
@@ -116,7 +114,7 @@ impl Sessions {
             tls: self.tls.clone(),
             ..ClientConfig::default()
         };
-        let brokers = Client::with_requests(config, member.clone());
+        let brokers = state.memory.to_brokers.client(config, member.clone());
         let session = Arc::new(Session {
             brokers: brokers.map_err(|error| {
                 Refusal::new(

@@ -8,6 +8,7 @@ use minimq_protocol::header::{
 use minimq_protocol::{Command, Language};
 
 use crate::call::Call;
+use crate::memory::Pending;
 use crate::status::{Refusal, Result, code, code_of, group_of, ok, success, topic_of};
 use crate::wire::{
     AckMessageRequest, AckMessageResponse, AckResult, ChangeInvisibleDurationRequest,
@@ -18,6 +19,8 @@ use crate::wire::{
 /// The end of the handles that push consumers get.
 pub(crate) const RENEWED: &str = " renewed";
 const MOST_ACKNOWLEDGED: usize = 1024;
+/// Roughly what each of them takes while it waits for its broker.
+const ACKNOWLEDGEMENT_BYTES: usize = 2 << 10;
 
 /// One delivery of a message to a group.
 pub(crate) struct Receipt<'a> {
@@ -111,6 +114,7 @@ fn status_of(call: &Call, handle: &str, result: Result<()>) -> Option<Status> {
 pub(crate) async fn acknowledge(
     call: &Call,
     request: AckMessageRequest,
+    pending: &mut Pending,
 ) -> Result<AckMessageResponse> {
     let AckMessageRequest {
         group,
@@ -123,6 +127,7 @@ pub(crate) async fn acknowledge(
             format!("one call acknowledges 1 to {MOST_ACKNOWLEDGED} messages"),
         ));
     }
+    pending.add(entries.len() * ACKNOWLEDGEMENT_BYTES)?;
     let group = &group;
     let topic = &topic;
     let entries = join_all(entries.into_iter().map(|entry| async move {

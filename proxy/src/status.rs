@@ -48,6 +48,9 @@ pub mod code {
     pub const SLAVE_PERSISTENCE_TIMEOUT: i32 = 50402;
 }
 
+/// A reason may quote the request, and is sent even to a client that has too many unread responses.
+const LONGEST_REASON: usize = 2048;
+
 /// What a broker puts before the reason of its access control.
 const ACL_REMARK: &str = "org.apache.rocketmq.acl.common.AclException: ";
 
@@ -101,7 +104,7 @@ impl Refusal {
     pub(crate) fn status(&self) -> Option<Status> {
         Some(Status {
             code: self.code,
-            message: self.message.clone(),
+            message: self.message[..self.message.floor_char_boundary(LONGEST_REASON)].to_owned(),
         })
     }
 }

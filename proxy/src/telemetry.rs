@@ -1,20 +1,24 @@
 //! The stream between a client and the proxy: the client's settings and their answers, and the check-backs of transactions. All
 //! other calls work without it, because several SDKs reopen a broken stream late or never.
 
+use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use minimq_protocol::header::{CheckTransactionStateRequest, DescribeForSdkRequest, MOST_RECEIVED};
 use minimq_protocol::{Command, Language, MessageView};
+use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
-use tonic::Streaming;
 
 use crate::call::Call;
-use crate::grpc::{Frames, decode, encode};
+use crate::grpc::{Frames, decode};
 use crate::membership::{Description, filter_of};
 use crate::message;
+use crate::requests::Requests;
+use crate::responses::Responses;
 use crate::send::TransactionId;
 use crate::server::State;
 use crate::session::Member;
@@ -27,15 +31,80 @@ use crate::wire::{
 /// So many commands wait for a client that does not read. Brokers repeat the check-backs that find no room.
 const BACKLOG: usize = 1024;
 
-type Sender = mpsc::Sender<tonic::Result<TelemetryCommand>>;
+/// Roughly what an item of a list in the settings takes while they are answered. It may have had 2 bytes in the request.
+const ITEM_BYTES: usize = 256;
+
+/// The proxy's side of a stream.
+#[derive(Clone)]
+pub(crate) struct Sender {
+    frames: mpsc::Sender<tonic::Result<Bytes>>,
+    responses: Arc<Responses>,
+}
+
+impl Sender {
+    /// Waits while too many responses are unread. No further command of the client is read meanwhile.
+    async fn send(&self, command: &TelemetryCommand, is_first: bool, pause: Duration) {
+        if !is_first
+            || self
+                .responses
+                .check_room_for(command.encoded_len())
+                .is_err()
+        {
+            while !self.responses.has_room() {
+                sleep(pause).await;
+            }
+        }
+        let _ = self.frames.send(Ok(self.responses.encode(command))).await;
+    }
+
+    /// Returns whether there was room for the command.
+    fn try_send(&self, command: &TelemetryCommand) -> bool {
+        self.responses.has_room()
+            && self
+                .frames
+                .try_send(Ok(self.responses.encode(command)))
+                .is_ok()
+    }
+}
+
+fn unreadable(refusal: Refusal) -> tonic::Status {
+    match refusal.code {
+        code::TOO_MANY_REQUESTS => tonic::Status::resource_exhausted(refusal.message),
+        code::PAYLOAD_TOO_LARGE => tonic::Status::out_of_range(refusal.message),
+        _ => tonic::Status::invalid_argument(refusal.message),
+    }
+}
+
+/// The settings in a command, and how many items their lists have.
+fn settings_of(command: TelemetryCommand) -> Option<(Settings, usize)> {
+    let mut settings = command.settings?;
+    // The answer has the proxy's own.
+    settings.backoff_policy = None;
+    let items = [
+        settings
+            .access_point
+            .as_ref()
+            .map(|one| one.addresses.len()),
+        settings.publishing.as_ref().map(|one| one.topics.len()),
+        settings
+            .subscription
+            .as_ref()
+            .map(|one| one.subscriptions.len()),
+    ];
+    Some((settings, items.into_iter().flatten().sum()))
+}
 
 /// Answers the client's commands until one side ends the stream.
-pub(crate) fn open(call: Call, commands: Streaming<Bytes>) -> Frames {
-    let (sender, mut receiver) = mpsc::channel(BACKLOG);
+pub(crate) fn open(call: Call, commands: Requests) -> Frames {
+    let (frames, mut receiver) = mpsc::channel(BACKLOG);
+    let sender = Sender {
+        frames,
+        responses: call.responses.clone(),
+    };
     tokio::spawn(async move {
         let ended = tokio::select! {
             ended = answer_commands(&call, commands, &sender) => ended,
-            () = sender.closed() => Ok(()),
+            () = sender.frames.closed() => Ok(()),
             () = call.state.stopping.cancelled() => Err(tonic::Status::unavailable("the proxy stops")),
         };
         call.session
@@ -43,28 +112,30 @@ pub(crate) fn open(call: Call, commands: Streaming<Bytes>) -> Frames {
             .activity
             .lock()
             .stream
-            .take_if(|stream| stream.same_channel(&sender));
+            .take_if(|stream| stream.frames.same_channel(&sender.frames));
         if let Err(status) = ended {
-            let _ = sender.try_send(Err(status));
+            let _ = sender.frames.try_send(Err(status));
         }
     });
-    stream::poll_fn(move |cx| receiver.poll_recv(cx))
-        .map(|command| encode(&command?))
-        .boxed()
+    stream::poll_fn(move |cx| receiver.poll_recv(cx)).boxed()
 }
 
 async fn answer_commands(
     call: &Call,
-    mut commands: Streaming<Bytes>,
+    mut commands: Requests,
     sender: &Sender,
 ) -> tonic::Result<()> {
     let mut is_first = true;
-    while let Some(bytes) = commands.message().await? {
-        let command: TelemetryCommand =
-            decode(bytes).map_err(|refusal| tonic::Status::invalid_argument(refusal.message))?;
-        let Some(settings) = command.settings else {
+    let pause = call.state.timings.settings_pause;
+    while let Some((bytes, mut pending)) = commands
+        .next(&call.state.memory)
+        .await
+        .map_err(unreadable)?
+    {
+        let Some((settings, items)) = settings_of(decode(bytes).map_err(unreadable)?) else {
             continue;
         };
+        pending.add(items * ITEM_BYTES).map_err(unreadable)?;
         let answer = loop {
             match answer(
                 &call.with_timeout(call.state.timings.settings_attempt),
@@ -73,9 +144,7 @@ async fn answer_commands(
             .await
             {
                 // A guess could make a consumer ignore its group's order for good, so the answer waits for a broker.
-                Err(refusal) if refusal.is_transient() => {
-                    sleep(call.state.timings.settings_pause).await
-                }
+                Err(refusal) if refusal.is_transient() => sleep(pause).await,
                 answer => break answer,
             }
         };
@@ -93,12 +162,11 @@ async fn answer_commands(
                     why = refusal.message,
                     "settings refused"
                 );
-                let _ = sender
-                    .send(Ok(TelemetryCommand {
-                        status: refusal.status(),
-                        ..Default::default()
-                    }))
-                    .await;
+                let command = TelemetryCommand {
+                    status: refusal.status(),
+                    ..Default::default()
+                };
+                sender.send(&command, is_first, pause).await;
                 // Some SDKs wait for their first settings without a limit, unless the stream fails.
                 match (is_first, refusal.code) {
                     (false, _) => continue,
@@ -110,11 +178,11 @@ async fn answer_commands(
             }
         };
         call.session.member.activity.lock().stream = Some(sender.clone());
-        let _ = sender.send(Ok(command.clone())).await;
+        sender.send(&command, is_first, pause).await;
         if std::mem::take(&mut is_first) && call.session.member.language == Language::NodeJs {
             tokio::spawn(repeat(
-                sender.downgrade(),
-                command,
+                sender.frames.downgrade(),
+                call.responses.encode(&command),
                 call.state.timings.settings_repeats,
             ));
         }
@@ -123,8 +191,8 @@ async fn answer_commands(
 }
 
 async fn repeat(
-    sender: mpsc::WeakSender<tonic::Result<TelemetryCommand>>,
-    command: TelemetryCommand,
+    sender: mpsc::WeakSender<tonic::Result<Bytes>>,
+    command: Bytes,
     pauses: [Duration; 3],
 ) {
     for pause in pauses {
@@ -232,12 +300,13 @@ async fn answer_consumer(
         pauses_ms,
         ..
     } = describe(call, topics.first().copied(), Some(group)).await?;
+    let topics: HashSet<&str> = topics.into_iter().collect();
     call.session
         .member
         .activity
         .lock()
         .subscriptions
-        .retain(|topic, _| topics.contains(&&**topic));
+        .retain(|topic, _| topics.contains(&**topic));
     call.send_heartbeat().await?;
     subscription.fifo = Some(in_order);
     subscription.receive_batch_size = Some(MOST_RECEIVED);
@@ -320,12 +389,10 @@ pub(crate) fn check_transaction(state: &State, asked: &Member, request: &Command
                 message: Some(message),
                 transaction_id: id.to_string(),
             };
-            stream
-                .try_send(Ok(TelemetryCommand {
-                    recover_transaction: Some(recover),
-                    ..Default::default()
-                }))
-                .is_ok()
+            stream.try_send(&TelemetryCommand {
+                recover_transaction: Some(recover),
+                ..Default::default()
+            })
         });
     if !is_passed {
         tracing::warn!(

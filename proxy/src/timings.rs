@@ -47,6 +47,10 @@ pub struct Timings {
     pub ping: Duration,
     /// The time for open calls when a connection is to close. The SDKs give a call 3 s.
     pub drain: Duration,
+    /// A connection is closed if a response is not read for this long. That can take up to twice as long.
+    pub response_read: Duration,
+    /// Free memory is given back to the system when the load has been low for this long.
+    pub memory_release: Duration,
     /// The least time between two equal warnings about connections.
     pub warning_interval: Duration,
     /// The time for one attempt to answer a client's settings.
@@ -84,6 +88,8 @@ impl Timings {
             idle: seconds(120),
             ping: seconds(30),
             drain: seconds(3),
+            response_read: seconds(60),
+            memory_release: seconds(1),
             warning_interval: seconds(60),
             settings_attempt: seconds(5),
             settings_pause: millis(500),

@@ -130,8 +130,16 @@ impl Client {
         config: ClientConfig,
         requests: Arc<dyn ServerRequests>,
     ) -> Result<Self, TlsError> {
-        let connector = Connector::new(&config.tls)?;
         let registry = Registry::new(config.limits.clone());
+        Self::with_registry(config, requests, registry)
+    }
+
+    pub(crate) fn with_registry(
+        config: ClientConfig,
+        requests: Arc<dyn ServerRequests>,
+        registry: Arc<Registry>,
+    ) -> Result<Self, TlsError> {
+        let connector = Connector::new(&config.tls)?;
         tokio::spawn(Registry::watch(Arc::downgrade(&registry)));
         let inner = Inner {
             side: Arc::new(ClientSide(requests)),

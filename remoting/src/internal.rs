@@ -1,10 +1,47 @@
 //! Not for users: what our own crates share. It may change in any release.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::Command;
 
-use crate::{CallError, Client};
+use crate::budget::{Budget, Budgets};
+use crate::registry::Registry;
+use crate::{CallError, Client, ClientConfig, Limits, ServerRequests, TlsError};
+
+/// One limit for the bytes that many clients have not written yet, in the place of each one's `outbox_bytes_all`. They share
+/// a limit for incomplete answers too.
+#[derive(Debug)]
+pub struct SharedOutbox(Arc<Budgets>);
+
+impl SharedOutbox {
+    /// With a limit in bytes.
+    pub fn new(limit: usize) -> Self {
+        Self(Arc::new(Budgets {
+            // This limit ends connections, so it is never below the usual one.
+            begun: Budget::new(limit.max(Limits::default().begun_bytes_all)),
+            queued: Budget::new(limit),
+        }))
+    }
+
+    /// Whether the limit is reached. A connection with an empty outbox still takes a request then.
+    pub fn is_full(&self) -> bool {
+        self.0.queued.is_full()
+    }
+
+    /// As [`Client::with_requests`].
+    ///
+    /// # Errors
+    /// The TLS settings are wrong.
+    pub fn client(
+        &self,
+        config: ClientConfig,
+        requests: Arc<dyn ServerRequests>,
+    ) -> Result<Client, TlsError> {
+        let registry = Registry::with_budgets(config.limits.clone(), self.0.clone());
+        Client::with_registry(config, requests, registry)
+    }
+}
 
 /// Sends a request to one name server after the other, each once and beginning at index `first`, until one answers. Returns the index
 /// of that server and its answer, whatever the answer's code is. `before_attempt` gets the index of each server that is asked.

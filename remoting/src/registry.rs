@@ -40,9 +40,13 @@ impl Registry {
             begun: Budget::new(limits.begun_bytes_all),
             queued: Budget::new(limits.outbox_bytes_all),
         };
+        Self::with_budgets(limits, Arc::new(budgets))
+    }
+
+    pub(crate) fn with_budgets(limits: Limits, budgets: Arc<Budgets>) -> Arc<Self> {
         Arc::new(Self {
             limits: Arc::new(limits),
-            budgets: Arc::new(budgets),
+            budgets,
             next_id: AtomicU64::new(1),
             entries: Mutex::default(),
         })

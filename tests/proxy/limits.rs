@@ -200,3 +200,18 @@ async fn damaged_requests_get_a_status_and_the_proxy_goes_on() {
     }
     sdk.send(message("T", "x")).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_at_both_of_its_limits_is_stored() {
+    let (_lab, sdk) = start(cluster()).await;
+    let mut batch = vec![message("T", vec![1; 1024]); 4096];
+    let stored = sdk.try_send(&batch).await;
+    is_ok(&stored.status);
+    assert_eq!(stored.entries.len(), 4096);
+    batch[0].body = vec![1; 1025].into();
+    is(
+        &sdk.try_send(&batch).await.status,
+        MESSAGE_BODY_TOO_LARGE,
+        "maxMessageSize",
+    );
+}

@@ -4,6 +4,7 @@
 mod access;
 mod failures;
 mod limits;
+mod memory;
 mod programs;
 mod receiving;
 mod sdk;

@@ -47,12 +47,17 @@ impl Stream {
         self.end = (text("grpc-status"), text("grpc-message"));
     }
 
-    pub(super) async fn next<M: prost::Message + Default>(&mut self) -> Option<M> {
+    /// Waits until the response has begun.
+    pub(super) async fn answered(&mut self) {
         if let Some(head) = self.head.take() {
             let (head, body) = head.await.unwrap().into_parts();
             self.note_end(&head.headers);
             self.body = Some(body);
         }
+    }
+
+    pub(super) async fn next<M: prost::Message + Default>(&mut self) -> Option<M> {
+        self.answered().await;
         loop {
             let len = self.buffer.get(1..5).map(|mut len| len.get_u32() as usize);
             if let Some(len) = len.filter(|len| self.buffer.len() >= 5 + len) {
@@ -188,7 +193,26 @@ impl Sdk {
         socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         id: &str,
     ) -> Self {
-        let (sender, connection) = h2::client::handshake(socket).await.unwrap();
+        Self::handshake(&h2::client::Builder::new(), socket, id).await
+    }
+
+    /// A client that takes no byte of any response.
+    pub(super) async fn not_reading(address: &str, id: &str) -> Self {
+        let socket = tokio::net::TcpStream::connect(address).await.unwrap();
+        Self::handshake(
+            h2::client::Builder::new().initial_window_size(0),
+            socket,
+            id,
+        )
+        .await
+    }
+
+    async fn handshake(
+        settings: &h2::client::Builder,
+        socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        id: &str,
+    ) -> Self {
+        let (sender, connection) = settings.handshake(socket).await.unwrap();
         tokio::spawn(connection);
         let sdk = Self {
             sender,

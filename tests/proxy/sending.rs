@@ -14,7 +14,7 @@ use minimq_proxy::wire::*;
 use super::sdk::*;
 use super::{WAIT, cluster, start};
 
-fn gzip(plain: &[u8]) -> Vec<u8> {
+pub(super) fn gzip(plain: &[u8]) -> Vec<u8> {
     let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     packer.write_all(plain).unwrap();
     packer.finish().unwrap()

@@ -53,3 +53,15 @@ fn no_constant_duration_is_out_of_the_reach_of_tests() {
         assert_eq!(constant, None, "move it from {} to Timings", path.display());
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_that_reads_no_response_is_closed() {
+    let timings = Timings {
+        response_read: Duration::from_millis(300),
+        ..Timings::default()
+    };
+    let (proxy, _name_server) = proxy_with_silent_name_server(timings);
+    let sdk = Sdk::not_reading(&proxy, "deaf").await;
+    let mut call = sdk.begin("Heartbeat", &[]).await;
+    assert!(call.next::<Outcome>().await.is_none());
+}

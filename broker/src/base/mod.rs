@@ -5,6 +5,7 @@ mod environment;
 mod hash_map;
 mod identity;
 mod locks;
+mod names;
 mod peers;
 mod refusal;
 mod saved_file;
@@ -18,6 +19,7 @@ pub(crate) use hash_map::HashMap;
 pub use identity::Identity;
 pub(crate) use identity::{bracketed, name_servers_of};
 pub(crate) use locks::{Mutex, MutexGuard, RwLock, rank};
+pub(crate) use names::check_length;
 pub(crate) use peers::{
     Call, LogStream, MasterTable, PeerError, Peers, Registered, Target, account_of, client_of,
 };

@@ -85,6 +85,9 @@ impl Catalog {
         group: &str,
         removes_offsets: bool,
     ) -> Result<PendingChange, Refusal> {
+        if self.log.tables().offsets.topics_of(group).is_empty() {
+            self.check_group_length(group)?;
+        }
         let durability = self.log.begin_change().synced();
         let mut writer = self.log.writer()?;
         let version = self.groups.version().next(self.clock.now_ms());

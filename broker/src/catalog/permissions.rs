@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::response;
-use minimq_protocol::perm;
+use minimq_protocol::{name, perm};
 
-use crate::base::Refusal;
+use crate::base::{Refusal, check_length};
 use crate::config::BrokerConfig;
 
 use super::Catalog;
@@ -57,6 +57,22 @@ impl Catalog {
             )));
         }
         Ok(settings)
+    }
+
+    /// Refuses a name that no group can get. A group that the store has with such a name keeps it.
+    pub(crate) fn check_group_length(&self, group: &str) -> Result<(), Refusal> {
+        if group.len() <= name::MAX_GROUP_LEN || self.groups.contains(group) {
+            return Ok(());
+        }
+        Err(self.no_group(group, String::new()))
+    }
+
+    /// The same for a topic. Stock consumers name the retry topic of their group, however long that name is.
+    pub(crate) fn check_topic_length(&self, topic: &str) -> Result<(), Refusal> {
+        match topic.strip_prefix(name::RETRY_PREFIX) {
+            Some(group) => self.check_group_length(group),
+            None => check_length("the name of a topic", topic),
+        }
     }
 
     /// The refusal for a group that does not exist and is not created automatically.

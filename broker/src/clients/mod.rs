@@ -3,11 +3,13 @@
 
 mod filter_servers;
 mod notices;
+mod pending_requests;
 mod registry;
 mod subscription;
 
 pub(crate) use filter_servers::FilterServerRegistry;
 pub use notices::Notices;
+pub(crate) use pending_requests::{Admission, PendingRequests};
 pub use registry::{ClientRegistry, GroupView, Member};
 pub use subscription::Subscription;
 pub(crate) use subscription::{check_expression_type, filter_for, property_filter_off};

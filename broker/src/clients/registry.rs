@@ -4,16 +4,21 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use minimq_common::internal::{ByteCount, Charge};
 use minimq_protocol::Language;
-use minimq_protocol::body::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel};
+use minimq_protocol::body::{
+    ConsumeFromWhere, ConsumeType, ConsumerData, HeartbeatData, MessageModel,
+};
 use minimq_remoting::Connection;
 
-use crate::base::{RwLock, rank};
+use crate::base::{Refusal, RwLock, rank};
 
-use super::subscription::Subscription;
+use super::subscription::{ENTRY_BYTES, Subscription};
 
 /// A client without a heartbeat for this time is removed, ms.
 const EXPIRY_MS: i64 = 120_000;
+/// So many topics are remembered in which a member differs from its group.
+const MOST_DIFFERING: usize = 16;
 
 /// One client's connection in a group.
 #[derive(Debug, Clone)]
@@ -72,7 +77,9 @@ struct Tables {
     askers: HashMap<Arc<str>, Connection>,
     asker_of: HashMap<u64, Arc<str>>,
     /// Connection → its groups.
-    groups_of: HashMap<u64, HashSet<String>>,
+    groups_of: HashMap<u64, HashMap<String, Charge>>,
+    /// What counts to `maxSubscriptionBytes`.
+    bytes: ByteCount,
 }
 
 /// What a registration has changed.
@@ -93,15 +100,51 @@ pub struct ClientRegistry {
 }
 
 impl ClientRegistry {
+    /// Refuses a heartbeat that would take the tables over the limit. One that adds nothing always passes.
+    pub(crate) fn check_room(
+        &self,
+        data: &HeartbeatData,
+        connection: u64,
+        limit: u64,
+    ) -> Result<(), Refusal> {
+        let tables = self.tables.read();
+        let joined = tables.groups_of.get(&connection);
+        let producers = data.producer_data_set.iter().map(|one| &one.group_name);
+        let consumers = data.consumer_data_set.iter().map(|one| &one.group_name);
+        let is_new = |group: &&String| {
+            !group.is_empty() && joined.is_none_or(|joined| !joined.contains_key(*group))
+        };
+        let mut added: usize = producers
+            .chain(consumers)
+            .filter(is_new)
+            .map(|group| member_bytes(group))
+            .sum();
+        for consumer in &data.consumer_data_set {
+            let group = tables.consumers.get(&consumer.group_name);
+            for wanted in &consumer.subscription_data_set {
+                added += match group.and_then(|group| group.subscriptions.get(&wanted.topic)) {
+                    Some(known) if known.data.sub_version >= wanted.sub_version => 0,
+                    Some(known) => {
+                        Subscription::bytes_for(wanted).saturating_sub(known.charge.bytes())
+                    }
+                    None => Subscription::bytes_for(wanted),
+                };
+            }
+        }
+        if added == 0 || (tables.bytes.get() + added) as u64 <= limit {
+            return Ok(());
+        }
+        Err(Refusal::error(format!(
+            "the members of groups and their subscriptions would take more than {limit} bytes (maxSubscriptionBytes)"
+        )))
+    }
+
     /// One consumer group of a heartbeat.
     pub fn register_consumer(&self, data: &ConsumerData, member: Member) -> Changed {
         let mut tables = self.tables.write();
         let id = member.connection.id();
-        tables
-            .groups_of
-            .entry(id)
-            .or_default()
-            .insert(data.group_name.clone());
+        tables.join(&data.group_name, id);
+        let bytes = tables.bytes.clone();
         let group = tables.consumers.entry(data.group_name.clone()).or_default();
         let mut changed = Changed::default();
         group.consume_type = data.consume_type;
@@ -113,7 +156,12 @@ impl ClientRegistry {
             });
         changed.membership = group.members.insert(id, member).is_none();
 
-        let differs = differing_topics(group, data);
+        let topics: HashSet<&String> = data
+            .subscription_data_set
+            .iter()
+            .map(|one| &one.topic)
+            .collect();
+        let differs = differing_topics(group, data, &topics);
         if differs.is_empty() {
             group.mixed.remove(&id);
         } else if group.members.len() > 1 {
@@ -124,13 +172,13 @@ impl ClientRegistry {
                 Some(known) if known.data.sub_version >= wanted.sub_version => {}
                 known => {
                     changed.membership |= known.is_none();
-                    let subscription = Arc::new(Subscription::new(wanted.clone()));
+                    let subscription = Arc::new(Subscription::new(wanted.clone(), &bytes));
                     if subscription.filter.is_none() {
                         let why = subscription.compile().err();
                         tracing::warn!(
                             group = data.group_name,
                             topic = wanted.topic,
-                            expression = wanted.sub_string,
+                            expression = format!("{:.200}", wanted.sub_string),
                             why,
                             "the subscription's expression is wrong: its pulls are refused until it is mended"
                         );
@@ -144,7 +192,7 @@ impl ClientRegistry {
         let before = group.subscriptions.len();
         group
             .subscriptions
-            .retain(|topic, _| data.subscription_data_set.iter().any(|s| s.topic == *topic));
+            .retain(|topic, _| topics.contains(topic));
         changed.membership |= group.subscriptions.len() != before;
         let subscriptions = &group.subscriptions;
         group
@@ -160,14 +208,14 @@ impl ClientRegistry {
         let client = member.client_id.clone();
         let connection = member.connection.clone();
         let members = tables.producers.entry(group.to_owned()).or_default();
-        if members.insert(id, member).is_none() {
+        let before = members.insert(id, member).map(|before| before.client_id);
+        if before.as_ref() != Some(&client) {
+            if let Some(before) = before {
+                tables.forget_producer_client(&before, id);
+            }
             tables.producer_clients.insert(client, connection);
         }
-        tables
-            .groups_of
-            .entry(id)
-            .or_default()
-            .insert(group.to_owned());
+        tables.join(group, id);
     }
 
     /// Removes a connection from a producer group.
@@ -190,7 +238,7 @@ impl ClientRegistry {
             .unwrap_or_default();
         let id = connection.id();
         groups
-            .into_iter()
+            .into_keys()
             .filter(|group| {
                 tables.remove_producer(group, id);
                 tables.remove_consumer(group, id)
@@ -394,13 +442,21 @@ impl ClientRegistry {
     }
 }
 
+fn member_bytes(group: &str) -> usize {
+    ENTRY_BYTES + 2 * group.len()
+}
+
 /// Topics of a heartbeat that the group subscribes otherwise.
-fn differing_topics(group: &ConsumerGroup, data: &ConsumerData) -> Vec<String> {
+fn differing_topics(
+    group: &ConsumerGroup,
+    data: &ConsumerData,
+    topics: &HashSet<&String>,
+) -> Vec<String> {
     if group.subscriptions.is_empty() {
         return Vec::new();
     }
     let wanted = &data.subscription_data_set;
-    let mut differs: Vec<String> = wanted
+    let changed = wanted
         .iter()
         .filter(|s| {
             group
@@ -408,19 +464,47 @@ fn differing_topics(group: &ConsumerGroup, data: &ConsumerData) -> Vec<String> {
                 .get(&s.topic)
                 .is_none_or(|known| known.data.sub_string != s.sub_string)
         })
-        .map(|s| s.topic.clone())
-        .collect();
-    differs.extend(
-        group
-            .subscriptions
-            .keys()
-            .filter(|topic| wanted.iter().all(|s| s.topic != **topic))
-            .cloned(),
-    );
-    differs
+        .map(|s| &s.topic);
+    let missing = group
+        .subscriptions
+        .keys()
+        .filter(|topic| !topics.contains(topic));
+    changed
+        .chain(missing)
+        .take(MOST_DIFFERING)
+        .cloned()
+        .collect()
 }
 
 impl Tables {
+    fn join(&mut self, group: &str, connection: u64) {
+        let groups = self.groups_of.entry(connection).or_default();
+        groups
+            .entry(group.to_owned())
+            .or_insert_with(|| self.bytes.charge(member_bytes(group)));
+    }
+
+    /// A producer group and a consumer group may have the same name, so the connection may still be in one.
+    fn note_leaving(&mut self, group: &str, connection: u64) {
+        let consumers = self.consumers.get(group).map(|group| &group.members);
+        let mut both = consumers.into_iter().chain(self.producers.get(group));
+        if !both.any(|members| members.contains_key(&connection))
+            && let Some(groups) = self.groups_of.get_mut(&connection)
+        {
+            groups.remove(group);
+        }
+    }
+
+    fn forget_producer_client(&mut self, client_id: &str, connection: u64) {
+        if self
+            .producer_clients
+            .get(client_id)
+            .is_some_and(|known| known.id() == connection)
+        {
+            self.producer_clients.remove(client_id);
+        }
+    }
+
     fn forget_asker(&mut self, connection: u64) {
         if let Some(client) = self.asker_of.remove(&connection)
             && self
@@ -442,13 +526,8 @@ impl Tables {
         if members.is_empty() {
             self.producers.remove(group);
         }
-        if self
-            .producer_clients
-            .get(&member.client_id)
-            .is_some_and(|c| c.id() == id)
-        {
-            self.producer_clients.remove(&member.client_id);
-        }
+        self.forget_producer_client(&member.client_id, id);
+        self.note_leaving(group, id);
         true
     }
 
@@ -461,6 +540,7 @@ impl Tables {
         if entry.members.is_empty() {
             self.consumers.remove(group);
         }
+        self.note_leaving(group, id);
         removed
     }
 }

@@ -2,13 +2,18 @@
 
 use std::sync::Arc;
 
+use minimq_common::internal::{ByteCount, Charge};
 use minimq_protocol::body::SubscriptionData;
 use minimq_protocol::code::response;
 use minimq_protocol::subscription::is_tag_type;
 
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
+use crate::filter::sql::compiled_bytes;
 use crate::filter::{PullFilter, filter_of};
+
+/// Roughly what a subscription or a member takes in the tables, beside its texts.
+pub(super) const ENTRY_BYTES: usize = 512;
 
 /// One group's subscription of one topic.
 #[derive(Debug)]
@@ -17,14 +22,35 @@ pub struct Subscription {
     pub data: SubscriptionData,
     /// What it lets pass; `None`: its expression does not compile.
     pub filter: Option<Arc<PullFilter>>,
+    pub(super) charge: Charge,
 }
 
 impl Subscription {
     /// Makes a client's subscription ready. Codes are computed here: some clients send wrong ones.
-    pub fn new(data: SubscriptionData) -> Self {
-        let mut this = Self { data, filter: None };
+    pub(super) fn new(data: SubscriptionData, bytes: &ByteCount) -> Self {
+        let mut this = Self {
+            charge: bytes.charge(Self::bytes_for(&data)),
+            data,
+            filter: None,
+        };
         this.filter = this.compile().ok().map(Arc::new);
         this
+    }
+
+    /// Roughly the memory that it takes with this data.
+    pub(super) fn bytes_for(data: &SubscriptionData) -> usize {
+        let text = &data.sub_string;
+        let filter = if is_tag_type(Some(&data.expression_type)) {
+            text.len()
+        } else {
+            compiled_bytes(text)
+        };
+        let tags: usize = data
+            .tags_set
+            .iter()
+            .map(|tag| 2 * size_of::<String>() + tag.len())
+            .sum();
+        ENTRY_BYTES + data.topic.len() + text.len() + filter + tags + size_of_val(&*data.code_set)
     }
 
     /// Compiles the filter of this subscription.

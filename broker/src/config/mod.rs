@@ -11,7 +11,7 @@ mod values;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use minimq_common::config::Invalid;
+use minimq_common::config::{ByteSize, Invalid};
 use minimq_protocol::delay_level::DelayLevels;
 use minimq_remoting::{ClientTls, ServerTls};
 use minimq_store::config as store;
@@ -41,6 +41,14 @@ minimq_common::config! {
         max_offsets: usize = 5_000_000, "maxOffsets", mutable, range(10..=100_000_000);
         /// Maximum number of messages that one group has received and not acknowledged.
         max_in_flight_per_group: i64 = 1_000_000, "maxInFlightPerGroup", mutable, range(1..=100_000_000);
+        /// Maximum number of messages in flight of all groups together. The default is at least `maxInFlightPerGroup`.
+        max_in_flight: i64 = 10_000_000, "maxInFlight", mutable, range(1..=1_000_000_000), derived(|c| c.max_in_flight_per_group.max(10_000_000));
+        /// Maximum number of locks on queues. A group that pulls in order has one for each queue.
+        max_queue_locks: usize = 500_000, "maxQueueLocks", mutable, range(1..=100_000_000);
+        /// Maximum memory for large requests that wait: for messages, for their turn, or for another client.
+        max_pending_request_bytes: ByteSize = ByteSize::mib(256), "maxPendingRequestBytes", mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
+        /// Maximum memory for the members of groups and their subscriptions.
+        max_subscription_bytes: ByteSize = ByteSize::mib(512), "maxSubscriptionBytes", mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
         /// Whether stock consumers that let the broker share their queues pull or receive (POP), unless setConsumeMode says.
         default_message_request_mode: RequestMode = RequestMode::Pull, "defaultMessageRequestMode", mutable;
         /// Maximum number of administration requests that run at the same time.

@@ -1,21 +1,28 @@
 //! Locks on queues for ordered consumption (`RebalanceLockManager` of RocketMQ 4.9.8). The journal has who holds a lock, but not its
 //! renewals. A lock that is not renewed for 60 s may be taken over.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_protocol::body::{LockBatchBody, MessageQueue};
 
-use crate::base::Refusal;
+use crate::base::{Identity, Refusal, check_length};
+use crate::catalog::Catalog;
 use crate::config::BrokerConfig;
 use crate::log::{Log, PendingChange};
 use crate::state::{Change, QueueLocks};
+
+/// A queue that this broker does not have is locked only while less than this fraction of `maxQueueLocks` is in use.
+const UNKNOWN_PART: usize = 100;
 
 /// Grants and frees locks on queues.
 pub(crate) struct Locking {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) clock: Clock,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) catalog: Arc<Catalog>,
     pub(crate) log: Arc<Log>,
     pub(crate) locks: Arc<QueueLocks>,
 }
@@ -24,18 +31,21 @@ impl Locking {
     /// Also returns the queues that the client holds now.
     pub(crate) fn lock(
         &self,
-        body: LockBatchBody,
+        mut body: LockBatchBody,
     ) -> Result<(PendingChange, Vec<MessageQueue>), Refusal> {
+        self.check_names(&body)?;
+        remove_duplicates(&mut body.mq_set);
         let durability = self.log.begin_change().allow_without_slave();
         let group = &body.consumer_group;
         let client = &body.client_id;
         let mut writer = self.log.journal.writer()?;
         let at_ms = self.clock.now_ms();
-        let new = self.locks.free_for(group, client, &body.mq_set, at_ms);
+        let mut new = self.locks.free_for(group, client, &body.mq_set, at_ms);
         // An elected master that has lost its slaves must not even renew: another one may be granting the same queues.
         if !new.is_empty() || self.config.get().store.enable_controller_mode {
             self.log.refuse_changes()?;
         }
+        let refusal = self.cut_to_limit(group, &mut new);
         writer.write(new.into_iter().map(|queue| Change::Lock {
             group: group.clone(),
             queue,
@@ -43,9 +53,54 @@ impl Locking {
             at_ms,
         }))?;
         let granted = self.locks.renew(group, client, body.mq_set, at_ms);
-        let granted = granted.into_iter().map(|(queue, _)| queue).collect();
+        let granted = granted.into_iter().filter(|(_, is_free)| !is_free);
+        let granted: Vec<_> = granted.map(|(queue, _)| queue).collect();
+        if let Some(refusal) = refusal {
+            tracing::warn!(group, "a queue is not locked: {}", refusal.remark);
+            // A client that is refused gives up the queues that it holds.
+            if granted.is_empty() {
+                return Err(refusal);
+            }
+        }
         // What is renewed may have been granted a moment ago, by a request that was not confirmed.
         Ok((durability.until(writer.locks_end()), granted))
+    }
+
+    /// The journal repeats these names for each queue.
+    fn check_names(&self, body: &LockBatchBody) -> Result<(), Refusal> {
+        check_length("a client id", &body.client_id)?;
+        self.catalog.check_group_length(&body.consumer_group)?;
+        body.mq_set.iter().try_for_each(|queue| {
+            self.catalog.check_topic_length(&queue.topic)?;
+            check_length("the name of a broker", &queue.broker_name)
+        })
+    }
+
+    fn has_queue(&self, queue: &MessageQueue) -> bool {
+        let topic = self.log.tables().topics.get(&queue.topic);
+        let queues = topic.map_or(0, |topic| topic.read_queue_nums);
+        queue.broker_name == self.identity.name && (0..queues).contains(&queue.queue_id)
+    }
+
+    /// Removes the queues for whose locks there is no room, and returns the reason if there are any.
+    fn cut_to_limit(&self, group: &str, queues: &mut Vec<MessageQueue>) -> Option<Refusal> {
+        let limit = self.config.get().max_queue_locks;
+        let limit_for_unknown = limit.div_ceil(UNKNOWN_PART);
+        let mut count = self.locks.count();
+        let wanted = queues.len();
+        queues.retain(|queue| {
+            if self.locks.contains(group, queue) {
+                return true;
+            }
+            let has_room = count < limit_for_unknown || count < limit && self.has_queue(queue);
+            count += usize::from(has_room);
+            has_room
+        });
+        (queues.len() < wanted).then(|| {
+            Refusal::error(format!(
+                "the broker keeps {limit} locks (maxQueueLocks), and above {limit_for_unknown} it locks only queues that it has"
+            ))
+        })
     }
 
     pub(crate) fn unlock(&self, mut body: LockBatchBody) -> Result<PendingChange, Refusal> {
@@ -54,6 +109,7 @@ impl Locking {
         let mut writer = self.log.writer()?;
         body.mq_set
             .retain(|queue| self.locks.is_held_by(group, queue, &body.client_id));
+        remove_duplicates(&mut body.mq_set);
         let free = |queue| Change::Lock {
             group: group.clone(),
             queue,
@@ -76,4 +132,9 @@ impl Locking {
             }));
         }
     }
+}
+
+fn remove_duplicates(queues: &mut Vec<MessageQueue>) {
+    let mut seen = HashSet::new();
+    queues.retain(|queue| seen.insert(queue.clone()));
 }

@@ -12,13 +12,17 @@ use super::sql::{Selector, SelectorError};
 
 /// Selectors kept for pulls that bring their expression along.
 const KEPT_SELECTORS: usize = 1000;
+/// The memory that they may take.
+const KEPT_BYTES: usize = 32 << 20;
+/// Bytes of a list of tags.
+const LONGEST_TAGS: usize = 1 << 20;
 
 /// What a pull lets pass.
 #[derive(Debug, Clone)]
 pub enum PullFilter {
     /// Everything.
     All,
-    /// Messages whose tags have one of these codes.
+    /// Messages whose tags have one of these codes, which are sorted.
     Tags(Vec<i32>),
     /// Messages for which the selector is true.
     Sql(Arc<Selector>),
@@ -30,7 +34,7 @@ impl PullFilter {
         match self {
             Self::All | Self::Sql(_) => true,
             // The low 32 bits are the hash; the cast cuts on purpose.
-            Self::Tags(codes) => codes.contains(&(tags_code as i32)),
+            Self::Tags(codes) => codes.binary_search(&(tags_code as i32)).is_ok(),
         }
     }
 
@@ -57,7 +61,14 @@ pub fn filter_of(
         return Ok(PullFilter::All);
     }
     if is_tag_type(expression_type) {
-        let tags = TagExpression::parse(Some(text)).map_err(|error| error.to_string())?;
+        if text.len() > LONGEST_TAGS {
+            return Err(format!(
+                "a list of tags has at most {LONGEST_TAGS} bytes, not {}",
+                text.len()
+            ));
+        }
+        let mut tags = TagExpression::parse(Some(text)).map_err(|error| error.to_string())?;
+        tags.codes.sort_unstable();
         return Ok(if tags.takes_all() || text == ALL {
             PullFilter::All
         } else {
@@ -66,7 +77,7 @@ pub fn filter_of(
     }
     if expression_type != Some(TYPE_SQL92) {
         return Err(format!(
-            "expression type \"{}\" is not known",
+            "expression type \"{:.64}\" is not known",
             expression_type.unwrap_or_default()
         ));
     }
@@ -86,9 +97,13 @@ pub fn selector_of(text: &str) -> Result<Arc<Selector>, SelectorError> {
     }
     let selector = Arc::new(Selector::parse(text)?);
     let mut kept = KEPT.lock();
-    if kept.len() >= KEPT_SELECTORS {
+    let is_full = |kept: &HashMap<String, Arc<Selector>>| {
+        kept.len() >= KEPT_SELECTORS
+            || kept.values().map(|one| one.bytes).sum::<usize>() >= KEPT_BYTES
+    };
+    if is_full(&kept) {
         kept.retain(|_, selector| Arc::strong_count(selector) > 1);
-        if kept.len() >= KEPT_SELECTORS {
+        if is_full(&kept) {
             kept.clear();
         }
     }

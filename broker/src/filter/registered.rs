@@ -1,12 +1,13 @@
 //! Filters that heartbeats registered, their file `consumerFilter.json`, and the bloom bits of each message for them
 //! (`ConsumerFilterManager` of RocketMQ 4.9.8).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use minimq_common::atomic_file::AtomicFileError;
+use minimq_common::internal::{ByteCount, Charge};
 use minimq_protocol::body::{
     BloomFilterData, ConsumerFilterData, ConsumerFilterTable, FilterDataByGroup, SubscriptionData,
 };
@@ -15,18 +16,23 @@ use minimq_protocol::properties::Properties;
 use minimq_protocol::subscription::is_tag_type;
 use minimq_store::{DispatchRecord, FilterBits};
 
-use crate::base::{RwLock, SavedFile, rank};
+use crate::base::{Mutex, RwLock, SavedFile, rank};
 use crate::config::BrokerConfig;
 
 use super::bloom::{BloomParameters, set_bits};
 use super::pull_filter::selector_of;
-use super::sql::Selector;
+use super::sql::{Selector, compiled_bytes};
 use super::stored_bits::StoredBits;
 
 /// After a restart, filters that were in use count as unused since this long before it.
 const DEAD_BEFORE_START_MS: i64 = 30_000;
+/// The memory of all filters. They outlive their consumers, and each snapshot of the journal has them. A filter that finds no room
+/// works all the same, but without stored bits.
+const MOST_BYTES: usize = 128 << 20;
+/// Roughly what a filter takes beside its selector.
+const ENTRY_BYTES: usize = 1 << 10;
 
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 struct Registered {
     data: ConsumerFilterData,
     selector: Arc<Selector>,
@@ -35,6 +41,7 @@ struct Registered {
     bits_after_ms: i64,
     /// Distinguishes it from earlier filters of the same group.
     number: i64,
+    _charge: Charge,
 }
 
 /// Topic → group → filter.
@@ -44,6 +51,9 @@ type Topics = HashMap<String, HashMap<String, Registered>>;
 #[derive(Debug)]
 pub struct RegisteredFilters {
     topics: RwLock<Topics, { rank::TABLE }>,
+    /// Group → the topics in which it may have a filter in use. Changed only while `topics` is locked.
+    in_use: Mutex<HashMap<String, HashSet<String>>>,
+    bytes: ByteCount,
     bloom: Option<BloomParameters>,
     file: SavedFile,
     /// Latest store time of any message whose bits were computed, or that was there before.
@@ -79,6 +89,8 @@ impl RegisteredFilters {
             .unwrap_or_default();
         let this = Self {
             topics: RwLock::default(),
+            in_use: Mutex::default(),
+            bytes: ByteCount::default(),
             bloom,
             file,
             newest_ms: AtomicI64::new(before.newest_ms),
@@ -131,6 +143,8 @@ impl RegisteredFilters {
     pub(crate) fn unsaved() -> Self {
         Self {
             topics: RwLock::default(),
+            in_use: Mutex::default(),
+            bytes: ByteCount::default(),
             bloom: None,
             file: SavedFile::new(Path::new(""), "unsaved"),
             newest_ms: AtomicI64::new(0),
@@ -157,6 +171,7 @@ impl RegisteredFilters {
         let positions = self.positions(&data.consumer_group, &data.topic);
         data.bloom_filter_data = self.bloom_data(&positions);
         Ok(Registered {
+            _charge: self.bytes.charge(ENTRY_BYTES + selector.bytes),
             bits_after_ms: data.born_time,
             data,
             selector,
@@ -255,28 +270,43 @@ impl RegisteredFilters {
             !is_tag_type(Some(&subscription.expression_type)) && !subscription.sub_string.is_empty()
         });
         // The usual case: the group has no filter, and none is registered.
-        if wanted.clone().next().is_none() && self.is_empty() {
+        if wanted.clone().next().is_none() && !self.in_use.lock().contains_key(group) {
             return Vec::new();
         }
         let mut topics = self.topics.write();
         let mut changed = Vec::new();
+        let mut in_use = self.in_use.lock().remove(group).unwrap_or_default();
         for subscription in wanted {
+            if !self.has_room(&topics, group, subscription) {
+                tracing::warn!(
+                    group,
+                    "an SQL filter gets no stored bits: the registered ones take {MOST_BYTES} bytes, until unused ones expire (filterDataCleanTimeSpan)"
+                );
+                continue;
+            }
+            in_use.insert(subscription.topic.clone());
             let before = version_of(&topics, group, subscription);
             self.register(&mut topics, group, subscription, now_ms);
             if version_of(&topics, group, subscription) != before {
                 changed.push(subscription);
             }
         }
-        for (topic, groups) in topics.iter_mut() {
-            if subscriptions
-                .clone()
-                .all(|subscription| subscription.topic != *topic)
-                && let Some(registered) = groups.get_mut(group)
-            {
-                registered.die(now_ms);
-            }
+        let subscribed: HashSet<&String> = subscriptions.map(|one| &one.topic).collect();
+        let left = in_use.extract_if(|topic| !subscribed.contains(topic));
+        mark_unused(&mut topics, group, left, now_ms);
+        if !in_use.is_empty() {
+            self.in_use.lock().insert(group.to_owned(), in_use);
         }
         changed
+    }
+
+    fn has_room(&self, topics: &Topics, group: &str, subscription: &SubscriptionData) -> bool {
+        let known = topics
+            .get(&subscription.topic)
+            .and_then(|groups| groups.get(group));
+        let before = known.map_or(0, |known| ENTRY_BYTES + known.selector.bytes);
+        let after = ENTRY_BYTES + compiled_bytes(&subscription.sub_string);
+        after <= before || self.bytes.get() + after - before <= MOST_BYTES
     }
 
     fn register(
@@ -324,14 +354,12 @@ impl RegisteredFilters {
 
     /// Called when the last consumer of a group has left.
     pub fn group_gone(&self, group: &str, now_ms: i64) {
-        if self.is_empty() {
+        if !self.in_use.lock().contains_key(group) {
             return;
         }
-        for groups in self.topics.write().values_mut() {
-            if let Some(registered) = groups.get_mut(group) {
-                registered.die(now_ms);
-            }
-        }
+        let mut topics = self.topics.write();
+        let left = self.in_use.lock().remove(group).unwrap_or_default();
+        mark_unused(&mut topics, group, left.into_iter(), now_ms);
     }
 
     /// Drops what has been dead for long, and writes the file if its content changed.
@@ -370,6 +398,17 @@ impl RegisteredFilters {
                 .iter()
                 .map(|(topic, groups)| (topic.clone(), by_group(topic, groups)))
                 .collect(),
+        }
+    }
+}
+
+fn mark_unused(topics: &mut Topics, group: &str, left: impl Iterator<Item = String>, now_ms: i64) {
+    for topic in left {
+        if let Some(registered) = topics
+            .get_mut(&topic)
+            .and_then(|groups| groups.get_mut(group))
+        {
+            registered.die(now_ms);
         }
     }
 }

@@ -27,6 +27,8 @@ use super::properties::rewrite;
 
 /// First version whose `maxReconsumeTimes` counts (V3_4_9).
 pub(crate) const RECONSUME_LIMIT_VERSION: i32 = 121;
+/// So many bytes of the properties of a batch do not count to its size. Clients add them by themselves.
+const USUAL_SHARED_BYTES: usize = 128;
 
 /// What a producer has sent.
 pub(crate) struct SendMessage<'c> {
@@ -114,7 +116,7 @@ impl Planner<'_> {
             header,
         };
         if plan.header.batch {
-            self.batch(plan, scratch)
+            self.batch(plan, sdk_peer.is_some(), scratch)
         } else {
             self.single(plan, version, scratch)
         }
@@ -361,7 +363,12 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn batch<'c>(&self, mut plan: Plan<'c>, scratch: &mut Vec<u8>) -> Result<Plan<'c>, Refusal> {
+    fn batch<'c>(
+        &self,
+        mut plan: Plan<'c>,
+        is_of_sdk: bool,
+        scratch: &mut Vec<u8>,
+    ) -> Result<Plan<'c>, Refusal> {
         let illegal = || illegal_message(self.config);
         let shared = shared_properties(plan.header.properties.unwrap_or_default(), plan.body);
         let cluster = (property::CLUSTER, self.sends.identity.cluster.as_str());
@@ -369,7 +376,15 @@ impl Planner<'_> {
         let limit = usize::try_from(self.config.store.max_message_size).unwrap_or(0);
         let transactional =
             message_flag::transaction(plan.sys_flag) != message_flag::TRANSACTION_NONE;
-        if plan.body.len() > limit || transactional || found.delay_level > 0 {
+        // An SDK knows only a limit for its bodies. It cannot know what the proxy adds to each.
+        let is_too_large = if is_of_sdk {
+            let records = batch::records(plan.body).map_while(Result::ok);
+            plan.body.len() > limit
+                && records.map(|record| record.body.len()).sum::<usize>() > limit
+        } else {
+            plan.body.len() > limit
+        };
+        if is_too_large || transactional || found.delay_level > 0 {
             return Err(illegal());
         }
         plan.waits = found.waits;
@@ -387,6 +402,12 @@ impl Planner<'_> {
                 "a batch",
             )?;
             plan.count += 1;
+        }
+        if plan.count * shared.len().saturating_sub(USUAL_SHARED_BYTES) > limit {
+            let why = format!(
+                "the properties of a batch are stored with each of its messages, and would take more than {limit} bytes (maxMessageSize): send fewer messages at once"
+            );
+            return Err(Refusal::new(response::MESSAGE_ILLEGAL, why));
         }
         if plan.count == 0 {
             return Err(Refusal::new(

@@ -181,7 +181,7 @@ pub(crate) fn topic_consumed_by(broker: &Arc<Broker>, request: &Command) -> Hand
 
 /// A member left a group. If it was the last, the group's filters are disabled until it comes back.
 pub(crate) fn consumer_group_left(broker: &Broker, group: &str) {
-    if broker.clients.group(group).is_none() {
+    if !broker.clients.is_online(group) {
         broker
             .registered_filters
             .group_gone(group, broker.clock.now_ms());

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use minimq_protocol::body::{ClientVersions, HeartbeatData};
+use minimq_protocol::body::{ClientVersions, HeartbeatData, SubscriptionData};
 use minimq_protocol::header::sdk_peer;
 use minimq_protocol::{Command, name, perm};
 use minimq_remoting::Connection;
 
-use crate::base::Refusal;
+use crate::base::{Refusal, check_length};
 use crate::catalog::retry_topic_flag;
 use crate::clients::Member;
+use crate::filter::sql;
 use crate::services::Broker;
 use crate::state::Change;
 
@@ -28,6 +29,40 @@ fn library_version(request: &Command) -> Option<&str> {
     ((1..=32).contains(&version.len()) && version.chars().all(fits)).then_some(version)
 }
 
+fn check_limits(
+    broker: &Broker,
+    data: &HeartbeatData,
+    connection: &Connection,
+) -> Result<(), Refusal> {
+    check_length("a client id", &data.client_id)?;
+    for producer in &data.producer_data_set {
+        check_length("the name of a producer group", &producer.group_name)?;
+    }
+    for consumer in &data.consumer_data_set {
+        broker.catalog.check_group_length(&consumer.group_name)?;
+        for subscription in &consumer.subscription_data_set {
+            broker.catalog.check_topic_length(&subscription.topic)?;
+            check_length("the type of an expression", &subscription.expression_type)?;
+        }
+    }
+    let limit = broker.config.get().max_subscription_bytes.0;
+    broker.clients.check_room(data, connection.id(), limit)
+}
+
+/// What the journal needs of an SQL filter.
+fn journal_form(subscription: &SubscriptionData) -> SubscriptionData {
+    let mut form = SubscriptionData {
+        tags_set: Vec::new(),
+        code_set: Vec::new(),
+        ..subscription.clone()
+    };
+    // Such a text does not compile, and only removes the group's filter. So does an empty one.
+    if form.sub_string.len() > sql::MAX_LENGTH {
+        form.sub_string = String::new();
+    }
+    form
+}
+
 fn register(
     broker: &Arc<Broker>,
     connection: &Connection,
@@ -42,6 +77,10 @@ fn register(
     }
     let data = HeartbeatData::from_json(&request.body)
         .map_err(|error| Refusal::error(format!("the heartbeat is not readable: {error}")))?;
+    // Stock clients do not show the answer to a heartbeat.
+    check_limits(broker, &data, connection).inspect_err(|refusal| {
+        tracing::warn!(peer = %connection.peer(), "a heartbeat is refused: {}", refusal.remark);
+    })?;
     let member = Member {
         connection: connection.clone(),
         address: sdk_peer(request).unwrap_or(connection.peer()),
@@ -80,7 +119,7 @@ fn register(
             .heartbeat(group, subscriptions, member.seen_ms);
         filters.extend(registered.into_iter().map(|subscription| Change::Filter {
             group: group.to_owned(),
-            subscription: subscription.clone().into(),
+            subscription: journal_form(subscription).into(),
         }));
         if changed.duplicate_id {
             tracing::warn!(

@@ -10,6 +10,7 @@ use minimq_store::{Blocking, ReadError};
 use tokio::time::Instant;
 
 use crate::base::Refusal;
+use crate::clients::Admission;
 use crate::consume::pull::{Held, PullRequest, status_name, unreadable};
 
 use super::context::RequestContext;
@@ -54,7 +55,24 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) {
     }
     match plan.read(pulls, Blocking::Refused) {
         Ok(got) if may_wait && plan.code_of(got.result.status) == response::PULL_NOT_FOUND => {
-            let held = Held::new(plan, cx.answers.later(id).held(), Instant::now() + timeout);
+            // The filter of a heartbeat counts with its subscription.
+            let admitted = match plan.sub_version {
+                Some(_) => Ok(Admission::default()),
+                None => cx
+                    .broker
+                    .pending_requests
+                    .admit_filter(&plan.filter, &config),
+            };
+            let admission = match admitted {
+                Ok(admission) => admission,
+                Err(refusal) => return cx.reply(id, Err(refusal)),
+            };
+            let held = Held::new(
+                plan,
+                admission,
+                cx.answers.later(id).held(),
+                Instant::now() + timeout,
+            );
             pulls.hold(held, &config);
         }
         Ok(got) if plan.needs_verdicts(pulls, &got) => {

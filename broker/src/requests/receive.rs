@@ -16,13 +16,13 @@ use minimq_remoting::Responder;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
-use crate::clients::filter_for;
+use crate::clients::{Admission, filter_for};
 use crate::consume::receive::{
     Handle, Outcome, ReceiveRequest, ReceivedBatch, Settled, Settlement,
 };
 use crate::services::Broker;
 
-use super::context::{PendingResponse, RequestContext};
+use super::context::{PendingResponse, RequestContext, admit};
 
 const LONGEST_POLL_MS: i64 = 600_000;
 /// Messages that one request acknowledges.
@@ -57,6 +57,10 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) {
             .header()
             .map_err(Refusal::from)
             .and_then(|header: PopMessageRequest<'_>| {
+                cx.broker
+                    .catalog
+                    .check_group_length(header.consumer_group)?;
+                cx.broker.catalog.check_topic_length(header.topic)?;
                 let wanted = ReceiveRequest {
                     queue_id: (header.queue_id >= 0).then_some(header.queue_id),
                     count: within(
@@ -86,19 +90,26 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) {
                         .filter(|id| (1..=128).contains(&id.len()))
                         .map(str::to_owned),
                 };
-                Ok((header, wanted))
+                let admission = cx
+                    .broker
+                    .pending_requests
+                    .admit_filter(&wanted.filter, &cx.broker.config.get())?;
+                Ok((header, wanted, admission))
             });
     match checked {
-        Ok((header, wanted)) => {
+        Ok((header, wanted, admission)) => {
             let until = Instant::now()
                 + Duration::from_millis(header.poll_time.clamp(0, LONGEST_POLL_MS) as u64);
             let names = (header.consumer_group, header.topic);
             let revive_qid = checksum(header.consumer_group, header.topic);
             let invisible_ms = wanted.invisible_ms;
             let responder = cx.answers.later(request.id()).held();
-            let reply = move |outcome: Result<&ReceivedBatch, Refusal>| match outcome {
-                Ok(batch) => respond(responder, invisible_ms, revive_qid, batch),
-                Err(refusal) => refuse(responder, invisible_ms, &refusal),
+            let reply = move |outcome: Result<&ReceivedBatch, Refusal>| {
+                drop(admission);
+                match outcome {
+                    Ok(batch) => respond(responder, invisible_ms, revive_qid, batch),
+                    Err(refusal) => refuse(responder, invisible_ms, &refusal),
+                }
             };
             let connection = Arc::new(cx.connection().clone());
             cx.broker
@@ -161,6 +172,7 @@ fn check_origin(
     broker_name: &str,
     sum: i32,
 ) -> Result<(), Refusal> {
+    broker.catalog.check_group_length(group)?;
     if broker.topics.get(topic).is_none() {
         return Err(Refusal::new(
             response::TOPIC_NOT_EXIST,
@@ -205,13 +217,13 @@ fn handle_of(broker: &Broker, header: &AckMessageRequest<'_>) -> Result<Handle, 
 fn settle(
     cx: &mut RequestContext<'_, '_>,
     id: RequestId,
-    jobs: impl FnOnce(&Arc<Broker>) -> Result<Vec<Outcome>, Refusal>,
+    jobs: impl FnOnce(&Arc<Broker>) -> Result<(Vec<Outcome>, Admission), Refusal>,
     answer: impl FnOnce(Command, Settled) -> Result<Command, Refusal> + Send + 'static,
 ) {
     let broker = cx.broker.clone();
     let durability = cx.broker.log.begin_change().allow_without_slave();
-    let outcomes = match jobs(&broker) {
-        Ok(outcomes) => outcomes,
+    let (outcomes, admission) = match jobs(&broker) {
+        Ok(given) => given,
         Err(refusal) => return cx.reply(id, Err(refusal)),
     };
     let responder = cx.answers.later(id);
@@ -223,6 +235,7 @@ fn settle(
                     Refusal::error("the request's work failed, see the broker's log")
                 })??);
             }
+            drop(admission);
             let answer = answer(Command::response(id, response::SUCCESS), all)?;
             PendingResponse::after(durability.until(all.end), answer)
                 .finish(&broker)
@@ -259,11 +272,12 @@ pub(crate) fn acknowledge(cx: &mut RequestContext<'_, '_>, request: &Command) {
     let jobs = |broker: &Arc<Broker>| {
         let header: AckMessageRequest<'_> = request.header()?;
         let handles = vec![handle_of(broker, &header)?];
-        Ok(vec![broker.receives.settle(
+        let outcome = broker.receives.settle(
             (header.consumer_group, header.topic),
             handles,
             Settlement::Acknowledge,
-        )])
+        );
+        Ok((vec![outcome], Admission::default()))
     };
     settle(cx, request.id(), jobs, |answer, settled| {
         match settled.unknown {
@@ -305,14 +319,17 @@ pub(crate) fn acknowledge_batch(cx: &mut RequestContext<'_, '_>, request: &Comma
                 response::NO_MESSAGE,
                 "the request names no message",
             )),
-            _ => Ok(lanes
-                .into_iter()
-                .map(|(names, handles)| {
+            _ => {
+                // In the request, each message is one bit.
+                let bytes = lanes.values().map(|handles| size_of_val(&**handles)).sum();
+                let admission = broker.pending_requests.admit(bytes, &broker.config.get())?;
+                let give = |(names, handles)| {
                     broker
                         .receives
                         .settle(names, handles, Settlement::Acknowledge)
-                })
-                .collect::<Vec<_>>()),
+                };
+                Ok((lanes.into_iter().map(give).collect(), admission))
+            }
         }
     };
     settle(cx, request.id(), jobs, |answer, settled| {
@@ -360,11 +377,12 @@ pub(crate) fn change_invisible_time(cx: &mut RequestContext<'_, '_>, request: &C
             }
         };
         let handles = vec![handle_of(broker, &header)?];
-        Ok(vec![broker.receives.settle(
-            (header.consumer_group, header.topic),
-            handles,
-            settlement,
-        )])
+        let admission = admit(broker, request)?;
+        let outcome =
+            broker
+                .receives
+                .settle((header.consumer_group, header.topic), handles, settlement);
+        Ok((vec![outcome], admission))
     };
     settle(cx, request.id(), jobs, move |answer, settled| {
         let why = match settled {

@@ -19,8 +19,7 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command) -> Handle
     let mut topics = broker.log.tables().received.topics_of(group);
     let mut queues = Vec::new();
     topics.sort();
-    let at_limit =
-        broker.log.tables().received.pending(group) >= broker.config.get().max_in_flight_per_group;
+    let at_limit = broker.receives.room(group, &broker.config.get()) <= 0;
     for topic in topics {
         let unordered = broker
             .receives

@@ -23,8 +23,36 @@ type ByNames<T> = HashMap<Arc<str>, HashMap<Arc<str>, T>>;
 #[derive(Debug, Default)]
 struct Content {
     lanes: ByNames<Lane>,
+    pending: PendingCounts,
     /// `None` for pulling; for receiving, with how many other members each shares its queues.
     modes: ByNames<Option<i32>>,
+}
+
+/// The sums of the pending messages in the lanes. Each request for messages asks for them.
+#[derive(Debug, Default)]
+struct PendingCounts {
+    all: i64,
+    by_group: HashMap<Arc<str>, i64>,
+}
+
+impl PendingCounts {
+    fn add(&mut self, group: &str, added: i64) {
+        self.all += added;
+        match self.by_group.get_mut(group) {
+            Some(count) => *count += added,
+            None => _ = self.by_group.insert(group.into(), added),
+        }
+    }
+
+    fn forget(&mut self, group: &str, lane: &Lane) {
+        self.add(
+            group,
+            -lane.queues.values().map(Queue::pending).sum::<i64>(),
+        );
+        if self.by_group.get(group) == Some(&0) {
+            self.by_group.remove(group);
+        }
+    }
 }
 
 /// The table.
@@ -47,24 +75,31 @@ impl Received {
             .entry(topic.clone())
             .or_default();
         let mut lowest: Vec<(i32, i64)> = Vec::new();
+        let mut added = 0;
         for (queue_id, step) in steps {
             let queue = lane.queues.entry(queue_id).or_default();
+            let before = queue.pending();
             queue.apply(step);
+            added += queue.pending() - before;
             lowest.pop_if(|(last, _)| *last == queue_id);
             lowest.push((queue_id, queue.lowest()));
         }
         lane.version = fastrand::u64(1..);
+        content.pending.add(&group, added);
         // Under the lock, so that no reader takes the queue for outdated.
         offsets.set(&group, &topic, &lowest);
     }
 
     /// Forgets what a group, or all groups, have in flight in a topic, or in all topics.
     pub(crate) fn forget(&self, group: Option<&str>, topic: Option<&str>) {
-        forget(&mut self.0.write().lanes, group, topic);
+        let Content { lanes, pending, .. } = &mut *self.0.write();
+        forget(lanes, group, topic, |group, lane| {
+            pending.forget(group, &lane)
+        });
     }
 
     pub(crate) fn forget_modes(&self, group: Option<&str>, topic: Option<&str>) {
-        forget(&mut self.0.write().modes, group, topic);
+        forget(&mut self.0.write().modes, group, topic, |_, _| ());
     }
 
     pub(crate) fn set_mode(&self, group: Arc<str>, topic: Arc<str>, share: Option<i32>) {
@@ -106,18 +141,13 @@ impl Received {
             .collect()
     }
 
-    /// The pending messages of a group in all its topics.
-    pub(crate) fn pending(&self, group: &str) -> i64 {
-        let content = self.0.read();
-        let lanes = content
-            .lanes
-            .get(group)
-            .into_iter()
-            .flat_map(HashMap::values);
-        lanes
-            .flat_map(|lane| lane.queues.values())
-            .map(Queue::pending)
-            .sum()
+    /// The pending messages of a group in all its topics, and those of all groups.
+    pub(crate) fn pending(&self, group: &str) -> (i64, i64) {
+        let pending = &self.0.read().pending;
+        (
+            pending.by_group.get(group).copied().unwrap_or(0),
+            pending.all,
+        )
     }
 
     /// The changes that make this table, lane by lane, each with at most `most` steps. A lane is read when it is asked for.
@@ -157,20 +187,34 @@ fn names<T>(all: &ByNames<T>) -> Vec<(Arc<str>, Arc<str>)> {
     names.collect()
 }
 
-fn forget<T>(all: &mut ByNames<T>, group: Option<&str>, topic: Option<&str>) {
+/// Calls `removed` with the group and the value of each entry that it removes.
+fn forget<T>(
+    all: &mut ByNames<T>,
+    group: Option<&str>,
+    topic: Option<&str>,
+    mut removed: impl FnMut(&str, T),
+) {
     // Returns whether other topics are left.
-    let forget = |topics: &mut HashMap<Arc<str>, T>| {
-        topics.retain(|name, _| topic.is_some_and(|topic| topic != &**name));
+    let mut forget = |group: &str, topics: &mut HashMap<Arc<str>, T>| {
+        match topic {
+            Some(topic) => topics
+                .remove(topic)
+                .into_iter()
+                .for_each(|one| removed(group, one)),
+            None => topics.drain().for_each(|(_, one)| removed(group, one)),
+        }
         !topics.is_empty()
     };
     match group {
         Some(group) => {
-            let has_others = all.get_mut(group).is_some_and(forget);
+            let has_others = all
+                .get_mut(group)
+                .is_some_and(|topics| forget(group, topics));
             if !has_others {
                 all.remove(group);
             }
         }
-        None => all.retain(|_, topics| forget(topics)),
+        None => all.retain(|group, topics| forget(group, topics)),
     }
 }
 

@@ -1,5 +1,7 @@
 //! The table of locks.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use minimq_protocol::body::MessageQueue;
 
 use crate::base::{HashMap, Mutex};
@@ -26,9 +28,22 @@ impl QueueLock {
 #[derive(Debug, Default)]
 pub struct QueueLocks {
     groups: Mutex<HashMap<String, HashMap<MessageQueue, QueueLock>>>,
+    count: AtomicUsize,
 }
 
 impl QueueLocks {
+    pub(crate) fn count(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Whether the queue has a lock, which may have expired.
+    pub(crate) fn contains(&self, group: &str, queue: &MessageQueue) -> bool {
+        self.groups
+            .lock()
+            .get(group)
+            .is_some_and(|locks| locks.contains_key(queue))
+    }
+
     /// Those of the queues that the client does not hold, and may lock.
     pub(crate) fn free_for(
         &self,
@@ -93,15 +108,19 @@ impl QueueLocks {
     ) {
         let mut groups = self.groups.lock();
         if let Some(client_id) = holder {
-            groups.entry(group).or_default().insert(
+            let before = groups.entry(group).or_default().insert(
                 queue,
                 QueueLock {
                     client_id,
                     refreshed_ms,
                 },
             );
+            self.count
+                .fetch_add(usize::from(before.is_none()), Ordering::Relaxed);
         } else if let Some(locks) = groups.get_mut(&group) {
-            locks.remove(&queue);
+            let before = locks.remove(&queue);
+            self.count
+                .fetch_sub(usize::from(before.is_some()), Ordering::Relaxed);
             if locks.is_empty() {
                 groups.remove(&group);
             }
@@ -120,6 +139,8 @@ impl QueueLocks {
     /// Exchanges the content with that of a table that nobody else uses.
     pub(crate) fn swap(&self, other: &Self) {
         self.groups.swap(&other.groups);
+        let own = self.count.swap(other.count(), Ordering::Relaxed);
+        other.count.store(own, Ordering::Relaxed);
     }
 
     /// The groups that have locks.

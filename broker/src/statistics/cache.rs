@@ -1,5 +1,6 @@
 //! The counters that a connection uses, remembered so that counting needs no lock and formats no text.
 
+use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -178,7 +179,7 @@ impl Stats {
     }
 }
 
-type QueuesOfTopic = HashMap<Box<str>, Vec<(i32, Arc<GetItems>)>>;
+type QueuesOfTopic = HashMap<Box<str>, BTreeMap<i32, Arc<GetItems>>>;
 
 /// Groups a connection pulls for.
 #[derive(Debug, Default)]
@@ -204,8 +205,7 @@ impl GetCache {
             self.generation = generation;
         }
         let known = self.groups.get(group).and_then(|topics| topics.get(topic));
-        let known = known.and_then(|queues| queues.iter().find(|(id, _)| *id == queue_id));
-        if let Some((_, items)) = known {
+        if let Some(items) = known.and_then(|queues| queues.get(&queue_id)) {
             return items.clone();
         }
         let key = format!("{topic}@{group}");
@@ -222,7 +222,7 @@ impl GetCache {
         }
         let topics = self.groups.entry(group.into()).or_default();
         let queues = topics.entry(topic.into()).or_default();
-        queues.push((queue_id, items.clone()));
+        queues.insert(queue_id, items.clone());
         self.known += 1;
         items
     }

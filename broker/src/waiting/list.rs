@@ -1,6 +1,6 @@
 //! Lists the timed messages that wait for a topic.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use minimq_protocol::body::{WaitingMessage, WaitingMessageList};
 use minimq_protocol::header::GetWaitingMessagesRequest;
@@ -12,12 +12,16 @@ use minimq_protocol::timer::{RecallHandle, stored_due_ms};
 use crate::base::Refusal;
 
 use super::Waiting;
+use super::listings::NextPage;
 use super::queue::{WaitQueue, WaitingRecord};
+use super::schedule::Timer;
 
 /// The most messages in an answer.
 const MOST_LISTED: usize = 256;
 /// The most records that one request reads. Timers of all topics share the queue.
 const MOST_READ: usize = 50_000;
+/// The most timers with one key that are remembered for later pages.
+const MOST_FOUND: usize = 100_000;
 
 impl Waiting {
     pub(crate) fn list(
@@ -28,73 +32,114 @@ impl Waiting {
         let max = usize::try_from(header.max_num)
             .unwrap_or(0)
             .clamp(1, MOST_LISTED);
-        let after = (header.after_timestamp, header.after_offset);
-        let list = match (WaitQueue::timers(&self.store), header.key) {
-            (None, _) => WaitingMessageList::default(),
-            (Some(_), Some(key)) => self.with_key(header.topic, key, after, max)?,
-            (Some(queue), None) => self.in_order(&queue, header.topic, after, max)?,
+        self.catalog.check_topic_length(header.topic)?;
+        let asked = NextPage {
+            topic: header.topic.to_owned(),
+            key: header.key.map(str::to_owned),
+            after: (header.after_timestamp, header.after_offset),
         };
-        Ok(list)
+        match (WaitQueue::timers(&self.store), header.key) {
+            (None, _) => Ok(WaitingMessageList::default()),
+            (Some(queue), Some(key)) => self.with_key(&queue, key, asked, max),
+            (Some(queue), None) => self.in_order(&queue, asked, max),
+        }
     }
 
     fn with_key(
         &self,
-        topic: &str,
+        queue: &WaitQueue<'_>,
         key: &str,
-        after: (i64, i64),
+        asked: NextPage,
         max: usize,
     ) -> Result<WaitingMessageList, Refusal> {
         let done = &self.log.tables().timers;
-        let mut first = BTreeMap::new();
+        // One more than a page shows that there is another page. A timer that is done may have moved, and wait at another offset.
+        let fills_page = |rest: &BTreeSet<Timer>| {
+            rest.len() > max
+                && !rest
+                    .iter()
+                    .take(max)
+                    .any(|timer| done.contains(timer.offset))
+        };
+        let mut rest = match self.timers.listings_by_key.take(&asked).filter(fills_page) {
+            Some(rest) => rest,
+            None => self.find_with_key(key, &asked)?,
+        };
+        let mut messages = Vec::new();
+        let mut after = asked.after;
+        for timer in std::iter::from_fn(|| rest.pop_first()).take(max) {
+            messages.extend(self.of_topic(queue, timer, &asked.topic)?);
+            after = (timer.due_ms, timer.offset);
+        }
+        if rest.is_empty() {
+            return Ok(page(messages, None));
+        }
+        self.timers
+            .listings_by_key
+            .keep(NextPage { after, ..asked }, rest);
+        Ok(page(messages, Some(after)))
+    }
+
+    fn find_with_key(&self, key: &str, asked: &NextPage) -> Result<BTreeSet<Timer>, Refusal> {
+        let done = &self.log.tables().timers;
+        let mut first = BTreeSet::new();
         for record in self.by_key(TIMER_TOPIC, key)? {
             let waiting = WaitingRecord::of(record?, &self.store).filter(|waiting| {
-                waiting.topic == topic && !done.contains(waiting.record.queue_offset())
+                waiting.topic == asked.topic && !done.contains(waiting.record.queue_offset())
             });
-            let Some(one) = waiting.map(|waiting| self.described(&waiting)) else {
+            let Some(waiting) = waiting else {
                 continue;
             };
-            if (one.id == key || one.keys.split(' ').any(|own| own == key)) && place(&one) > after {
-                first.insert(place(&one), one);
+            let one = self.described(&waiting);
+            if (one.id == key || one.keys.split(' ').any(|own| own == key))
+                && place(&one) > asked.after
+            {
+                first.insert(Timer {
+                    due_ms: one.due_timestamp,
+                    offset: one.timer_offset,
+                    at: waiting.record.physical_offset(),
+                    size: waiting.record.size() as i64,
+                });
             }
-            // One more than a page shows that there is another page.
-            if first.len() > max + 1 {
+            if first.len() > MOST_FOUND {
                 first.pop_last();
             }
         }
-        let mut messages: Vec<_> = first.into_values().collect();
-        let last = (messages.len() > max).then(|| place(&messages[max - 1]));
-        messages.truncate(max);
-        Ok(page(messages, last))
+        Ok(first)
     }
 
     fn in_order(
         &self,
         queue: &WaitQueue<'_>,
-        topic: &str,
-        after: (i64, i64),
+        asked: NextPage,
         max: usize,
     ) -> Result<WaitingMessageList, Refusal> {
         let done = &self.log.tables().timers;
-        let mut schedule = self.timers.schedule.lock().clone();
-        schedule.learn(queue, done)?;
-        schedule.skip_to(after, queue, done)?;
+        let whole = || self.timers.schedule.lock().clone();
+        let topic = asked.topic.clone();
         let mut messages = Vec::new();
         let mut read = 0;
-        loop {
-            let timers = schedule.take_due(i64::MAX, max, queue, done)?;
-            if timers.is_empty() {
-                return Ok(page(messages, None));
-            }
-            for timer in timers {
-                let waiting = queue.messages(&[timer])?.pop().flatten();
-                let waiting = waiting.filter(|waiting| waiting.topic == topic);
-                messages.extend(waiting.map(|waiting| self.described(&waiting)));
+        let last = self
+            .timers
+            .listings_by_time
+            .walk(asked, whole, queue, done, |timer| {
+                messages.extend(self.of_topic(queue, timer, &topic)?);
                 read += 1;
-                if messages.len() == max || read == MOST_READ {
-                    return Ok(page(messages, Some((timer.due_ms, timer.offset))));
-                }
-            }
-        }
+                Ok(messages.len() == max || read == MOST_READ)
+            })?;
+        Ok(page(messages, last))
+    }
+
+    /// The message of a timer, if it waits for this topic.
+    fn of_topic(
+        &self,
+        queue: &WaitQueue<'_>,
+        timer: Timer,
+        topic: &str,
+    ) -> Result<Option<WaitingMessage>, Refusal> {
+        let waiting = queue.messages(&[timer])?.pop().flatten();
+        let waiting = waiting.filter(|waiting| waiting.topic == topic);
+        Ok(waiting.map(|waiting| self.described(&waiting)))
     }
 
     fn described(

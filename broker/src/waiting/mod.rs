@@ -13,7 +13,7 @@
 //! | `run` | the master's thread that does what is due |
 //! | `accept` | which time a send asks for |
 //! | `schedule`, `timers`, `levels` | which message is delivered or moved next |
-//! | `recall`, `list` | recall and list timers |
+//! | `recall`, `list`, `listings` | recall and list timers |
 //!
 //! Each timer waits as a record in one internal queue, whose entries hold the due times. The journal says which are finished.
 //! `transaction` decides which half message is next.
@@ -23,6 +23,7 @@ mod copy;
 mod keep;
 mod levels;
 mod list;
+mod listings;
 mod queue;
 mod recall;
 mod run;
@@ -73,8 +74,8 @@ pub(crate) struct Waiting {
 pub(crate) struct Waits {
     kept: Mutex<keep::Kept>,
     reserve: keep::Reserve,
-    /// What does not work, and why.
-    troubles: Mutex<BTreeMap<Work, String>>,
+    /// What does not work, why, and how many attempts in a row have failed.
+    troubles: Mutex<BTreeMap<Work, (String, u64)>>,
     /// Half messages keep a file that is to be deleted.
     pub(crate) halves_hold_back: Notify,
 }
@@ -90,13 +91,19 @@ pub(crate) enum Work {
 impl Waits {
     /// Why messages are not delivered or not moved.
     pub(crate) fn trouble(&self) -> Option<String> {
-        self.troubles.lock().values().next().cloned()
+        self.troubles
+            .lock()
+            .values()
+            .next()
+            .map(|(why, _)| why.clone())
     }
 
-    /// Notes how the last attempt went. Of several failures in a row, only the first is logged.
+    /// Notes how the last attempt went. Of several failures in a row, the first is logged, and their number when they end.
     pub(crate) fn report(&self, work: Work, failure: Option<&Refusal>) {
         let Some(refusal) = failure.filter(|refusal| !refusal.is_transient()) else {
-            self.troubles.lock().remove(&work);
+            if let Some((trouble, count)) = self.troubles.lock().remove(&work) {
+                tracing::warn!(count, "this has ended: {trouble}");
+            }
             return;
         };
         let what = match work {
@@ -105,8 +112,43 @@ impl Waits {
             Work::MovingHalves => "open transactions keep old log files",
         };
         let trouble = format!("{what}: {}", refusal.remark);
-        if self.troubles.lock().insert(work, trouble.clone()).is_none() {
+        let mut troubles = self.troubles.lock();
+        let (last, count) = troubles.entry(work).or_default();
+        if *count == 0 {
             tracing::error!("{trouble}");
         }
+        *last = trouble;
+        *count += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minimq_common::logging::{self, LogConfig};
+    use minimq_common::temporary::TemporaryFolder;
+
+    use super::*;
+
+    #[test]
+    fn blocked_levels_are_logged_once_and_counted_when_they_go_on() {
+        let folder = TemporaryFolder::new().unwrap();
+        let config = LogConfig {
+            folder: Some(folder.path().into()),
+            ..Default::default()
+        };
+        let (subscriber, output) = logging::build(&config, "broker").unwrap();
+        tracing::subscriber::with_default(subscriber, || {
+            let waits = Waits::default();
+            for _ in 0..50 {
+                waits.report(Work::Levels, Some(&Refusal::error("full")));
+            }
+            waits.report(Work::Levels, None);
+        });
+        drop(output);
+        let log = std::fs::read_to_string(folder.path().join("broker.log")).unwrap();
+        assert!(
+            log.lines().count() == 2 && log.ends_with("count=50\n"),
+            "{log}"
+        );
     }
 }

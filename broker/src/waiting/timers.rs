@@ -1,5 +1,6 @@
 //! Which timers are copied next: to their topics when they are due, and to the end of the log when their file is to be deleted.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use minimq_store::PhysicalOffset;
@@ -9,6 +10,7 @@ use crate::state::BLOCK;
 
 use super::Waiting;
 use super::copy::To;
+use super::listings::Listings;
 use super::queue::WaitQueue;
 use super::schedule::{Entries, Schedule, Timer};
 
@@ -26,6 +28,8 @@ pub(crate) const LATE_ENDS_MS: [i64; 8] = [2, 5, 10, 50, 250, 1_000, 10_000, 60_
 pub(crate) struct Timers {
     /// Only a master has one.
     pub(super) schedule: Mutex<Schedule, { rank::SCHEDULE }>,
+    pub(super) listings_by_time: Listings<Schedule>,
+    pub(super) listings_by_key: Listings<BTreeSet<Timer>>,
     /// When the delivery thread wakes by itself, ms since 1970. It need not be woken for a later timer.
     pub(crate) wakes_at: AtomicI64,
     /// Deliveries in each class of lateness, and beyond the last.
@@ -48,6 +52,8 @@ impl Waiting {
         let Some(queue) = WaitQueue::timers(&self.store) else {
             return Ok(None);
         };
+        self.timers.listings_by_time.expire();
+        self.timers.listings_by_key.expire();
         let mut schedule = self.timers.schedule.lock();
         let done = &self.log.tables().timers;
         schedule.learn(&queue, done)?;
@@ -79,6 +85,8 @@ impl Waiting {
     /// Frees the memory of a broker that is no longer master.
     pub(crate) fn forget_timers(&self) {
         *self.timers.schedule.lock() = Schedule::default();
+        self.timers.listings_by_time.clear();
+        self.timers.listings_by_key.clear();
     }
 
     /// How many timers wait.

@@ -1,5 +1,6 @@
 //! What the broker and `mqadmin` need of the store. No promise covers it.
 
+pub use crate::heap::release_free_memory;
 pub use crate::io::simulated::{disk_after_kill, disk_without_threads};
 pub use crate::mend::{Patch, is_torn_by_power_cut, lost_journal_end, mend};
 pub use crate::numbering::{continue_queues, next_offsets, numbered_topics};

@@ -29,7 +29,7 @@
 //! | `io` | the disk: the real one, and a simulated one whose power can be cut |
 //! | `consume_queue` | queues: entries that refer to records in the log, and their extensions |
 //! | `index` | hash files that find messages by key |
-//! | `region` | files mapped into memory; contains all `unsafe` code |
+//! | `region` | files mapped into memory; this and `heap` have all `unsafe` code |
 //! | `signal`, `clock`, `counters` | waking threads, time, statistics |
 //! | `recovery` | finds the valid part of the log after a stop, and cuts the rest |
 //! | `verify` | reads a store without changing it, for tools |
@@ -73,6 +73,7 @@ pub mod flush;
 pub mod gate;
 #[cfg(test)]
 mod golden;
+mod heap;
 #[doc(hidden)]
 pub mod index;
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! A file that is mapped into memory, to which the log is appended. Contains the only `unsafe` code of this crate.
+//! A file that is mapped into memory, to which the log is appended.
 //!
 //! A [`Region`] is divided by one number, `published`. Bytes below it never change again, and any thread may read them.
 //! Only the single [`RegionWriter`] reads or writes the bytes above it. After writing, it increases `published` with

@@ -6,6 +6,7 @@ mod administration;
 mod answers;
 mod catching_up;
 mod copies;
+mod costs;
 mod damaged_journal;
 mod dead_letters;
 mod delays;

@@ -878,3 +878,30 @@ async fn a_group_beyond_the_end_of_a_queue_skips_nothing() {
     );
     scene.broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_limit_of_the_broker_counts_what_all_groups_have_in_flight() {
+    let mut scene = Scene::with(&["maxInFlight=4"], &["a", "b", "c"]).await;
+    let receive = async |scene: &Scene, group| scene.broker.call(pop(group, "T", &[])).await;
+    let first = scene.at(0, &[]).await;
+    assert_eq!(texts(&got(&receive(&scene, "H").await)), ["a0"]);
+    scene.broker = scene.broker.restart().await;
+    let refused = receive(&scene, "H").await;
+    assert_eq!(refused.code, POLLING_FULL);
+    assert!(refused.remark().ends_with("raise maxInFlight"));
+    let figures = Command::request(request::GET_RECEIVED_QUEUES).with_ext("consumerGroup", "H");
+    let figures = ReceivedQueues::from_json(&scene.broker.call(figures).await.body).unwrap();
+    assert!(figures.queues[0].at_limit);
+
+    scene.done(first[0].ack()).await;
+    assert_eq!(texts(&got(&receive(&scene, "H").await)), ["b0"]);
+    let delete = Command::request(request::DELETE_SUBSCRIPTIONGROUP).with_ext("groupName", "H");
+    scene.done(delete.with_ext("removeOffset", "true")).await;
+    assert_eq!(texts(&got(&receive(&scene, "I").await)), ["a0", "b0"]);
+    scene.done(delete_topic("T")).await;
+    for body in ["d", "e", "f", "g", "h"] {
+        scene.send(body).await;
+    }
+    assert_eq!(scene.at(0, &[]).await.len(), 4);
+    scene.broker.stop().await;
+}

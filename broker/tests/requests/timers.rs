@@ -644,3 +644,39 @@ async fn a_slower_clock_recalls_no_delivered_message_that_retention_has_deleted(
     assert!(answer.remark().contains("retention"), "{}", answer.remark());
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn later_pages_show_what_was_sent_and_recalled_meanwhile() {
+    for key in [None, Some(("key", "shared"))] {
+        let broker = Time::new().broker(&[]).await;
+        let send = async |id: &str, seconds: usize| {
+            let delay = seconds.to_string();
+            let properties = [
+                ("TIMER_DELAY_SEC", &*delay),
+                ("UNIQ_KEY", id),
+                ("KEYS", "shared"),
+            ];
+            let answer = broker.send("T", &properties, id).await;
+            answer.ext.get("recallHandle").unwrap().to_owned()
+        };
+        let mut handles = Vec::new();
+        for (at, id) in ('a'..='k').enumerate() {
+            handles.push(send(&id.to_string(), 10 + at).await);
+        }
+        let (mut ids, mut list) = waiting(&broker, key.as_slice()).await;
+        assert_eq!(broker.call(recall("T", &handles[7])).await.code, 0);
+        send("earlier", 1).await;
+        send("z", 99).await;
+        while let Some((time, offset)) = list.last_timestamp.zip(list.last_offset) {
+            let after = [
+                ("afterTimestamp", &*time.to_string()),
+                ("afterOffset", &*offset.to_string()),
+            ];
+            let (more, next) = waiting(&broker, &[&after, key.as_slice()].concat()).await;
+            ids.extend(more);
+            list = next;
+        }
+        assert_eq!(ids.concat(), "abcdefgijkz");
+        broker.stop().await;
+    }
+}

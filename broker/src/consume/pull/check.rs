@@ -94,6 +94,9 @@ fn checked(
     let settings = pulls
         .catalog
         .permitted(config, (group, topic, header.queue_id), peer)?;
+    if let Some(group) = request.for_group {
+        pulls.catalog.check_group_length(group)?;
+    }
     let max_count = usize::try_from(header.max_msg_nums).map_err(|_| {
         Refusal::error(format!(
             "maxMsgNums is {}, it must not be negative",

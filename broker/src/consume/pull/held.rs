@@ -1,7 +1,7 @@
 //! Pulls that wait for messages, by topic and queue. The caller reports arrivals and the time, and gets the pulls that are
 //! to be answered.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -10,6 +10,7 @@ use minimq_remoting::Responder;
 use tokio::time::Instant;
 
 use crate::base::Mutex;
+use crate::clients::Admission;
 use crate::filter::PullFilter;
 use crate::filter::sql::Selector;
 
@@ -17,6 +18,8 @@ use super::plan::Plan;
 
 /// A pull whose queue has only grown by messages that it filters out is answered after this, so that its offset advances.
 const MOVE_ON: Duration = Duration::from_secs(5);
+/// With more pulls than this, those of all closed connections are dropped together, at the next check of the timeouts.
+const MOST_SEARCHED: usize = 1024;
 
 /// A pull that waits.
 pub(crate) struct Held {
@@ -24,15 +27,22 @@ pub(crate) struct Held {
     pub(crate) responder: Responder,
     deadline: Instant,
     since: Instant,
+    _admission: Admission,
 }
 
 impl Held {
-    pub(crate) fn new(plan: Plan, responder: Responder, deadline: Instant) -> Self {
+    pub(crate) fn new(
+        plan: Plan,
+        admission: Admission,
+        responder: Responder,
+        deadline: Instant,
+    ) -> Self {
         Self {
             plan,
             responder,
             deadline,
             since: Instant::now(),
+            _admission: admission,
         }
     }
 }
@@ -123,7 +133,7 @@ impl HeldPulls {
     /// Moves the pulls whose selector matches the message to `ready`; each distinct selector is evaluated once.
     pub(crate) fn arrived_for_selectors(&self, arrival: &SqlArrival, ready: &mut Vec<Held>) {
         let properties = minimq_protocol::properties::Properties::from_bytes(&arrival.properties);
-        let mut asked: Vec<(*const Selector, bool)> = Vec::new();
+        let mut asked: BTreeMap<*const Selector, bool> = BTreeMap::new();
         let mut topics = self.topics.lock();
         let waiting = topics
             .get_mut(&arrival.topic)
@@ -135,12 +145,9 @@ impl HeldPulls {
                 return false;
             };
             let key = Arc::as_ptr(selector);
-            if let Some((_, matched)) = asked.iter().find(|(known, _)| *known == key) {
-                return *matched;
-            }
-            let matched = selector.matches_properties(properties);
-            asked.push((key, matched));
-            matched
+            *asked
+                .entry(key)
+                .or_insert_with(|| selector.matches_properties(properties))
         }));
         self.count.fetch_sub(ready.len() - before, Ordering::SeqCst);
     }
@@ -158,10 +165,11 @@ impl HeldPulls {
         taken
     }
 
-    /// Removes the pulls that have timed out, and those that may skip messages.
+    /// Removes the pulls that have timed out or lost their connection, and those that may skip messages.
     pub(super) fn due(&self, now: Instant, max_of: impl Fn(&str, i32) -> i64) -> Vec<Held> {
         self.take(|held| {
             held.deadline <= now
+                || held.responder.connection().is_closed()
                 || (now.duration_since(held.since) >= MOVE_ON
                     && max_of(&held.plan.topic, held.plan.queue_id) > held.plan.offset)
         })
@@ -177,7 +185,7 @@ impl HeldPulls {
 
     /// Drops the pulls of a closed connection.
     pub(crate) fn connection_closed(&self, connection: u64) {
-        if !self.is_empty() {
+        if (1..=MOST_SEARCHED).contains(&self.len()) {
             drop(self.take(|held| held.responder.connection().id() == connection));
         }
     }

@@ -31,8 +31,12 @@ impl Pulls {
         }
         let topic = held.plan.topic.clone();
         let queue_id = held.plan.queue_id;
+        let offset = held.plan.offset;
         self.held.add(held);
         let max = self.readable_end(&topic, queue_id);
+        if max <= offset {
+            return;
+        }
         for held in self.held.take_behind(&topic, queue_id, max) {
             self.run_again(held);
         }

@@ -5,9 +5,11 @@
 //! |---|---|
 //! | `worker` | one task for each group and topic, which does their jobs in turn |
 //! | `take`, `settle` | its two kinds of work: handing out, and acknowledging or putting off |
+//! | `room` | how many messages may be in flight |
 //! | `retries` | how they also get what waits in the group's retry topic |
 
 mod retries;
+mod room;
 mod settle;
 mod take;
 mod worker;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_protocol::code::response;
-use minimq_protocol::header::POLLING_FULL;
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_store::{Blocking, GetRequest, GetStatus, QueueOffset, ReadError};
@@ -122,10 +121,12 @@ enum Verdict {
 }
 
 impl GroupWorker {
+    /// `looks_for_new_queues`: false if another request of this round has done that. It takes a look at each queue of the topic.
     pub(super) async fn take(
         &mut self,
         request: &ReceiveRequest,
         connection: &dyn ConsumerConnection,
+        looks_for_new_queues: bool,
     ) -> Result<ReceivedBatch, Refusal> {
         let receives = self.receives.clone();
         let config = self.receives.config.to_arc();
@@ -141,7 +142,13 @@ impl GroupWorker {
                 format!("queueId is {id}, topic {} has {count} queues", self.topic),
             ));
         }
-        self.begin_queues(self.queues_to_begin(count), request.from_beginning)?;
+        if looks_for_new_queues
+            || request
+                .queue_id
+                .is_none_or(|id| self.queue(id, |_| ()).is_none())
+        {
+            self.begin_queues(self.queues_to_begin(count), request.from_beginning)?;
+        }
         let mut ids = match request.queue_id {
             Some(id) => vec![id],
             None => (0..count).collect(),
@@ -155,6 +162,7 @@ impl GroupWorker {
         if topic.extras.message_type() == Some("FIFO") {
             self.note_order(is_in_order);
         }
+        let first_room = receives.room(&self.group, &config);
         let mut search = Search {
             request,
             batch: ReceivedBatch {
@@ -164,8 +172,7 @@ impl GroupWorker {
             steps: Steps::default(),
             taken: Vec::new(),
             bytes: 0,
-            room: config.max_in_flight_per_group
-                - receives.log.tables().received.pending(&self.group),
+            room: first_room,
             most_attempts: i64::from(request.retries.unwrap_or(settings.retry_max_times)) + 1,
             cursors: Vec::new(),
             due: Vec::new(),
@@ -231,14 +238,16 @@ impl GroupWorker {
             _ => (*id, i64::MAX),
         });
         if !steps.0.is_empty() {
-            // Acknowledgements, resets and the group's other workers may have changed the queues during the search.
+            // Acknowledgements, resets and other workers may have changed the queues or taken the room during the search.
             let holds = || {
                 let has_cursor =
                     |&(id, cursor): &(i32, i64)| self.queue(id, Queue::cursor) == Some(cursor);
                 let has_run = |&(id, start, run): &(i32, i64, Run)| {
                     self.queue(id, |queue| queue.run_from(start)) == Some(Some(run))
                 };
-                cursors.iter().all(has_cursor) && due.iter().all(has_run)
+                let added = first_room - room;
+                let has_room = added == 0 || added <= receives.room(&self.group, &config);
+                has_room && cursors.iter().all(has_cursor) && due.iter().all(has_run)
             };
             let Some(end) = self.write(steps, holds)? else {
                 return Ok(ReceivedBatch {
@@ -254,15 +263,8 @@ impl GroupWorker {
             return Err(refusal);
         }
         if batch.records.is_empty() && !batch.has_more {
-            let limit = config.max_in_flight_per_group;
-            let why = || {
-                format!(
-                    "group {} has {limit} messages that are in flight or wait for their turn in a message group: acknowledge some, or raise maxInFlightPerGroup",
-                    self.group
-                )
-            };
             return failure
-                .or_else(|| (room <= 0).then(|| Refusal::new(POLLING_FULL, why())))
+                .or_else(|| (room <= 0).then(|| receives.no_room(&self.group, &config)))
                 .map_or(Ok(batch), Err);
         }
         self.note(request, &batch);

@@ -1,7 +1,7 @@
 //! One task for each group and topic does its requests in turn, so that no message is handed out twice. It ends when it is idle.
 //! Acknowledgements that arrive while it works go into one record. While it waits for a filter server, it does them at once.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -30,6 +30,8 @@ const SILENCE_MS: i64 = 60_000;
 const RELEASE_MS: i64 = 1_000;
 /// A request whose time is over may look for this long behind messages that do not match.
 const GRACE: Duration = Duration::from_secs(1);
+/// Finding the requests whose time is over takes a look at all. For each so many, a millisecond passes between two such looks.
+const WAITERS_PER_MS: usize = 256;
 
 pub(crate) enum Job {
     Receive(Waiter),
@@ -186,6 +188,7 @@ impl Receives {
             topic,
             mailbox,
             waiters: VecDeque::new(),
+            next_timeout: Instant::now(),
             holders: HashMap::default(),
             attempts: VecDeque::new(),
             gets: GetCache::default(),
@@ -218,6 +221,8 @@ pub(super) struct GroupWorker {
     pub(super) parked_ms: i64,
     mailbox: Arc<Mailbox>,
     waiters: VecDeque<Waiter>,
+    /// The time of no waiter is over before this.
+    next_timeout: Instant,
     pub(super) holders: HashMap<u32, Holder>,
     /// The last requests that had an id.
     pub(super) attempts: VecDeque<Attempt>,
@@ -354,6 +359,7 @@ impl GroupWorker {
         let stopping = self.receives.stopping.clone();
         let mut looked = Instant::now();
         let mut is_idle = false;
+        let mut no_timeouts_before = looked;
         loop {
             let jobs = std::mem::take(&mut *self.mailbox.jobs.lock());
             let mut settlements = Vec::new();
@@ -378,9 +384,17 @@ impl GroupWorker {
             let has_more = self.serve().await;
             let is_stopping = stopping.is_cancelled();
             let now = Instant::now();
-            self.dismiss(|waiter| {
-                is_stopping || now >= waiter.until + if has_more { GRACE } else { Duration::ZERO }
-            });
+            if is_stopping || now >= self.next_timeout.max(no_timeouts_before) {
+                let grace = if has_more { GRACE } else { Duration::ZERO };
+                self.dismiss(|waiter| is_stopping || now >= waiter.until + grace);
+                self.next_timeout = self
+                    .waiters
+                    .iter()
+                    .map(|waiter| waiter.until)
+                    .fold(now + TICK, Instant::min);
+                no_timeouts_before =
+                    now + Duration::from_millis((self.waiters.len() / WAITERS_PER_MS) as u64);
+            }
             if is_stopping || is_idle {
                 let mut mailboxes = self.receives.workers.mailboxes.lock();
                 if self.mailbox.jobs.lock().is_empty() {
@@ -402,11 +416,10 @@ impl GroupWorker {
             let due = due
                 .filter(|_| !self.waiters.is_empty())
                 .map_or(TICK, |due| due.min(TICK));
-            let next = self
-                .waiters
-                .iter()
-                .map(|waiter| waiter.until)
-                .fold(now + due, Instant::min);
+            let mut next = now + due;
+            if !self.waiters.is_empty() {
+                next = next.min(self.next_timeout.max(no_timeouts_before));
+            }
             let woken = tokio::time::timeout_at(next, self.mailbox.wake.notified());
             stopping.run_until_cancelled(woken).await;
         }
@@ -422,13 +435,14 @@ impl GroupWorker {
         if let Some(id) = &waiter.request.attempt_id {
             self.take_back(id);
         }
+        self.next_timeout = self.next_timeout.min(waiter.until);
         self.waiters.push_back(waiter);
     }
 
     /// Answers the waiters that get messages or a refusal. Returns whether there is more to look through.
     async fn serve(&mut self) -> bool {
         // What one request does not get, another one for the same queues does not get either.
-        let mut empty = Vec::new();
+        let mut empty = BTreeSet::new();
         let mut has_more = false;
         let mut at = 0;
         while at < self.waiters.len() && !empty.contains(&None) {
@@ -445,10 +459,13 @@ impl GroupWorker {
             };
             let durability = self.receives.log.begin_change().allow_without_slave();
             let connection = &waiter.connection;
-            match self.take(&waiter.request, &**connection).await {
+            match self
+                .take(&waiter.request, &**connection, empty.is_empty())
+                .await
+            {
                 Ok(batch) if batch.records.is_empty() => {
                     has_more |= batch.has_more;
-                    empty.push(waiter.request.queue_id);
+                    empty.insert(waiter.request.queue_id);
                     self.waiters.insert(at, waiter);
                     at += 1;
                 }

@@ -18,12 +18,14 @@ struct PropertyFinder {
     finder: Finder<'static>,
 }
 
-/// The properties a selector names, each once.
+/// The properties a selector names, each once and sorted.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Names(Vec<PropertyFinder>);
 
 impl Names {
-    pub(super) fn new(names: Vec<Box<str>>) -> Self {
+    pub(super) fn new(mut names: Vec<Box<str>>) -> Self {
+        names.sort_unstable();
+        names.dedup();
         let wanted = names.into_iter().map(|name| {
             let mut needle = vec![PAIR_SEPARATOR];
             needle.extend_from_slice(name.as_bytes());
@@ -54,7 +56,13 @@ pub(super) struct Found<'n, 't> {
 impl<'t> Found<'_, 't> {
     /// The value of a property, by the rules of [`minimq_protocol::properties::Properties`].
     pub(super) fn get(&self, name: &str) -> Option<&'t str> {
-        let at = self.names.iter().position(|wanted| *wanted.name == *name)?;
+        let at = if self.names.len() <= KEPT {
+            self.names.iter().position(|wanted| *wanted.name == *name)?
+        } else {
+            self.names
+                .binary_search_by(|wanted| (*wanted.name).cmp(name))
+                .ok()?
+        };
         let search = || {
             let value = self.names.get(at)?.last_value(self.text)?;
             std::str::from_utf8(value).ok()

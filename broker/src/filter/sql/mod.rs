@@ -21,11 +21,18 @@ const SHALLOW: usize = 32;
 /// Stack of the thread that compiles a deeper one, in bytes.
 const DEEP_STACK: usize = 32 * 1024 * 1024;
 
+/// Roughly the most memory that the selector of this text takes. Each name gets a searcher of some hundred bytes.
+pub(crate) fn compiled_bytes(text: &str) -> usize {
+    text.len().min(MAX_LENGTH) * 32
+}
+
 /// A compiled selector.
 #[derive(Debug, Clone)]
 pub struct Selector {
     root: parser::Expression,
     names: find::Names,
+    /// See `compiled_bytes`.
+    pub(crate) bytes: usize,
 }
 
 impl PartialEq for Selector {
@@ -50,7 +57,11 @@ impl Selector {
             let mut names = Vec::new();
             root.names(&mut names);
             let names = find::Names::new(names);
-            Self { root, names }
+            Self {
+                root,
+                names,
+                bytes: compiled_bytes(text),
+            }
         })
     }
 

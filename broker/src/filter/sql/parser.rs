@@ -66,14 +66,12 @@ pub(super) enum Expression {
 }
 
 impl Expression {
-    /// Adds the properties it names, each once.
+    /// Adds the properties it names.
     pub(super) fn names(&self, out: &mut Vec<Box<str>>) {
         match self {
             Self::Constant(_) => {}
             Self::Property(name) | Self::AsBool(name) | Self::In { property: name, .. } => {
-                if out.iter().all(|known| **known != **name) {
-                    out.push(name.as_str().into());
-                }
+                out.push(name.as_str().into());
             }
             Self::Negate(inner)
             | Self::Not(inner)

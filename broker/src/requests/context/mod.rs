@@ -12,6 +12,7 @@ use minimq_remoting::{Answers, Connection};
 use tokio::sync::Semaphore;
 
 use crate::base::{Peer, Refusal};
+use crate::clients::Admission;
 use crate::log::PendingChange;
 use crate::services::Broker;
 
@@ -156,6 +157,10 @@ impl RequestContext<'_, '_> {
 
     /// Not generic: the compiler would otherwise make the code of two tasks for each of some fifty handlers.
     fn slow_boxed(&mut self, turns: Arc<Semaphore>, request: Command, work: SlowWork) {
+        let admission = match admit(self.broker, &request) {
+            Ok(admission) => admission,
+            Err(refusal) => return self.reply(request.id(), Err(refusal)),
+        };
         let responder = self.answers.later(request.id());
         let broker = self.broker.clone();
         let id = request.id();
@@ -167,6 +172,7 @@ impl RequestContext<'_, '_> {
             let worker = broker.clone();
             let done = tokio::task::spawn_blocking(move || work(&worker, &request)).await;
             drop(permit);
+            drop(admission);
             match done {
                 Ok(Ok(done)) => {
                     let handled = done.finish(&broker).await;
@@ -189,6 +195,16 @@ impl RequestContext<'_, '_> {
         self.answers
             .answer_head(id, response::SUCCESS, None, Some(header), &[]);
     }
+}
+
+/// Counts a request that is kept whole while it waits.
+pub(crate) fn admit(broker: &Broker, request: &Command) -> Result<Admission, Refusal> {
+    let fields = request
+        .ext
+        .iter()
+        .map(|(name, value)| name.len() + value.len());
+    let bytes = fields.sum::<usize>() + request.remark().len() + request.body.len();
+    broker.pending_requests.admit(bytes, &broker.config.get())
 }
 
 impl Refusal {

@@ -19,7 +19,7 @@ use crate::produce::rewrite;
 use crate::services::Broker;
 use crate::waiting::refuse_timer;
 
-use super::super::context::RequestContext;
+use super::super::context::{RequestContext, admit};
 
 /// Message id of a reply that was pushed and not stored.
 const NOT_STORED: &str = "0";
@@ -28,10 +28,15 @@ const NOT_STORED: &str = "0";
 pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) {
     let broker = cx.broker.clone();
     let peer = cx.connection().peer();
+    let admission = match admit(&broker, &command) {
+        Ok(admission) => admission,
+        Err(refusal) => return cx.reply(command.id(), Err(refusal)),
+    };
     let responder = cx.answers.later(command.id());
     // It waits for a client: the read buffer is not kept alive by it.
     command.body = Bytes::copy_from_slice(&command.body);
     tokio::spawn(async move {
+        let _admission = admission;
         let durability = broker.log.begin_change();
         let config = broker.config.to_arc();
         let region = Some(config.broker.region_id.as_str());

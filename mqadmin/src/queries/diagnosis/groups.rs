@@ -212,7 +212,7 @@ async fn receiving(cx: &Context, groups: &[GroupProgress], found: &mut Vec<Findi
                 "too many in flight",
                 format!("group {group} at {broker}"),
                 "it gets no new messages until it acknowledges some",
-                "`mqadmin consumerProgress -g GROUP` shows the oldest; or raise maxInFlightPerGroup",
+                "`mqadmin consumerProgress -g GROUP` shows the oldest; or raise maxInFlightPerGroup, or maxInFlight for all groups together",
             )
             .of_group(group)
         }));

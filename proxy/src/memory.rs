@@ -1,0 +1,95 @@
+//! Counts the memory that clients make the proxy hold, and gives it back to the system when they have gone.
+
+use std::time::Duration;
+
+use minimq_common::internal::{ByteCount, Charge};
+use minimq_remoting::internal::SharedOutbox;
+
+use crate::status::{Refusal, Result, code};
+
+/// Roughly what a connection with its client takes, and what an open call takes.
+pub(crate) const CONNECTION_BYTES: usize = 64 << 10;
+pub(crate) const CALL_BYTES: usize = 8 << 10;
+/// Less than this is not worth giving back.
+const LEAST_RELEASED: usize = 1 << 20;
+/// A socket takes a body of this size at once, so it does not wait in an outbox that was empty.
+const SMALL_BODY: usize = 16 << 10;
+
+pub(crate) struct Memory {
+    /// `grpcMaxPendingBytes`. It applies to each of the next three, so that one kind cannot shut out the others.
+    pub(crate) limit: u64,
+    pub(crate) requests: ByteCount,
+    pub(crate) responses: ByteCount,
+    /// What brokers have not read yet. It stays when its call has timed out or was cancelled.
+    pub(crate) to_brokers: SharedOutbox,
+    /// Connections and calls, which are limited by their number.
+    pub(crate) overhead: ByteCount,
+}
+
+impl Memory {
+    pub(crate) fn new(limit: u64) -> Self {
+        Self {
+            limit,
+            requests: ByteCount::default(),
+            responses: ByteCount::default(),
+            to_brokers: SharedOutbox::new(usize::try_from(limit).unwrap_or(usize::MAX)),
+            overhead: ByteCount::default(),
+        }
+    }
+
+    pub(crate) fn new_request(&self) -> Pending {
+        Pending {
+            charge: self.requests.charge(0),
+            limit: self.limit,
+        }
+    }
+
+    /// Refuses a large body while too much waits for brokers.
+    pub(crate) fn check_room_to_brokers(&self, body_len: usize) -> Result<()> {
+        if body_len <= SMALL_BODY || !self.to_brokers.is_full() {
+            return Ok(());
+        }
+        let why = format!(
+            "{} bytes wait for brokers to read them, no more are allowed (grpcMaxPendingBytes)",
+            self.limit
+        );
+        Err(Refusal::new(code::TOO_MANY_REQUESTS, why))
+    }
+
+    /// Gives memory back whenever the load has been at most half of its peak for a whole period. Under a steady load it does
+    /// nothing, because the pages would be needed again at once.
+    pub(crate) async fn release_when_idle(&self, period: Duration) {
+        let mut peak = 0;
+        loop {
+            tokio::time::sleep(period).await;
+            let load =
+                self.requests.take_peak() + self.responses.take_peak() + self.overhead.take_peak();
+            peak = load.max(peak);
+            if load <= peak / 2 && peak - load >= LEAST_RELEASED {
+                let _ =
+                    tokio::task::spawn_blocking(minimq_store::internal::release_free_memory).await;
+                // Not down to the load at once: connections to brokers end some seconds after their clients.
+                peak -= (peak - load) / 4;
+            }
+        }
+    }
+}
+
+/// The bytes of a request. They count to `grpcMaxPendingBytes` until this is dropped.
+pub(crate) struct Pending {
+    charge: Charge,
+    limit: u64,
+}
+
+impl Pending {
+    pub(crate) fn add(&mut self, bytes: usize) -> Result<()> {
+        if self.charge.try_add(bytes, self.limit) {
+            return Ok(());
+        }
+        let why = format!(
+            "the open requests of the proxy have {} bytes, no more are allowed (grpcMaxPendingBytes)",
+            self.limit
+        );
+        Err(Refusal::new(code::TOO_MANY_REQUESTS, why))
+    }
+}
