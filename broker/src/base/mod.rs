@@ -24,7 +24,7 @@ pub(crate) use peers::{
     Call, LogStream, MasterTable, PeerError, Peers, Registered, Target, account_of, client_of,
 };
 pub use refusal::Refusal;
-pub(crate) use saved_file::{SavedFile, read_saved};
+pub(crate) use saved_file::{SavedFile, decode_table, read_saved};
 pub use start_error::StartError;
 pub(crate) use time::boot_time;
 pub(crate) use turns::{Peer, PeerTurns};

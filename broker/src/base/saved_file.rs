@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use minimq_common::atomic_file;
 use minimq_common::atomic_file::AtomicFileError;
+use minimq_protocol::json::{BodyError, FromValue, Limits, decode_with};
 
 use super::{Mutex, rank};
 
@@ -12,6 +13,16 @@ use super::{Mutex, rank};
 pub(crate) struct SavedFile {
     path: PathBuf,
     written: Mutex<Vec<u8>, { rank::FILE }>,
+}
+
+/// Decodes a whole table. At `maxTopics` or `maxOffsets` it has more keys and values than a request may have. Each of them takes at
+/// least two bytes of the text, so that length is limit enough.
+pub(crate) fn decode_table<T: FromValue>(json: &[u8]) -> Result<T, BodyError> {
+    let limits = Limits {
+        nodes: Limits::LARGE.nodes.max(json.len() / 2),
+        ..Limits::LARGE
+    };
+    decode_with(json, limits)
 }
 
 /// Reads a file, or its backup if the file is damaged. `None` if neither exists.

@@ -3,7 +3,7 @@
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_protocol::body::{ConsumerOffsetWrapper, DelayOffsetWrapper};
 
-use crate::base::read_saved;
+use crate::base::{decode_table, read_saved};
 use crate::log::exports::{DELAYS, Exports, GROUPS, OFFSETS, TOPICS};
 use crate::log::journal::{Journal, StoreLog};
 use crate::state::{Item, OffsetTable, Table};
@@ -17,7 +17,10 @@ pub(crate) fn complete_from_exports(
     let mut lines = complete_table(exports, TOPICS, &tables.topics)?;
     lines.extend(complete_table(exports, GROUPS, &tables.groups)?);
     // An exported offset was right at some time, so it skips no message. One of the journal may be from before a lost reset.
-    let exported = read_saved(&exports.path(OFFSETS), ConsumerOffsetWrapper::from_json)?;
+    let exported = read_saved(
+        &exports.path(OFFSETS),
+        decode_table::<ConsumerOffsetWrapper>,
+    )?;
     for (group, topic, queues) in OffsetTable::of(exported.unwrap_or_default()).all() {
         let before = tables.offsets.queues(&group, &topic);
         tables

@@ -8,7 +8,7 @@ use minimq_protocol::body::{
     ConsumerOffsetWrapper, DataVersion, DelayOffsetWrapper, SubscriptionGroupConfig, TopicConfig,
 };
 
-use crate::base::read_saved;
+use crate::base::{decode_table, read_saved};
 use crate::config::BrokerConfig;
 use crate::log::exports::{DELAYS, Exports, GROUPS, OFFSETS, TOPICS};
 use crate::log::journal::{Journal, StoreLog};
@@ -49,7 +49,7 @@ pub(crate) fn take_files(
                 TOPICS => take_table(exports, name, &tables.topics, system_topics(keys), now_ms)?,
                 GROUPS => take_table(exports, name, &tables.groups, system_groups(), now_ms)?,
                 OFFSETS => tables.replace_offsets(
-                    read_saved(&path, ConsumerOffsetWrapper::from_json)?.unwrap_or_default(),
+                    read_saved(&path, decode_table::<ConsumerOffsetWrapper>)?.unwrap_or_default(),
                 ),
                 _ => tables
                     .delay
@@ -92,7 +92,10 @@ fn damage(name: &str, path: &Path) -> Option<String> {
             "subscriptionGroupTable",
             SubscriptionGroupConfig::read(&json).err(),
         ),
-        OFFSETS => ("offsetTable", ConsumerOffsetWrapper::from_json(&json).err()),
+        OFFSETS => (
+            "offsetTable",
+            decode_table::<ConsumerOffsetWrapper>(&json).err(),
+        ),
         _ => ("offsetTable", DelayOffsetWrapper::from_json(&json).err()),
     };
     let lacks_table = || memchr::memmem::find(&json, format!("\"{table}\"").as_bytes()).is_none();

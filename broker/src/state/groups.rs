@@ -7,6 +7,8 @@ use minimq_protocol::body::{
     SubscriptionGroupWrapper,
 };
 
+use crate::base::decode_table;
+
 use super::table::{Entries, Item, Table};
 
 pub(crate) fn system_groups() -> [SubscriptionGroupConfig; 7] {
@@ -21,7 +23,7 @@ impl Item for SubscriptionGroupConfig {
     }
 
     fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError> {
-        let mut all = FullGroupTable::from_json(json)?;
+        let mut all: FullGroupTable = decode_table(json)?;
         for (name, group) in &mut all.subscription_group_table {
             Arc::make_mut(&mut group.base).group_name.clone_from(name);
         }

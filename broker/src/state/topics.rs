@@ -8,6 +8,7 @@ use minimq_protocol::body::{
 };
 use minimq_protocol::{name, perm};
 
+use crate::base::decode_table;
 use crate::config::BrokerConfig;
 
 use super::table::{Entries, Item, Table};
@@ -20,7 +21,7 @@ impl Item for TopicConfig {
     }
 
     fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError> {
-        let mut all = FullTopicTable::from_json(json)?;
+        let mut all: FullTopicTable = decode_table(json)?;
         for (name, topic) in &mut all.topic_config_table {
             Arc::make_mut(&mut topic.base).topic_name.clone_from(name);
         }

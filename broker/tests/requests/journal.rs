@@ -455,3 +455,19 @@ async fn offsets_are_exported_when_their_period_has_passed() {
     until_async("the export", async || is_exported()).await;
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_with_more_than_a_million_offsets_is_read() {
+    let queues: Vec<_> = (0..1000).map(|queue| format!("{queue}:0")).collect();
+    let queues = queues.join(",");
+    let groups: Vec<_> = (0..=1000)
+        .map(|group| format!(r#""T@G{group}":{{{queues}}}"#))
+        .collect();
+    let file = format!(r#"{{"offsetTable":{{{}}}}}"#, groups.join(","));
+    let broker = Harness::start(&[]).await;
+    let broker = broker
+        .restart_after(|config| std::fs::write(config.join("consumerOffset.json"), file).unwrap())
+        .await;
+    assert_eq!(broker.broker.offsets.get("G1000", "T", 999), Some(0));
+    broker.stop().await;
+}
