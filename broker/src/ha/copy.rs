@@ -143,10 +143,22 @@ impl Protocol {
     }
 
     /// Tells the master that the slave has the log up to `end`.
-    async fn acknowledge(&self, stream: &mut LogStream, end: i64) -> Result<(), ConnectionError> {
+    async fn acknowledge(
+        &self,
+        stream: &mut LogStream,
+        end: i64,
+        wants_to_delete: i64,
+    ) -> Result<(), ConnectionError> {
         match self {
             Self::Blocks(_) => send_offset(stream, end).await?,
-            Self::Frames { time, .. } => send(stream, &Frame::Ack { end, time: *time }).await?,
+            Self::Frames { time, .. } => {
+                let ack = Frame::Ack {
+                    end,
+                    wants_to_delete,
+                    time: *time,
+                };
+                send(stream, &ack).await?;
+            }
         }
         Ok(())
     }
@@ -322,7 +334,10 @@ impl<'b> LogCopy<'b> {
 
     async fn acknowledge(&mut self, stream: &mut LogStream, end: i64) -> Result<(), CopyError> {
         self.ha.role.grant_lease();
-        self.protocol.acknowledge(stream, end).await?;
+        let wants_to_delete = self.ha.log.wants_to_delete().unwrap_or(0);
+        self.protocol
+            .acknowledge(stream, end, wants_to_delete)
+            .await?;
         self.last_ack = (end, Instant::now());
         let progress = &self.ha.master.progress;
         progress.acknowledged(self.ha.clock.now_ms());

@@ -226,7 +226,14 @@ impl Replication {
             loop {
                 let (end, time) = match &mut frames {
                     Some(frames) => match frames.next(&mut reading, self.receive_limit()).await? {
-                        Frame::Ack { end, time } => (end, time),
+                        Frame::Ack {
+                            end,
+                            wants_to_delete,
+                            time,
+                        } => {
+                            self.log.note_slave_wants_to_delete(wants_to_delete);
+                            (end, time)
+                        }
                         Frame::Leave => {
                             self.slaves.leaves(peer);
                             self.role.hurry.notify_one();

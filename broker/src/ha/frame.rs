@@ -17,13 +17,14 @@
 //! | 2 [`MasterLog`] | master | first byte of the log | its end | with a journal: 1 `ASYNC_MASTER`, 2 `SYNC_MASTER` | epochs |
 //! | 3 [`Frame::StartAt`] | slave | first offset that it wants | | | |
 //! | 4 [`Data`] | master | offset | confirmed offset | time | a part of the log; empty: a heartbeat |
-//! | 5 [`Frame::Ack`] | slave | end of its log | | time of the last data | |
+//! | 5 [`Frame::Ack`] | slave | end of its log | offset below which it would delete its log, or 0 | time of the last data | |
 //! | 6 [`Frame::Refuse`] | master | | | | why the slave is refused |
 //! | 7 [`Frame::StepDown`] | master | | | | |
 //! | 8 [`Frame::Restore`] | master | | | | |
 //! | 9 [`Frame::Leave`] | slave | | | | |
 //!
-//! Up to 0.1.1, brokers send 0 for a of kind 1 and c of kind 2, ignore both, and do not know kind 9.
+//! Up to 0.1.1, brokers send 0 for a of kind 1 and c of kind 2, ignore both, and do not know kind 9. Up to 0.1.2, they
+//! send 0 for b of kind 5, and ignore it.
 //!
 //! Times are ms since the start of the master's machine.
 
@@ -118,6 +119,8 @@ pub(super) enum Frame {
     /// The slave has the log up to `end`. `time` is that of the last [`Data`].
     Ack {
         end: i64,
+        /// It would delete its log below this offset, but a waiting message or the snapshot is there. 0: it keeps no such file.
+        wants_to_delete: i64,
         time: i64,
     },
     /// The master refuses the slave, for this reason.
@@ -196,7 +199,11 @@ impl Frame {
             }
             Self::StartAt(at) => (3, *at, 0, 0, Bytes::new()),
             Self::Data(data) => (4, data.at, data.confirmed, data.time, data.bytes.clone()),
-            Self::Ack { end, time } => (5, *end, 0, *time, Bytes::new()),
+            Self::Ack {
+                end,
+                wants_to_delete,
+                time,
+            } => (5, *end, *wants_to_delete, *time, Bytes::new()),
             Self::Refuse(why) => (
                 6,
                 0,
@@ -272,7 +279,11 @@ impl Frame {
                 time: c,
                 bytes: payload,
             }),
-            5 => Self::Ack { end: a, time: c },
+            5 => Self::Ack {
+                end: a,
+                wants_to_delete: b,
+                time: c,
+            },
             6 => Self::Refuse(cut_short(&String::from_utf8_lossy(rest)).to_owned()),
             7 => Self::StepDown,
             8 => Self::Restore,

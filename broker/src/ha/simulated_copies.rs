@@ -339,6 +339,7 @@ impl World {
             Ok(()) if link.copy.as_ref().is_some_and(|copy| copy.is_compared) => {
                 link.to_master.push_back(bytes_of(&Frame::Ack {
                     end: broker.end(),
+                    wants_to_delete: 0,
                     time: 0,
                 }));
             }

@@ -101,7 +101,10 @@ impl Log {
             );
             return self.end() > 0 || counters != (0, 0) || !tables.offsets.is_empty();
         }
-        let holds_back = self.store.cleaner().is_held_back();
+        let holds_back = self.store.cleaner().is_held_back()
+            || self
+                .slave_wants_to_delete()
+                .is_some_and(|below| writer.has_snapshot_below(below));
         self.snapshot_wanted.load(Ordering::Acquire)
             || writer.is_snapshot_due(self.store.log().file_size(), holds_back)
     }

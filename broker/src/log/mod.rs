@@ -19,6 +19,7 @@ pub(crate) mod exports;
 mod import;
 pub(crate) mod journal;
 mod keeper;
+mod old_files;
 pub(crate) mod records;
 pub(crate) mod slaves;
 
@@ -53,6 +54,7 @@ pub(crate) struct Log {
     trouble: Mutex<Option<String>>,
     /// A slave has asked for a snapshot.
     snapshot_wanted: AtomicBool,
+    slave_request: Mutex<Option<old_files::SlaveRequest>>,
 }
 
 impl Log {
@@ -71,6 +73,7 @@ impl Log {
             journal,
             trouble: Mutex::default(),
             snapshot_wanted: AtomicBool::new(false),
+            slave_request: Mutex::default(),
         }
     }
 

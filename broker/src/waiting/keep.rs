@@ -114,14 +114,16 @@ impl Waiting {
 
     /// Waiting messages below this log offset are to be moved. `None`: no file is to be deleted.
     pub(crate) fn moves_below(&self) -> Option<i64> {
-        let wanted = self.store.cleaner().wants_to_delete();
-        (wanted.get() > self.store.log().min_offset().get().max(0)).then_some(wanted.get())
+        self.log
+            .wants_to_delete()
+            .or_else(|| self.log.slave_wants_to_delete())
     }
 
     /// The room that the copy of the waiting message at this log offset may use. The reserve is only enough to free one file.
     pub(crate) fn room_for_copy(&self, at: i64) -> CopyRoom {
         let log = self.store.log();
-        if self.moves_below().is_some() && at < log.next_file_start(log.min_offset()).get() {
+        if self.log.wants_to_delete().is_some() && at < log.next_file_start(log.min_offset()).get()
+        {
             CopyRoom::Reserve
         } else {
             CopyRoom::AboveLimit

@@ -67,7 +67,12 @@ impl Waiting {
         // If deliveries find no room, only the deletion of the oldest file makes some, however little it is.
         if delivered.is_err() || schedule.bytes() < stored - stored / LEAST_GAIN {
             let mut old = self.oldest_timers(&queue)?;
-            if let Some(block) = old.first().map(Timer::block) {
+            // Moves for a slave free nothing on this disk, so they must free at least as much of the slave's as they write.
+            let is_worth_moving = |first: &&Timer| {
+                self.log.wants_to_delete().is_some()
+                    || schedule.bytes() * 2 <= self.log.end() - first.at
+            };
+            if let Some(block) = old.first().filter(is_worth_moving).map(Timer::block) {
                 let is_refused = |timer: &mut Timer| delivered.is_err() && timer.due_ms < now_ms;
                 let mut refused: Vec<_> = old.extract_if(.., is_refused).collect();
                 refused.sort_unstable();

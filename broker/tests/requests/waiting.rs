@@ -289,3 +289,43 @@ async fn a_disk_without_any_room_comes_free_around_a_file_of_waiting_messages() 
     .await;
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_moves_what_waits_when_only_its_slave_wants_to_delete() {
+    let time = Time::new();
+    let (_server, name_server) = NameServer::default().start();
+    let shared = [
+        &RETENTION[..],
+        &[LEVELS, &name_server, "haSendHeartbeatInterval=100"],
+    ]
+    .concat();
+    let master = time
+        .broker(
+            &[
+                &shared[..],
+                &["fileReservedTime=2400", "cleanFileForciblyEnable=false"],
+            ]
+            .concat(),
+        )
+        .await;
+    let slave = time.broker(&[&shared[..], &SLAVE[..]].concat()).await;
+    master.create_topic(TX, 1).await;
+    has_all(&slave, &master).await;
+    master.send("T", &[("DELAY", "2")], "level").await;
+    let delay = (20 * DAY).to_string();
+    master
+        .send("T", &[("TIMER_DELAY_MS", &delay)], "timer")
+        .await;
+    let open = half(&master, &[]).await;
+    let written = end(&master);
+    fill(&master).await;
+    has_all(&slave, &master).await;
+    time.at(4 * DAY, &master).await;
+    clean(&slave, written).await;
+    assert_eq!(master.broker.store.log().min_offset().get(), 0);
+    done(&master, commit(&open)).await;
+    assert_eq!(time.at(30 * DAY, &master).await, ["timer", "level"]);
+    assert_eq!(max(&master, TX), 1);
+    slave.stop().await;
+    master.stop().await;
+}

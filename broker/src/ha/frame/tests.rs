@@ -77,7 +77,11 @@ fn frame() -> impl Strategy<Value = Frame> {
         master_log,
         any::<i64>().prop_map(Frame::StartAt),
         data,
-        any::<(i64, i64)>().prop_map(|(end, time)| Frame::Ack { end, time }),
+        any::<(i64, i64, i64)>().prop_map(|(end, wants_to_delete, time)| Frame::Ack {
+            end,
+            wants_to_delete,
+            time
+        }),
         ".{0,99}".prop_map(Frame::Refuse),
         Just(Frame::StepDown),
     ]

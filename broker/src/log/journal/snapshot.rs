@@ -121,6 +121,12 @@ impl<L: JournalLog> Writer<'_, L> {
             || self.journal.log.start() > 0 && self.state.queue_ends_at < Some(snapshot.start)
     }
 
+    /// Whether the newest snapshot begins below a log offset.
+    pub(crate) fn has_snapshot_below(&self, offset: i64) -> bool {
+        let snapshot = self.state.snapshot.as_ref();
+        snapshot.is_some_and(|snapshot| snapshot.start < offset)
+    }
+
     /// Writes all tables to the log, unless another thread is doing that. Others get the journal in between.
     pub(crate) fn snapshot(&mut self) -> Result<(), Refusal> {
         self.snapshot_with(|writer| MutexGuard::bump(&mut writer.state))
