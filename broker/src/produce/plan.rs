@@ -19,7 +19,7 @@ use minimq_store::AppendMessage;
 use crate::base::Refusal;
 use crate::catalog::Wanted;
 use crate::config::BrokerConfig;
-use crate::log::records::{delay_place, first_topic, illegal_message};
+use crate::log::records::{delay_place, illegal_message};
 use crate::waiting::{due_of, refuse_timer};
 
 use super::Sends;
@@ -66,6 +66,8 @@ pub(crate) struct Plan<'c> {
     pub(crate) count: usize,
     /// Its topic was made for it.
     pub(crate) made_topic: bool,
+    /// It was sent to a retry topic, and has no attempts left.
+    pub(crate) is_dead_letter: bool,
 }
 
 /// What all plans of one read share.
@@ -112,6 +114,7 @@ impl Planner<'_> {
             asks: false,
             due_ms: None,
             count: 1,
+            is_dead_letter: false,
             made_topic: std::mem::take(&mut self.made_topic),
             header,
         };
@@ -350,9 +353,7 @@ impl Planner<'_> {
             .filter(|_| version >= RECONSUME_LIMIT_VERSION)
             .unwrap_or(settings.retry_max_times);
         if plan.header.reconsume_times.unwrap_or(0) >= limit {
-            let properties = Properties::new(plan.header.properties.unwrap_or_default());
-            let first = first_topic(properties, plan.header.topic);
-            self.sends.stats.became_dead_letter(first, group);
+            plan.is_dead_letter = true;
             let topic = name::dlq_topic(group);
             self.sends
                 .catalog

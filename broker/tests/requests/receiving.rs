@@ -11,7 +11,7 @@ use minimq_testkit::wait::until_async;
 
 use super::copies::end;
 use super::journal::{commit, delete_topic, done, send_back, set_group};
-use super::support::{Harness, consumer, new_client, records};
+use super::support::{Harness, consumer, new_client, records, send_request};
 use super::timers::{RETENTION, Time, clean, fill};
 
 /// Asks for up to 32 messages from the beginning, hides them for 1 s and does not wait, unless `fields` say otherwise.
@@ -791,6 +791,53 @@ async fn a_dead_letter_is_stored_once_also_if_a_crash_loses_the_end_of_its_messa
     scene.replay("1..2").await;
     scene.done(back).await;
     assert_eq!(scene.dead_letters().await.len(), 3);
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_copy_that_a_consumer_sends_after_its_send_back_is_no_second_dead_letter() {
+    let scene = Scene::with(&[], &["a"]).await;
+    scene.group(r#""retryMaxTimes":0"#).await;
+    let message = scene.broker.messages("T", 0).await.remove(0);
+    let mut back = send_back(message.physical_offset());
+    back.ext.set("delayLevel", "-1");
+    scene.done(back).await;
+    let letters_after = async |tag: &str, body: &str| {
+        let properties = [
+            ("TAGS", tag),
+            ("__SHARDINGKEY", "a"),
+            ("UNIQ_KEY", "a"),
+            ("RETRY_TOPIC", "T"),
+        ];
+        let mut copy = send_request("%RETRY%G", &properties, body);
+        copy.ext.set("reconsumeTimes", "1");
+        scene.done(copy).await;
+        scene.dead_letters().await.len()
+    };
+    assert_eq!(letters_after("a", "a").await, 1);
+    // A program may give one id to different messages.
+    assert_eq!(letters_after("b", "a").await, 2);
+    assert_eq!(letters_after("b", "b").await, 3);
+    assert_eq!(letters_after("b", "b").await, 3);
+    scene.replay("2..3").await;
+    assert_eq!(letters_after("b", "b").await, 4);
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_with_the_longest_properties_becomes_a_dead_letter() {
+    let scene = Scene::with(&[], &[]).await;
+    let mut long = "k".repeat(32_767);
+    let send = |long: &str| send_request("T", &[("p", long)], "long");
+    while scene.broker.call(send(&long)).await.code == response::MESSAGE_ILLEGAL {
+        long.pop();
+    }
+    scene.broker.broker.settle().await;
+    scene.done(scene.at(0, &[]).await[0].reject()).await;
+    assert_eq!(scene.dead_letters().await.len(), 1);
+    assert_eq!(scene.offset(), Some(1));
+    let letter = scene.broker.messages("%DLQ%G", 0).await.remove(0);
+    assert_eq!(letter.properties().get("p"), Some(&*long));
     scene.broker.stop().await;
 }
 

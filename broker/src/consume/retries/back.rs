@@ -14,6 +14,7 @@ use crate::log::PendingChange;
 use crate::log::records::{
     append_one, append_refusal, copy_of, delay_place, first_topic, message_at, with_properties,
 };
+use crate::waiting::fits;
 
 use super::Retries;
 
@@ -222,7 +223,21 @@ impl Redelivery<'_> {
             added.push((property::REAL_TOPIC, self.target));
             added.push((property::REAL_QID, &queue_id));
         }
-        with_properties(old, &added)
+        let mut properties = with_properties(old, &added);
+        // A message that cannot become a dead letter would block its queue for ever. So a letter does without the additions that
+        // have no room, beginning with the last and least needed one.
+        while self.level == 0
+            && !fits(
+                self.message,
+                self.target,
+                properties.as_str().len(),
+                &retries.store,
+            )
+            && added.pop().is_some()
+        {
+            properties = with_properties(old, &added);
+        }
+        properties
     }
 
     fn to_append<'m>(

@@ -5,14 +5,15 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 
+use minimq_protocol::header::SendMessageRequest;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::properties::{Properties, name as property};
-use minimq_store::AppendResult;
 use minimq_store::commit_log::scanner::LogScanner;
+use minimq_store::{AppendResult, PhysicalOffset, QueueOffset};
 
 use crate::base::{Mutex, Refusal, rank};
-use crate::log::records::{log_offset, message_at, read_bytes};
+use crate::log::records::{first_topic, log_offset, message_at, read_bytes};
 
 use super::Retries;
 use super::dead_letters::is_open;
@@ -28,10 +29,50 @@ pub(crate) struct RecentLetters(Mutex<HashMap<String, Recent>, { rank::RECENT_LE
 
 #[derive(Default)]
 struct Recent {
-    /// The fingerprint of each, and its place in the log.
-    letters: VecDeque<(u64, Range<i64>)>,
+    letters: VecDeque<Entry>,
     /// The queue offset after the last one that was looked at.
     next: i64,
+}
+
+#[derive(PartialEq)]
+struct Entry {
+    fingerprint: u64,
+    id_hash: u64,
+    /// Where the letter is in the log.
+    place: Range<i64>,
+}
+
+/// Properties that a broker or a consumer sets when a message has failed.
+const SET_ON_FAILURE: [&str; 12] = [
+    property::ORIGIN_MESSAGE_ID,
+    property::DELAY,
+    property::LAST_ERROR,
+    property::REAL_TOPIC,
+    property::REAL_QID,
+    property::RECONSUME_TIME,
+    property::MAX_RECONSUME_TIMES,
+    property::CONSUME_START_TIME,
+    property::MIN_OFFSET,
+    property::MAX_OFFSET,
+    property::TRAN_MSG,
+    property::CLUSTER,
+];
+
+/// Stands for the id that the producer gave a message.
+fn id_hash(properties: Properties<'_>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    properties.get(property::UNIQ_KEY).hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Whether a consumer's copy has the content of this letter. Its time and host of birth are the consumer's, so they tell nothing.
+fn is_copy_of(letter: &MessageView, copy: Properties<'_>, body: &[u8]) -> bool {
+    let copied: HashMap<_, _> = copy.iter().collect();
+    let is_copied =
+        |(name, value)| SET_ON_FAILURE.contains(&name) || copied.get(name) == Some(&value);
+    letter.body() == body
+        && letter.unique_key().is_some()
+        && letter.properties().iter().all(is_copied)
 }
 
 /// The same for a message and all its letters, if `properties` are those of a letter.
@@ -53,16 +94,17 @@ fn fingerprint<B: AsRef<[u8]>>(message: &MessageView<B>, properties: Properties<
     hasher.finish()
 }
 
-fn entry<B: AsRef<[u8]>>(letter: &MessageView<B>) -> (u64, Range<i64>) {
+fn entry<B: AsRef<[u8]>>(letter: &MessageView<B>) -> Entry {
     let at = letter.physical_offset();
-    (
-        fingerprint(letter, letter.properties()),
-        at..at + letter.size() as i64,
-    )
+    Entry {
+        fingerprint: fingerprint(letter, letter.properties()),
+        id_hash: id_hash(letter.properties()),
+        place: at..at + letter.size() as i64,
+    }
 }
 
 impl Recent {
-    fn push(&mut self, entry: (u64, Range<i64>)) {
+    fn push(&mut self, entry: Entry) {
         if self.letters.len() == MOST_LETTERS {
             self.letters.pop_front();
         }
@@ -129,35 +171,81 @@ impl Retries {
         let topic = name::dlq_topic(group);
         let wanted = fingerprint(message, properties);
         let mut all = self.recent_letters.0.lock();
-        if !all.contains_key(&topic) {
-            all.retain(|topic, _| self.topics.contains(topic));
-        }
-        let recent = all.entry(topic.clone()).or_default();
-        recent.catch_up(self, &topic)?;
-        if let Some((_, place)) = recent.letters.iter().rfind(|(known, _)| *known == wanted)
-            && let Some(letter) = self.record_in(place)?
-            && letter.topic() == topic
-            && entry(&letter) == (wanted, place.clone())
+        let recent = self.recent_of(&mut all, &topic)?;
+        if let Some(known) = recent.letters.iter().rfind(|known| known.fingerprint == wanted)
+            && let Some(letter) = self.letter_of(known, &topic)?
             // A letter that was sent again keeps its attempts, and may fail before it counts as handled.
             && message.reconsume_times() < letter.reconsume_times()
             && self.is_waiting(group, &letter)?
         {
             return Ok(StoredLetter {
-                end: place.end,
+                end: known.place.end,
                 is_new: false,
             });
         }
         let stored = append()?;
         let end = stored.end().get();
-        recent.push((wanted, stored.physical_offset.get()..end));
+        recent.push(Entry {
+            fingerprint: wanted,
+            id_hash: id_hash(properties),
+            place: stored.physical_offset.get()..end,
+        });
         recent.next += i64::from(stored.queue_offset.get() == recent.next);
         Ok(StoredLetter { end, is_new: true })
     }
 
-    fn record_in(&self, place: &Range<i64>) -> Result<Option<MessageView>, Refusal> {
-        let bytes = read_bytes(&self.store, place.clone())?;
+    /// To be called for a send to a retry topic that is to become a dead letter. A consumer sends such a copy when its send-back
+    /// seems to have failed. Returns the letter that the group has already, if any. May wait for the disk.
+    pub(crate) fn letter_for_copy(
+        &self,
+        group: &str,
+        header: &SendMessageRequest<'_>,
+        body: &[u8],
+    ) -> Result<Option<AppendResult>, Refusal> {
+        let topic = name::dlq_topic(group);
+        let properties = Properties::new(header.properties.unwrap_or_default());
+        let wanted = id_hash(properties);
+        let mut all = self.recent_letters.0.lock();
+        let recent = self.recent_of(&mut all, &topic)?;
+        if let Some(known) = recent.letters.iter().rfind(|known| known.id_hash == wanted)
+            && let Some(letter) = self.letter_of(known, &topic)?
+            && is_copy_of(&letter, properties, body)
+            && header.reconsume_times == Some(letter.reconsume_times())
+            && self.is_waiting(group, &letter)?
+        {
+            return Ok(Some(AppendResult {
+                physical_offset: PhysicalOffset(letter.physical_offset()),
+                queue_offset: QueueOffset(letter.queue_offset()),
+                size: letter.size() as i32,
+                store_timestamp: letter.store_timestamp(),
+            }));
+        }
+        self.stats
+            .became_dead_letter(first_topic(properties, header.topic), group);
+        Ok(None)
+    }
+
+    /// The last letters of a dead-letter topic, up to the end of the log.
+    fn recent_of<'a>(
+        &self,
+        all: &'a mut HashMap<String, Recent>,
+        topic: &str,
+    ) -> Result<&'a mut Recent, Refusal> {
+        if !all.contains_key(topic) {
+            all.retain(|topic, _| self.topics.contains(topic));
+        }
+        let recent = all.entry(topic.to_owned()).or_default();
+        recent.catch_up(self, topic)?;
+        Ok(recent)
+    }
+
+    /// The letter that an entry stands for, if the log still has it.
+    fn letter_of(&self, known: &Entry, topic: &str) -> Result<Option<MessageView>, Refusal> {
+        let bytes = read_bytes(&self.store, known.place.clone())?;
         let record = bytes.and_then(|bytes| MessageView::parse(bytes).ok());
-        Ok(record.filter(MessageView::body_crc_holds))
+        Ok(record.filter(|letter| {
+            letter.body_crc_holds() && letter.topic() == topic && entry(letter) == *known
+        }))
     }
 
     /// Whether operators see this letter in their list, now or as soon as it is dispatched.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{SendMessageAnswer, SendMessageRefusal};
 use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
-use minimq_protocol::name::SCHEDULE_TOPIC;
+use minimq_protocol::name::{SCHEDULE_TOPIC, group_of_retry_topic};
 use minimq_protocol::properties::{Properties, name as property};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::timer::RecallHandle;
@@ -14,7 +14,7 @@ use minimq_remoting::{Answers, DeferredAnswers};
 use minimq_store::{AppendError, AppendOutcome, AppendResult, Store};
 use tokio::time::Instant;
 
-use crate::base::Refusal;
+use crate::base::{Refusal, may_block};
 use crate::config::BrokerConfig;
 use crate::log::records::append_refusal;
 use crate::log::{Awaited, Waited};
@@ -81,12 +81,18 @@ pub(crate) async fn append_collected(
     let mut outcomes = std::mem::take(&mut collected.outcomes);
     let mut planner = broker.sends.planner(&config, answers.connection().peer());
     let mut plans = emptied(std::mem::take(&mut collected.plans));
+    let mut stored_before = Vec::new();
     for request in &requests {
         let planned = match request.message() {
             Ok(message) => planner.plan(message, &mut scratch),
             Err(error) => planner.check_master().and(Err(error.into())),
         };
         match planned {
+            Ok(plan) if plan.is_dead_letter => match earlier_letter(broker, &plan) {
+                Ok(Some(letter)) => stored_before.push(((request, plan), letter)),
+                Ok(None) => plans.push((request, plan)),
+                Err(refusal) => refuse(answers, request, &refusal),
+            },
             Ok(plan) => plans.push((request, plan)),
             Err(refusal) => refuse(answers, request, &refusal),
         }
@@ -113,6 +119,11 @@ pub(crate) async fn append_collected(
         collected.messages = emptied(messages);
     }
     count(broker, &mut collected.counted, &plans, &outcomes);
+    // These are answered as if they had been stored now, so their answers wait until the letters are durable.
+    for (planned, letter) in stored_before {
+        plans.push(planned);
+        outcomes.push(Ok(letter));
+    }
 
     let awaited = broker.log.awaited(&config, begun);
     let (mut storing, mut making): (Option<WaitingAnswers>, Option<WaitingAnswers>) = (None, None);
@@ -181,6 +192,19 @@ pub(crate) async fn append_collected(
         collected.scratch = scratch;
     }
     timer.stage();
+}
+
+/// Where the dead letter that a send would make is stored already.
+#[cold]
+fn earlier_letter(broker: &Broker, plan: &Plan<'_>) -> Result<Option<AppendResult>, Refusal> {
+    let Some(group) = group_of_retry_topic(plan.header.topic) else {
+        return Ok(None);
+    };
+    may_block(|| {
+        broker
+            .retries
+            .letter_for_copy(group, &plan.header, plan.body)
+    })
 }
 
 /// The refusal of all sends while the append lock is held too long.
