@@ -1,4 +1,5 @@
 //! Not for users: what our own crates share. It may change in any release.
 
 pub use crate::byte_count::{ByteCount, Charge};
+pub use crate::escape::{escape_line, escape_lines};
 pub use crate::unidentified::{EvictionToken, UnidentifiedConnections};

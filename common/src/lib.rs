@@ -25,6 +25,7 @@ mod byte_count;
 pub mod clock;
 mod compat;
 pub mod config;
+mod escape;
 #[doc(hidden)]
 pub mod grpc;
 #[cfg(feature = "http")]

@@ -1,6 +1,7 @@
 //! Log output with `tracing`: text or JSON, to standard error or to rolling files. A thread of its own writes the
 //! lines. If they come too fast for it, it drops and counts them, so that requests never wait.
 
+mod escaped;
 mod repeats;
 mod rolling;
 
@@ -17,6 +18,8 @@ use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::{Registry, reload};
 
 use crate::config::{ByteSize, Reading, Value};
+
+use escaped::Escaped;
 
 crate::config_enum! {
     /// How a log line looks.
@@ -192,6 +195,7 @@ pub fn show_warnings() {
         .with_level(false)
         .with_target(false)
         .without_time()
+        .map_fmt_fields(Escaped)
         .try_init();
 }
 
@@ -209,10 +213,15 @@ pub fn build(
         filter_of(&config.level).map_err(|_| LoggingError::Filter(config.level.0.clone()))?;
     let (filter, handle) = reload::Layer::new(filter);
     let lines = match config.format {
-        LogFormat::Text => fmt::layer().with_ansi(colours).with_writer(writer).boxed(),
+        LogFormat::Text => fmt::layer()
+            .map_fmt_fields(Escaped)
+            .with_ansi(colours)
+            .with_writer(writer)
+            .boxed(),
         LogFormat::Json => fmt::layer()
             .json()
             .flatten_event(true)
+            .map_event_format(Escaped)
             .with_writer(writer)
             .boxed(),
     };
@@ -348,6 +357,23 @@ mod tests {
             text.contains(r#""level":"WARN""#) && text.contains(r#""broker":"a\"b""#),
             "{text}"
         );
+    }
+
+    #[test]
+    fn the_text_of_users_stays_in_its_line() {
+        for format in ["logFormat=text", "logFormat=json"] {
+            let folder = tempdir().unwrap();
+            let config = config(&[&format!("logDir={}", folder.path().display()), format]);
+            let (subscriber, logging) = build(&config, "broker").unwrap();
+            let name = "a\x1b[31m\u{9b}\r\nFORGED";
+            tracing::subscriber::with_default(subscriber, || {
+                tracing::warn!(name, shown = %name, "{name} has left");
+            });
+            drop(logging);
+            let text = fs::read_to_string(folder.path().join("broker.log")).unwrap();
+            assert!(!text.trim_end().contains(char::is_control), "{text:?}");
+            assert_eq!(text.matches(r"\r\nFORGED").count(), 3, "{text:?}");
+        }
     }
 
     #[test]

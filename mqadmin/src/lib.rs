@@ -5,6 +5,8 @@
 //! read the code, begin with `run`, continue with `context`, then read the files in `commands`. What they share
 //! with the console is in `queries`.
 #![forbid(unsafe_code)]
+// `report` prints, and escapes what users have written.
+#![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod arguments;
 mod columns;

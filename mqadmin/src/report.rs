@@ -1,7 +1,9 @@
-//! The output of a command: lines and tables for people, a JSON value for scripts, and what could not be done.
+//! The output of a command: lines and tables for people, a JSON value for scripts, and what could not be done. All output
+//! passes through here, where the control characters in users' text are escaped.
 
 use std::io::{ErrorKind, IsTerminal, Write};
 
+use minimq_common::internal::{escape_line, escape_lines};
 use serde_json::Value;
 
 use crate::failure::Failure;
@@ -115,7 +117,8 @@ impl Report {
     }
 
     pub(crate) fn line(mut self, line: impl Into<String>) -> Self {
-        self.blocks.push(Block::Line(None, line.into()));
+        self.blocks
+            .push(Block::Line(None, escape_line(&line.into()).into_owned()));
         self
     }
 
@@ -123,8 +126,16 @@ impl Report {
         lines.into_iter().fold(self, Self::line)
     }
 
+    /// Adds a text whose line breaks are meant to be shown.
+    pub(crate) fn paragraph(self, text: &str) -> Self {
+        text.lines().fold(self, Self::line)
+    }
+
     pub(crate) fn painted(mut self, colour: Colour, line: impl Into<String>) -> Self {
-        self.blocks.push(Block::Line(Some(colour), line.into()));
+        self.blocks.push(Block::Line(
+            Some(colour),
+            escape_line(&line.into()).into_owned(),
+        ));
         self
     }
 
@@ -132,9 +143,12 @@ impl Report {
     pub(crate) fn table(
         mut self,
         headings: Vec<&'static str>,
-        rows: Vec<Row>,
+        mut rows: Vec<Row>,
         spare: Option<&'static [&'static str]>,
     ) -> Self {
+        for cell in rows.iter_mut().flat_map(|row| &mut row.cells) {
+            *cell = escape_line(cell).into_owned();
+        }
         self.blocks.push(Block::Table {
             headings,
             rows,
@@ -164,14 +178,12 @@ impl Report {
         if self.quiet {
             return String::new();
         }
-        match form {
-            Form::Text => self.to_text(is_coloured()),
-            Form::Json if one_line => format!("{}\n", self.json),
-            Form::Json => format!(
-                "{}\n",
-                serde_json::to_string_pretty(&self.json).unwrap_or_default()
-            ),
-        }
+        let json = match form {
+            Form::Text => return self.to_text(is_coloured()),
+            Form::Json if one_line => self.json.to_string(),
+            Form::Json => serde_json::to_string_pretty(&self.json).unwrap_or_default(),
+        };
+        format!("{}\n", escape_lines(&json))
     }
 
     /// The text without colours.
@@ -215,7 +227,18 @@ fn is_coloured() -> bool {
     std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
 }
 
-/// Prints to standard output. A closed pipe is not reported as an error.
+/// Prints one line to standard error.
+#[expect(clippy::print_stderr, reason = "the one place that does it")]
+pub(crate) fn warn(line: &str) {
+    eprintln!("{}", escape_line(line));
+}
+
+/// Prints one line to standard output.
+pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
+    print(&format!("{}\n", escape_line(line)))
+}
+
+/// Prints our own text, or text that is escaped already, to standard output. A closed pipe is not reported as an error.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {

@@ -11,7 +11,7 @@ use crate::arguments::{called, normalise};
 use crate::command::{CommandSpec, Outcome, similar};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::report::{Form, Report, print};
+use crate::report::{Form, Report, print, warn};
 use crate::tls::TlsKeys;
 use crate::{commands, credentials, plan};
 
@@ -33,7 +33,7 @@ fn main(arguments: &[String]) -> u8 {
         [] => return list(),
         [first] if ["-h", "--help", "help"].contains(&first.as_str()) => return list(),
         [first] if ["-V", "--version"].contains(&first.as_str()) => {
-            println!("mqadmin {}", env!("CARGO_PKG_VERSION"));
+            let _ = print(concat!("mqadmin ", env!("CARGO_PKG_VERSION"), "\n"));
             return 0;
         }
         [help, words @ ..] if help == "help" => return help_for(words),
@@ -56,11 +56,11 @@ fn main(arguments: &[String]) -> u8 {
 
 fn unknown(name: &str) -> u8 {
     let meant = similar(name).map(|name| format!(" Did you mean {name}?"));
-    eprintln!(
+    warn(&format!(
         "The sub command {name} not exist.{}",
         meant.unwrap_or_default()
-    );
-    eprintln!("  try: mqadmin help");
+    ));
+    warn("  try: mqadmin help");
     1
 }
 
@@ -101,7 +101,7 @@ fn perform(spec: &'static CommandSpec, matches: ArgMatches) -> u8 {
     match outcome {
         Ok(report) => {
             for missing in report.not_done() {
-                eprintln!("mqadmin {}: {missing}", spec.name);
+                warn(&format!("mqadmin {}: {missing}", spec.name));
             }
             if report.not_done().is_empty() {
                 0
@@ -111,12 +111,20 @@ fn perform(spec: &'static CommandSpec, matches: ArgMatches) -> u8 {
         }
         Err(failure @ Failure::ReaderGone) => failure.status(),
         Err(failure) => {
-            eprintln!("mqadmin {}: {}", spec.name, failure.describe());
+            // A failure may list several causes. Their indent keeps a line break in a name from posing as a line of ours.
+            let described = failure.describe();
+            let mut lines = described.lines();
+            warn(&format!(
+                "mqadmin {}: {}",
+                spec.name,
+                lines.next().unwrap_or_default()
+            ));
+            lines.for_each(|line| warn(&format!("    {line}")));
             if let Some(advice) = failure.advice() {
-                eprintln!("  try: {advice}");
+                warn(&format!("  try: {advice}"));
             }
             if matches!(failure, Failure::Usage(_)) {
-                eprintln!("  see: mqadmin help {}", spec.name);
+                warn(&format!("  see: mqadmin help {}", spec.name));
             }
             failure.status()
         }
@@ -133,7 +141,7 @@ fn execute(spec: &'static CommandSpec, matches: ArgMatches, form: Form) -> Resul
         let cx = connect(form, matches, &tls).await?;
         let outcome = outcome_of(spec, &cx).await;
         for master in cx.admin.masters_without_slave() {
-            eprintln!("mqadmin {}: warning: {master} has no slave in sync, so the change is on that broker only", spec.name);
+            warn(&format!("mqadmin {}: warning: {master} has no slave in sync, so the change is on that broker only", spec.name));
         }
         outcome
     });
@@ -196,6 +204,10 @@ fn timeout(text: Option<&str>) -> Result<Option<Duration>, Failure> {
 }
 
 /// On a terminal, asks before something is destroyed.
+#[expect(
+    clippy::print_stderr,
+    reason = "the question repeats only what was typed"
+)]
 fn confirm(spec: &CommandSpec, matches: &ArgMatches) -> Result<(), Failure> {
     let Some(danger) = spec.danger else {
         return Ok(());

@@ -14,7 +14,7 @@ pub(crate) fn zone() -> TimeZone {
     static SAID: Once = Once::new();
     SAID.call_once(|| {
         if let Some(problem) = time_zone::problem() {
-            eprintln!("mqadmin: {problem}");
+            crate::report::warn(&format!("mqadmin: {problem}"));
         }
     });
     time_zone::local()

@@ -9,6 +9,7 @@ mod brokers;
 mod dead_letters;
 pub(crate) mod deployed;
 mod diagnosis;
+mod escaping;
 mod figures;
 mod filters;
 mod finding;

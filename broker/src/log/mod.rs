@@ -9,6 +9,7 @@
 //! | `durable` | when a change may be answered |
 //! | `copies` | appends copies of waiting messages |
 //! | `keeper` | the work on the journal that no request asks for |
+//! | `old_files` | which log files this broker or a slave would delete |
 //! | `import`, `complete`, `export` | read the tables from their files, and write them there |
 
 mod complete;

@@ -8,6 +8,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::{Shared, series};
+use crate::escape::escape_line;
 use crate::http::{HttpAcceptor, Request, Response};
 
 /// Requests for metrics that wait for their answer or read it. Further ones are refused.
@@ -84,11 +85,15 @@ async fn answer(request: Request, shared: &Arc<Shared>) -> Response {
             None => Response::text("200 OK", "ok\n"),
             Some(trouble) if trouble.is_waiting => Response::text(
                 "200 OK",
-                format!("waiting for other servers: {}\n", trouble.reason),
+                format!(
+                    "waiting for other servers: {}\n",
+                    escape_line(&trouble.reason)
+                ),
             ),
-            Some(trouble) => {
-                Response::text("503 Service Unavailable", format!("{}\n", trouble.reason))
-            }
+            Some(trouble) => Response::text(
+                "503 Service Unavailable",
+                format!("{}\n", escape_line(&trouble.reason)),
+            ),
         },
         _ => Response::text(
             "404 Not Found",

@@ -10,6 +10,8 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
+use crate::escape::escape_lines;
+
 use super::{Monitored, keys, process};
 
 /// Metrics of which series were left out, with their number.
@@ -154,6 +156,8 @@ impl<F: Figure> Family<'_, F> {
         if N == 0 {
             return figure.encode(&mut self.encoder);
         }
+        // The encoder escapes line feeds, but no other control character.
+        let labels = labels.map(|(name, value)| (name, escape_lines(value)));
         figure.encode(&mut self.encoder.encode_family(&labels)?)
     }
 }
@@ -235,4 +239,34 @@ pub(super) fn write(
     }
     let left_out = std::mem::take(&mut *left_out.lock());
     Ok((text, left_out))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct OddTopic;
+
+    impl Monitored for OddTopic {
+        fn ready(&self) -> Result<(), String> {
+            Ok(())
+        }
+
+        fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
+            series
+                .family("lag", "Lag")?
+                .add([("topic", "a\x1b\r\n\"")], 1_i64)
+        }
+    }
+
+    #[test]
+    fn a_label_has_no_control_character() {
+        for open_metrics in [false, true] {
+            let (text, _) = write(Arc::new(OddTopic), &[], 10, open_metrics).unwrap();
+            assert!(
+                text.contains(r#"lag{topic="a\\u001b\\r\n\""} 1"#),
+                "{text:?}"
+            );
+        }
+    }
 }

@@ -35,6 +35,6 @@ fn script(cx: &Context) -> Outcome {
     let text = String::from_utf8_lossy(&text).into_owned();
     Ok(
         Report::new(serde_json::json!({ "shell": name, "script": text }))
-            .line(text.trim_end().to_owned()),
+            .paragraph(text.trim_end()),
     )
 }

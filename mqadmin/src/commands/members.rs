@@ -344,7 +344,7 @@ fn details(report: Report, info: ConsumerRunningInfo) -> Report {
             ],
         );
     if let Some(stacks) = info.jstack {
-        report = report.line("#Consumer jstack#").line(stacks);
+        report = report.line("#Consumer jstack#").paragraph(&stacks);
     }
     report
 }

@@ -19,7 +19,7 @@ use crate::queries::body::View;
 use crate::queries::fate::{Failed, failed};
 use crate::queries::messages::BROKERS_MOST;
 use crate::queries::shape::body_text;
-use crate::report::Report;
+use crate::report::{Report, warn};
 
 /// How many messages of one broker a search by key shows, unless `--max` changes it.
 const MAX_BY_KEY: &str = "64";
@@ -150,8 +150,9 @@ fn shows_no_body(cx: &Context) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The body as the options want it shown. Writes the file of `--bodyFile`.
-fn shown_body(cx: &Context, body: &[u8]) -> Result<String, Failure> {
+/// Describes a message with its body as the options want it shown. Writes the file of `--bodyFile`.
+fn describe_with_body(cx: &Context, report: Report, message: &Delivery) -> Outcome {
+    let body = message.body();
     let mut shown = String::new();
     if let Some(path) = cx.optional(BODY_FILE.long) {
         std::fs::write(path, body)
@@ -159,11 +160,13 @@ fn shown_body(cx: &Context, body: &[u8]) -> Result<String, Failure> {
         shown = format!("{} bytes written to {path}", body.len());
     }
     if cx.flag(PRETTY.long) {
-        shown = format!("{shown}\n{}", View::all_for(body)[0].show(body));
-    } else if shown.is_empty() {
+        let pretty = View::all_for(body)[0].show(body);
+        return Ok(describe(report, message, shown).paragraph(&pretty));
+    }
+    if shown.is_empty() {
         shown = body_text(body).into_owned();
     }
-    Ok(shown)
+    Ok(describe(report, message, shown))
 }
 
 /// Describes messages and who has consumed them. In JSON, a single message is an object and several are a list.
@@ -182,8 +185,7 @@ async fn with_tracks(cx: &Context, messages: &[Delivery]) -> Outcome {
     }
     let (mut json, mut report) = (Vec::new(), Report::default());
     for message in messages {
-        let body = shown_body(cx, message.body())?;
-        report = describe(report, message, body).line("").line("");
+        report = describe_with_body(cx, report, message)?.line("").line("");
         let mut value = message_json(message);
         match cx.admin.message_tracks(message).await {
             Ok(tracks) => {
@@ -378,8 +380,8 @@ async fn by_key(cx: &Context) -> Outcome {
         )));
     }
     if found.len() >= BROKERS_MOST.min(lookup.max as usize) {
-        eprintln!(
-            "mqadmin queryMsgByKey: these are the newest matches, and there may be more: --end shows older ones"
+        warn(
+            "mqadmin queryMsgByKey: these are the newest matches, and there may be more: --end shows older ones",
         );
     }
     let report = Report::new(found.iter().map(message_json).collect());

@@ -54,7 +54,7 @@ use crate::command::{CommandSpec, Outcome};
 use crate::console;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::report::Report;
+use crate::report::{Report, warn};
 
 /// Longest pause between two rounds, s.
 const MAX_INTERVAL_S: f64 = 86_400.0;
@@ -163,7 +163,7 @@ where
         let report = act().await?;
         cx.show(&report)?;
         for missing in report.not_done() {
-            eprintln!("mqadmin: {missing}");
+            warn(&format!("mqadmin: {missing}"));
         }
         done += 1;
         if times.is_some_and(|times| done >= times) {

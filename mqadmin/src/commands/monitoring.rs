@@ -10,7 +10,7 @@ use crate::command::{CommandSpec, Kind, Outcome, long};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::progress::{GroupProgress, all_groups};
-use crate::report::{Colour, Report};
+use crate::report::{Colour, Report, warn};
 use crate::text;
 
 /// Longest pause between two rounds, s.
@@ -113,7 +113,7 @@ async fn round(cx: &Context, behind: i64) -> Result<(), Failure> {
     );
     cx.show(&Report::new(summary).line(line))?;
     for what in missing {
-        eprintln!("mqadmin startMonitoring: {what}");
+        warn(&format!("mqadmin startMonitoring: {what}"));
     }
     Ok(())
 }
@@ -129,7 +129,7 @@ async fn watch(cx: &Context) -> Outcome {
         tokio::time::sleep(interval).await;
         match round(cx, behind).await {
             Err(gone @ Failure::ReaderGone) => return Err(gone),
-            Err(failure) => eprintln!("mqadmin startMonitoring: {}", failure.describe()),
+            Err(failure) => warn(&format!("mqadmin startMonitoring: {}", failure.describe())),
             Ok(()) => {}
         }
         done += 1;

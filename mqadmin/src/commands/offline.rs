@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional, word};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::report::{Colour, Form, Report, print};
+use crate::report::{Colour, Form, Report, print_line};
 use crate::text;
 
 /// How many findings are listed.
@@ -272,7 +272,7 @@ fn dump(cx: &Context) -> Outcome {
                     Form::Json => record_json(record).to_string(),
                     Form::Text => record_line(record),
                 };
-                match print(&format!("{line}\n")) {
+                match print_line(&line) {
                     Ok(()) => ControlFlow::Continue(()),
                     Err(failure) => {
                         stopped = Some(failure);

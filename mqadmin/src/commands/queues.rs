@@ -45,15 +45,13 @@ async fn entries(cx: &Context) -> Outcome {
     let mut report = Report::new(value_of(&found.to_json(Flavour::Standard)));
     if let Some(subscription) = &found.subscription_data {
         let text = String::from_utf8_lossy(&subscription.to_json(Flavour::Standard)).into_owned();
-        report = report
-            .line(format!("Subscription data: \n{text}"))
-            .line(&*rule);
+        report = report.line("Subscription data: ").line(text).line(&*rule);
     }
     if let Some(filter) = &found.filter_data {
-        report = report.line(format!("Filter data: \n{filter}")).line(&*rule);
+        report = report.line("Filter data: ").paragraph(filter).line(&*rule);
     }
-    report = report.line(format!(
-        "Queue data: \nmax: {}, min: {}",
+    report = report.line("Queue data: ").line(format!(
+        "max: {}, min: {}",
         found.max_queue_index, found.min_queue_index
     ));
     for (at, entry) in found.queue_data.iter().flatten().enumerate() {

@@ -97,7 +97,9 @@ fn in_sync_set(report: Report, name: &str, set: &ReplicasInfo) -> Report {
     };
     let members = |kind: &'static str, members: &[ReplicaIdentity]| -> Vec<String> {
         let lines = members.iter().map(replica);
-        lines.map(|line| format!("\n{kind}:\t{line}")).collect()
+        lines
+            .flat_map(|line| [String::new(), format!("{kind}:\t{line}")])
+            .collect()
     };
     report
         .line("")

@@ -58,13 +58,13 @@ pub(crate) fn describe(report: Report, message: &Delivery, body: String) -> Repo
         ("Properties:", format!("{{{}}}", properties.join(", "))),
         ("Message Body:", body),
     ];
-    report.lines(
-        rows.into_iter()
-            .map(|(label, value)| match value.starts_with('\n') {
-                true => format!("{label}{value}"),
-                false => format!("{label:<20} {value}"),
-            }),
-    )
+    report.lines(rows.map(|(label, value)| {
+        if value.is_empty() {
+            label.to_owned()
+        } else {
+            format!("{label:<20} {value}")
+        }
+    }))
 }
 
 /// Describes a message on one line, for the printing commands.

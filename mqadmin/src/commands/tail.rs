@@ -14,7 +14,7 @@ use crate::command::{CommandSpec, Kind, Outcome, long, word};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::selection::{SQL, Selection, TAGS, TEXT};
-use crate::report::{Colour, Report};
+use crate::report::{Colour, Report, warn};
 
 /// How long a broker may hold a pull.
 const HOLD: Duration = Duration::from_secs(15);
@@ -127,7 +127,7 @@ async fn tail(cx: &Context) -> Outcome {
             Some(error) => {
                 let text = error.to_string();
                 if failing.insert(queue.clone(), text.clone()).is_none() {
-                    eprintln!("mqadmin tail: {queue}: {text}");
+                    warn(&format!("mqadmin tail: {queue}: {text}"));
                 }
             }
             None => {
@@ -140,7 +140,7 @@ async fn tail(cx: &Context) -> Outcome {
                     Ok(true) => {}
                     Ok(false) => continue,
                     Err(error) => {
-                        eprintln!("mqadmin tail: {}: {error}", message.id());
+                        warn(&format!("mqadmin tail: {}: {error}", message.id()));
                         continue;
                     }
                 }

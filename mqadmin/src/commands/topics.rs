@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::ranking::Order;
 use crate::queries::topics::is_of_brokers;
-use crate::report::{Form, Report};
+use crate::report::{Form, Report, warn};
 use crate::text;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -360,7 +360,7 @@ async fn route(cx: &Context) -> Outcome {
     let json = value_of(&bytes);
     if !cx.flag("list") {
         let text = serde_json::to_string_pretty(&json).unwrap_or_default();
-        return Ok(Report::new(json).line(text));
+        return Ok(Report::new(json).paragraph(&text));
     }
     let mut rows = Vec::new();
     for queues in &route.queue_datas {
@@ -466,8 +466,8 @@ async fn list(cx: &Context) -> Outcome {
             .cloned()
             .collect();
         if lines.is_empty() && !all {
-            eprintln!(
-                "mqadmin topicList: there are only topics that brokers make for themselves; --all shows them"
+            warn(
+                "mqadmin topicList: there are only topics that brokers make for themselves; --all shows them",
             );
         }
         return Ok(Report::new(json!(topics)).lines(lines));

@@ -1,10 +1,11 @@
 //! Copies messages between a topic and files or pipes: `send` and `consume`.
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use minimq_client::admin::Expression;
 use minimq_client::{Delivery, Filter, Message, MessageQueue, SendStatus, StartFrom};
+use minimq_common::internal::escape_line;
 use serde_json::json;
 
 use super::import::{Import, Original};
@@ -15,7 +16,7 @@ use crate::command::{CommandSpec, Kind, Opt, Outcome, default, long, optional, w
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::selection::{BEGIN, END, SQL, Selection, TAGS, TEXT};
-use crate::report::{Form, Report, print};
+use crate::report::{Form, Report, print, warn};
 use crate::{text, when};
 
 /// How many messages are sent at the same time, and how many are listed in the report.
@@ -333,9 +334,9 @@ async fn send(cx: &Context) -> Outcome {
     }
     producer.shutdown().await;
     if unconfirmed > 0 {
-        eprintln!(
+        warn(&format!(
             "mqadmin send: warning: {unconfirmed} messages are on their master, but its disk or its slaves did not confirm them"
-        );
+        ));
     }
     match (wrong, failed.pop()) {
         (Some(failure), _) if sent == 0 => Err(failure),
@@ -413,10 +414,13 @@ impl<'g> Output<'g> {
     }
 
     fn write(&mut self, message: &Delivery) -> Result<(), Failure> {
+        let is_on_terminal = || self.path.is_none() && std::io::stdout().is_terminal();
+        let escaped = |line: &str| escape_line(line).into_owned().into_bytes();
         let mut bytes = match self.each {
+            "body" if is_on_terminal() => escaped(&String::from_utf8_lossy(message.body())),
             "body" => message.body().to_vec(),
-            "json" => message_json(message).to_string().into_bytes(),
-            _ => message_line(message, true).into_bytes(),
+            "json" => escaped(&message_json(message).to_string()),
+            _ => escaped(&message_line(message, true)),
         };
         bytes.push(b'\n');
         self.written += 1;

@@ -1,0 +1,52 @@
+//! Keeps users' text from steering a terminal, or from posing as a line of our own.
+
+use std::borrow::Cow;
+use std::fmt::Write;
+
+/// Control characters but the tab, Unicode's line breaks, and what changes the direction of the text that follows.
+fn is_obeyed(character: char) -> bool {
+    character.is_control() && character != '\t'
+        || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// The text as one line in which a terminal obeys nothing. The escapes are those of JSON, so a line of JSON keeps its meaning.
+#[must_use]
+pub fn escape_line(text: &str) -> Cow<'_, str> {
+    escape(text, is_obeyed)
+}
+
+/// As [`escape_line`], but line feeds stay.
+#[must_use]
+pub fn escape_lines(text: &str) -> Cow<'_, str> {
+    escape(text, |character| character != '\n' && is_obeyed(character))
+}
+
+fn escape(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
+    if !text.contains(&is_escaped) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            _ if !is_escaped(character) => escaped.push(character),
+            '\n' => escaped.push_str("\\n"),
+            '\r' => escaped.push_str("\\r"),
+            _ => _ = write!(escaped, "\\u{:04x}", u32::from(character)),
+        }
+    }
+    Cow::Owned(escaped)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_a_terminal_obeys_is_escaped() {
+        let plain = "订单\tC:\\new \"ü\"";
+        assert_eq!(escape_line(plain), plain);
+        let obeyed = "\x1b[2J\r\n\x7f\u{9b}\u{202e}";
+        assert_eq!(escape_line(obeyed), r"\u001b[2J\r\n\u007f\u009b\u202e");
+        assert_eq!(escape_lines("a\r\nb"), "a\\r\nb");
+    }
+}
