@@ -49,6 +49,7 @@ pub mod checkpoint;
 pub mod clock;
 #[doc(hidden)]
 pub mod commit_log;
+mod compat;
 #[doc(hidden)]
 pub mod config;
 #[doc(hidden)]

@@ -78,15 +78,6 @@ impl LogStore {
     /// Appends messages in order and adds an outcome for each. Never waits for a disk. After [`Appended::Waiting`] the
     /// remaining messages have no outcome yet: wait with [`LogStore::poll_room`] or [`LogStore::wait_room`], then
     /// append them again.
-    pub fn append(
-        &self,
-        messages: &[AppendMessage<'_>],
-        outcomes: &mut Vec<AppendOutcome>,
-    ) -> Appended {
-        self.append_as(Author::Producer, messages, outcomes)
-    }
-
-    /// As [`LogStore::append`], for any author.
     pub fn append_as(
         &self,
         author: Author<'_>,
@@ -130,17 +121,8 @@ impl LogStore {
         self.log.appended();
     }
 
-    /// As [`LogStore::append`], but waits on this thread while there is no room, for at most the time limit for a new
+    /// As [`LogStore::append_as`], but waits on this thread while there is no room, for at most the time limit for a new
     /// file.
-    pub fn append_blocking(
-        &self,
-        messages: &[AppendMessage<'_>],
-        outcomes: &mut Vec<AppendOutcome>,
-    ) {
-        self.append_blocking_as(Author::Producer, messages, outcomes);
-    }
-
-    /// As [`LogStore::append_blocking`], for any author.
     pub fn append_blocking_as(
         &self,
         author: Author<'_>,

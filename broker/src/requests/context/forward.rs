@@ -116,7 +116,8 @@ async fn call_all(
         }
         master.start_call(passed, ANSWER)
     };
-    let (calls, mut left): (Vec<_>, _) = (requests.iter().map(call).collect(), Vec::new());
+    let calls: Vec<_> = requests.iter().map(call).collect();
+    let mut left = Vec::new();
     for (request, call) in requests.into_iter().zip(calls) {
         let Ok(call) = call else {
             left.push(request);

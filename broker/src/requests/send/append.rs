@@ -126,7 +126,8 @@ pub(crate) async fn append_collected(
     }
 
     let awaited = broker.log.awaited(&config, begun);
-    let (mut storing, mut making): (Option<WaitingAnswers>, Option<WaitingAnswers>) = (None, None);
+    let mut storing: Option<WaitingAnswers> = None;
+    let mut making: Option<WaitingAnswers> = None;
     let mut rest = outcomes.as_slice();
     for (request, plan) in &plans {
         let (own, behind) = rest.split_at(plan.count.min(rest.len()));
