@@ -144,6 +144,8 @@ pub(super) struct Machine {
     lease_granted: Option<Duration>,
     /// Until when it asks not to be elected.
     stands_back: Duration,
+    /// Whether its log has all that it has acknowledged. A power cut makes this false.
+    is_intact: bool,
 }
 
 impl Machine {
@@ -162,6 +164,7 @@ impl Machine {
             agreed: Agreed::default(),
             lease_granted: None,
             stands_back: Duration::ZERO,
+            is_intact: true,
         }
     }
 
@@ -191,6 +194,11 @@ impl Machine {
     /// Whether it has stepped down, and another broker should be elected.
     pub(super) fn stands_back(&self, now: Duration) -> bool {
         now < self.stands_back
+    }
+
+    /// Called before [`Event::Agreed`].
+    pub(super) fn set_intact(&mut self, is_intact: bool) {
+        self.is_intact = is_intact;
     }
 
     /// Called before an acknowledgement is sent.
@@ -327,8 +335,22 @@ impl Machine {
         })
     }
 
+    /// Whether the name servers may have gone by a report from before a power cut. When they know of one, they elect this broker
+    /// only as the last choice, and with nobody else in sync.
+    fn is_elected_by_old_report(&self, agreed: &Agreed) -> bool {
+        let is_first_since_start = self.agreed.epoch == 0 && agreed.epoch > 1;
+        !self.is_intact && (is_first_since_start || agreed.in_sync.len() > 1)
+    }
+
     fn adopt(&mut self, agreed: Agreed) -> Vec<Action> {
         let is_own = self.is_own(&agreed);
+        if is_own && self.phase == Phase::Following && self.is_elected_by_old_report(&agreed) {
+            // It reports no epoch, so the name servers elect again, and now they know of its loss.
+            self.term = 0;
+            self.newest = self.newest.max(agreed.epoch);
+            self.agreed = agreed;
+            return Vec::new();
+        }
         let mut actions = Vec::new();
         if agreed.epoch > self.agreed.epoch {
             self.stands_back = Duration::ZERO;
@@ -348,7 +370,7 @@ impl Machine {
                 // A broker that is elected without having been in sync begins alone.
                 let is_clean = agreed.epoch == 1
                     || agreed.in_sync.len() > 1
-                    || self.agreed.in_sync.contains(&self.id);
+                    || self.is_intact && self.agreed.in_sync.contains(&self.id);
                 self.phase = Phase::Elected { is_clean };
                 actions.extend([
                     Action::StopFollowing,
@@ -487,6 +509,26 @@ mod tests {
             master: Some(places()),
             replaced: None,
         }
+    }
+
+    #[test]
+    fn a_broker_declines_an_election_that_may_be_from_before_its_power_cut() {
+        let alone = |epoch| {
+            Event::Agreed(Agreed {
+                epoch,
+                version: epoch,
+                master: Some((0, places())),
+                in_sync: [0].into(),
+            })
+        };
+        let mut machine = Machine::elected(0, 1, NOW);
+        machine.set_intact(false);
+        for declined in [alone(2), alone(2), agreed(3, 3, 0)] {
+            assert_eq!(machine.step(declined, NOW), Ok(vec![]));
+            assert_eq!((machine.phase(), machine.term()), (Phase::Following, 0));
+        }
+        machine.step(alone(4), NOW).unwrap();
+        assert_eq!(machine.phase(), Phase::Elected { is_clean: false });
     }
 
     #[test]

@@ -248,6 +248,7 @@ impl World {
             return false;
         }
         if let Event::Agreed(agreed) = &event {
+            broker.machine.set_intact(!broker.disk.lost);
             broker.disk.newest_seen = broker
                 .disk
                 .newest_seen

@@ -169,6 +169,9 @@ impl Replication {
     pub(crate) async fn change_role(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let _one_at_a_time = self.role.changing.lock().await;
         if let Event::Agreed(agreed) = &event {
+            let epochs = self.store.log_store().epochs();
+            let is_intact = epochs.is_none_or(|own| own.intact);
+            self.role.machine.lock().set_intact(is_intact);
             let unsaved = self.role.machine.lock().unsaved_epoch(agreed);
             if let Some(epoch) = unsaved {
                 let store = self.store.clone();

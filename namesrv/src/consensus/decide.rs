@@ -193,7 +193,18 @@ fn next(set: &BrokerSet, there: &BTreeMap<i64, &Heartbeat>, failed: Option<i64>)
             may_lose: false,
         },
         None if intact.is_empty() && in_sync.len() == set.in_sync.len() => {
-            best(set, &in_sync, failed).map_or(Decision::Nobody(Why::AllAway), at_a_loss)
+            let Some(last) = best(set, &in_sync, failed) else {
+                return Decision::Nobody(Why::AllAway);
+            };
+            // A broker that has left the in-sync set, for example by handing over, may still have what these have lost.
+            let has_more = |(id, heard): &(i64, &Heartbeat)| {
+                !set.in_sync.contains(id)
+                    && heard.log_epoch <= set.epoch
+                    && log(heard) > log(there[&last])
+            };
+            let others = there.iter().map(|(id, heard)| (*id, *heard));
+            let others: Vec<_> = others.filter(has_more).collect();
+            at_a_loss(best(set, &others, failed).unwrap_or(last))
         }
         None => Decision::Nobody(Why::AllAway),
     }
@@ -354,6 +365,18 @@ mod tests {
     }
 
     #[test]
+    fn when_all_in_sync_lost_their_page_cache_a_broker_with_more_is_elected() {
+        let lost = Heartbeat {
+            intact: false,
+            ..heard(10)
+        };
+        let mut all = BTreeMap::from([(1, lost), (2, heard(10))]);
+        assert_eq!(ask(&set(&[1]), &all, LATER), at_a_loss(1));
+        all.insert(2, heard(11));
+        assert_eq!(ask(&set(&[1]), &all, LATER), at_a_loss(2));
+    }
+
+    #[test]
     fn an_unelectable_broker_never_becomes_master_but_stays_in_sync() {
         let slave = Heartbeat {
             electable: false,
@@ -415,7 +438,8 @@ mod tests {
             let intact = there.iter().any(|id| all[id].intact);
             match ask(&set, &all, times) {
                 Decision::Elect { master, in_sync: new, may_lose } => {
-                    prop_assert!(new.contains(&master) && new.iter().all(|id| there.contains(id)));
+                    prop_assert!(new.contains(&master) && new.iter().all(is_there));
+                    prop_assert!(may_lose || new.is_subset(&in_sync));
                     prop_assert_eq!(may_lose, !intact);
                     prop_assert!(!may_lose || there.len() == in_sync.len());
                     // A master that did not take its place is passed over, whatever it has.
