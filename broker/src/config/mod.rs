@@ -121,6 +121,14 @@ fn number(value: i64) -> u64 {
 
 #[doc(hidden)]
 impl BrokerConfig {
+    /// Whether this is a master that gets the end of its log back from its slaves after a power cut.
+    pub(crate) fn restores_from_slaves(&self) -> bool {
+        let keys = &self.store;
+        !keys.enable_controller_mode
+            && keys.broker_role == BrokerRole::SyncMaster
+            && keys.min_in_sync_replicas > 1
+    }
+
     /// The store's settings.
     pub fn store_config(&self) -> store::StoreConfig {
         let keys = &self.store;

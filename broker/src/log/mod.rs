@@ -33,7 +33,7 @@ use minimq_protocol::refusal::RefusalKind;
 use minimq_store::{AppendError, Shut, Store};
 
 use crate::base::{Mutex, Refusal};
-use crate::config::{BrokerConfig, BrokerRole};
+use crate::config::BrokerConfig;
 use crate::state::Tables;
 
 use journal::{Journal, StoreLog, Writer};
@@ -127,10 +127,7 @@ impl Log {
 
     /// Whether this master has to ask its slaves for the end of its log before it admits them.
     pub(crate) fn must_restore(&self) -> bool {
-        let keys = &self.config.get().store;
-        !keys.enable_controller_mode
-            && keys.broker_role == BrokerRole::SyncMaster
-            && keys.min_in_sync_replicas > 1
+        self.config.get().restores_from_slaves()
             && self
                 .store
                 .log_store()

@@ -90,15 +90,38 @@ impl Opener<'_> {
         Ok(opened)
     }
 
-    fn open_once(&mut self) -> Result<Opened, StartError> {
-        let keys = self.keys;
-        let Environment { clock, disk, .. } = self.environment;
-        let store = Arc::new(Store::open_on(
+    fn open_store(&mut self) -> Result<Store, StoreError> {
+        Store::open_on(
             &self.store_config,
-            disk.clone(),
+            self.environment.disk.clone(),
             self.environment.store_clock(),
             &mut *self.progress,
-        )?);
+        )
+    }
+
+    /// A member copies only what follows the end of its log, and the set ranks it by that end. So a hole that a power cut has left
+    /// would stay unnoticed, and the log has to end there.
+    fn open_store_without_holes(&mut self) -> Result<Store, StoreError> {
+        let store = self.open_store()?;
+        let will_copy = self.keys.is_slave() || self.keys.restores_from_slaves();
+        let has_lost_power = store.log_store().epochs().is_some_and(|own| !own.intact);
+        if will_copy
+            && has_lost_power
+            && let Some(hole) = internal::cut_at_first_hole(&store)?
+        {
+            tracing::warn!(
+                "a power cut has left a hole at offset {hole}: the log is copied again from there"
+            );
+            drop(store);
+            return self.open_store();
+        }
+        Ok(store)
+    }
+
+    fn open_once(&mut self) -> Result<Opened, StartError> {
+        let keys = self.keys;
+        let clock = &self.environment.clock;
+        let store = Arc::new(self.open_store_without_holes()?);
         let root = &keys.store.store_path_root_dir;
         let stored_before = StoredBefore {
             newest_ms: store.dispatcher().store_timestamp(),

@@ -116,6 +116,27 @@ pub fn is_torn_by_power_cut(store: &Store, place: &Range<i64>) -> bool {
     read(store, place).is_some_and(|bytes| has_unwritten_parts(&bytes))
 }
 
+/// Lets the next start end the log at the first hole that a power cut has left in it. Returns that offset. The store then takes no
+/// more messages.
+///
+/// # Errors
+/// When the file `epochs` cannot be written.
+pub fn cut_at_first_hole(store: &Store) -> Result<Option<PhysicalOffset>, StoreError> {
+    let log_store = store.log_store();
+    let mut damaged = log_store.damage().ranges().into_iter();
+    let Some(hole) =
+        damaged.find(|range| is_torn_by_power_cut(store, &(range.from.get()..range.to.get())))
+    else {
+        return Ok(None);
+    };
+    if let Err(error) = log_store.cut(hole.from) {
+        // What follows the hole was not flushed either, so the power cut might as well have taken it.
+        tracing::warn!(%error, "no copy is kept of the log behind the hole");
+        log_store.cut_without_copy(hole.from)?;
+    }
+    Ok(Some(hole.from))
+}
+
 /// Whole records, and where in the log they belong.
 #[derive(Clone, Debug)]
 pub struct Patch {

@@ -37,11 +37,15 @@ impl LogStore {
         let _ = self.stop_appends();
         // `point` may lie in a file that is deleted by now: then the whole log is cut.
         let copy = self.copy_from(point.max(start))?;
+        self.cut_without_copy(point)?;
+        Ok(Some(copy))
+    }
+
+    pub(crate) fn cut_without_copy(&self, point: PhysicalOffset) -> Result<(), StoreError> {
         self.update_epochs(|content| {
             content.end_at(point);
             content.cut = Some(point);
-        })?;
-        Ok(Some(copy))
+        })
     }
 
     /// Makes the next start empty the store, without a copy: for a slave whose messages the master has all deleted by now. This
