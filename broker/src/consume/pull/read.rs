@@ -109,15 +109,17 @@ impl Plan {
             .store
             .log_store()
             .next_queue_offset(&self.topic, self.queue_id);
-        // The messages up to its offset may exist, and only be missing in this queue so far.
-        if self.offset <= next.get() || pulls.config.get().is_slave() {
-            return result.max_offset;
-        }
-        match pulls
+        let stored = pulls
             .offsets
             .get(&self.group, &self.topic, self.queue_id)
-            .map(QueueOffset)
-        {
+            .map(QueueOffset);
+        // The journal is never ahead of the log, so an offset that it has beyond the end is wrong on the master too.
+        let is_stored_wrong = stored > Some(next) && pulls.log.journal.is_source();
+        // The messages up to its offset may exist, and only be missing in this queue so far.
+        if self.offset <= next.get() || pulls.config.get().is_slave() && !is_stored_wrong {
+            return result.max_offset;
+        }
+        match stored {
             Some(stored) if stored <= result.max_offset => stored.max(result.min_offset),
             Some(_) => result.min_offset,
             None => result.max_offset,
