@@ -243,7 +243,9 @@ fn check_content(record: &RecordRef<'_>, model: &mut Model) {
         );
     } else if let Some(group) = group_of(name::retry_topic) {
         // Also if it was a dead letter before, the group has to get it again.
-        message.finished_by.remove(group);
+        if !message.delivered_from.contains(&(group, at)) {
+            message.finished_by.remove(group);
+        }
         message.retried_at.insert(group, at);
     }
 }

@@ -142,7 +142,12 @@ fn fill_disk(world: &mut World) {
     let Some(host) = world.victim() else { return };
     let disk = &world.hosts[host].disk;
     let space = disk.space(world.hosts[host].root()).unwrap();
-    let capacity = space.total - space.free + world.rng.u64(..3 * LOG_FILE_SIZE);
+    // One in four has not a byte left.
+    let free = world
+        .rng
+        .u64(..4 * LOG_FILE_SIZE)
+        .saturating_sub(LOG_FILE_SIZE);
+    let capacity = space.total - space.free + free;
     disk.set_capacity(Some(capacity));
     world.note(format!("the disk of {host} has {capacity} bytes"));
 }
@@ -250,4 +255,24 @@ pub(super) fn mend_all(world: &mut World) {
         }
         host.broker().store.cleaner().check_disks();
     }
+}
+
+/// If the only member in sync has lost its disk, the name servers cannot know what is missing. An operator then elects the member
+/// with the most complete log.
+pub(super) fn elect_if_none_is_in_sync(world: &mut World) {
+    let set = world.network.get().set();
+    if set.epoch == 0 || !set.in_sync.is_empty() {
+        return;
+    }
+    let log_of = |host: &&Host| {
+        let store = &host.broker().store;
+        let end = store.log().max_offset();
+        (
+            store.log_store().epochs().map(|own| own.last_epoch(end)),
+            end,
+        )
+    };
+    let best = world.hosts.iter().max_by_key(log_of).unwrap().id;
+    world.note(format!("an operator elects {best}"));
+    world.network.get().force_election(best as i64);
 }

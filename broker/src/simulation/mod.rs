@@ -150,6 +150,7 @@ impl World {
                 self.ticks < BUSY_TICKS + MOST_QUIET_TICKS,
                 "no master is elected"
             );
+            faults::elect_if_none_is_in_sync(self);
             self.tick();
         }
         self.request(self.master().unwrap(), work);

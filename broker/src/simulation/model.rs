@@ -56,6 +56,8 @@ pub(super) struct Message {
     pub(super) arrived_at: Option<i64>,
     /// The groups that have handled it, or have it as a dead letter.
     pub(super) finished_by: BTreeSet<&'static str>,
+    /// The groups that got it, each with the log offset of the record. While no master takes messages, they are ahead of the audit.
+    pub(super) delivered_from: BTreeSet<(&'static str, i64)>,
     /// The log offset of its last dead letter in each group.
     pub(super) dead_at: BTreeMap<&'static str, i64>,
     /// The log offset of its last copy in the retry topic of a group.
@@ -118,6 +120,9 @@ impl Model {
     /// A consumer has got a message.
     pub(super) fn delivered(&mut self, group: &'static str, record: &MessageView) -> usize {
         let number = number_of(record).unwrap();
+        self.messages[number]
+            .delivered_from
+            .insert((group, record.physical_offset()));
         self.note(format!(
             "{group} gets message {number} from {}",
             record.physical_offset()

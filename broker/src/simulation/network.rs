@@ -13,7 +13,7 @@ use fastrand::Rng;
 use futures_util::future::BoxFuture;
 use minimq_common::internal::UnidentifiedConnections;
 use minimq_namesrv::consensus::Brokers;
-use minimq_namesrv::consensus::state::{BrokerSet, Command as Decision, Sets};
+use minimq_namesrv::consensus::state::{BrokerSet, Change, Command as Decision, Sets};
 use minimq_protocol::Command;
 use minimq_protocol::body::DataVersion;
 use minimq_protocol::code::{request, response};
@@ -91,6 +91,24 @@ impl Network {
             // A decision that another one has outdated is refused.
             let _ = self.sets.apply(self.pending.remove(0));
         }
+    }
+
+    /// `mqadmin electMaster --force`.
+    pub(super) fn force_election(&mut self, master: i64) {
+        let set = self.set();
+        let change = Change::Elect {
+            epoch: set.epoch + 1,
+            master,
+            in_sync: [master].into(),
+        };
+        self.sets
+            .apply(Decision {
+                set: "a".to_owned(),
+                epoch: set.epoch,
+                version: set.version,
+                change,
+            })
+            .unwrap();
     }
 
     fn hear(

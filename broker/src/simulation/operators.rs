@@ -125,9 +125,14 @@ fn change_topic(mut client: Client) -> Request {
         let topic = client.rng.choice(TOPICS).unwrap();
         if topic != TOPICS[0] && client.rng.u8(..4) == 0 {
             client.model.get().deletions_begun += 1;
+            let was_there = client.broker.topics.contains(topic);
             let deleted = client.unchanged_if_refused("the deletion of a topic", || {
                 client.broker.catalog.delete_topic(topic, || {})
             });
+            if let Err(refusal) = &deleted {
+                let is_there = client.broker.topics.contains(topic);
+                assert_eq!(was_there, is_there, "half deleted: {}", refusal.remark);
+            }
             client
                 .model
                 .get()

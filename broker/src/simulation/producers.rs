@@ -80,8 +80,9 @@ impl Client {
         };
         let mut model = self.model.get();
         model.messages[number].sent = outcome;
+        let added = format!("{added:?}");
         model.note(format!(
-            "message {number} for {topic} with {added:?} at {}: {outcome:?}",
+            "message {number} for {topic} with {added:.80} at {}: {outcome:?}",
             self.broker.identity.id
         ));
         Some((number, stored?)).filter(|_| outcome == Outcome::Acknowledged)
@@ -219,6 +220,14 @@ fn recall(mut client: Client) -> Request {
         }) else {
             return;
         };
+        if number.is_multiple_of(16) {
+            // The keys of other timers must not hide this one in the index.
+            let keys = vec![id_of(number); 400].join(" ");
+            let decoy = [(property::KEYS, &*keys), (property::TIMER_DELAY_MS, "100")];
+            for _ in 0..3 {
+                client.send(Message::default(), &decoy).await;
+            }
+        }
         let topic = client.model.get().messages[number].topic;
         let header = RecallMessageRequest {
             producer_group: None,
