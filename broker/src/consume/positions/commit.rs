@@ -143,12 +143,21 @@ impl Positions {
         *self.is_master_away.borrow()
     }
 
+    /// Whether the journal has an offset that the queue has not reached. The journal is never ahead of the log, so that offset is
+    /// wrong on the master too, and says nothing of what the group has read.
+    pub(crate) fn is_stored_beyond_end(&self, group: &str, topic: &str, queue_id: i32) -> bool {
+        let stored = self.offsets.get(group, topic, queue_id);
+        let end = self.store.log_store().next_queue_offset(topic, queue_id);
+        stored > Some(end.get()) && self.log.journal.is_source()
+    }
+
     /// Remembers how far a consumer has read on this slave while the master is away. Any other commit comes by an old route.
     pub(super) fn commit_on_slave(&self, group: &str, topic: &str, queue_id: i32, offset: i64) {
         // The consumer may have read messages of the master that this slave lacks.
         let offset = offset.min(self.store.reader().max_offset(topic, queue_id).get());
         if !self.is_master_away()
             || offset < 0
+            || self.is_stored_beyond_end(group, topic, queue_id)
             || self.check_commit(group, topic, queue_id).is_err()
         {
             return;

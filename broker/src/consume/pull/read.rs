@@ -109,17 +109,19 @@ impl Plan {
             .store
             .log_store()
             .next_queue_offset(&self.topic, self.queue_id);
-        let stored = pulls
-            .offsets
-            .get(&self.group, &self.topic, self.queue_id)
-            .map(QueueOffset);
-        // The journal is never ahead of the log, so an offset that it has beyond the end is wrong on the master too.
-        let is_stored_wrong = stored > Some(next) && pulls.log.journal.is_source();
+        let may_be_behind = pulls.config.get().is_slave()
+            && !pulls
+                .positions
+                .is_stored_beyond_end(&self.group, &self.topic, self.queue_id);
         // The messages up to its offset may exist, and only be missing in this queue so far.
-        if self.offset <= next.get() || pulls.config.get().is_slave() && !is_stored_wrong {
+        if self.offset <= next.get() || may_be_behind {
             return result.max_offset;
         }
-        match stored {
+        match pulls
+            .offsets
+            .get(&self.group, &self.topic, self.queue_id)
+            .map(QueueOffset)
+        {
             Some(stored) if stored <= result.max_offset => stored.max(result.min_offset),
             Some(_) => result.min_offset,
             None => result.max_offset,
