@@ -128,3 +128,36 @@ async fn a_broker_without_replicas_starts_with_the_holes_that_a_power_cut_leaves
     assert!(end(&broker) > written && broker.broker.topics.contains("Later"));
     broker.restart().await.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_copies_the_messages_again_that_a_power_cut_took_from_the_middle_of_its_log() {
+    let (_server, name_server) = NameServer::default().start();
+    let settings = [SLAVE[0], SLAVE[1], FILES, &name_server];
+    let master = Harness::start(&[FILES, &name_server]).await;
+    let slave = Harness::start(&settings).await;
+    with_topic(&master).await;
+    has_all(&slave, &master).await;
+    let slave = slave.restart().await;
+    let checkpoint = std::fs::read(slave.folder.path().join("store/checkpoint")).unwrap();
+    master.send("T", &[], "in the hole").await;
+    let hole = newest(&master, "T").await;
+    // More than a slave compares when it connects.
+    fill(&master).await;
+    has_all(&slave, &master).await;
+    let log_store = slave.broker.store.log_store();
+    // A start notes this when the machine has another boot id.
+    log_store.update_epochs(|own| own.intact = false).unwrap();
+    let folder = slave.copy_of_store();
+    slave.stop().await;
+    std::fs::write(folder.path().join("store/checkpoint"), checkpoint).unwrap();
+    change_log(&folder.path().join("store/config"), |log| {
+        log[hole.start as usize..hole.end as usize].fill(0)
+    });
+
+    let slave = Harness::start_in(folder, &settings).await;
+    has_all(&slave, &master).await;
+    slave.broker.settle().await;
+    assert_eq!(texts(&slave, "T").await, ["first", "in the hole"]);
+    slave.stop().await;
+    master.stop().await;
+}

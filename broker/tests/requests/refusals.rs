@@ -110,6 +110,22 @@ async fn a_slave_without_its_master_keeps_commits_that_go_forward_within_the_que
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_does_not_turn_a_stored_offset_beyond_the_end_into_the_end() {
+    let (_server, name_server) = NameServer::default().start();
+    let (master, slave) = pair(&name_server, &["G"]).await;
+    assert_eq!(master.call(commit("G", "T", 1000)).await.code, 0);
+    until_async("the offset", async || offset(&slave, "G").await == 1000).await;
+    let _ports = master.lose().await;
+    until_async("the loss", async || slave.broker.master.trouble().is_some()).await;
+    commit_one_way(&slave, "G", 1000).await;
+    // As a new master corrects it before it adopts what was committed here.
+    slave.broker.offsets.commit("G", "T", 0, 0);
+    assert_eq!(elect(&slave, false).await.code, 0);
+    assert_eq!(offset(&slave, "G").await, 0);
+    slave.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_forgets_commits_when_its_master_returns() {
     let (_server, name_server) = NameServer::default().start();
     let (master, slave) = pair(&name_server, &["G"]).await;
