@@ -28,6 +28,8 @@ const MOST_WITH_KEY: usize = 1_000_000;
 const MOST_RECORDS: usize = 1024;
 /// A producer repeats a send within this time, ms.
 const REPEATED_WITHIN: u64 = 60_000;
+/// The clocks of two masters are taken to differ by less than this, ms.
+const MOST_CLOCK_ERROR: i64 = 24 * 3_600_000;
 
 fn failed(why: impl std::fmt::Display) -> Refusal {
     Refusal::new(response::ILLEGAL_OPERATION, format!("recall failed, {why}"))
@@ -71,7 +73,8 @@ impl Waiting {
             }
             let copies = self.copies(&handle)?;
             // A master with a faster clock may have delivered it, and retention may have deleted every trace of that.
-            if copies.is_empty() && self.store.log().min_offset().get() > 0 {
+            let may_have_been_due = handle.due_ms - self.clock.now_ms() < MOST_CLOCK_ERROR;
+            if copies.is_empty() && may_have_been_due && self.store.log().min_offset().get() > 0 {
                 return Err(failed(
                     "the message does not wait at this broker, and retention has deleted the part of the log that tells whether it was delivered",
                 ));
