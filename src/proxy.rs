@@ -35,6 +35,9 @@ mod role {
                 sources.set_key(key.name, &value);
             }
         });
+        if broker.server.use_tls {
+            sources.set_key("tls.enable", "true");
+        }
         let load =
             |sources: &Sources| ProxyConfig::load(sources).map_err(|error| error.to_string());
         let started = match Proxy::start(&load(&sources)?) {

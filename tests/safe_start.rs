@@ -11,6 +11,7 @@ use crate::broker_process::{Wire, broker_command, pull_all, start_broker};
 const BROKER: &str = env!("CARGO_BIN_EXE_mqbroker");
 const NAME_SERVER: &str = env!("CARGO_BIN_EXE_mqnamesrv");
 const FILTER_SERVER: &str = env!("CARGO_BIN_EXE_mqfiltersrv");
+const PROXY: &str = env!("CARGO_BIN_EXE_mqproxy");
 const ACCOUNTS: &str =
     "accounts:\n- accessKey: operator\n  secretKey: a-long-secret\n  admin: true\n";
 
@@ -25,6 +26,7 @@ fn server(program: &str, home: &Path, lines: &str) -> Command {
             .args(["--set", "brokerIP1=127.0.0.1"])
             .envs(ON_A_FULL_DISK),
         FILTER_SERVER => command.args(["--broker", &format!("127.0.0.1:{}", ports::free(1))]),
+        PROXY => command.args(["-n", &format!("127.0.0.1:{}", ports::free(1))]),
         _ => &mut command,
     };
     command
@@ -57,7 +59,7 @@ fn refused(command: impl Fn() -> Command, words: &[&str]) {
 }
 
 /// Every file below a folder, with its content.
-fn files(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+pub(crate) fn files(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut all = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -95,8 +97,25 @@ fn a_key_that_asks_for_safety_in_vain_stops_the_start_and_names_a_remedy() {
         ("duplicationEnable=true", "enableControllerMode=true"),
         ("controllerAddr=127.0.0.1:9878", "enableControllerInNamesrv"),
         ("asyncLearner=true", "brokerRole=SLAVE"),
-        ("authenticationEnabled=true", "aclEnable=true"),
-        ("authorizationEnabled=true", "aclEnable=true"),
+        ("authorizationEnabled=true", "authenticationEnabled=true"),
+        (
+            "authenticationProvider=org.example.Ldap",
+            "DefaultAuthenticationProvider",
+        ),
+        (
+            "authorizationStrategy=org.example.Own",
+            "StatelessAuthorizationStrategy",
+        ),
+        ("initAuthenticationUser=root:secret", "username"),
+        ("innerClientAuthenticationCredentials={}", "secretKey"),
+        (
+            "authenticationWhitelist=send authenticationEnabled=true",
+            "request code",
+        ),
+        (
+            "trustedProxies=proxy-1 authenticationEnabled=true",
+            "no address",
+        ),
         ("enabledAppendPropCRC=true", "checkCRCOnRecover"),
         ("forceVerifyPropCRC=true", "checkCRCOnRecover"),
         ("storeType=defaultRocksDB", "empty store"),
@@ -118,7 +137,7 @@ fn a_key_that_asks_for_safety_in_vain_stops_the_start_and_names_a_remedy() {
         ),
         ("aclEnabled=true", "spelt aclEnable"),
         ("enableDledgerCommitLog=true", "enableControllerMode=true"),
-        ("authenticationEnable=true", "aclEnable=true"),
+        ("authenticationEnable=true", "spelt authenticationEnabled"),
         ("brokerrole=SYNC_MASTER", "spelt brokerRole"),
         ("enableControlerMode=true", "spelt enableControllerMode"),
         ("flushDiskTipe=SYNC_FLUSH", "spelt flushDiskType"),
@@ -146,8 +165,66 @@ fn a_key_that_asks_for_safety_in_vain_stops_the_start_and_names_a_remedy() {
         "brokerRole=SYNC_MASTER inSyncReplicas=2 minInSyncReplicas=2 syncMasterFlushOffsetWhenStartup=true",
         "brokerRole=SYNC_MASTER inSyncReplicas=3 enableAutoInSyncReplicas=true",
         "brokerRole=SLAVE brokerId=1 inSyncReplicas=2",
+        "authenticationEnabled=true aclCacheMaxNum=1000 enableAcl=false \
+         authenticationMetadataProvider=org.apache.rocketmq.auth.authentication.provider.LocalAuthenticationMetadataProvider",
     ] {
         check(server(BROKER, home.path(), lines)).expect(lines);
+    }
+}
+
+#[test]
+fn no_server_ignores_a_security_setting() {
+    let home = tempfile::tempdir().unwrap();
+    for program in [BROKER, NAME_SERVER, FILTER_SERVER, PROXY] {
+        for (lines, remedy) in [
+            ("enableAcl=true", "aclEnable=true"),
+            ("tlsMode=enforcing", "tls.server.mode"),
+            ("tlsTestModeEnable=false", "tls.server.certPath"),
+            ("tlsKeyPassword=hidden", "tlsKeyPassword=******"),
+            ("export\taclEnable=true", "a line of its own"),
+            (r#"{ "authenticationEnabled":true }"#, "key=value"),
+            (r#"{"a":1,"enableACL":true}"#, "key=value"),
+            (
+                "tls.server.certPath=a tls.server.authClient=true",
+                "require or optional",
+            ),
+            (
+                "tls.server.certPath=a tls.server.mode=disabled tls.server.need.client.auth=require",
+                "enforcing",
+            ),
+        ] {
+            refused(|| server(program, home.path(), lines), &[remedy]);
+        }
+        let with = |words: &[&str], variables: &[(&str, &str)]| {
+            let mut command = server(program, home.path(), "tls.enable=true");
+            command.args(words).envs(variables.iter().copied());
+            command
+        };
+        refused(|| with(&["aclEnable=true"], &[]), &["--set"]);
+        for variable in [
+            ("MINIMQ_ACL_ENABLE", "true"),
+            ("JAVA_OPT_EXT", "-Xmx1g -Dtls.server.mode=enforcing"),
+        ] {
+            refused(|| with(&[], &[variable]), &[variable.0]);
+        }
+        check(with(
+            &[],
+            &[
+                ("MINIMQ_SECURITY_TOKEN", "of-mqadmin"),
+                ("JAVA_OPT", "-Dtls.enable=true"),
+            ],
+        ))
+        .unwrap();
+    }
+    for (program, remedy) in [
+        (NAME_SERVER, "aclEnable=true"),
+        (FILTER_SERVER, "authConfigPath"),
+        (PROXY, "to the brokers"),
+    ] {
+        refused(
+            || server(program, home.path(), "authenticationEnabled=true"),
+            &[remedy],
+        );
     }
 }
 
@@ -164,7 +241,7 @@ fn every_server_checks_its_file_and_calls_no_empty_one_good() {
             ("", "sets no key"),
             ("#maxConnections=10", "sets no key"),
             ("something=else", "sets no key"),
-            ("authenticationEnabled=true", "aclEnable"),
+            ("authorizationEnabled=true", "authenticationEnabled=true"),
             ("tls.server.mod=enforcing", "tls.server.mode"),
             ("logDir=server.conf", "cannot write"),
             ("aclEnable=true aclFile=server.conf", "server.conf"),

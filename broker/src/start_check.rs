@@ -30,6 +30,7 @@ pub(crate) async fn check(config: &Config<BrokerConfig>) -> Result<(), StartErro
     let mut folders = store.commit_log_paths();
     folders.extend(["", "config", "consumequeue", "index"].map(|name| root.join(name)));
     folders.extend(keys.logging.folder.clone());
+    folders.extend(keys.users.folder.clone());
     for folder in &folders {
         check_folder(folder).map_err(StartError::Setting)?;
     }

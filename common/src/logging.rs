@@ -148,9 +148,9 @@ impl Logging {
 }
 
 /// The library openraft logs each request to a name server that is away. It is silent unless the filter names it; the
-/// name server logs what matters.
+/// name server logs what matters. The audit log does not follow the general level either.
 fn filter_of(level: &LogFilter) -> Result<EnvFilter, ParseError> {
-    EnvFilter::try_new(format!("openraft=off,{}", level.0))
+    EnvFilter::try_new(format!("openraft=off,audit=info,{}", level.0))
 }
 
 /// The filter of the process's log output.

@@ -67,5 +67,17 @@ pub fn check(keys: &impl Section) -> Result<(), Invalid> {
         let expected = "false, with tls.server.certPath and tls.server.keyPath: in test mode no certificate of a client is checked";
         return Err(Invalid::new("tls.test.mode.enable", expected));
     }
+    if is("tls.server.mode", "disabled") && is(CLIENT_AUTH, "require") {
+        return Err(Invalid::new(
+            "tls.server.mode",
+            format!("enforcing: without TLS, {CLIENT_AUTH}=require has no effect"),
+        ));
+    }
+    if is("tls.server.authClient", "true") && is(CLIENT_AUTH, "none") {
+        return Err(Invalid::new(
+            CLIENT_AUTH,
+            "require or optional: otherwise tls.server.authClient=true gets no certificate to check",
+        ));
+    }
     Ok(())
 }

@@ -64,9 +64,8 @@ fn check(keys: &FiltersrvConfig) -> Result<(), String> {
         .folder
         .as_deref()
         .map_or(Ok(()), program::check_folder)?;
-    if keys.acl_enable {
-        AccessControl::read(keys.acl(), Clock::system()).map_err(text)?;
-    }
+    let users = keys.users().map_err(text)?;
+    AccessControl::read_kinds(keys.acl(), keys.acl_enable, users, Clock::system()).map_err(text)?;
     if !keys.client_upload_filter_class_enable {
         Repository::new(keys).map_err(text)?;
     }

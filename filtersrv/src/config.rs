@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use minimq_common::acl::AclSettings;
+use minimq_common::acl::internal::{USERS_FILE, UserSettings};
 use minimq_common::config::{ByteSize, Invalid};
 use minimq_common::logging::LogConfig;
 use minimq_common::monitoring::MonitoringKeys;
@@ -89,6 +90,12 @@ minimq_common::config! {
         acl_enable: bool = false, "aclEnable", important;
         /// File with the accounts, in the format of plain_acl.yml. Created without accounts if it is missing.
         acl_file: PathBuf = "conf/plain_acl.yml".into(), "aclFile";
+        /// Whether uploads and pulls must be signed by a user of ACL 2.0.
+        authentication_enabled: bool = false, "authenticationEnabled";
+        /// Whether that user needs Sub on topic and group.
+        authorization_enabled: bool = false, "authorizationEnabled";
+        /// Folder with the broker's users.json. The filter server only reads that file, and follows its changes.
+        users_folder: Option<PathBuf> = None, "authConfigPath";
         /// Access key with which this filter server signs its requests to the broker.
         access_key: Option<String> = None, "accessKey";
         /// Secret key of that account.
@@ -163,6 +170,7 @@ impl FiltersrvConfig {
         config.bind_ip()?;
         config.error_policy()?;
         tls::check(config)?;
+        config.users()?;
         match minimq_common::names::parse_list(&config.connect_which_broker) {
             Ok(list) if list.len() == 1 => config.connect_which_broker = list.concat(),
             _ => {
@@ -269,6 +277,30 @@ impl FiltersrvConfig {
             admin_codes: Vec::new(),
             grants: Vec::new(),
         }
+    }
+
+    /// The settings for ACL 2.0. `None` if it is off.
+    pub(crate) fn users(&self) -> Result<Option<UserSettings>, Invalid> {
+        if self.authorization_enabled && !self.authentication_enabled {
+            return Err(Invalid::new(
+                "authorizationEnabled",
+                "authenticationEnabled=true too: otherwise a client can name any user",
+            ));
+        }
+        if !self.authentication_enabled {
+            return Ok(None);
+        }
+        let Some(folder) = &self.users_folder else {
+            return Err(Invalid::new(
+                "authenticationEnabled",
+                "authConfigPath too: the folder of the broker's users.json",
+            ));
+        };
+        Ok(Some(UserSettings {
+            file: folder.join(USERS_FILE),
+            authorizes: self.authorization_enabled,
+            ..UserSettings::default()
+        }))
     }
 
     /// Limits of the engine.

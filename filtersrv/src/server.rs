@@ -98,8 +98,14 @@ impl FilterServer {
     /// [`StartError`]. It is not an error if the broker cannot be reached.
     pub fn start(config: &Config<FiltersrvConfig>) -> Result<Running, StartError> {
         let keys = config.to_arc();
-        let access = if keys.acl_enable {
-            Some(Arc::new(AccessControl::open(keys.acl(), Clock::system())?))
+        let users = keys.users()?;
+        let access = if keys.acl_enable || users.is_some() {
+            Some(Arc::new(AccessControl::open_kinds(
+                keys.acl(),
+                keys.acl_enable,
+                users,
+                Clock::system(),
+            )?))
         } else {
             None
         };
@@ -316,7 +322,9 @@ impl Running {
             .as_ref()
             .is_some_and(|access| access.is_empty())
         {
-            tracing::warn!("aclFile has no accounts: nobody can upload filters or pull");
+            tracing::warn!(
+                "aclFile has no accounts, and authConfigPath no users: nobody can upload filters or pull"
+            );
         }
         if self.state.config.acl_enable && self.state.config.access_key.is_none() {
             tracing::warn!(

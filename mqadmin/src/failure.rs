@@ -1,6 +1,7 @@
 //! Why a command failed, and the exit status for that.
 
 use minimq_client::{Error, RefusalKind};
+use minimq_common::acl::internal::USER_REMARK;
 use minimq_protocol::code::response;
 
 /// A command that was not done.
@@ -194,11 +195,16 @@ fn advice(error: &Error) -> Option<&'static str> {
                 }
                 "such keys are changed in the file only, with a restart"
             }
+            response::NO_PERMISSION if remark.contains("AclException: User:") => {
+                "a Super user sees the rule with `mqadmin aclCheck`, and changes it with `createAcl` or `updateUser`"
+            }
+            response::SYSTEM_ERROR | response::NO_PERMISSION if needs_account(remark) => {
+                "give an account with --access-key and MINIMQ_SECRET_KEY, or in conf/tools.yml"
+            }
+            // Refusals about users and policies have this code too, and name their own remedy.
+            response::NO_PERMISSION if remark.starts_with(USER_REMARK) => return None,
             response::NO_PERMISSION => {
                 "see the permission of topic and broker (`mqadmin topicRoute -l`)"
-            }
-            response::SYSTEM_ERROR if needs_account(remark) => {
-                "give an account with --access-key and MINIMQ_SECRET_KEY, or in conf/tools.yml"
             }
             response::SYSTEM_ERROR if remark.contains("there is no key") => {
                 "`mqadmin getBrokerConfig -b` and `mqadmin getNamesrvConfig` show the keys"

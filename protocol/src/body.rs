@@ -26,6 +26,7 @@ mod route;
 mod running_info;
 mod subscription_group;
 mod topic;
+mod users;
 
 #[doc(hidden)]
 pub use crate::json::{BodyError, Flavour};
@@ -54,6 +55,7 @@ pub use route::*;
 pub use running_info::*;
 pub use subscription_group::*;
 pub use topic::*;
+pub use users::*;
 
 /// Declares a body: a struct with public fields, `Default`, reading and writing.
 ///

@@ -130,6 +130,16 @@ codes! {
         CONTROLLER_GET_METADATA_INFO = 1005, "N: which name server leads the others; for tools of 5.x.";
         CONTROLLER_GET_SYNC_STATE_DATA = 1006, "N: master and in-sync set of brokers; for tools of 5.x.";
         CLEAN_BROKER_DATA = 1011, "N: removes a broker from its set; for tools of 5.x.";
+        AUTH_CREATE_USER = 3001, "B: creates a user of ACL 2.0.";
+        AUTH_UPDATE_USER = 3002, "B: changes a user.";
+        AUTH_DELETE_USER = 3003, "B: deletes a user.";
+        AUTH_GET_USER = 3004, "B: one user.";
+        AUTH_LIST_USER = 3005, "B: the users.";
+        AUTH_CREATE_ACL = 3006, "B: adds entries to a user's policies.";
+        AUTH_UPDATE_ACL = 3007, "B: the same as 3006.";
+        AUTH_DELETE_ACL = 3008, "B: removes entries from a user's policies.";
+        AUTH_GET_ACL = 3009, "B: a user's policies.";
+        AUTH_LIST_ACL = 3010, "B: the policies of all users.";
         GET_DAMAGED_RECORDS = 31000, "B, our own: parts of the log that are never served.";
         GET_MIXED_SUBSCRIPTIONS = 31001, "B, our own: members that subscribe otherwise than their group.";
         GET_HELD_PULLS = 31002, "B, our own: pulls that wait, by queue.";
@@ -155,6 +165,7 @@ codes! {
         DESCRIBE_FOR_SDK = 31040, "B, our own: a proxy asks about a topic or group for its client, and has it created.";
         BEGIN_BACKUP = 31041, "B, our own: the range of its log, and what a restore needs beside it.";
         READ_LOG = 31042, "B, our own: bytes of its log.";
+        CHECK_ACCESS = 31050, "B, our own: whether a user may do something, and by which rule.";
         POP_MESSAGE = 200050, "B: receives messages, which are then invisible for the group, as in 5.x.";
         ACK_MESSAGE = 200051, "B: acknowledges a received message.";
         CHANGE_MESSAGE_INVISIBLETIME = 200053, "B: sets when a received message comes again.";

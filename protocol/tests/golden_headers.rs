@@ -118,6 +118,17 @@ typed! {
         31035 => FilterVersionRequest,
         31040 => DescribeForSdkRequest,
         31042 => ReadLogRequest,
+        3001 => UserRequest,
+        3002 => UserRequest,
+        3003 => UserRequest,
+        3004 => UserRequest,
+        3005 => ListUsersRequest,
+        3006 => AclRequest,
+        3007 => AclRequest,
+        3008 => AclRequest,
+        3009 => AclRequest,
+        3010 => ListAclsRequest,
+        31050 => CheckAccessRequest,
     }
     responses {
         10: 0 | 10 | 11 | 12 => SendMessageResponse,

@@ -36,3 +36,4 @@ mod timers;
 mod topics;
 mod transfer;
 mod usage;
+mod users;

@@ -221,6 +221,7 @@ fn every_command_prints_its_snapshot_and_the_documented_json() {
     stores(&mut book, &data.join("broker-a"));
     damage(&mut book, &data);
     accounts(&mut book);
+    users(&mut book);
     book.close();
 }
 
@@ -825,6 +826,7 @@ fn accounts(book: &mut Book) {
         Kept::Loose,
         &[
             made,
+            "aclCheck AdmUserAK Sub Topic:topicD",
             "clusterAclConfigVersion -c DefaultCluster",
             "clusterAclConfigVersion -b broker-a",
             "updateGlobalWhiteAddr -b broker-a -g 10.10.10.1",
@@ -840,4 +842,38 @@ fn accounts(book: &mut Book) {
     book.refused("updateAclConfig -b broker-a -a x -s y");
     book.account = Some(("adminkey", "wrong-secret"));
     book.refused("brokerStatus -b broker-a");
+}
+
+fn users(book: &mut Book) {
+    let lab = super::users::with_users(2, 1);
+    book.know(&lab);
+    book.account = Some(("root", "root-hidden"));
+    // A user can only be created once.
+    book.json(&["createUser", "-b", "broker-a", "-u", "shop", "-p", "secret"]);
+    let create = "createUser -b broker-a -u billing -p secret";
+    book.text(Kept::Steady, create);
+    book.refused(create);
+    book.refused("updateUser -b broker-a -u shop");
+    book.refused("getUser -u nobody");
+    book.refused("createAcl -b broker-a -s User:billing -r Orders -a Sub -d Allow");
+    book.refused("aclCheck billing Read Topic:Orders -b broker-a");
+    book.take(
+        Kept::Loose,
+        &[
+            "updateUser -b broker-a -u shop -s disable",
+            "getUser -u shop",
+            "listUser -b broker-a",
+            "createAcl -b broker-a -s User:billing -r Topic:Ord*,Group:billing -a Sub,Get -d Allow",
+            "updateAcl -b broker-a -s User:billing -r Topic:Orders -a All -d Deny -i 10.0.0.0/8",
+            "getAcl -b broker-a -s User:billing",
+            "listAcl -r Topic",
+            "aclCheck billing Sub Topic:Orders",
+            "aclCheck billing Sub Topic:Orders -b broker-a -i 10.0.0.7",
+            "aclCheck billing Pub Topic:Other -b broker-a",
+            "copyUser -f broker-a -t broker-b -u billing",
+            "copyAcl -f broker-a -t broker-b",
+            "deleteAcl -c DefaultCluster -s User:billing -r Topic:Orders",
+            "deleteUser -c DefaultCluster -u billing",
+        ],
+    );
 }

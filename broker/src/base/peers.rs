@@ -128,8 +128,9 @@ pub(crate) trait Peers: Send + Sync {
 }
 
 pub(crate) fn account_of(keys: &BrokerConfig) -> Option<Credentials> {
-    let account = keys.access_key.as_ref().zip(keys.secret_key.as_ref());
-    account.map(|(key, secret)| Credentials::new(key, secret))
+    let account = keys.access_key.clone().zip(keys.secret_key.clone());
+    let (key, secret) = account.or_else(|| keys.users.inner_account().ok()?)?;
+    Some(Credentials::new(&key, &secret))
 }
 
 /// The client with which a broker calls name servers and other brokers.

@@ -6,6 +6,7 @@ mod replica_keys;
 mod server_keys;
 mod store_keys;
 mod timer_keys;
+mod user_keys;
 mod values;
 
 use std::net::IpAddr;
@@ -21,6 +22,7 @@ pub use replica_keys::ReplicaKeys;
 pub use server_keys::ServerKeys;
 pub use store_keys::StoreKeys;
 pub use timer_keys::TimerKeys;
+pub use user_keys::UserKeys;
 pub use values::{BrokerRole, FlushDiskType, Hours, RequestMode};
 
 minimq_common::config! {
@@ -102,6 +104,8 @@ minimq_common::config! {
         replicas: ReplicaKeys,
         /// The keys for timed messages.
         timers: TimerKeys,
+        /// The keys of ACL 2.0.
+        users: UserKeys,
         /// The sockets' keys.
         server: ServerKeys,
         /// TLS towards other servers.
@@ -213,6 +217,7 @@ impl BrokerConfig {
         minimq_common::tls::check(self)
             .map_err(|Invalid { key, expected }| format!("{key} is wrong: expected {expected}"))?;
         self.check_replica_keys()?;
+        self.check_user_keys()?;
         for (key, name) in [
             ("brokerName", &self.broker.broker_name),
             ("brokerClusterName", &self.broker.broker_cluster_name),

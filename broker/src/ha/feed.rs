@@ -210,6 +210,7 @@ impl Replication {
                 if let Some(access) = &self.access
                     && !access.is_white_listed(peer.ip())
                 {
+                    access.audit_refused_slave("", peer.ip());
                     return Err(FeedError::NotAllowed);
                 }
                 let at = plain::start_offset(requested, self.log_state(peer))?;

@@ -222,6 +222,7 @@ impl Replication {
             && !access.is_white_listed(peer.ip())
             && !access.is_proved_admin(&join.access_key, &join.signed(challenge), proof)
         {
+            access.audit_refused_slave(&join.access_key, peer.ip());
             return Err(format!(
                 "access control is on, and the slave does not use an admin account of the master (accessKey={}): set \
                  accessKey and secretKey on the slave, or add {} to globalWhiteRemoteAddresses on the master",

@@ -28,5 +28,6 @@ pub(crate) mod statistics;
 mod timers;
 mod topics;
 mod transactions;
+mod users;
 
 pub(crate) use server::BrokerService;

@@ -20,11 +20,11 @@ const PAUSE: Duration = Duration::from_secs(CATCH_UP.as_secs() * 2);
 
 /// Code 31024.
 pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) {
-    let responder = cx.answers.later(command.id());
+    let responder = cx.later_audited(&command);
     let broker = cx.broker.clone();
     tokio::spawn(async move {
         let handled = take_step(&broker, &command).await;
-        responder.respond(handled.unwrap_or_else(|refusal| refusal.to_answer(command.id())));
+        responder.respond(handled);
     });
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn elect_master(cx: &mut RequestContext<'_, '_>, command: Command) {
         Ok(header) => header.force,
         Err(error) => return cx.reply(command.id(), Err(error.into())),
     };
-    let responder = cx.answers.later(command.id());
+    let responder = cx.later_audited(&command);
     let broker = cx.broker.clone();
     // The promotion continues even if the caller disconnects.
     tokio::spawn(async move {
@@ -91,11 +91,11 @@ pub(crate) fn elect_master(cx: &mut RequestContext<'_, '_>, command: Command) {
                     old_master: elected.old_master.as_deref(),
                     handed_over: elected.handed_over,
                 };
-                responder.respond(success(&command).with_header(&header));
+                responder.respond(Ok(success(&command).with_header(&header)));
             }
             Err(refusal) => {
                 tracing::warn!("this broker does not become master: {}", refusal.remark);
-                responder.refuse(refusal.code, &refusal.remark);
+                responder.respond(Err(Refusal::new(refusal.code, refusal.remark)));
             }
         }
     });

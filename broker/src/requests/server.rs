@@ -18,7 +18,7 @@ use super::context::RequestContext;
 use super::{
     access, admin, assignment, clients, filter_servers, filters, groups, heartbeat, locks, offsets,
     one_queue, pull, query, receive, received_queues, replication, reset, retries, sdk, send,
-    statistics, timers, topics, transactions,
+    statistics, timers, topics, transactions, users,
 };
 
 /// The broker as a service.
@@ -215,6 +215,17 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::DELETE_ACL_CONFIG => cx.slow(command, access::delete_account),
         request::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG => cx.slow(command, access::update_white_list),
         request::GET_BROKER_CLUSTER_ACL_INFO => cx.slow(command, access::info),
+        request::AUTH_CREATE_USER => cx.slow(command, users::create),
+        request::AUTH_UPDATE_USER => cx.slow(command, users::update),
+        request::AUTH_DELETE_USER => cx.slow(command, users::delete),
+        request::AUTH_GET_USER => cx.slow(command, users::get),
+        request::AUTH_LIST_USER => cx.slow(command, users::list),
+        request::AUTH_CREATE_ACL => cx.slow(command, users::merge_acl),
+        request::AUTH_UPDATE_ACL => cx.slow(command, users::merge_acl),
+        request::AUTH_DELETE_ACL => cx.slow(command, users::delete_acl),
+        request::AUTH_GET_ACL => cx.slow(command, users::get_acl),
+        request::AUTH_LIST_ACL => cx.slow(command, users::list_acls),
+        request::CHECK_ACCESS => cx.slow(command, users::check_access),
         request::GET_TOPIC_CONFIG => cx.slow(command, topics::get),
         request::GET_SUBSCRIPTIONGROUP_CONFIG => cx.slow(command, groups::get),
         request::GET_BROKER_HA_STATUS => cx.slow(command, replication::status),

@@ -38,5 +38,6 @@ mod timers;
 mod tls;
 mod transaction_crashes;
 mod transactions;
+mod users;
 mod waiting;
 mod warnings;

@@ -309,6 +309,28 @@ async fn right(broker: &Harness) -> Vec<(Command, i32)> {
             with(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, &[]).with_body("{}"),
             0,
         ),
+        // It has no access control.
+        (Command::request(AUTH_CREATE_USER), 1),
+        (Command::request(AUTH_UPDATE_USER), 1),
+        (Command::request(AUTH_DELETE_USER), 1),
+        (Command::request(AUTH_GET_USER), 1),
+        (Command::request(AUTH_LIST_USER), 1),
+        (Command::request(AUTH_CREATE_ACL), 1),
+        (Command::request(AUTH_UPDATE_ACL), 1),
+        (Command::request(AUTH_DELETE_ACL), 1),
+        (Command::request(AUTH_GET_ACL), 1),
+        (Command::request(AUTH_LIST_ACL), 1),
+        (
+            with(
+                CHECK_ACCESS,
+                &[
+                    ("username", "u"),
+                    ("action", "Pub"),
+                    ("resource", "Topic:T"),
+                ],
+            ),
+            1,
+        ),
         // It is master.
         (Command::request(ELECT_MASTER), 0),
         (

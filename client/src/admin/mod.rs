@@ -22,6 +22,7 @@ mod remedies;
 mod timers;
 mod topics;
 mod traces;
+mod users;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

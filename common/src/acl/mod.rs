@@ -1,10 +1,10 @@
-//! Access control by `plain_acl.yml` (`PlainPermissionManager` of RocketMQ 4.9.8): a request with a correct
-//! signature, or from a white-listed address, may do what its account allows. Used by broker, name server and filter
-//! server; each passes in what a request needs.
+//! Access control by the accounts of `plain_acl.yml` (`PlainPermissionManager` of RocketMQ 4.9.8) and by the users of
+//! ACL 2.0. Used by broker, name server and filter server; each passes in what a request needs.
 //!
-//! * [`AccessControl`]: the rules in force, and the check of a request
+//! * [`AccessControl`]: the rules in force. `check` checks a request, and `audit` logs refusals and changes
+//! * `policy` evaluates the entries of users, and those into which `plain` translates an account
 //! * [`needs_of`], [`Need`]: what a request needs · [`Permission`]: what an account has
-//! * files are read at start, polled for changes, and changed by requests 50, 51 and 53
+//! * files are read at start, polled for changes, and changed by requests 50, 51, 53 and 3001 to 3008
 //!
 //! Deliberate differences to 4.9.8: all requests that send need PUB, retry and dead-letter topics belong to their
 //! group, changes of accounts need an admin account, changes by request take effect at once, and `::` in a white-list
@@ -13,11 +13,23 @@
 //! Signatures themselves are computed in `minimq_protocol::acl_signature`.
 
 mod address;
+mod audit;
+mod check;
+mod entry;
+mod explain;
 mod file;
 mod files;
+pub mod internal;
 mod needs;
+mod network;
 mod permission;
+mod plain;
+mod policy;
+mod right;
 mod rules;
+mod settings;
+mod user_file;
+mod users;
 
 #[cfg(test)]
 mod tests;
@@ -28,9 +40,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use minimq_protocol::acl_signature::{ACCESS_KEY, Proof, SIGNATURE};
-use minimq_protocol::header::SdkCaller;
+use minimq_protocol::acl_signature::Proof;
+use minimq_protocol::code::response;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub use address::{AddressError, AddressList};
@@ -39,8 +52,12 @@ pub use files::{AclFileError, FileVersion, Poll};
 pub use needs::{BROKER_ADMIN_CODES, Need, Needs, Resource, is_declared, needs_of};
 pub use permission::Permission;
 
+use audit::Refusals;
 use files::Files;
 use rules::Rules;
+use settings::UserSettings;
+use user_file::UserFile;
+use users::{UserError, Users};
 
 use crate::clock::Clock;
 
@@ -49,6 +66,8 @@ pub const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 
 /// Ext field of the answer to request 52 with [`AccessControl::digest`]. RocketMQ does not send it.
 pub const DIGEST_FIELD: &str = "accountsDigest";
+
+const REMARK_PREFIX: &str = "org.apache.rocketmq.acl.common.AclException: ";
 
 /// Access-control settings of a role.
 #[derive(Debug, Clone)]
@@ -117,21 +136,48 @@ pub enum AclError {
 
 impl AclError {
     /// Result code of the answer: SYSTEM_ERROR.
-    pub const CODE: i32 = minimq_protocol::code::response::SYSTEM_ERROR;
+    pub const CODE: i32 = response::SYSTEM_ERROR;
 
     /// Remark of the answer; clients look for the class name.
     #[must_use]
     pub fn remark(&self) -> String {
-        format!("org.apache.rocketmq.acl.common.AclException: {self}")
+        format!("{REMARK_PREFIX}{self}")
     }
 }
 
 /// The rules in force. Checks take no lock.
 pub struct AccessControl {
     rules: ArcSwap<Rules>,
-    files: Mutex<Files>,
+    stored: Mutex<Stored>,
+    changes: watch::Sender<()>,
+    refusals: Refusals,
+    trouble: Mutex<Option<String>>,
     admin_codes: Vec<i32>,
     grants: Vec<(i32, String)>,
+    has_users: bool,
+    user_settings: UserSettings,
+}
+
+/// The files that the rules come from. A kind that is switched off has none.
+#[derive(Default)]
+struct Stored {
+    account_files: Option<Files>,
+    accounts: Rules,
+    user_file: Option<UserFile>,
+}
+
+impl Stored {
+    fn rules(&self) -> Rules {
+        let mut rules = self.accounts.clone();
+        if let Some(file) = &self.user_file {
+            rules.add_users(&file.users);
+        }
+        rules
+    }
+
+    fn user_file(&mut self) -> Result<&mut UserFile, UserError> {
+        self.user_file.as_mut().ok_or_else(UserError::switched_off)
+    }
 }
 
 impl AccessControl {
@@ -140,8 +186,7 @@ impl AccessControl {
     /// # Errors
     /// The first error in any file. A role does not start with rules that it understands only in part.
     pub fn open(settings: AclSettings, clock: Clock) -> Result<Self, AclFileError> {
-        Files::create(&settings.default_file)?;
-        Self::read(settings, clock)
+        Self::open_kinds(settings, true, None, clock)
     }
 
     /// As [`AccessControl::open`], but writes nothing. For checking a configuration.
@@ -149,101 +194,68 @@ impl AccessControl {
     /// # Errors
     /// As [`AccessControl::open`].
     pub fn read(settings: AclSettings, clock: Clock) -> Result<Self, AclFileError> {
-        let AclSettings {
-            default_file,
-            folder,
-            mut admin_codes,
-            grants,
-        } = settings;
-        admin_codes.sort_unstable();
-        let (files, rules) = Files::open(default_file, folder, clock)?;
+        Self::read_kinds(settings, true, None, clock)
+    }
+
+    /// As [`AccessControl::open`], with the accounts of `plain_acl.yml`, with users, or with both.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn open_kinds(
+        settings: AclSettings,
+        has_accounts: bool,
+        users: Option<UserSettings>,
+        clock: Clock,
+    ) -> Result<Self, AclFileError> {
+        if has_accounts {
+            Files::create(&settings.default_file)?;
+        }
+        Self::read_kinds(settings, has_accounts, users, clock)
+    }
+
+    /// As [`AccessControl::open_kinds`], but writes nothing.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn read_kinds(
+        mut settings: AclSettings,
+        has_accounts: bool,
+        users: Option<UserSettings>,
+        clock: Clock,
+    ) -> Result<Self, AclFileError> {
+        let mut stored = Stored::default();
+        if has_accounts {
+            let (files, accounts) = Files::open(settings.default_file, settings.folder, clock)?;
+            stored.account_files = Some(files);
+            stored.accounts = accounts;
+        }
+        if let Some(users) = &users {
+            stored.user_file = Some(UserFile::open(&users.file)?);
+        }
+        settings.admin_codes.sort_unstable();
         Ok(Self {
-            rules: ArcSwap::from_pointee(rules),
-            files: Mutex::new(files),
-            admin_codes,
-            grants,
+            rules: ArcSwap::from_pointee(stored.rules()),
+            stored: Mutex::new(stored),
+            changes: watch::Sender::new(()),
+            refusals: Refusals::default(),
+            trouble: Mutex::default(),
+            admin_codes: settings.admin_codes,
+            grants: settings.grants,
+            has_users: users.is_some(),
+            user_settings: users.unwrap_or_default(),
         })
     }
 
-    /// Checks a request. Calls `needs` only if permissions decide.
-    ///
-    /// # Errors
-    /// [`AclError`], in the order of `PlainPermissionManager`.
-    pub fn check<'f, 'n, F, I>(
-        &self,
-        request: &Request<'_, F>,
-        needs: impl IntoIterator<Item = Need<'n>>,
-    ) -> Result<Pass, AclError>
-    where
-        F: Fn() -> I,
-        I: IntoIterator<Item = (&'f str, &'f str)>,
-    {
-        let rules = self.rules.load();
-        if rules.white_list.matches(request.peer) {
-            return Ok(Pass::GlobalWhiteList);
-        }
-        let (mut access_key, mut signature) = ("", "");
-        for (name, value) in (request.fields)() {
-            match name {
-                ACCESS_KEY => access_key = value,
-                SIGNATURE => signature = value,
-                _ => {}
-            }
-        }
-        if access_key.trim().is_empty() {
-            return Err(AclError::NoAccessKey);
-        }
-        let account = rules
-            .accounts
-            .get(access_key)
-            .ok_or_else(|| AclError::UnknownAccount(access_key.to_owned()))?;
-        if account.white_list.matches(request.peer) {
-            return Ok(Pass::AccountWhiteList);
-        }
-        if !account
-            .signing_key
-            .verify((request.fields)(), request.body, signature)
-        {
-            return Err(AclError::WrongSignature(access_key.to_owned()));
-        }
-        if self.admin_codes.binary_search(&request.code).is_ok()
-            && !account.admin
-            && !self
-                .grants
-                .iter()
-                .any(|(code, key)| *code == request.code && key == access_key)
-        {
-            return Err(AclError::NeedsAdmin {
-                code: request.code,
-                access_key: access_key.to_owned(),
-            });
-        }
-        account.satisfies(needs).map(|()| Pass::Signed)
+    /// Tells when other rules have come into force.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
     }
 
-    /// Checks a request that a proxy makes for an SDK client. White lists do not count, because the connection is the proxy's.
-    ///
-    /// # Errors
-    /// As [`AccessControl::check`].
-    pub fn check_sdk<'n>(
-        &self,
-        caller: &SdkCaller<'_>,
-        needs: impl IntoIterator<Item = Need<'n>>,
-    ) -> Result<Pass, AclError> {
-        let rules = self.rules.load();
-        let access_key = caller.access_key.ok_or(AclError::NoAccessKey)?;
-        let account = rules
-            .accounts
-            .get(access_key)
-            .ok_or_else(|| AclError::UnknownAccount(access_key.to_owned()))?;
-        let (date, signature) = (
-            caller.date.unwrap_or_default(),
-            caller.signature.unwrap_or_default(),
-        );
-        if !account.signing_key.verify_date(date, signature) {
-            return Err(AclError::WrongSignature(access_key.to_owned()));
-        }
-        account.satisfies(needs).map(|()| Pass::Signed)
+    /// Why the content of the file of users is not in force, if it is not.
+    #[must_use]
+    pub fn trouble(&self) -> Option<String> {
+        self.trouble.lock().clone()
     }
 
     /// Whether `proof` shows that its sender knows the secret of an account that may do everything.
@@ -251,7 +263,7 @@ impl AccessControl {
     pub fn is_proved_admin(&self, access_key: &str, content: &[u8], proof: &Proof) -> bool {
         let rules = self.rules.load();
         let account = rules.accounts.get(access_key);
-        account.is_some_and(|a| a.admin && a.signing_key.proves(content, proof))
+        account.is_some_and(|a| a.admin && a.is_enabled && a.signing_key.proves(content, proof))
     }
 
     /// Whether an address is in a global white list. This is the only check for a peer that does not sign.
@@ -278,12 +290,41 @@ impl AccessControl {
     /// Checks the files once and applies changes. If a file is broken or empty, its old rules stay in force, and the
     /// reason is logged once for each content.
     pub fn poll(&self) -> Poll {
-        let mut files = self.files.lock();
-        let (poll, rules) = files.poll();
-        if let Some(rules) = rules {
-            self.rules.store(Arc::new(rules));
+        self.refusals.end_period_if_due();
+        self.reload(&mut self.stored.lock())
+    }
+
+    fn reload(&self, stored: &mut Stored) -> Poll {
+        let (of_accounts, accounts) = stored
+            .account_files
+            .as_mut()
+            .map_or((Poll::Unchanged, None), Files::poll);
+        let of_users = stored
+            .user_file
+            .as_mut()
+            .map_or(Poll::Unchanged, UserFile::poll);
+        let has_changed = accounts.is_some() || of_users == Poll::Reloaded;
+        if let Some(accounts) = accounts {
+            audit::own_change("read the changed files of accounts");
+            stored.accounts = accounts;
         }
-        poll
+        if has_changed {
+            self.put_in_force(stored);
+        }
+        let fault = stored
+            .user_file
+            .as_ref()
+            .and_then(|file| file.fault.as_ref());
+        *self.trouble.lock() = fault.map(|fault| format!("users cannot be changed: {fault}"));
+        match (of_accounts, of_users) {
+            (Poll::Kept, _) | (_, Poll::Unchanged) => of_accounts,
+            _ => of_users,
+        }
+    }
+
+    fn put_in_force(&self, stored: &Stored) {
+        self.rules.store(Arc::new(stored.rules()));
+        self.changes.send_replace(());
     }
 
     /// Polls until it is cancelled. RocketMQ polls every 5 s.
@@ -312,6 +353,15 @@ impl AccessControl {
     /// # Errors
     /// What is wrong with the change, for the remark of code 209. Nothing is changed.
     pub fn update_account(&self, update: &AccountUpdate) -> Result<(), AclFileError> {
+        let name = &update.access_key;
+        if self
+            .users()
+            .is_ok_and(|users| users.by_name.contains_key(name))
+        {
+            return Err(AclFileError::Refused(format!(
+                "{name} is a user of ACL 2.0: change it with updateUser and updateAcl"
+            )));
+        }
         self.change(|files| files.update_account(update))
     }
 
@@ -339,27 +389,73 @@ impl AccessControl {
     /// The ACL files in use with their versions, the default file first (request 52).
     #[must_use]
     pub fn versions(&self) -> Vec<FileVersion> {
-        self.files.lock().versions()
+        let stored = self.stored.lock();
+        stored
+            .account_files
+            .as_ref()
+            .map(Files::versions)
+            .unwrap_or_default()
+    }
+
+    /// The users in force.
+    ///
+    /// # Errors
+    /// ACL 2.0 is switched off.
+    pub fn users(&self) -> Result<Arc<Users>, UserError> {
+        Ok(self.stored.lock().user_file()?.users.clone())
+    }
+
+    /// Whether `plain_acl.yml` is in force and has this account, even if a user has taken its place.
+    #[must_use]
+    pub fn has_plain_account(&self, name: &str) -> bool {
+        self.stored.lock().accounts.accounts.contains_key(name)
+    }
+
+    /// Changes users or policies. Writes the file, and takes effect at once.
+    ///
+    /// # Errors
+    /// That of `change`, or the file cannot be written. Nothing is changed.
+    pub fn change_users(
+        &self,
+        change: impl FnOnce(&mut Users) -> Result<(), UserError>,
+    ) -> Result<(), UserError> {
+        let mut stored = self.stored.lock();
+        self.reload(&mut stored);
+        if let Some(trouble) = self.trouble() {
+            return Err(UserError::new(response::SYSTEM_ERROR, trouble));
+        }
+        let file = stored.user_file()?;
+        let mut users = Users::clone(&file.users);
+        change(&mut users)?;
+        file.save(users).map_err(|error| {
+            UserError::new(
+                response::SYSTEM_ERROR,
+                format!("nothing is changed: {error}"),
+            )
+        })?;
+        self.put_in_force(&stored);
+        Ok(())
     }
 
     fn change(
         &self,
         change: impl FnOnce(&mut Files) -> Result<Rules, AclFileError>,
     ) -> Result<(), AclFileError> {
-        let mut files = self.files.lock();
+        let mut stored = self.stored.lock();
         // First apply what was edited by hand since the last check, so that this change does not undo it.
-        let (poll, rules) = files.poll();
-        if let Some(rules) = rules {
-            self.rules.store(Arc::new(rules));
-        }
-        if poll == Poll::Kept {
-            let fault = files.fault().unwrap_or("a file cannot be read");
+        self.reload(&mut stored);
+        let Some(files) = &mut stored.account_files else {
+            return Err(AclFileError::Refused(
+                "this broker has only users of ACL 2.0: see createUser and createAcl".to_owned(),
+            ));
+        };
+        if let Some(fault) = files.fault() {
             return Err(AclFileError::Refused(format!(
                 "no change while the files are not in order: {fault}"
             )));
         }
-        let rules = change(&mut files)?;
-        self.rules.store(Arc::new(rules));
+        stored.accounts = change(files)?;
+        self.put_in_force(&stored);
         Ok(())
     }
 }

@@ -8,11 +8,6 @@ use smallvec::SmallVec;
 
 use super::permission::Permission;
 
-/// Prefix of a group's retry topic.
-pub(super) const RETRY_PREFIX: &str = "%RETRY%";
-/// Prefix of a group's dead-letter topic.
-pub(super) const DEAD_LETTER_PREFIX: &str = "%DLQ%";
-
 /// What a permission applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Resource<'a> {

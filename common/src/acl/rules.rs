@@ -1,39 +1,51 @@
-//! The rules of all ACL files together. A check neither reads a file nor allocates.
+//! The accounts of all ACL files and the users together, ready for checks.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
+use std::sync::Arc;
 
-use minimq_protocol::acl_signature::SigningKey;
+use minimq_protocol::acl_signature::{Proof, SigningKey};
 
 use super::address::AddressList;
-use super::file::{AccountText, FileText};
-use super::needs::{DEAD_LETTER_PREFIX, Need, RETRY_PREFIX, Resource};
+use super::file::{AccountText, FileText, Secret};
 use super::permission::Permission;
-use super::{AclError, TRACE_TOPIC};
+use super::plain::Permissions;
+use super::policy::Policies;
+use super::users::{User, Users};
 
 /// Access keys and secrets must be longer than this, counted in UTF-16 units as in Java.
 const LONGER_THAN: usize = 6;
 
 /// The rules in force.
-#[derive(Debug, Default)]
+#[derive(Clone, Default)]
 pub(super) struct Rules {
     pub(super) white_list: AddressList,
-    pub(super) accounts: HashMap<Box<str>, Account>,
+    pub(super) accounts: HashMap<Arc<str>, Arc<Account>>,
 }
 
-/// One account.
-#[derive(Debug)]
+/// An account of `plain_acl.yml`, or a user.
 pub(super) struct Account {
+    pub(super) secret: Secret,
     pub(super) signing_key: SigningKey,
+    /// Differs for each secret.
+    pub(super) fingerprint: Proof,
     pub(super) white_list: AddressList,
     pub(super) admin: bool,
-    default_topic: Permission,
-    default_group: Permission,
-    topics: HashMap<Box<str>, Permission>,
-    groups: HashMap<Box<str>, Permission>,
+    pub(super) is_enabled: bool,
+    pub(super) policies: Arc<Policies>,
+    /// What `policies` was translated from. `None` for a user.
+    pub(super) plain: Option<Permissions>,
 }
 
 impl Rules {
+    /// Adds users. Each takes the place of an account with its name.
+    pub(super) fn add_users(&mut self, users: &Users) {
+        for (name, user) in &users.by_name {
+            self.accounts
+                .insert(name.as_str().into(), Arc::new(Account::of_user(user)));
+        }
+    }
+
     /// Combines files in order. If several have the same access key, the first entry counts. Reports what is unusual
     /// but not wrong to `warn`.
     ///
@@ -62,7 +74,7 @@ impl Rules {
                         "stands more than once; the first one counts".into(),
                     ));
                 } else {
-                    rules.accounts.insert(name.into(), compiled);
+                    rules.accounts.insert(name.into(), Arc::new(compiled));
                 }
             }
         }
@@ -71,26 +83,40 @@ impl Rules {
 
     /// A hash that does not depend on the order of entries, or on their files.
     pub(super) fn digest(&self, with_secrets: bool) -> String {
-        let sorted = |list: &HashMap<Box<str>, Permission>| -> BTreeMap<_, _> {
+        let sorted = |list: &BTreeMap<Box<str>, Permission>| -> BTreeMap<_, _> {
             list.iter()
                 .map(|(name, has)| (name.clone(), has.byte()))
                 .collect()
         };
-        let accounts = self.accounts.iter().map(|(name, account)| {
-            let content = (
-                with_secrets.then(|| account.signing_key.prove(b"digest")),
-                account.white_list.sorted(),
-                account.admin,
-                [account.default_topic, account.default_group].map(Permission::byte),
-                [&account.topics, &account.groups].map(sorted),
-            );
-            (name, content)
-        });
-        let all = (
-            self.white_list.sorted(),
-            accounts.collect::<BTreeMap<_, _>>(),
-        );
-        let hash = SigningKey::new("").prove(format!("{all:?}").as_bytes());
+        let mut accounts = BTreeMap::new();
+        let mut users = BTreeMap::new();
+        for (name, account) in &self.accounts {
+            let secret = with_secrets.then_some(account.fingerprint);
+            if let Some(plain) = &account.plain {
+                let content = (
+                    secret,
+                    account.white_list.sorted(),
+                    account.admin,
+                    [plain.default_topic, plain.default_group].map(Permission::byte),
+                    [&plain.topics, &plain.groups].map(sorted),
+                );
+                accounts.insert(name, content);
+            } else {
+                let entries = account.policies.both().map(|(_, policy)| {
+                    policy
+                        .entries()
+                        .map(ToString::to_string)
+                        .collect::<Vec<_>>()
+                });
+                users.insert(name, (secret, account.admin, account.is_enabled, entries));
+            }
+        }
+        let mut all = format!("{:?}", (self.white_list.sorted(), accounts));
+        // Without users, the hash equals that of a member whose release has none.
+        if !users.is_empty() {
+            all.push_str(&format!("{users:?}"));
+        }
+        let hash = SigningKey::new("").prove(all.as_bytes());
         hash.map(|byte| format!("{byte:02x}")).concat()
     }
 }
@@ -125,7 +151,7 @@ impl Account {
         let default_topic = default("defaultTopicPerm", &text.default_topic_perm);
         let default_group = default("defaultGroupPerm", &text.default_group_perm);
         let mut list = |field: &str, items: &Option<Vec<String>>| {
-            let mut list = HashMap::new();
+            let mut list = BTreeMap::new();
             for item in items.iter().flatten() {
                 let (name, text) =
                     split_item(item).ok_or_else(|| format!("{field}: {}", not_an_item(item)))?;
@@ -135,74 +161,36 @@ impl Account {
         };
         let topics = list("topicPerms", &text.topic_perms)?;
         let groups = list("groupPerms", &text.group_perms)?;
-        Ok(Self {
-            signing_key: SigningKey::new(secret),
-            white_list,
-            admin,
+        let permissions = Permissions {
             default_topic,
             default_group,
             topics,
             groups,
+        };
+        let as_user = User {
+            password: Secret(secret.to_owned()),
+            is_super: admin,
+            is_enabled: true,
+            policies: Arc::new(permissions.policies()),
+        };
+        Ok(Self {
+            white_list,
+            plain: Some(permissions),
+            ..Self::of_user(&as_user)
         })
     }
 
-    /// Whether it is an admin without permissions of its own for topics or groups. Such an account may do everything.
-    fn is_unlimited(&self) -> bool {
-        self.admin && self.topics.is_empty() && self.groups.is_empty()
-    }
-
-    /// Refuses the first need that this account does not satisfy.
-    pub(super) fn satisfies<'a>(
-        &self,
-        needs: impl IntoIterator<Item = Need<'a>>,
-    ) -> Result<(), AclError> {
-        if self.is_unlimited() {
-            return Ok(());
-        }
-        let mut needs = needs
-            .into_iter()
-            .filter(|need| *need != Need::publish(TRACE_TOPIC));
-        needs
-            .try_for_each(|need| self.has(need))
-            .map_err(|resource| match resource {
-                Resource::Topic(name) => AclError::NoTopicPermission(name.to_owned()),
-                Resource::Group(name) => AclError::NoGroupPermission(name.to_owned()),
-            })
-    }
-
-    /// Whether this account satisfies a need. If not, returns the topic or group that decided.
-    fn has<'a>(&self, need: Need<'a>) -> Result<(), Resource<'a>> {
-        let of_group = |name| self.groups.get(name).copied();
-        let (decides, owned, needed) = match need.resource {
-            Resource::Group(group) => (
-                need.resource,
-                of_group(group).unwrap_or(self.default_group),
-                need.permission,
-            ),
-            Resource::Topic(topic) => {
-                let listed = self.topics.get(topic).copied();
-                let group = topic
-                    .strip_prefix(RETRY_PREFIX)
-                    .or_else(|| topic.strip_prefix(DEAD_LETTER_PREFIX));
-                match (listed, group) {
-                    // The topic belongs to a group and has no entry of its own: the permission on the group decides.
-                    (None, Some(group)) => (
-                        Resource::Group(group),
-                        of_group(group).unwrap_or(self.default_group),
-                        Permission::SUB,
-                    ),
-                    (listed, _) => (
-                        need.resource,
-                        listed.unwrap_or(self.default_topic),
-                        need.permission,
-                    ),
-                }
-            }
-        };
-        if owned.allows(needed) {
-            Ok(())
-        } else {
-            Err(decides)
+    fn of_user(user: &User) -> Self {
+        let signing_key = SigningKey::new(&user.password.0);
+        Self {
+            secret: user.password.clone(),
+            fingerprint: signing_key.prove(b"digest"),
+            signing_key,
+            white_list: AddressList::default(),
+            admin: user.is_super,
+            is_enabled: user.is_enabled,
+            policies: user.policies.clone(),
+            plain: None,
         }
     }
 }

@@ -11,6 +11,7 @@ use super::sources::Given;
 use super::{
     ConfigError, Invalid, Key, Origin, Problem, Reading, Section, Sources, UpdateError, Warning,
     find_key, paths, safety,
+    security::{HIDDEN, without_secret},
 };
 use crate::atomic_file;
 use crate::clock::Clock;
@@ -114,7 +115,7 @@ impl<T: Section> Config<T> {
             last.retain(|(other_key, other)| name(*other_key, other) != name(key, &one));
             last.push((key, one));
         }
-        let mut problems = Vec::new();
+        let mut problems = sources.unread_security::<T>(&|key| value_of::<T>(&last, key));
         expand_paths::<T>(&mut last, &mut warnings, &mut problems);
         let home = value_of::<T>(&last, "rocketmqHome");
         if let Some(file) =
@@ -136,8 +137,8 @@ impl<T: Section> Config<T> {
             {
                 problems.push(Problem {
                     origin,
+                    value: without_secret(&spelling, &value),
                     key: spelling,
-                    value,
                     expected,
                 });
                 continue;
@@ -149,6 +150,7 @@ impl<T: Section> Config<T> {
                     key: spelling.clone(),
                     similar,
                 });
+                let value = without_secret(&spelling, &value);
                 unknown.push((spelling, value));
                 continue;
             };
@@ -521,8 +523,6 @@ fn store<T: Section>(
         &file.to_bytes(),
     )?)
 }
-
-const HIDDEN: &str = "******";
 
 fn hidden(key: &Key, value: Option<String>) -> Option<String> {
     value.map(|value| {

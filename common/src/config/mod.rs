@@ -5,7 +5,7 @@
 //! `-c`, the environment (`MINIMQ_` and the key in upper case, with `_` for other characters: `MINIMQ_LISTENPORT`,
 //! `MINIMQ_TLS_SERVER_MODE`), and `--set key=value` or options that set a key. Unknown keys of the file and the
 //! command line cause a warning, are kept and listed. Unknown variables do not, because all roles on a machine share
-//! the environment. A key that asks for safety and would have no effect is an error (`safety`). Paths are expanded (`paths`).
+//! the environment. A key that asks for safety and would have no effect is an error (`safety`, `security`). Paths are expanded (`paths`).
 //!
 //! * `Value`: the types a key may have · `Key`: a declaration as data
 //! * [`Sources`]: where values come from · [`Config`]: the values, readable without a lock
@@ -52,6 +52,7 @@ mod live;
 mod macros;
 mod paths;
 mod safety;
+mod security;
 mod sources;
 mod value;
 
@@ -64,6 +65,7 @@ pub use error::{ConfigError, Invalid, Origin, Problem, Warning};
 pub use live::Config;
 #[doc(hidden)]
 pub use live::{Change, Finish, Snapshot, Update, Version};
+pub(crate) use security::looks_secret;
 pub use sources::Sources;
 #[doc(hidden)]
 pub use sources::environment_name;

@@ -1,10 +1,10 @@
 //! Keys of RocketMQ 4.9.8 and 5.5 that ask for durability, replication or authentication that mini-MQ provides in another way.
 //! A warning is not enough for them: the operator would rely on something that is not there.
 
+use super::security;
 use crate::similar::most_similar;
 
 const ELECTIONS: &str = "to have copies and a new master without an operator, set enableControllerMode=true and brokerRole=SYNC_MASTER (docs/replication.md)";
-const ACCOUNTS: &str = "the access control of RocketMQ 5.x is not supported; set aclEnable=true, with the accounts in aclFile";
 const CHECKSUMS: &str = "only bodies have a checksum; checkCRCOnRecover=true checks it";
 const FILES: &str = "mini-MQ keeps the files of RocketMQ 4.x; start it with an empty store, or as a slave of this broker";
 
@@ -24,8 +24,6 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
         &["false"],
         "every slave that keeps up is in sync; with brokerRole=SLAVE it is never elected",
     ),
-    ("authenticationEnabled", &["false"], ACCOUNTS),
-    ("authorizationEnabled", &["false"], ACCOUNTS),
     ("enabledAppendPropCRC", &["false"], CHECKSUMS),
     ("forceVerifyPropCRC", &["false"], CHECKSUMS),
     ("storeType", &["default"], FILES),
@@ -55,6 +53,8 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
 /// If one of these is misspelt, its default is the unsafe value.
 const GUARDS: &[&str] = &[
     "aclEnable",
+    "authenticationEnabled",
+    "authorizationEnabled",
     "brokerRole",
     "enableControllerMode",
     "flushDiskType",
@@ -65,9 +65,14 @@ const GUARDS: &[&str] = &[
 
 /// What is expected in the place of a value that would have no effect. `None`: a warning is enough.
 pub(super) fn refusal(key: &str, value: &str) -> Option<String> {
+    // In `export aclEnable=true`, the key is `export`.
+    if let Some((inner, _)) = security::pair_in(value) {
+        return Some(format!("{inner} at the beginning of a line of its own"));
+    }
+    let for_security = security::refusal(key, value).map(str::to_owned);
     let value = value.replace(' ', "");
     if value.is_empty() {
-        return None;
+        return for_security;
     }
     // Whoever sets a misspelt one to `true` asks for the same.
     let like = most_similar(key, REFUSED.iter().map(|(name, ..)| *name));
@@ -82,7 +87,8 @@ pub(super) fn refusal(key: &str, value: &str) -> Option<String> {
         return (!is_harmless).then(|| format!("{expected}: {advice}"));
     }
     // A key that is spelt right belongs to another role.
-    let meant = most_similar(key, GUARDS.iter().copied())?;
-    (meant != key && meant.len().abs_diff(key.len()) <= 1)
-        .then(|| format!("the key to be spelt {meant}"))
+    most_similar(key, GUARDS.iter().copied())
+        .filter(|meant| *meant != key && meant.len().abs_diff(key.len()) <= 1)
+        .map(|meant| format!("the key to be spelt {meant}"))
+        .or(for_security)
 }

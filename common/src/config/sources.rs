@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{ConfigError, Key, Origin, Section, Warning};
+use super::{ConfigError, Key, Origin, Problem, Section, Warning, security};
 use crate::properties_file::PropertiesFile;
 
 /// The sources of configuration. The environment is empty unless [`Sources::with_environment`] is called, so that
@@ -38,7 +38,7 @@ impl Sources {
     pub fn with_variables(mut self, all: impl IntoIterator<Item = (String, String)>) -> Self {
         self.environment = all
             .into_iter()
-            .filter(|(name, _)| name.starts_with(PREFIX))
+            .filter(|(name, _)| name.starts_with(PREFIX) || JAVA_OPTIONS.contains(&name.as_str()))
             .collect();
         self
     }
@@ -74,6 +74,55 @@ impl Sources {
         self.file.as_deref()
     }
 
+    /// Words and variables that ask for security and set no key. `value_of` returns the value that counts for a key.
+    pub(super) fn unread_security<T: Section>(
+        &self,
+        value_of: &dyn Fn(&str) -> Option<String>,
+    ) -> Vec<Problem> {
+        let problem = |origin, key: &str, value: &str, expected| Problem {
+            origin,
+            key: key.to_owned(),
+            value: security::without_secret(key, value),
+            expected,
+        };
+        let mut known = OF_OTHER_PROGRAMS.map(environment_name).to_vec();
+        T::keys(&mut |key| {
+            known.extend(
+                key.aliases
+                    .iter()
+                    .chain([&key.name])
+                    .map(|name| environment_name(name)),
+            )
+        });
+        let mut problems = Vec::new();
+        let mut pairs = Vec::new();
+        for word in &self.words {
+            pairs.extend(security::pairs_in(word).map(|pair| (Origin::CommandLine, pair)));
+        }
+        for (name, value) in &self.environment {
+            let origin = || Origin::Environment(name.clone());
+            if JAVA_OPTIONS.contains(&name.as_str()) {
+                let of_tls = security::pairs_in(value).filter(|(key, _)| key.starts_with("tls."));
+                pairs.extend(of_tls.map(|pair| (origin(), pair)));
+            } else if !known.contains(name)
+                && let Some(expected) = security::refusal(name, value)
+            {
+                problems.push(problem(origin(), name, value, expected.to_owned()));
+            }
+        }
+        for (origin, (key, value)) in pairs {
+            if value_of(key).is_none_or(|set| set.trim() != value) {
+                problems.push(problem(
+                    origin,
+                    key,
+                    value,
+                    "it after --set, or in the file of -c: here it has no effect".to_owned(),
+                ));
+            }
+        }
+        problems
+    }
+
     /// All values that were set. Later ones override earlier ones.
     pub(super) fn given<T: Section>(
         &self,
@@ -94,6 +143,9 @@ impl Sources {
             let mut seen = std::collections::HashSet::new();
             for entry in file.entries() {
                 let origin = Origin::File(path.clone(), entry.line);
+                if entry.key.starts_with('{') {
+                    return Err(json_file(origin));
+                }
                 if !seen.insert(entry.key.to_owned()) {
                     warnings.push(Warning::Repeated {
                         origin: origin.clone(),
@@ -139,6 +191,27 @@ pub(super) struct Given {
 }
 
 const PREFIX: &str = "MINIMQ_";
+/// RocketMQ's scripts take the `tls.` keys from these variables.
+const JAVA_OPTIONS: [&str; 2] = ["JAVA_OPT", "JAVA_OPT_EXT"];
+/// These belong to another program that shares the environment, and switch nothing on.
+const OF_OTHER_PROGRAMS: [&str; 5] = [
+    "security.token",
+    "aclFile",
+    "authConfigPath",
+    "initAuthenticationUser",
+    "innerClientAuthenticationCredentials",
+];
+
+/// Read as properties, such a file would set nothing of what it asks for.
+fn json_file(origin: Origin) -> ConfigError {
+    ConfigError::Values(vec![Problem {
+        origin,
+        key: "format".to_owned(),
+        value: "JSON".to_owned(),
+        expected: "lines of key=value. Of rmq-proxy.json, authenticationEnabled and authorizationEnabled belong into the files of \
+                   the brokers, and certificates into tls.server.certPath and tls.server.keyPath".to_owned(),
+    }])
+}
 
 /// The environment variable of a key: `MINIMQ_` and the key in upper case, with `_` for every character that is
 /// neither letter nor digit.

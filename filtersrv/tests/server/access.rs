@@ -132,3 +132,41 @@ async fn every_code_that_is_served_declares_what_it_needs() {
         "see DECLARED in filtersrv/src/handler.rs"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_users_of_the_broker_count_at_its_filter_server() {
+    let broker = FakeBroker::start(|_| Some(answer(19, 0, Vec::new())));
+    let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
+    let users = r#"{"users":[{"username":"app","password":"secret"}],"acls":[{"subject":"User:app","policies":[{"entries":[
+        {"resource":"Topic:T","actions":["Sub"],"decision":"Allow"},{"resource":"Group:*","actions":["Sub"],"decision":"Allow"}]}]}]}"#;
+    std::fs::write(folder.path().join("users.json"), users).unwrap();
+    let path = format!("authConfigPath={}", folder.path().display());
+    let server = filter_server(
+        &broker.addr(),
+        &[
+            "authenticationEnabled=true",
+            "authorizationEnabled=true",
+            &path,
+        ],
+    )
+    .await;
+    for (topic, password, code) in [
+        ("T", "secret", 0),
+        ("T", "wrong", 16),
+        ("Other", "secret", 16),
+    ] {
+        let config = ClientConfig {
+            signer: Some(Arc::new(Account("app", password))),
+            ..ClientConfig::default()
+        };
+        let member = Member {
+            client: Client::new(config).unwrap(),
+            ..Member::new(server.local_addr(), "CG", topic)
+        };
+        assert_eq!(
+            member.upload(SEQUENCE_ID).await.0,
+            code,
+            "{topic} {password}"
+        );
+    }
+}

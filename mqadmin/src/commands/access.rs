@@ -95,14 +95,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
-fn list(cx: &Context, long: &str) -> Option<Vec<String>> {
+pub(super) fn list(cx: &Context, long: &str) -> Option<Vec<String>> {
     cx.optional(long)
         .map(|text| text.split(',').map(|item| item.trim().to_owned()).collect())
 }
 
 /// Reads the secret. `-` means standard input, so that the secret is not visible in the list of processes.
-fn secret(cx: &Context) -> Result<String, Failure> {
-    let text = cx.text("secretKey")?;
+pub(super) fn secret(cx: &Context, long: &str) -> Result<String, Failure> {
+    let text = cx.text(long)?;
     if text != "-" {
         return Ok(text.to_owned());
     }
@@ -136,7 +136,7 @@ fn describe(account: &PlainAccessConfig) -> String {
 
 /// The brokers that get a change, and a line for each that misses it. Accounts are not copied between brokers, so a
 /// member that misses a change brings the old rules back when it is elected.
-async fn targets(cx: &Context) -> Result<(Vec<String>, Vec<String>), Failure> {
+pub(super) async fn targets(cx: &Context) -> Result<(Vec<String>, Vec<String>), Failure> {
     let brokers = cx.brokers_and_slaves().await?;
     if cx.optional("brokerAddr").is_some() {
         return Ok((brokers, Vec::new()));
@@ -160,7 +160,7 @@ async fn targets(cx: &Context) -> Result<(Vec<String>, Vec<String>), Failure> {
 async fn update(cx: &Context) -> Outcome {
     let account = PlainAccessConfig {
         access_key: Some(cx.text("accessKey")?.to_owned()),
-        secret_key: Some(secret(cx)?),
+        secret_key: Some(secret(cx, "secretKey")?),
         white_remote_address: cx.optional("whiteRemoteAddress").map(str::to_owned),
         default_topic_perm: cx.optional("defaultTopicPerm").map(str::to_owned),
         default_group_perm: cx.optional("defaultGroupPerm").map(str::to_owned),

@@ -31,6 +31,7 @@ pub(crate) mod offline;
 pub(crate) mod offsets;
 pub(crate) mod one_queue;
 pub(crate) mod overview;
+mod policies;
 pub(crate) mod printing;
 pub(crate) mod probes;
 pub(crate) mod progress;
@@ -46,6 +47,7 @@ pub(crate) mod timers;
 pub(crate) mod topics;
 pub(crate) mod traces;
 pub(crate) mod transfer;
+mod users;
 pub(crate) mod wasm;
 
 use std::time::Duration;
@@ -133,7 +135,10 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static CommandSpec>)> {
             ],
         ),
         family("Name servers", &[name_servers::COMMANDS]),
-        family("Access control", &[access::COMMANDS]),
+        family(
+            "Access control",
+            &[users::COMMANDS, policies::COMMANDS, access::COMMANDS],
+        ),
         family("The shell", &[completion::COMMANDS]),
     ]
 }

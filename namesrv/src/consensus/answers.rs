@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use minimq_common::acl::internal::AuditedChange;
 use minimq_common::clock::Clock;
 use minimq_protocol::Command;
 use minimq_protocol::body::{BrokerReplicasInfo, ReplicaIdentity, ReplicasInfo};
@@ -56,17 +57,28 @@ impl Consensus {
     }
 
     /// Answers a request when others have agreed.
-    pub(crate) fn take(self: &Arc<Self>, request: Command, answers: &mut Answers<'_>) {
+    pub(crate) fn take(
+        self: &Arc<Self>,
+        request: Command,
+        change: Option<AuditedChange>,
+        answers: &mut Answers<'_>,
+    ) {
         let later = answers.later(request.id());
         let Ok(turn) = self.turns.clone().try_acquire_owned() else {
             return later.refuse(response::SYSTEM_BUSY, crate::handler::OVERLOAD);
         };
         let own = self.clone();
         tokio::spawn(async move {
-            match own.answer(&request).await {
-                Ok(answer) => later.respond(answer),
-                Err(Refusal(code, remark)) => later.refuse(code, &remark),
+            let answer = own
+                .answer(&request)
+                .await
+                .unwrap_or_else(|Refusal(code, remark)| {
+                    Command::response_to(&request, code).with_remark(remark)
+                });
+            if let Some(change) = change {
+                change.answered(&answer);
             }
+            later.respond(answer);
             drop(turn);
         });
     }

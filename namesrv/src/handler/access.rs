@@ -1,6 +1,7 @@
 //! Access control (`aclEnable`). Requests that change something must be signed by an admin account; registrations may
 //! also be signed by one of `brokerAccessKeys`. A code that is in neither [`OPEN`] nor [`CHANGING`] is not served.
 
+use minimq_common::acl::internal::AuditedChange;
 use minimq_common::acl::{AclError, AclSettings, Need, Request};
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
@@ -91,10 +92,25 @@ impl State {
         let needs: [Need<'_>; 0] = [];
         match access.check(&checked, needs) {
             Ok(_) => Ok(()),
-            Err(error) => {
-                tracing::warn!(peer = %connection.peer(), code = request.code, %error, "request refused");
-                Err(Refusal::With(AclError::CODE, error.remark()))
-            }
+            Err(error) => Err(Refusal::With(AclError::CODE, error.remark())),
         }
+    }
+
+    /// Begins the audit line of a change by an operator. What servers send all the time has none.
+    pub(super) fn audit(
+        &self,
+        request: &Command,
+        connection: &Connection,
+    ) -> Option<AuditedChange> {
+        let access = self.access.as_ref()?;
+        let is_routine = OF_BROKERS.contains(&request.code) || request.code == request::AGREE;
+        if is_routine || !CHANGING.contains(&request.code) {
+            return None;
+        }
+        let mut change = access.audit_change(request, connection.peer().ip());
+        if request.code == request::UPDATE_NAMESRV_CONFIG {
+            change.add_settings::<NamesrvConfig>(&request.body);
+        }
+        Some(change)
     }
 }

@@ -204,17 +204,22 @@ impl State {
         connection: &Connection,
         patience: Patience,
     ) -> Option<Command> {
-        match self.handle(request, connection, patience) {
-            Ok(answer) => Some(answer),
-            Err(Refusal::WouldWait) => None,
+        let access = self.check_access(request, connection);
+        let has_passed = access.is_ok();
+        let answer = match access.and_then(|()| self.handle(request, connection, patience)) {
+            Ok(answer) => answer,
+            Err(Refusal::WouldWait) => return None,
             Err(Refusal::With(code, remark)) => {
-                Some(Command::response_to(request, code).with_remark(remark))
+                Command::response_to(request, code).with_remark(remark)
             }
+        };
+        if has_passed && let Some(change) = self.audit(request, connection) {
+            change.answered(&answer);
         }
+        Some(answer)
     }
 
     fn handle(&self, request: &Command, connection: &Connection, patience: Patience) -> Answered {
-        self.check_access(request, connection)?;
         match request.code {
             request::GET_ROUTEINFO_BY_TOPIC => Ok(done(request).with_body(self.route(request)?)),
             request::REGISTER_BROKER => self.register(request, connection, patience),
@@ -300,7 +305,10 @@ impl Service for Handler {
         {
             return match state.check_access(&request, answers.connection()) {
                 Err(Refusal::With(code, remark)) => answers.refuse(request.id(), code, &remark),
-                _ => consensus.take(request, answers),
+                _ => {
+                    let change = state.audit(&request, answers.connection());
+                    consensus.take(request, change, answers);
+                }
             };
         }
         if state.sends_away(&request, answers.connection()) {

@@ -25,6 +25,7 @@ mod receive;
 mod remedies;
 mod sdk;
 mod send;
+mod users;
 
 pub use crate::command::{EncodedFields, FieldName};
 pub use access::*;
@@ -42,6 +43,7 @@ pub use receive::*;
 pub use remedies::*;
 pub use sdk::*;
 pub use send::*;
+pub use users::*;
 
 use macros::{header, header_fields};
 

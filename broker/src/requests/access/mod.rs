@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use minimq_common::acl::internal::provide_users;
 use minimq_common::acl::{
     AccessControl, AclError, AclFileError, AclSettings, BROKER_ADMIN_CODES, Need, Request,
     is_declared, needs_of,
@@ -53,14 +54,21 @@ pub(crate) fn open(
     config: &BrokerConfig,
     clock: Clock,
 ) -> Result<Option<Arc<AccessControl>>, AclFileError> {
-    if !config.broker.acl_enable {
+    add_users(config, true)?;
+    let users = config.user_settings().map_err(AclFileError::Wrong)?;
+    if !config.broker.acl_enable && users.is_none() {
         if let Some(warning) = warning_without(config) {
             tracing::warn!("{warning}");
         }
         return Ok(None);
     }
-    let control = AccessControl::open(settings(config), clock)?;
-    if control.is_empty() {
+    let control =
+        AccessControl::open_kinds(settings(config), config.broker.acl_enable, users, clock)?;
+    if control.is_empty() && config.users.authentication_enabled {
+        tracing::warn!(
+            "access control is on without users, so nobody passes: set initAuthenticationUser"
+        );
+    } else if control.is_empty() {
         tracing::warn!("access control is on without accounts and white lists: nobody passes");
     }
     Ok(Some(Arc::new(control)))
@@ -71,8 +79,44 @@ pub(crate) fn open(
 /// # Errors
 /// As there.
 pub(crate) fn check_files(config: &BrokerConfig) -> Result<(), AclFileError> {
-    if config.broker.acl_enable {
-        AccessControl::read(settings(config), Clock::system())?;
+    add_users(config, false)?;
+    let users = config.user_settings().map_err(AclFileError::Wrong)?;
+    AccessControl::read_kinds(
+        settings(config),
+        config.broker.acl_enable,
+        users,
+        Clock::system(),
+    )
+    .map(drop)
+}
+
+/// Adds the users that the keys ask for, and warns of users and policies that do not count.
+fn add_users(config: &BrokerConfig, writes: bool) -> Result<(), AclFileError> {
+    let keys = &config.users;
+    let file = config.users_file();
+    let configured = keys.configured().map_err(AclFileError::Wrong)?;
+    let adds = keys.migrates || !configured.is_empty();
+    if !keys.authentication_enabled && (adds || file.exists()) {
+        tracing::warn!(
+            "the users in {} do not count: set authenticationEnabled=true and authorizationEnabled=true",
+            file.display()
+        );
+    }
+    if keys.authentication_enabled && !keys.authorization_enabled {
+        tracing::warn!(
+            "authorizationEnabled=false: policies do not count, and every user may send, consume and administer"
+        );
+    }
+    let of_rocketmq = file.with_file_name("users");
+    if of_rocketmq.is_dir() && !file.exists() {
+        tracing::warn!(
+            "{} holds users of RocketMQ, which are not read: see `mqadmin copyUser` and `copyAcl`",
+            of_rocketmq.display()
+        );
+    }
+    if adds {
+        let accounts = keys.migrates.then(|| settings(config));
+        provide_users(&file, &configured, accounts.as_ref(), writes)?;
     }
     Ok(())
 }

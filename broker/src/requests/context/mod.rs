@@ -1,5 +1,6 @@
 //! What every handler of a request works with: the broker, the connection's session, the answers.
 
+mod audit;
 mod collected;
 mod forward;
 mod session;
@@ -161,7 +162,7 @@ impl RequestContext<'_, '_> {
             Ok(admission) => admission,
             Err(refusal) => return self.reply(request.id(), Err(refusal)),
         };
-        let responder = self.answers.later(request.id());
+        let responder = self.later_audited(&request);
         let broker = self.broker.clone();
         let id = request.id();
         tokio::spawn(async move {
@@ -174,17 +175,13 @@ impl RequestContext<'_, '_> {
             drop(permit);
             drop(admission);
             match done {
-                Ok(Ok(done)) => {
-                    let handled = done.finish(&broker).await;
-                    responder.respond(handled.unwrap_or_else(|refusal| refusal.to_answer(id)));
-                }
-                Ok(Err(refusal)) => responder.respond(refusal.to_answer(id)),
+                Ok(Ok(done)) => responder.respond(done.finish(&broker).await),
+                Ok(Err(refusal)) => responder.respond(Err(refusal)),
                 Err(error) => {
                     tracing::error!(opaque = id.opaque, %error, "a request's work failed");
-                    responder.refuse(
-                        response::SYSTEM_ERROR,
+                    responder.respond(Err(Refusal::error(
                         "the request's work failed, see the broker's log",
-                    );
+                    )));
                 }
             }
         });

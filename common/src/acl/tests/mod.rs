@@ -16,6 +16,7 @@ mod addresses;
 mod checks;
 mod commands;
 mod files;
+mod policies;
 
 const FILE: &str = "
 globalWhiteRemoteAddresses:

@@ -171,7 +171,7 @@ pub(super) async fn accounts(cx: &Context, alive: &[&Place], found: &mut Vec<Fin
             let answer = cx.admin.raw(&place.addr, request).await.ok()?;
             // A broker that refuses the account, or has no access control, differs from one that answers.
             match answer.code {
-                response::SYSTEM_ERROR => Some(String::new()),
+                response::SYSTEM_ERROR | response::NO_PERMISSION => Some(String::new()),
                 _ => answer.ext.get(DIGEST_FIELD).map(str::to_owned),
             }
         })
@@ -190,7 +190,7 @@ pub(super) async fn accounts(cx: &Context, alive: &[&Place], found: &mut Vec<Fin
                 "accounts differ",
                 format!("{} ({}) at {} differs from {}", place.broker, place.id, place.addr, first.addr),
                 "accounts and white lists are not copied: after a failover, deleted accounts may work again and new ones fail",
-                "repeat the changes that it missed with `-c`, or give both the same aclEnable and the same files of accounts",
+                "repeat the changes that it missed with `-c`, use `mqadmin copyUser` and `copyAcl`, or give both the same keys and files for access control",
             ));
         }
     }

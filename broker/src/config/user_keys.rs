@@ -1,0 +1,202 @@
+//! Keys of ACL 2.0 (`AuthConfig` of RocketMQ 5.5).
+
+use std::path::PathBuf;
+
+use minimq_common::acl::internal::{Exemptions, Network, USERS_FILE, UserSettings};
+use minimq_protocol::body::UserInfo;
+use minimq_protocol::json;
+use minimq_remoting::address::own_ip;
+
+use super::BrokerConfig;
+
+const INITIAL_USER: &str = "initAuthenticationUser";
+const INNER_CLIENT: &str = "innerClientAuthenticationCredentials";
+
+minimq_common::config! {
+    /// The keys for users and policies.
+    pub struct UserKeys {
+        /// Checks that a user of ACL 2.0 has signed each request.
+        authentication_enabled: bool = false, "authenticationEnabled";
+        /// Also checks the policies of that user.
+        authorization_enabled: bool = false, "authorizationEnabled";
+        /// JSON with `username` and `password`: a Super user that a start creates unless it exists.
+        initial_user: Option<String> = None, "initAuthenticationUser", secret;
+        /// JSON with `accessKey` and `secretKey`: a Super user that is created in the same way, and signs this broker's own
+        /// requests.
+        inner_client: Option<String> = None, "innerClientAuthenticationCredentials", secret;
+        /// At a start, the accounts of `aclFile` become users, each of them once.
+        migrates: bool = false, "migrateAuthFromV1Enabled";
+        /// Folder of `users.json`. Default: `config` in the store.
+        folder: Option<PathBuf> = None, "authConfigPath";
+        /// Request codes and full names of gRPC requests whose signature is not checked, with commas.
+        authentication_white_list: String = String::new(), "authenticationWhitelist";
+        /// The same for requests whose rights are not checked.
+        authorization_white_list: String = String::new(), "authorizationWhitelist";
+        /// Addresses and CIDR blocks of the proxies that are believed when they name a client's address, with commas.
+        /// Default: this machine.
+        trusted_proxies: Option<String> = None, "trustedProxies";
+        /// Only Apache's `DefaultAuthenticationProvider`.
+        authentication_provider: Option<String> = None, "authenticationProvider";
+        /// Only Apache's `LocalAuthenticationMetadataProvider`.
+        authentication_metadata: Option<String> = None, "authenticationMetadataProvider";
+        /// Only Apache's stateless or stateful strategy. With both, every request is checked.
+        authentication_strategy: Option<String> = None, "authenticationStrategy";
+        /// Only Apache's `DefaultAuthorizationProvider`.
+        authorization_provider: Option<String> = None, "authorizationProvider";
+        /// Only Apache's `LocalAuthorizationMetadataProvider`.
+        authorization_metadata: Option<String> = None, "authorizationMetadataProvider";
+        /// As `authenticationStrategy`.
+        authorization_strategy: Option<String> = None, "authorizationStrategy";
+    }
+}
+
+impl UserKeys {
+    /// Name and secret of `innerClientAuthenticationCredentials`.
+    pub(crate) fn inner_account(&self) -> Result<Option<(String, String)>, String> {
+        let text = self.inner_client.as_deref();
+        text.map(|text| account_in(INNER_CLIENT, text, "accessKey", "secretKey"))
+            .transpose()
+    }
+
+    /// The Super users that a start creates.
+    pub(crate) fn configured(&self) -> Result<Vec<UserInfo>, String> {
+        let text = self.initial_user.as_deref();
+        let initial = text
+            .map(|text| account_in(INITIAL_USER, text, "username", "password"))
+            .transpose()?;
+        let users = initial
+            .into_iter()
+            .chain(self.inner_account()?)
+            .map(|(name, password)| {
+                let mut user = UserInfo::default();
+                user.username = name;
+                user.password = Some(password);
+                user.user_type = Some("Super".to_owned());
+                user
+            });
+        Ok(users.collect())
+    }
+
+    /// Another class would check users in a way that this broker does not.
+    fn check_classes(&self) -> Result<(), String> {
+        for (check, provider, metadata, strategy) in [
+            (
+                "Authentication",
+                &self.authentication_provider,
+                &self.authentication_metadata,
+                &self.authentication_strategy,
+            ),
+            (
+                "Authorization",
+                &self.authorization_provider,
+                &self.authorization_metadata,
+                &self.authorization_strategy,
+            ),
+        ] {
+            let package = check.to_lowercase();
+            for (part, class, prefixes) in [
+                ("Provider", provider, &["provider.Default"][..]),
+                ("MetadataProvider", metadata, &["provider.Local"]),
+                (
+                    "Strategy",
+                    strategy,
+                    &["strategy.Stateless", "strategy.Stateful"],
+                ),
+            ] {
+                let known: Vec<String> = prefixes
+                    .iter()
+                    .map(|prefix| {
+                        format!("org.apache.rocketmq.auth.{package}.{prefix}{check}{part}")
+                    })
+                    .collect();
+                if let Some(class) = class
+                    && !known.contains(class)
+                {
+                    return Err(format!(
+                        "{package}{part}={class}: mini-MQ runs no Java classes; leave the key out, or name {}",
+                        known.join(" or ")
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads two members of a JSON object. The error shows nothing of the text.
+fn account_in(key: &str, text: &str, name: &str, secret: &str) -> Result<(String, String), String> {
+    let member = |name| {
+        let object = json::read(text).ok()?;
+        let value = object.members().ok()?.field(&[name], String::new).ok()?;
+        (!value.trim().is_empty()).then_some(value)
+    };
+    member(name).zip(member(secret)).ok_or_else(|| {
+        format!(r#"{key} is wrong: expected {{"{name}":"NAME","{secret}":"SECRET"}}"#)
+    })
+}
+
+impl BrokerConfig {
+    pub(super) fn check_user_keys(&self) -> Result<(), String> {
+        let keys = &self.users;
+        if keys.authorization_enabled && !keys.authentication_enabled {
+            return Err("authorizationEnabled=true needs authenticationEnabled=true: otherwise a client can name any user".to_owned());
+        }
+        let own = self.access_key.clone().zip(self.secret_key.clone());
+        if own
+            .zip(keys.inner_account()?)
+            .is_some_and(|(own, inner)| own != inner)
+        {
+            return Err(format!(
+                "accessKey and {INNER_CLIENT} name different accounts for this broker's requests: remove one"
+            ));
+        }
+        keys.check_classes()?;
+        keys.configured()?;
+        self.user_settings().map(drop)
+    }
+
+    pub(crate) fn users_file(&self) -> PathBuf {
+        let in_store = || self.store.store_path_root_dir.join("config");
+        self.users
+            .folder
+            .clone()
+            .unwrap_or_else(in_store)
+            .join(USERS_FILE)
+    }
+
+    /// `None` if ACL 2.0 is off.
+    pub(crate) fn user_settings(&self) -> Result<Option<UserSettings>, String> {
+        let keys = &self.users;
+        if !keys.authentication_enabled {
+            return Ok(None);
+        }
+        let exemptions =
+            |key, list| Exemptions::parse(list).map_err(|error| format!("{key}: {error}"));
+        Ok(Some(UserSettings {
+            file: self.users_file(),
+            cluster: self.broker.broker_cluster_name.clone(),
+            authorizes: keys.authorization_enabled,
+            without_authentication: exemptions(
+                "authenticationWhitelist",
+                &keys.authentication_white_list,
+            )?,
+            without_authorization: exemptions(
+                "authorizationWhitelist",
+                &keys.authorization_white_list,
+            )?,
+            trusted_proxies: self
+                .trusted_proxies()
+                .map_err(|error| format!("trustedProxies: {error}"))?,
+        }))
+    }
+
+    fn trusted_proxies(&self) -> Result<Vec<Network>, String> {
+        let this_machine = || format!("127.0.0.1,::1,{}", own_ip());
+        let list = self
+            .users
+            .trusted_proxies
+            .clone()
+            .unwrap_or_else(this_machine);
+        list.split(',').map(Network::parse).collect()
+    }
+}

@@ -1,0 +1,89 @@
+//! Says which requests are administrative changes, and what their lines in the audit log show of their bodies.
+
+use minimq_common::acl::BROKER_ADMIN_CODES;
+use minimq_common::acl::internal::AuditedChange;
+use minimq_protocol::Command;
+use minimq_protocol::body::{AclInfo, FilterAttachment, UserInfo};
+use minimq_protocol::code::request;
+use minimq_remoting::Responder;
+
+use crate::config::BrokerConfig;
+
+use super::{Handled, RequestContext};
+
+/// Sends the answer to a request later. For an administrative change it also writes the audit line.
+pub(crate) struct AuditedResponder {
+    responder: Responder,
+    change: Option<AuditedChange>,
+}
+
+impl AuditedResponder {
+    pub(crate) fn respond(self, handled: Handled) {
+        let answer = handled.unwrap_or_else(|refusal| refusal.to_answer(self.responder.request()));
+        if let Some(change) = self.change {
+            change.answered(&answer);
+        }
+        self.responder.respond(answer);
+    }
+}
+
+impl RequestContext<'_, '_> {
+    pub(crate) fn later_audited(&mut self, request: &Command) -> AuditedResponder {
+        let control = self.broker.access.as_ref().filter(|_| is_audited(request));
+        let mut change = control.map(|control| control.audit_change(request, self.session.peer));
+        if let Some(change) = &mut change {
+            add_body(change, request);
+        }
+        AuditedResponder {
+            responder: self.answers.later(request.id()),
+            change,
+        }
+    }
+}
+
+fn is_audited(command: &Command) -> bool {
+    match command.code {
+        request::AUTH_CREATE_USER
+        | request::AUTH_UPDATE_USER
+        | request::AUTH_DELETE_USER
+        | request::AUTH_CREATE_ACL
+        | request::AUTH_UPDATE_ACL
+        | request::AUTH_DELETE_ACL
+        | request::HANDLE_DEAD_LETTERS => true,
+        // It changes nothing, but hands out the passwords.
+        request::AUTH_LIST_USER => command.ext.contains("reveal"),
+        // A backup has one line, for its beginning.
+        request::READ_LOG => false,
+        code => BROKER_ADMIN_CODES.contains(&code),
+    }
+}
+
+/// Only bodies that are known to hold no secret are shown. The parameters of a filter may hold one.
+fn add_body(change: &mut AuditedChange, command: &Command) {
+    let body = &command.body;
+    let shown = match command.code {
+        request::UPDATE_BROKER_CONFIG => return change.add_settings::<BrokerConfig>(body),
+        request::AUTH_CREATE_USER | request::AUTH_UPDATE_USER => {
+            let mut user = UserInfo::from_json(body).unwrap_or_default();
+            user.password = user.password.map(|_| "******".to_owned());
+            user.to_wire()
+        }
+        request::AUTH_CREATE_ACL | request::AUTH_UPDATE_ACL => {
+            AclInfo::from_json(body).unwrap_or_default().to_wire()
+        }
+        request::ATTACH_FILTER => {
+            let attached = FilterAttachment::from_json(body).unwrap_or_default();
+            return change.add(&format!(
+                "filter={} version={} group={} topic={}",
+                attached.name, attached.version, attached.group, attached.topic
+            ));
+        }
+        request::UPDATE_AND_CREATE_TOPIC_LIST
+        | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP
+        | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST
+        | request::SET_MESSAGE_REQUEST_MODE => body.to_vec(),
+        _ => return,
+    };
+    // The log would escape each quote.
+    change.add(&String::from_utf8_lossy(&shown).replace('"', ""));
+}

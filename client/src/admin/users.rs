@@ -1,0 +1,163 @@
+//! Users and policies of ACL 2.0 at brokers. Brokers do not copy them, so a change goes to every master and every slave.
+
+use minimq_protocol::Command;
+use minimq_protocol::body::{AccessVerdict, AclInfo, UserInfo};
+use minimq_protocol::code::request;
+use minimq_protocol::header::{
+    AclRequest, CheckAccessRequest, ListAclsRequest, ListUsersRequest, REVEAL_PASSWORDS,
+    UserRequest,
+};
+use minimq_protocol::json::{self, FromValue, Limits};
+
+use super::{Admin, body};
+use crate::error::Result;
+
+fn about_user(code: i32, name: &str) -> Command {
+    let mut header = UserRequest::default();
+    header.username = Some(name);
+    Command::request_with(code, &header)
+}
+
+fn about_subject(subject: &str) -> AclRequest<'_> {
+    let mut header = AclRequest::default();
+    header.subject = Some(subject);
+    header
+}
+
+impl Admin {
+    /// Creates a user (3001).
+    pub async fn create_user(&self, addr: &str, user: &UserInfo) -> Result<()> {
+        self.put_user(addr, request::AUTH_CREATE_USER, user.clone())
+            .await
+    }
+
+    /// Changes the password, type or status of a user (3002).
+    pub async fn update_user(&self, addr: &str, user: &UserInfo) -> Result<()> {
+        self.put_user(addr, request::AUTH_UPDATE_USER, user.clone())
+            .await
+    }
+
+    async fn put_user(&self, addr: &str, code: i32, mut user: UserInfo) -> Result<()> {
+        // The requests of a dry run are there to be printed.
+        if self.plan.is_some() {
+            user.password = user.password.map(|_| "******".to_owned());
+        }
+        let request = about_user(code, &user.username).with_body(user.to_wire());
+        self.call(addr, request).await.map(drop)
+    }
+
+    /// Deletes a user and its policies, if it exists (3003).
+    pub async fn delete_user(&self, addr: &str, name: &str) -> Result<()> {
+        self.call(addr, about_user(request::AUTH_DELETE_USER, name))
+            .await
+            .map(drop)
+    }
+
+    /// One user (3004). mini-MQ leaves the password out.
+    pub async fn user(&self, addr: &str, name: &str) -> Result<Option<UserInfo>> {
+        self.optional_body(addr, about_user(request::AUTH_GET_USER, name))
+            .await
+    }
+
+    /// The users whose names contain `filter` (3005). mini-MQ leaves the passwords out.
+    pub async fn users(&self, addr: &str, filter: Option<&str>) -> Result<Vec<UserInfo>> {
+        let mut header = ListUsersRequest::default();
+        header.filter = filter;
+        let request = Command::request_with(request::AUTH_LIST_USER, &header);
+        Ok(self.optional_body(addr, request).await?.unwrap_or_default())
+    }
+
+    /// All users with their passwords, for a copy to another broker (3005). It needs a Super user.
+    pub async fn users_with_passwords(&self, addr: &str) -> Result<Vec<UserInfo>> {
+        let mut header = ListUsersRequest::default();
+        header.reveal = Some(REVEAL_PASSWORDS);
+        let request = Command::request_with(request::AUTH_LIST_USER, &header);
+        Ok(self.optional_body(addr, request).await?.unwrap_or_default())
+    }
+
+    /// Adds entries to a user's policies (3007). Each replaces the entry for the same resource in the same policy.
+    pub async fn update_acl(&self, addr: &str, acl: &AclInfo) -> Result<()> {
+        let request = Command::request_with(request::AUTH_UPDATE_ACL, &about_subject(&acl.subject));
+        self.call(addr, request.with_body(acl.to_wire()))
+            .await
+            .map(drop)
+    }
+
+    /// Removes all entries of a subject such as `User:billing` (3008).
+    pub async fn delete_acl(&self, addr: &str, subject: &str) -> Result<()> {
+        let request = Command::request_with(request::AUTH_DELETE_ACL, &about_subject(subject));
+        self.call(addr, request).await.map(drop)
+    }
+
+    /// Removes a subject's entry for one resource from its `Custom` or `Default` policy (3008).
+    pub async fn delete_acl_entry(
+        &self,
+        addr: &str,
+        subject: &str,
+        policy_type: &str,
+        resource: &str,
+    ) -> Result<()> {
+        let mut header = about_subject(subject);
+        header.policy_type = Some(policy_type);
+        header.resource = Some(resource);
+        self.call(
+            addr,
+            Command::request_with(request::AUTH_DELETE_ACL, &header),
+        )
+        .await
+        .map(drop)
+    }
+
+    /// The policies of a subject (3009). `None` if it has no entry.
+    pub async fn acl(&self, addr: &str, subject: &str) -> Result<Option<AclInfo>> {
+        let request = Command::request_with(request::AUTH_GET_ACL, &about_subject(subject));
+        self.optional_body(addr, request).await
+    }
+
+    /// The entries whose subject and resource contain these texts (3010).
+    pub async fn acls(
+        &self,
+        addr: &str,
+        subject_filter: Option<&str>,
+        resource_filter: Option<&str>,
+    ) -> Result<Vec<AclInfo>> {
+        let mut header = ListAclsRequest::default();
+        header.subject_filter = subject_filter;
+        header.resource_filter = resource_filter;
+        let request = Command::request_with(request::AUTH_LIST_ACL, &header);
+        Ok(self.optional_body(addr, request).await?.unwrap_or_default())
+    }
+
+    /// Whether a user or account may take an action such as `Pub` on a resource such as `Topic:Orders`, and by which rule
+    /// (31050). Rules with addresses count only with a `source_ip`.
+    pub async fn check_access(
+        &self,
+        addr: &str,
+        user: &str,
+        action: &str,
+        resource: &str,
+        source_ip: Option<&str>,
+    ) -> Result<AccessVerdict> {
+        let mut header = CheckAccessRequest::default();
+        header.username = user;
+        header.action = action;
+        header.resource = resource;
+        header.source_ip = source_ip;
+        let answer = self
+            .call(addr, Command::request_with(request::CHECK_ACCESS, &header))
+            .await?;
+        body(addr, &answer, AccessVerdict::from_json)
+    }
+
+    /// For requests whose answer has no body if nothing is found.
+    async fn optional_body<T: FromValue>(&self, addr: &str, request: Command) -> Result<Option<T>> {
+        let answer = self.call(addr, request).await?;
+        if answer.body.is_empty() {
+            return Ok(None);
+        }
+        body(addr, &answer, |bytes| {
+            json::decode_with(bytes, Limits::LARGE)
+        })
+        .map(Some)
+    }
+}

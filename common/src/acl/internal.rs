@@ -1,0 +1,9 @@
+//! Not for users: the parts of access control that our own crates share. They may change in any release.
+
+pub use super::audit::AuditedChange;
+pub use super::check::{Caller, Denied};
+pub use super::network::Network;
+pub use super::right::{Actions, Plain, Right, Target};
+pub use super::settings::{Exemptions, UserSettings};
+pub use super::user_file::{USERS_FILE, provide_users};
+pub use super::users::{USER_REMARK, UserError, Users};

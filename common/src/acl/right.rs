@@ -1,0 +1,108 @@
+//! The terms in which the table of needs asks the evaluator.
+
+use std::ops::BitOr;
+
+use super::permission::Permission;
+
+/// What a right applies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Target<'a> {
+    /// A topic. Retry and dead-letter topics stand for their group.
+    Topic(&'a str),
+    /// A consumer group.
+    Group(&'a str),
+    /// The cluster of the server that is asked.
+    Cluster,
+}
+
+/// A set of actions of ACL 2.0.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct Actions(u8);
+
+impl Actions {
+    /// No action. No policy grants a right with it, so only a Super user has that right.
+    pub const NONE: Self = Self(0);
+    /// To send.
+    pub const PUB: Self = Self(1);
+    /// To consume.
+    pub const SUB: Self = Self(2);
+    /// To create a topic or group.
+    pub const CREATE: Self = Self(4);
+    /// To change settings or offsets.
+    pub const UPDATE: Self = Self(8);
+    /// To delete a topic or group.
+    pub const DELETE: Self = Self(16);
+    /// To read settings, figures or single messages.
+    pub const GET: Self = Self(32);
+    /// To see a name in a list.
+    pub const LIST: Self = Self(64);
+    /// Every action.
+    pub const ALL: Self = Self(127);
+
+    /// The single actions, with their names in ACL 2.0.
+    pub const NAMED: [(Self, &'static str); 7] = [
+        (Self::PUB, "Pub"),
+        (Self::SUB, "Sub"),
+        (Self::CREATE, "Create"),
+        (Self::UPDATE, "Update"),
+        (Self::DELETE, "Delete"),
+        (Self::GET, "Get"),
+        (Self::LIST, "List"),
+    ];
+
+    /// The actions of both sets.
+    #[must_use]
+    pub const fn or(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    /// Whether the sets have an action in common.
+    #[must_use]
+    pub const fn intersects(self, other: Self) -> bool {
+        self.0 & other.0 != 0
+    }
+
+    /// The names of the actions in the set.
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        Self::NAMED
+            .into_iter()
+            .filter_map(move |(action, name)| self.intersects(action).then_some(name))
+    }
+}
+
+impl BitOr for Actions {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        self.or(other)
+    }
+}
+
+/// What gives a right to an account of `plain_acl.yml`, which has no actions but PUB and SUB.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Plain {
+    /// This permission on the topic or group.
+    Permission(Permission),
+    /// `admin: true`.
+    Admin,
+}
+
+/// One right that a request needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Right<'a> {
+    /// What it applies to.
+    pub target: Target<'a>,
+    /// A user of ACL 2.0 needs one of these.
+    pub actions: Actions,
+    /// What an account of `plain_acl.yml` needs.
+    pub plain: Plain,
+}
+
+impl Right<'_> {
+    /// The right that only admin accounts and Super users have.
+    pub const ADMIN: Self = Self {
+        target: Target::Cluster,
+        actions: Actions::NONE,
+        plain: Plain::Admin,
+    };
+}

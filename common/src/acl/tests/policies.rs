@@ -1,0 +1,270 @@
+//! The evaluation of policies, and the translation of accounts into them.
+
+use minimq_protocol::body::{AclInfo, UserInfo};
+use minimq_protocol::header::{CheckAccessRequest, SdkCaller};
+
+use super::*;
+use crate::acl::internal::*;
+
+fn open_users(folder: &Path, change: impl FnOnce(&mut UserSettings)) -> AccessControl {
+    let mut users = UserSettings {
+        file: folder.join(USERS_FILE),
+        cluster: "C".into(),
+        authorizes: true,
+        ..UserSettings::default()
+    };
+    change(&mut users);
+    AccessControl::open_kinds(settings(folder), false, Some(users), Clock::system()).unwrap()
+}
+
+/// The user `u` with the password `p`, and entries of the form `POLICY DECISION ACTION RESOURCE ADDRESS…`.
+fn user_with(entries: &[&str], change: impl FnOnce(&mut UserSettings)) -> Acl {
+    let folder = tempdir().unwrap();
+    let control = open_users(folder.path(), change);
+    let policy = |entry: &&str| {
+        let words: Vec<&str> = entry.split(' ').collect();
+        let [policy, decision, action, resource, addresses @ ..] = &words[..] else {
+            panic!("{entry}")
+        };
+        format!(
+            r#"{{"policyType":"{policy}","entries":[{{"decision":"{decision}","actions":["{action}"],"resource":"{resource}","sourceIps":{addresses:?}}}]}}"#
+        )
+    };
+    let policies = entries.iter().map(policy).collect::<Vec<_>>().join(",");
+    let acl = format!(r#"{{"subject":"User:u","policies":[{policies}]}}"#);
+    let made = control.change_users(|users| {
+        users.create(
+            &UserInfo::from_json(br#"{"username":"u","password":"p"}"#)?,
+            true,
+        )?;
+        users.merge_acl(&AclInfo::from_json(acl.as_bytes())?)
+    });
+    made.unwrap();
+    Acl { folder, control }
+}
+
+/// Asks `USER ACTION RESOURCE [ADDRESS]`.
+fn may(control: &AccessControl, question: &str) -> bool {
+    let words: Vec<&str> = question.split(' ').collect();
+    let mut asked = CheckAccessRequest::default();
+    asked.username = words[0];
+    asked.action = words[1];
+    asked.resource = words[2];
+    asked.source_ip = words.get(3).copied();
+    control.explain(&asked).unwrap().allowed
+}
+
+fn publish(topic: &str) -> Right<'_> {
+    Right {
+        target: Target::Topic(topic),
+        actions: Actions::PUB,
+        plain: Plain::Permission(Permission::PUB),
+    }
+}
+
+#[test]
+fn the_most_exact_entry_that_fits_decides() {
+    let acl = user_with(
+        &[
+            "Custom Allow Pub *",
+            "Custom Deny Pub Topic:*",
+            "Custom Allow Pub Topic:a*",
+            "Custom Deny Pub Topic:ab*",
+            "custom ALLOW pub topic:ab",
+            "Custom Allow Pub Topic:tie",
+            "Custom Deny All Topic:tie",
+            "Default Allow All Topic:d",
+            "Custom Allow Sub Topic:near 10.1.0.0/16 fd00::/8 10.9.9.9",
+            "Custom Allow Sub Topic:v4 0.0.0.0/0",
+            "Custom Allow Sub Group:g",
+            "Custom Deny All Topic:%DLQ%*",
+            "Custom Allow Get Cluster:C",
+            "Custom Allow Update Cluster:Other",
+        ],
+        |_| {},
+    );
+    for control in [&acl.control, &open_users(acl.folder.path(), |_| {})] {
+        for (question, is_allowed) in [
+            ("u Pub Group:x", true),
+            ("u Pub Topic:x", false),
+            ("u Pub Topic:ax", true),
+            ("u Pub Topic:abx", false),
+            ("u Pub Topic:ab", true),
+            ("u Sub Topic:ab", false),
+            ("u Pub Topic:tie", false),
+            ("u Pub Topic:d", false),
+            ("u Sub Topic:d", true),
+            ("u Sub Topic:near", false),
+            ("u Sub Topic:near 10.1.255.255", true),
+            ("u Sub Topic:near 10.2.0.0", false),
+            ("u Sub Topic:near ::ffff:10.9.9.9", true),
+            ("u Sub Topic:near fd12::1", true),
+            ("u Sub Topic:v4 192.0.2.1", true),
+            ("u Sub Topic:v4 ::1", false),
+            ("u Pub Topic:%RETRY%g", true),
+            ("u Pub Topic:%RETRY%other", false),
+            ("u Sub Topic:%DLQ%g", false),
+            ("u Get Cluster:C", true),
+            ("u Update Cluster:C", false),
+            ("nobody Pub Topic:ab", false),
+        ] {
+            assert_eq!(may(control, question), is_allowed, "{question}");
+        }
+    }
+}
+
+#[test]
+fn every_account_means_the_same_before_and_after_its_migration() {
+    let words = ["DENY", "PUB", "SUB", "PUB|SUB"];
+    let pairs = words
+        .map(|default| words.map(|listed| (default, listed)))
+        .concat();
+    let mut file = "accounts:\n".to_owned();
+    for (default, listed) in &pairs {
+        file.push_str(&format!(
+            "- {{accessKey: {default}-{listed}, secretKey: a-secret, defaultTopicPerm: {default}, defaultGroupPerm: {default}, \
+             topicPerms: [T={listed}, 'O*={listed}', '%DLQ%Other={listed}'], groupPerms: [G={listed}]}}\n"
+        ));
+    }
+    let acl = acl(&file);
+    let folder = acl.folder.path();
+    provide_users(&folder.join(USERS_FILE), &[], Some(&settings(folder)), true).unwrap();
+    for control in [&acl.control, &open_users(folder, |_| {})] {
+        for (default, listed) in &pairs {
+            let may =
+                |action, resource| may(control, &format!("{default}-{listed} {action} {resource}"));
+            for action in ["PUB", "SUB"] {
+                for (resource, is_allowed) in [
+                    ("Topic:T", listed.contains(action)),
+                    ("Topic:Other", default.contains(action)),
+                    ("Group:G", listed.contains(action)),
+                    ("Group:Other", default.contains(action)),
+                    ("Topic:%RETRY%G", listed.contains("SUB")),
+                    ("Topic:%DLQ%Other", listed.contains(action)),
+                ] {
+                    assert_eq!(
+                        may(action, resource),
+                        is_allowed,
+                        "{default} {listed} {action} {resource}"
+                    );
+                }
+            }
+            assert!(may("PUB", "Topic:RMQ_SYS_TRACE_TOPIC"));
+        }
+    }
+}
+
+#[test]
+fn only_a_trusted_proxy_is_believed_about_the_address_of_its_client() {
+    let entries = [
+        "Custom Allow Pub Topic:inside 10.0.0.0/8",
+        "Custom Deny Pub Topic:outside 10.0.0.0/8",
+        "Default Allow Pub Topic:outside",
+    ];
+    let acl = user_with(&entries, |users| {
+        users.trusted_proxies = vec![Network::parse("192.0.2.1").unwrap()];
+        users.without_authentication =
+            Exemptions::parse("apache.rocketmq.v2.SendMessageRequest").unwrap();
+    });
+    for (client, proxy, allowed) in [
+        ("10.0.0.1:1", "192.0.2.1", [true, false]),
+        ("192.0.2.9:1", "192.0.2.1", [false, true]),
+        ("10.0.0.1:1", "10.0.0.2", [true, false]),
+        ("10.0.0.1:1", "192.0.2.2", [false, false]),
+        ("192.0.2.9:1", "10.0.0.2", [false, false]),
+    ] {
+        let sdk = SdkCaller {
+            peer: client,
+            access_key: Some("u"),
+            ..SdkCaller::default()
+        };
+        let identify = |code| acl.control.identify_sdk(code, &sdk, proxy.parse().unwrap());
+        assert!(
+            identify(request::POP_MESSAGE).is_err(),
+            "only sends need no signature"
+        );
+        let caller = identify(request::SEND_MESSAGE_V2).unwrap();
+        assert_eq!(
+            ["inside", "outside"].map(|topic| acl.control.allows(&caller, publish(topic))),
+            allowed,
+            "{client} via {proxy}"
+        );
+    }
+}
+
+#[test]
+fn a_check_of_a_user_allocates_nothing_and_a_new_password_ends_its_callers() {
+    let acl = user_with(&["Custom Allow Pub Topic:T* 10.0.0.0/8"], |_| {});
+    let key = (acl_signature::ACCESS_KEY, "u");
+    let signature = acl_signature::sign("p", [key], b"");
+    let fields = || [key, (acl_signature::SIGNATURE, &*signature)];
+    let request = Request {
+        code: request::SEND_MESSAGE,
+        fields,
+        body: b"",
+        peer: [10, 0, 0, 1].into(),
+    };
+    let caller = acl.control.identify(&request).unwrap();
+    let counted =
+        allocation_counter::measure(|| acl.control.authorize(&request, [publish("T")]).unwrap());
+    assert_eq!(counted.count_total, 0);
+
+    let changes = acl.control.changes();
+    let changed = UserInfo::from_json(br#"{"username":"u","password":"q"}"#).unwrap();
+    acl.control
+        .change_users(|users| users.update(&changed, true))
+        .unwrap();
+    assert!(changes.has_changed().unwrap());
+    assert!(!acl.control.is_valid(&caller));
+}
+
+#[test]
+fn a_damaged_file_of_users_is_reported_and_never_comes_into_force() {
+    let acl = user_with(&["Custom Allow Pub Topic:T"], |_| {});
+    let file = acl.folder.path().join(USERS_FILE);
+    let good = fs::read_to_string(&file).unwrap();
+    for damaged in [
+        "",
+        &good[..good.len() / 2],
+        &good.replace("sourceIps", "sourceIp"),
+        r#"{"users":["hidden"]}"#,
+    ] {
+        fs::write(&file, damaged).unwrap();
+        assert_eq!(acl.control.poll(), Poll::Kept, "{damaged}");
+        let trouble = acl.control.trouble().unwrap();
+        assert!(
+            trouble.contains(USERS_FILE) && !trouble.contains("hidden"),
+            "{trouble}"
+        );
+        assert!(
+            acl.control
+                .change_users(|users| users.delete("u", true))
+                .is_err()
+        );
+        assert!(may(&acl.control, "u Pub Topic:T"));
+        assert!(
+            provide_users(&file, &[], None, false).is_err(),
+            "a start is refused"
+        );
+    }
+    fs::write(&file, good.replace("Allow", "Deny")).unwrap();
+    assert_eq!(
+        (acl.control.poll(), acl.control.trouble()),
+        (Poll::Reloaded, None)
+    );
+    assert!(!may(&acl.control, "u Pub Topic:T"));
+}
+
+#[test]
+fn a_change_that_cannot_be_stored_does_not_count() {
+    let folder = tempdir().unwrap();
+    let blocked = folder.path().join("config");
+    let control = open_users(&blocked, |_| {});
+    fs::write(blocked, "no folder").unwrap();
+    let user = UserInfo::from_json(br#"{"username":"u","password":"p"}"#).unwrap();
+    let error = control
+        .change_users(|users| users.create(&user, true))
+        .unwrap_err();
+    assert!(error.remark.starts_with("nothing is changed"), "{error}");
+    assert!(control.is_empty());
+}

@@ -1,0 +1,315 @@
+//! The users of ACL 2.0 with their policies, and what requests 3001 to 3010 do to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use minimq_protocol::body::{AclInfo, PolicyInfo, UserInfo};
+use minimq_protocol::code::response;
+
+use super::entry::{Entry, Pattern, name_of, one_of};
+use super::file::Secret;
+use super::policy::{POLICY_TYPES, Policies, PolicyType};
+
+/// What a broker puts before a [`UserError`], so that tools tell it from other refusals with the same code.
+pub const USER_REMARK: &str = "ACL 2.0: ";
+
+const MOST_USERS: usize = 10_000;
+/// Of one user. A check goes through them one by one.
+const MOST_PREFIXES: usize = 1_000;
+/// Of a name and of a password, in bytes.
+const LONGEST: usize = 255;
+const IS_SUPER: [(bool, &str); 2] = [(false, "Normal"), (true, "Super")];
+const IS_ENABLED: [(bool, &str); 2] = [(true, "enable"), (false, "disable")];
+const ONLY_SUPER: &str = "only a Super user may create, change or delete a Super user";
+
+/// Why a request about users is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{remark}")]
+pub struct UserError {
+    /// The result code that RocketMQ gives.
+    pub code: i32,
+    /// Cause and remedy. It holds no password.
+    pub remark: String,
+}
+
+impl UserError {
+    /// The refusal of a broker without ACL 2.0.
+    #[must_use]
+    pub fn switched_off() -> Self {
+        Self::new(
+            response::SYSTEM_ERROR,
+            "this broker has no users: start it with authenticationEnabled=true, authorizationEnabled=true, and \
+             initAuthenticationUser or migrateAuthFromV1Enabled=true",
+        )
+    }
+
+    pub(super) fn new(code: i32, remark: impl Into<String>) -> Self {
+        Self {
+            code,
+            remark: remark.into(),
+        }
+    }
+}
+
+impl From<String> for UserError {
+    fn from(remark: String) -> Self {
+        Self::new(response::NO_PERMISSION, remark)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct User {
+    pub(super) password: Secret,
+    pub(super) is_super: bool,
+    pub(super) is_enabled: bool,
+    pub(super) policies: Arc<Policies>,
+}
+
+/// All users. A change that fails leaves them as they were; `by_super` says whether a Super user asks for it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Users {
+    pub(super) by_name: BTreeMap<String, User>,
+    /// Accounts of `plain_acl.yml` that became users. If such a user is deleted, the next start does not bring it back.
+    pub(super) migrated: BTreeSet<String>,
+}
+
+impl Users {
+    /// Code 3001.
+    pub fn create(&mut self, info: &UserInfo, by_super: bool) -> Result<(), UserError> {
+        let name = checked_name(&info.username)?;
+        let new = User {
+            password: Secret::default(),
+            is_super: false,
+            is_enabled: true,
+            policies: Arc::default(),
+        };
+        let user = new.changed(info, by_super)?;
+        if self.by_name.contains_key(name) {
+            return Err(
+                format!("the user {name} exists already: change it with updateUser").into(),
+            );
+        }
+        if user.password.0.is_empty() {
+            return Err(format!("the new user {name} needs a password. To copy users, use copyUser of mini-MQ's mqadmin").into());
+        }
+        if self.by_name.len() >= MOST_USERS {
+            return Err(
+                format!("a broker has at most {MOST_USERS} users: delete one first").into(),
+            );
+        }
+        self.by_name.insert(name.to_owned(), user);
+        Ok(())
+    }
+
+    /// Code 3002.
+    pub fn update(&mut self, info: &UserInfo, by_super: bool) -> Result<(), UserError> {
+        let user = self.user_mut(checked_name(&info.username)?)?;
+        *user = user.changed(info, by_super)?;
+        Ok(())
+    }
+
+    /// Code 3003. An unknown user is no error.
+    pub fn delete(&mut self, name: &str, by_super: bool) -> Result<(), UserError> {
+        if name.trim().is_empty() {
+            return Err("the username is blank".to_owned().into());
+        }
+        if !by_super && self.by_name.get(name).is_some_and(|user| user.is_super) {
+            return Err(ONLY_SUPER.to_owned().into());
+        }
+        self.by_name.remove(name);
+        Ok(())
+    }
+
+    /// Code 3004: a user without its password.
+    pub fn get(&self, name: &str) -> Result<Option<UserInfo>, UserError> {
+        let user = self.by_name.get(checked_name(name)?);
+        Ok(user.map(|user| user.info(name, false)))
+    }
+
+    /// Code 3005: the users whose names contain `filter`.
+    pub fn list(&self, filter: &str, with_passwords: bool) -> Vec<UserInfo> {
+        let users = self
+            .by_name
+            .iter()
+            .filter(|(name, _)| name.contains(filter));
+        users
+            .map(|(name, user)| user.info(name, with_passwords))
+            .collect()
+    }
+
+    /// Codes 3006 and 3007.
+    pub fn merge_acl(&mut self, acl: &AclInfo) -> Result<(), UserError> {
+        let user = self.user_mut(user_of(&acl.subject)?)?;
+        let mut custom = Vec::new();
+        let mut defaults = Vec::new();
+        for policy in &acl.policies {
+            let entries = match policy_type(policy.policy_type.as_deref())? {
+                PolicyType::Custom => &mut custom,
+                PolicyType::Default => &mut defaults,
+            };
+            for entry in &policy.entries {
+                entries.push(Entry::parse(entry)?);
+            }
+        }
+        if custom.is_empty() && defaults.is_empty() {
+            return Err(
+                "an ACL needs an entry with a resource, actions and a decision"
+                    .to_owned()
+                    .into(),
+            );
+        }
+        let mut policies = Policies::clone(&user.policies);
+        policies.custom.merge(custom);
+        policies.default.merge(defaults);
+        if policies
+            .entries()
+            .filter(|entry| entry.pattern.is_prefix)
+            .count()
+            > MOST_PREFIXES
+        {
+            return Err(format!(
+                "a user has at most {MOST_PREFIXES} entries that end in *: use shorter prefixes"
+            )
+            .into());
+        }
+        user.policies = Arc::new(policies);
+        Ok(())
+    }
+
+    /// Code 3008: removes the entry for a resource, or all entries.
+    pub fn delete_acl(
+        &mut self,
+        subject: &str,
+        policy: Option<&str>,
+        resource: Option<&str>,
+    ) -> Result<(), UserError> {
+        let user = self.user_mut(user_of(subject)?)?;
+        let policy = policy_type(policy)?;
+        if user.policies.entries().next().is_none() {
+            return Err(format!("{subject} has no ACL").into());
+        }
+        let Some(resource) = given(resource) else {
+            user.policies = Arc::default();
+            return Ok(());
+        };
+        let pattern = Pattern::parse(resource)?;
+        let mut policies = Policies::clone(&user.policies);
+        policies.get_mut(policy).remove(|other| *other == pattern);
+        // The stock tool cannot name a policy, and would report success while the entry stays in force.
+        if policies == *user.policies && policies.entries().any(|entry| entry.pattern == pattern) {
+            let policy = name_of(&policy, &POLICY_TYPES);
+            return Err(format!("the entry for {pattern} is not in the {policy} policy: name the other one with --policyType of mini-MQ's mqadmin").into());
+        }
+        user.policies = Arc::new(policies);
+        Ok(())
+    }
+
+    /// Code 3009.
+    pub fn acl(&self, subject: &str) -> Result<Option<AclInfo>, UserError> {
+        let name = user_of(subject)?;
+        let user = self.by_name.get(name).ok_or_else(|| unknown(name))?;
+        Ok(user.acl(name, ""))
+    }
+
+    /// Code 3010: the entries whose subject and resource contain these texts.
+    pub fn acls(&self, subject_filter: &str, resource_filter: &str) -> Vec<AclInfo> {
+        self.by_name
+            .iter()
+            .filter_map(|(name, user)| user.acl(name, resource_filter))
+            .filter(|acl| acl.subject.contains(subject_filter))
+            .collect()
+    }
+
+    pub(super) fn user_mut(&mut self, name: &str) -> Result<&mut User, UserError> {
+        self.by_name.get_mut(name).ok_or_else(|| unknown(name))
+    }
+}
+
+impl User {
+    fn changed(&self, info: &UserInfo, by_super: bool) -> Result<Self, UserError> {
+        let mut user = self.clone();
+        if let Some(text) = given(info.user_type.as_deref()) {
+            user.is_super = one_of("userType", text, &IS_SUPER)?;
+            if user.is_super && !by_super {
+                return Err(UserError::new(response::SYSTEM_ERROR, ONLY_SUPER));
+            }
+        }
+        if self.is_super && !by_super {
+            return Err(ONLY_SUPER.to_owned().into());
+        }
+        if let Some(text) = given(info.user_status.as_deref()) {
+            user.is_enabled = one_of("userStatus", text, &IS_ENABLED)?;
+        }
+        if let Some(password) = &info.password {
+            if password.trim().is_empty() || password.len() > LONGEST {
+                return Err(
+                    format!("a password is not blank, and has at most {LONGEST} bytes").into(),
+                );
+            }
+            user.password = Secret(password.clone());
+        }
+        Ok(user)
+    }
+
+    fn info(&self, name: &str, with_password: bool) -> UserInfo {
+        let mut info = UserInfo::default();
+        info.username = name.to_owned();
+        info.password = with_password.then(|| self.password.0.clone());
+        info.user_type = Some(name_of(&self.is_super, &IS_SUPER).to_owned());
+        info.user_status = Some(name_of(&self.is_enabled, &IS_ENABLED).to_owned());
+        info
+    }
+
+    fn acl(&self, name: &str, resource_filter: &str) -> Option<AclInfo> {
+        let mut acl = AclInfo::default();
+        acl.subject = format!("User:{name}");
+        for (kind, policy) in self.policies.both() {
+            let mut info = PolicyInfo::default();
+            info.policy_type = Some(name_of(&kind, &POLICY_TYPES).to_owned());
+            info.entries = policy.entries().map(Entry::info).collect();
+            info.entries
+                .retain(|entry| entry.resource.contains(resource_filter));
+            if !info.entries.is_empty() {
+                acl.policies.push(info);
+            }
+        }
+        (!acl.policies.is_empty()).then_some(acl)
+    }
+}
+
+/// A blank text counts as a missing one.
+fn given(text: Option<&str>) -> Option<&str> {
+    text.filter(|text| !text.trim().is_empty())
+}
+
+fn checked_name(name: &str) -> Result<&str, UserError> {
+    if (1..=LONGEST).contains(&name.len())
+        && name == name.trim()
+        && !name.contains(char::is_control)
+    {
+        return Ok(name);
+    }
+    let remark =
+        format!("a username has 1 to {LONGEST} printable bytes, and no blank at either end");
+    Err(UserError::new(response::INVALID_PARAMETER, remark))
+}
+
+fn user_of(subject: &str) -> Result<&str, String> {
+    match subject.split_once(':') {
+        Some((kind, name)) if kind.eq_ignore_ascii_case("User") => Ok(name),
+        _ => Err(format!(
+            "`{subject:.LONGEST$}` is no subject: write it as User:NAME"
+        )),
+    }
+}
+
+fn policy_type(text: Option<&str>) -> Result<PolicyType, String> {
+    given(text).map_or(Ok(PolicyType::Custom), |text| {
+        one_of("policyType", text, &POLICY_TYPES)
+    })
+}
+
+fn unknown(name: &str) -> UserError {
+    format!("there is no user {name:.LONGEST$}: listUser shows the users, and createUser adds one")
+        .into()
+}

@@ -1,0 +1,58 @@
+//! Headers about users and policies: codes 3001 to 3010 (`RequestCode` of RocketMQ 5.5), and our own 31050.
+
+use super::header;
+
+/// The value of [`ListUsersRequest::reveal`]. A signature covers only the values of fields, so with a common word such as
+/// `true` the signature of another request would fit.
+pub const REVEAL_PASSWORDS: &str = "passwords of all users";
+
+header! {
+    /// Codes 3001 to 3004.
+    #[non_exhaustive]
+    pub struct UserRequest<'a> {
+        /// The user. It overrides the name in the body.
+        username: Option<&'a str> = b"username",
+    }
+
+    /// Code 3005.
+    #[non_exhaustive]
+    pub struct ListUsersRequest<'a> {
+        /// A part of the names.
+        filter: Option<&'a str> = b"filter",
+        /// Our own: [`REVEAL_PASSWORDS`], with which a Super user copies users.
+        reveal: Option<&'a str> = b"reveal",
+    }
+
+    /// Codes 3006 to 3009.
+    #[non_exhaustive]
+    pub struct AclRequest<'a> {
+        /// `User:NAME`. A subject in the body overrides it.
+        subject: Option<&'a str> = b"subject",
+        /// For 3008: the policy of the entry.
+        policy_type: Option<&'a str> = b"policyType",
+        /// For 3008: the resource of the entry.
+        resource: Option<&'a str> = b"resource",
+    }
+
+    /// Code 3010.
+    #[non_exhaustive]
+    pub struct ListAclsRequest<'a> {
+        /// A part of the subjects.
+        subject_filter: Option<&'a str> = b"subjectFilter",
+        /// A part of the resources.
+        resource_filter: Option<&'a str> = b"resourceFilter",
+    }
+
+    /// Code 31050.
+    #[non_exhaustive]
+    pub struct CheckAccessRequest<'a> {
+        /// A user, or an account of `plain_acl.yml`.
+        username: &'a str = b"username",
+        /// One action.
+        action: &'a str = b"action",
+        /// One topic, group or cluster, as in `Topic:Orders`.
+        resource: &'a str = b"resource",
+        /// The address of the client.
+        source_ip: Option<&'a str> = b"sourceIp",
+    }
+}

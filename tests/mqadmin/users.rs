@@ -1,0 +1,198 @@
+//! The commands for users and policies, and the audit log that they leave.
+
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use minimq_testkit::Program;
+
+use super::support::{Lab, WAIT, bare, finish, rows};
+use crate::broker_process::start_broker;
+use crate::safe_start::files;
+
+const KEYS: [&str; 3] = [
+    "authenticationEnabled=true",
+    "authorizationEnabled=true",
+    r#"innerClientAuthenticationCredentials={"accessKey":"root","secretKey":"root-hidden"}"#,
+];
+const ROOT: &str = "--access-key root --secret-key root-hidden";
+const APP: &str = "--access-key app --secret-key app-hidden";
+
+/// Brokers with ACL 2.0, each with so many copies.
+pub(crate) fn with_users(brokers: usize, replicas: usize) -> Lab {
+    let mut builder = minimq::Cluster::builder()
+        .brokers(brokers)
+        .replicas(replicas)
+        .filter_servers(0);
+    for (key, value) in KEYS.map(|pair| pair.split_once('=').unwrap()) {
+        builder = builder.set(key, value);
+    }
+    Lab {
+        cluster: super::support::runtime().block_on(builder.start()).unwrap(),
+    }
+}
+
+#[test]
+fn slaves_get_every_change_and_a_copy_repairs_one_that_lacks_users() {
+    let lab = with_users(1, 2);
+    let ok = |line: &str| lab.ok(&format!("{line} {ROOT}"));
+    let differs = || {
+        lab.line(&format!("clusterDiagnose {ROOT}"))
+            .out
+            .contains("accounts differ")
+    };
+    let slave = &lab.cluster.slaves()[0];
+    WAIT.until("the slave", || ok("clusterList").contains(slave));
+    let create = "createUser -c DefaultCluster -u app -p app-hidden";
+    assert!(!ok(&format!("{create} --dry-run")).contains("app-hidden"));
+    assert_eq!(rows(&ok(create)).len(), 2);
+    ok("updateTopic -c DefaultCluster -t Orders");
+    let send = format!("sendMessage -t Orders -p hello {APP}");
+    let refused = lab.line(&send).err;
+    assert!(
+        refused.contains("Pub on Topic:Orders") && refused.contains("aclCheck"),
+        "{refused}"
+    );
+    ok("createAcl -c DefaultCluster -s User:app -r Topic:Ord* -a Pub -d Allow");
+    assert_eq!(lab.json(&send)["status"], "SEND_OK");
+    assert!(!differs());
+
+    let check = format!("aclCheck app Pub Topic:Orders -b {slave}");
+    ok(&format!("deleteUser -b {slave} -u app"));
+    assert!(differs() && ok(&check).contains("denied"));
+    ok(&format!("copyUser -f broker-a -t {slave}"));
+    assert!(differs());
+    ok(&format!("copyAcl -f broker-a -t {slave}"));
+    assert!(!differs());
+    assert!(ok(&check).contains("Custom entry: Allow Pub on Topic:Ord*"));
+}
+
+#[test]
+fn the_steps_of_the_manual_work_as_typed() {
+    let page = include_str!("../../docs/users.md");
+    let block = |kind: &str| {
+        page.split("```")
+            .find_map(|block| block.strip_prefix(kind))
+            .unwrap()
+    };
+    let keys: Vec<_> = block("properties")
+        .lines()
+        .filter_map(|line| line.split_once('='))
+        .collect();
+    let lab = Lab::start(&keys, 1);
+    let programs = std::path::Path::new(env!("CARGO_BIN_EXE_mqadmin"))
+        .parent()
+        .unwrap();
+    let mut shell = Command::new("/bin/sh");
+    shell
+        .env_clear()
+        .env("PATH", programs)
+        .env("NAMESRV_ADDR", lab.name_server());
+    let run = finish(shell.args(["-ec", block("sh")]));
+    assert!(
+        run.out.contains("Custom entry: Allow Sub on Topic:Orders"),
+        "{run:?}"
+    );
+}
+
+fn audit_lines(log: &str, parts: &[&str]) -> usize {
+    let lines = log
+        .lines()
+        .filter(|line| line.contains(" audit: ") && line.contains(r#"from="127.0.0.1""#));
+    lines
+        .filter(|line| parts.iter().all(|part| line.contains(part)))
+        .count()
+}
+
+#[test]
+fn the_audit_log_has_refusals_and_changes_and_only_the_file_of_users_has_passwords() {
+    for level in ["logLevel=error", "logLevel=trace"] {
+        let store = tempfile::tempdir().unwrap();
+        let mut broker = start_broker(
+            store.path(),
+            &[&KEYS[..], &[level, "mappedFileSizeCommitLog=8388608"]].concat(),
+        );
+        let run =
+            |line: &str, account| bare(&format!("{line} -b {0} -n {0} {account}", broker.address));
+        for line in [
+            "createUser -u app -p app-hidden",
+            "createUser -u app -p app-hidden",
+            "createAcl -s User:app -r Topic:Orders -a Pub -d Allow",
+            "updateBrokerConfig -k maxTopics -v 77",
+            "updateBrokerConfig -k secretKey -v key-hidden",
+            "updateAclConfig -a billing -s plain-hidden",
+            "listUser",
+        ] {
+            run(line, ROOT);
+        }
+        for _ in 0..12 {
+            run("deleteUser -u root", APP);
+        }
+        broker.stop();
+        let log = broker.log();
+        for parts in [
+            [r#"user="root""#, "username=app", r#"result="ok""#],
+            ["AUTH_CREATE_USER", "failed with code 16", "exists already"],
+            ["User:app", "Topic:Orders", "Allow"],
+            ["UPDATE_BROKER_CONFIG", "maxTopics=77", r#"result="ok""#],
+            ["UPDATE_BROKER_CONFIG", "secretKey=***", "failed"],
+        ] {
+            assert_eq!(audit_lines(&log, &parts), 1, "{parts:?}: {log}");
+        }
+        assert_eq!(audit_lines(&log, &["AUTH_LIST_USER"]), 0);
+        // Each refusal has a line or is counted in one, wherever a period ends.
+        let refusals = audit_lines(
+            &log,
+            &[
+                "refused",
+                r#"user="app""#,
+                "AUTH_DELETE_USER",
+                "Update on Cluster:DefaultCluster",
+            ],
+        );
+        assert_eq!(refusals + audit_lines(&log, &["repeated=2"]), 12, "{log}");
+        assert!(!log.contains("-hidden"), "{log}");
+        for folder in ["config", "commitlog"] {
+            for (path, content) in files(&store.path().join(folder)) {
+                if String::from_utf8_lossy(&content).contains("-hidden") {
+                    assert!(path.to_string_lossy().contains("users.json"), "{path:?}");
+                    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_name_server_has_an_audit_log_too() {
+    let home = tempfile::tempdir().unwrap();
+    let accounts = "accounts:\n- {accessKey: operator, secretKey: operator-hidden, admin: true}";
+    std::fs::write(home.path().join("accounts.yml"), accounts).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_mqnamesrv"));
+    command
+        .env_clear()
+        .env("HOME", home.path())
+        .current_dir(home.path());
+    command.args("--listen 127.0.0.1:0 --set aclEnable=true --set aclFile=accounts.yml".split(' '));
+    let mut server = Program::start(command);
+    for account in [APP, "--access-key operator --secret-key operator-hidden"] {
+        bare(&format!(
+            "updateKvConfig -s space -k colour -v red -n {} {account}",
+            server.address
+        ));
+    }
+    server.stop();
+    let log = server.log();
+    assert_eq!(
+        audit_lines(&log, &["refused", r#"user="app""#, "PUT_KV_CONFIG"]),
+        1,
+        "{log}"
+    );
+    assert_eq!(
+        audit_lines(
+            &log,
+            &[r#"user="operator""#, "key=colour", r#"result="ok""#]
+        ),
+        1,
+        "{log}"
+    );
+}
