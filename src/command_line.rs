@@ -169,7 +169,31 @@ pub fn broker(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     minimq_broker::run_with_proxy(arguments, proxy::INSIDE_BROKER)
 }
 
+/// The single servers read their keys from the environment, and this program does not. It must not seem to be closed.
+fn refuse_security_variables(options: &Options) -> Result<(), String> {
+    for (key, closed) in [
+        ("aclEnable", "true"),
+        ("authenticationEnabled", "true"),
+        ("authorizationEnabled", "true"),
+        ("tls.server.mode", "enforcing"),
+        ("tls.server.need.client.auth", "require"),
+        ("tls.server.authClient", "true"),
+    ] {
+        let name = minimq_common::config::environment_name(key);
+        let pair = format!("{key}={closed}");
+        let is_asked =
+            std::env::var(&name).is_ok_and(|value| value.trim().eq_ignore_ascii_case(closed));
+        if is_asked && !options.set.contains(&pair) {
+            return Err(format!(
+                "{name} has no effect on this program: add --set {pair}"
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn builder(options: &Options) -> Result<ClusterBuilder, String> {
+    refuse_security_variables(options)?;
     let ports = match options.port {
         Some(0) => Ports::Free,
         Some(port) => Ports::From(port),

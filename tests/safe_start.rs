@@ -229,6 +229,19 @@ fn no_server_ignores_a_security_setting() {
 }
 
 #[test]
+fn the_cluster_in_one_process_refuses_a_security_variable() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_minimq"));
+    command.env("MINIMQ_ACLENABLE", "true").args([
+        "--memory",
+        "--host",
+        "127.0.0.1",
+        "--port",
+        "0",
+    ]);
+    assert!(run(command).unwrap_err().contains("--set aclEnable=true"));
+}
+
+#[test]
 fn every_server_checks_its_file_and_calls_no_empty_one_good() {
     let home = tempfile::tempdir().unwrap();
     for program in [BROKER, NAME_SERVER, FILTER_SERVER] {

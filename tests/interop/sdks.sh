@@ -30,5 +30,7 @@ fi
 
 # Offline first, which is quick when everything is there.
 (cd "$sdk/java" && { mvn -q -B -o compile >/dev/null 2>&1 || mvn -q -B compile; })
+stock=-Drocketmq.version=5.5.0
+(cd "$sdk/../java" && { mvn -q -B -o "$stock" compile >/dev/null 2>&1 || mvn -q -B "$stock" compile; })
 
 BIN=$(realpath "${BIN:-target/debug}") INSTALLED=$installed exec "$installed/python/bin/python" "$sdk/main.py" "$@"

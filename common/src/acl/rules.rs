@@ -17,13 +17,14 @@ use super::users::{User, Users};
 const LONGER_THAN: usize = 6;
 
 /// The rules in force.
-#[derive(Clone, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Rules {
     pub(super) white_list: AddressList,
     pub(super) accounts: HashMap<Arc<str>, Arc<Account>>,
 }
 
 /// An account of `plain_acl.yml`, or a user.
+#[derive(Debug)]
 pub(super) struct Account {
     pub(super) secret: Secret,
     pub(super) signing_key: SigningKey,

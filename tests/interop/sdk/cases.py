@@ -12,7 +12,7 @@ from functools import partial
 from threading import Event, Thread
 from typing import Any
 
-from harness import BIN, INSTALLED, LIMIT, PYTHON, REPOSITORY, CallFailed, Client, Cluster, Driver, Json, Ours, Processes, equal, until
+from harness import BIN, INSTALLED, LIMIT, PYTHON, REPOSITORY, CallFailed, Client, Cluster, Driver, Json, Ours, Processes, StockAdmin, equal, until
 
 FIELDS: Json = {"tag": "TagA", "keys": ["key-1", "key-2"], "properties": {"colour": "red", "名前": "値 & = 1"}}
 TEXT = "Grüße, 你好, 🦀"
@@ -238,17 +238,17 @@ def deployed_filter(c: Case) -> None:
     equal(bodies(c.client("simple").consume(2)), ["20", "10"])
 
 
+def refused(what: str, action: Callable[[], object], reason: str = "40100") -> None:
+    try:
+        action()
+    except CallFailed as error:
+        assert re.search(reason, str(error)), f"{what}: {error}"
+    else:
+        raise AssertionError(f"{what} is not refused")
+
+
 def access_control(c: Case) -> None:
     """The cluster has the accounts of accounts.yml."""
-
-    def refused(what: str, action: Callable[[], object], reason: str = "40100") -> None:
-        try:
-            action()
-        except CallFailed as error:
-            assert re.search(reason, str(error)), f"{what}: {error}"
-        else:
-            raise AssertionError(f"{what} is not refused")
-
     user = {"key": "SdkUser", "secret": "sdk-user-secret"}
     c.cluster.topic("ReadOnly")
     c.cluster.topic(c.name)
@@ -263,6 +263,43 @@ def access_control(c: Case) -> None:
     # The Java SDK only logs why its settings were refused.
     no_settings = "the service has FAILED" if c.driver.sdk == "java" else "40100"
     refused("a group without permission", lambda: c.client("simple", group="Forbidden", **user).poll(), no_settings)
+
+
+def users(processes: Processes, drivers: dict[str, Driver]) -> None:
+    """The stock tool manages a user and its ACL, and every SDK obeys each change at once."""
+    root = 'initAuthenticationUser={"username":"root","password":"root-secret"}'
+    cluster = Ours(processes, "users", "authenticationEnabled=true", "authorizationEnabled=true", root)
+    stock = StockAdmin(processes, cluster, "root", "root-secret")
+    until("the stock tool", lambda: stock.run("listUser", "root .*Super"), tolerate=True)
+    stock.run("createUser -u app -p first-secret")
+    stock.run("updateUser -u app -p app-secret")
+    stock.run("createAcl -s User:app -r Topic:App-*,Group:App-* -a Pub,Sub -d Allow -i 127.0.0.0/8")
+    assert "secret" not in stock.run("getUser -u app", "app .*Normal +enable")
+    stock.run("getAcl -s User:app", r"Custom +Group:App-\* +\[Pub, Sub\] +\[127.0.0.0/8\] +Allow")
+    stock.run("listAcl -r Topic", "User:app +Custom +Topic:App-")
+    user = {"key": "app", "secret": "app-secret"}
+    producers = []
+    for sdk, driver in drivers.items():
+        c = Case(cluster, driver, drivers["java"], f"App-{sdk}")
+        stock.run(f"updateTopic -t {c.name} -r 1 -w 1")
+        producers.append(c.client("producer", **user))
+        receipt = producers[-1].send("allowed")
+        equal(c.client("simple", **user).consume(1)[0]["id"], receipt["id"])
+    for change, may_send in [
+        ("updateAcl -s User:app -r Topic:App-* -a Sub -d Allow", False),
+        ("createAcl -s User:app -r Topic:* -a All -d Allow", True),
+        ("updateUser -u app -s disable", False),
+        ("updateUser -u app -s enable", True),
+        ("deleteAcl -s User:app -r Topic:*", False),
+        ("updateUser -u app -t Super", True),
+        ("deleteUser -u app", False),
+    ]:
+        stock.run(change)
+        for producer in producers:
+            if may_send:
+                producer.send("allowed")
+            else:
+                refused(f"{producer.driver.sdk} after {change}", partial(producer.send, "no"))
 
 
 PORTABLE = [push_holds, recall, simple_redelivery, simple_change, push_retry, push_fifo, push, timed, check_back, transaction]

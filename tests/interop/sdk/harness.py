@@ -17,6 +17,7 @@ import itertools
 import json
 import os
 import random
+import re
 import socket
 import subprocess
 import threading
@@ -164,6 +165,27 @@ class Ours(Cluster):
     def start_proxy(self) -> None:
         keys = settings(f"grpcServerPort={self.endpoint.split(':')[1]}")
         self.proxy = self.processes.serve(f"{self.name}-proxy{next(numbers)}", BIN / "mqproxy", "-n", self.namesrv, *keys)
+
+
+class StockAdmin:
+    """The stock mqadmin of 5.5.0, with an account in its conf/tools.yml."""
+
+    def __init__(self, processes: Processes, cluster: Cluster, key: str, secret: str) -> None:
+        home = processes.folder / "stock-admin"
+        (home / "conf").mkdir(parents=True)
+        (home / "conf/tools.yml").write_text(f"accessKey: {key}\nsecretKey: {secret}\n")
+        built = HERE.parent / "java/target/5.5.0"
+        jvm = ["-XX:TieredStopAtLevel=1", f"-Duser.home={home}", f"-Drocketmq.home.dir={home}", "-cp", f"{built}/classes:{built}/lib/*"]
+        self.process = processes.start(home.name, "java", *jvm, "minimq.interop.MqadminLines", pipes=True)
+        self.namesrv = cluster.namesrv
+
+    def run(self, line: str, wanted: str = "success") -> str:
+        """Runs a command for the whole cluster. The tool has no exit status, so its output must match `wanted`."""
+        print(f"{line} -c DefaultCluster -n {self.namesrv}", file=self.process.stdin, flush=True)
+        printed = "".join(itertools.takewhile(lambda one: one != "END\n", self.process.stdout or []))
+        if not re.search(wanted, printed):
+            raise CallFailed(f"{line}: {printed}")
+        return printed
 
 
 class Driver:

@@ -43,17 +43,21 @@ final class Mqadmin {
         System.setOut(new PrintStream(printed, true, StandardCharsets.UTF_8));
         System.setErr(new PrintStream(complaints, true, StandardCharsets.UTF_8));
         try {
-            // The tool keeps its command objects, and some of those cannot run twice.
-            var commands = Stream.of(MQAdminStartup.class.getDeclaredFields()).filter(f -> f.getType() == List.class).findFirst().orElseThrow();
-            commands.setAccessible(true);
-            ((List<?>) commands.get(null)).clear();
-            MQAdminStartup.main0(Stream.concat(Stream.of(words), Stream.of("-n", c.namesrv)).toArray(String[]::new), null);
+            runTool(Stream.concat(Stream.of(words), Stream.of("-n", c.namesrv)).toArray(String[]::new));
         } finally {
             System.setOut(out);
             System.setErr(err);
         }
         if (complaints.size() > 0) throw new AssertionError(complaints.toString(StandardCharsets.UTF_8));
         return printed.toString(StandardCharsets.UTF_8);
+    }
+
+    static void runTool(String[] words) throws Exception {
+        // The tool keeps its command objects, and some of those cannot run twice.
+        var commands = Stream.of(MQAdminStartup.class.getDeclaredFields()).filter(f -> f.getType() == List.class).findFirst().orElseThrow();
+        commands.setAccessible(true);
+        ((List<?>) commands.get(null)).clear();
+        MQAdminStartup.main0(words, null);
     }
 
     /** Demands each of `wanted` (regular expressions, `.` matches line ends not) in a command's output. */
