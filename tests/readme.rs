@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 
 use minimq_client::{Client, Filter, Message, StartFrom};
+use minimq_common::acl::Permission;
+use minimq_common::acl::internal::{Ask, Plain, Right, TABLE};
 use minimq_testkit::{alone, ports};
 
 /// The code blocks of a page in one language.
@@ -181,6 +183,8 @@ fn checkout(folder: &Path, ports: &dyn Fn(&str) -> String) {
         ("mqnamesrv", env!("CARGO_BIN_EXE_mqnamesrv")),
         ("mqbroker", env!("CARGO_BIN_EXE_mqbroker")),
         ("mqfiltersrv", env!("CARGO_BIN_EXE_mqfiltersrv")),
+        #[cfg(feature = "proxy")]
+        ("mqproxy", env!("CARGO_BIN_EXE_mqproxy")),
     ] {
         // The output is written to a file, in which the start message can be found. A check of the configuration ends at once.
         let log = match name {
@@ -210,6 +214,7 @@ fn the_shell_blocks_run() {
         "docs/first-steps.md",
         "docs/running.md",
         "docs/replication.md",
+        "docs/security.md",
     ] {
         let folder = tempfile::tempdir().unwrap();
         // `minimq` derives its brokers' ports from that of the name server.
@@ -219,7 +224,7 @@ fn the_shell_blocks_run() {
             for (usual, above) in [("10911", 10), ("10921", 20), ("10931", 30)] {
                 text = text.replace(usual, &(base + above).to_string());
             }
-            text
+            text.replace("Port=8081", &format!("Port={}", base + 40))
         };
         checkout(folder.path(), &ports);
         let mut script = ports(PRELUDE);
@@ -227,9 +232,15 @@ fn the_shell_blocks_run() {
             script.push_str(&ports(line));
             script.push('\n');
             // The other pages are pasted at once, and wait by themselves.
-            if line.ends_with(" &") && !["docs/running.md", "docs/replication.md"].contains(&name) {
+            if line.ends_with(" &")
+                && !["docs/running.md", "docs/replication.md", "docs/security.md"].contains(&name)
+            {
                 script.push_str("wait_ready\n");
             }
+        }
+        if name == "docs/security.md" {
+            // No step needs the filter server or the proxy, but all four roles must have started.
+            script.push_str(&"wait_ready\n".repeat(3 + usize::from(cfg!(feature = "proxy"))));
         }
         let output = Process::new("bash")
             .args(["-c", &script])
@@ -248,6 +259,16 @@ fn the_shell_blocks_run() {
             String::from_utf8_lossy(&output.stdout),
             String::from_utf8_lossy(&output.stderr)
         );
+        let printed = String::from_utf8_lossy(&output.stdout);
+        for (_, refusal) in script
+            .lines()
+            .filter_map(|line| line.split_once("|| echo "))
+        {
+            assert!(
+                printed.contains(refusal.trim_matches('"')),
+                "{name}: not {refusal}"
+            );
+        }
     }
 }
 
@@ -356,4 +377,68 @@ fn the_units_name_programs_and_files_that_exist() {
         assert!(suggested.all(|(_, folder)| folder == "/var/log/minimq"));
         assert!(text.contains("\nLogsDirectory=minimq\n"), "{role}");
     }
+}
+
+fn right_text(right: Right<'_>) -> String {
+    let plain = match right.plain {
+        Plain::Admin => "admin".to_owned(),
+        Plain::Permission(Permission::ANY) => "PUB or SUB".to_owned(),
+        Plain::Permission(permission) => permission.to_string(),
+    };
+    let mut actions: Vec<_> = right.actions.names().collect();
+    if actions.is_empty() {
+        actions.push("Super");
+    }
+    format!("{plain} ({})", actions.join(" or "))
+}
+
+fn needs_text(asks: &[Ask]) -> String {
+    let mut parts: Vec<(Vec<&str>, String)> = Vec::new();
+    for ask in asks {
+        let (resource, right) = match *ask {
+            Ask::Topic(_, level) => ("topic", level.on_topic("")),
+            Ask::Group(_, level) => ("group", level.on_group("")),
+            Ask::Cluster(level) => ("cluster", level.on_cluster()),
+            Ask::Body(level) => ("each topic and group", level.on_topic("")),
+            Ask::Message(level) => ("message", level.on_topic("")),
+            Ask::Entries(level) => ("entries", level.on_topic("")),
+            Ask::OtherAccounts(level) => (
+                "cluster, to see those of other accounts",
+                level.on_cluster(),
+            ),
+        };
+        let right = right_text(right);
+        match parts.iter_mut().find(|(_, known)| *known == right) {
+            Some((resources, _)) if resources.contains(&resource) => {}
+            Some((resources, _)) => resources.push(resource),
+            None => parts.push((vec![resource], right)),
+        }
+    }
+    let texts = parts
+        .iter()
+        .map(|(resources, right)| format!("{}: {right}", resources.join(", ")));
+    texts
+        .reduce(|all, next| format!("{all}; {next}"))
+        .unwrap_or_else(|| "any account".to_owned())
+}
+
+#[test]
+fn the_rights_table_is_that_of_the_code() {
+    let mut seen = std::collections::BTreeSet::new();
+    let mut table = String::new();
+    for row in TABLE {
+        assert!(
+            row.codes.iter().all(|code| seen.insert(code)),
+            "a code has two rows: {row:?}"
+        );
+        let codes: Vec<_> = row.codes.iter().map(i32::to_string).collect();
+        table += &format!(
+            "| {} | {} | {} |\n",
+            codes.join(", "),
+            row.what,
+            needs_text(row.asks)
+        );
+    }
+    let is_shown = page("docs/security.md").contains(&format!("---|\n{table}\n"));
+    assert!(is_shown, "copy this into docs/security.md:\n{table}");
 }

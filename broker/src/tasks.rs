@@ -13,6 +13,7 @@ use crate::arrivals::ArrivalListener;
 use crate::base::{Refusal, in_thread};
 use crate::requests::access::watch_access;
 use crate::requests::outgoing::send_notices;
+use crate::requests::withdrawal::enforce_withdrawals;
 use crate::services::Broker;
 
 /// How long commits of offsets are gathered.
@@ -35,6 +36,7 @@ impl Broker {
             Box::pin(self.replication.clone().tell_replaced_master()),
             Box::pin(sample_statistics(self.clone())),
             Box::pin(watch_access(self.clone())),
+            Box::pin(enforce_withdrawals(self.clone())),
         ]);
         self.start_log_tasks();
         let waiting = self.waiting.clone();

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::{AclError, Needs, Request, needs_of};
+use minimq_common::acl::Request;
+use minimq_common::acl::internal::{Denied, Level, Rights};
 use minimq_common::monitoring::Monitored;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
@@ -13,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::server::State;
 use crate::{pull, upload};
 
-/// The codes for which [`check_access`] is the whole check. With access control, no other code is served.
+/// The codes whose rights [`check_access`] checks. With access control, no other code is served.
 const DECLARED: [i32; 4] = [
     request::PULL_MESSAGE,
     request::LITE_PULL_MESSAGE,
@@ -33,21 +34,26 @@ impl Service for Handler {
 
     fn request(&self, gone: &mut CancellationToken, command: Command, answers: &mut Answers<'_>) {
         let state = &self.0;
-        if let Err(error) = check_access(state, &command, answers.connection()) {
-            return answers.refuse(command.id(), AclError::CODE, &error.remark());
-        }
+        let rights = match check_access(state, &command, answers.connection()) {
+            Ok(rights) => rights,
+            Err(denied) => return answers.refuse(command.id(), denied.code(), &denied.remark()),
+        };
         if state.access.is_some() && !DECLARED.contains(&command.code) {
             return not_supported(&command, answers);
         }
         match command.code {
             request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => {
-                pull::pull(state, gone, &command, answers)
+                pull::pull(state, gone, rights, &command, answers)
             }
             request::REGISTER_MESSAGE_FILTER_CLASS => upload::upload(state, &command, answers),
             request::GET_FILTER_STATS => {
-                let figures = state.statistics().to_wire();
+                let mut figures = state.statistics();
+                // The last error of a filter may quote a message.
+                figures.filters.retain(|one| {
+                    rights.shows(Level::Read.on_both(&one.consumer_group, &one.topic))
+                });
                 let mut answer =
-                    Command::response_to(&command, response::SUCCESS).with_body(figures);
+                    Command::response_to(&command, response::SUCCESS).with_body(figures.to_wire());
                 if let Some(trouble) = state.trouble() {
                     answer = answer.with_ext(TROUBLE, &trouble.reason);
                 }
@@ -68,25 +74,24 @@ pub(crate) fn not_supported(command: &Command, answers: &mut Answers<'_>) {
     answers.refuse(command.id(), response::REQUEST_CODE_NOT_SUPPORTED, &remark);
 }
 
-/// Uploads and pulls need permission to consume the topic as the group. Statistics need any account.
-fn check_access(state: &State, command: &Command, connection: &Connection) -> Result<(), AclError> {
+/// The rights of a request's sender, if it has those on all that the request names.
+fn check_access(
+    state: &State,
+    command: &Command,
+    connection: &Connection,
+) -> Result<Rights, Denied> {
     let Some(access) = &state.access else {
-        return Ok(());
+        return Ok(Rights::UNLIMITED);
     };
-    // Code 361 means the same as code 11.
-    let code = if command.code == request::LITE_PULL_MESSAGE {
-        request::PULL_MESSAGE
-    } else {
-        command.code
-    };
-    let needs: Needs<'_> = needs_of(code, |name| command.ext.get(name)).unwrap_or_default();
-    let checked = Request {
-        code,
+    let caller = access.identify(&Request {
+        code: command.code,
         fields: || command.ext.iter(),
         body: &command.body,
         peer: connection.peer().ip(),
-    };
-    access.check(&checked, needs).map(|_| ()).inspect_err(|error| {
-        tracing::warn!(peer = %connection.peer(), code = command.code, %error, "request refused");
-    })
+    })?;
+    let rights = Rights::of(access, caller);
+    if DECLARED.contains(&command.code) {
+        rights.require_named(command)?;
+    }
+    Ok(rights)
 }

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{FOR_GROUP, OWN_FILTER, PullMessageRequest, PullMessageResponse};
+use minimq_protocol::message::split_records;
 use minimq_protocol::name::FILTERSRV_CONSUMER_GROUP;
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, SerializeType};
@@ -119,6 +121,7 @@ impl Offsets {
 pub(crate) fn pull(
     state: &Arc<State>,
     gone: &CancellationToken,
+    rights: Rights,
     command: &Command,
     answers: &mut Answers<'_>,
 ) {
@@ -135,11 +138,45 @@ pub(crate) fn pull(
     let responder = answers.later(id);
     let (state, gone) = (state.clone(), gone.clone());
     tokio::spawn(async move {
-        let serving = serve(&state, pull, permit);
-        if let Some((answer, permit)) = gone.run_until_cancelled(serving).await {
-            respond(responder, answer, permit);
+        // The broker sees only this server's account.
+        let key = pull.key.clone();
+        let needed = Level::Consume.on_both(&key.group, &key.topic);
+        tokio::select! {
+            biased;
+            () = gone.cancelled() => {}
+            denied = rights.withdrawn(|rights| rights.require(needed)) => {
+                responder.refuse(denied.code(), &denied.remark());
+            }
+            (answer, permit) = serve(&state, pull, permit) => {
+                respond(responder, consumable(&rights, &key.topic, answer), permit);
+            }
         }
     });
+}
+
+/// Ends an answer before the first retry or dead letter of a topic that the consumer may not read.
+fn consumable(rights: &Rights, topic: &str, mut answer: Answer) -> Answer {
+    if !rights.checks_each_message_of(topic) {
+        return answer;
+    }
+    let records = answer.records.iter().cloned().flat_map(split_records);
+    let messages: Vec<_> = match records.collect() {
+        Ok(messages) => messages,
+        Err(error) => return Answer::error(format!("a message is damaged: {error}")),
+    };
+    let count = match rights.consumable(&messages) {
+        Ok(count) => count,
+        Err(denied) => return Answer::refusal(denied.code(), denied.remark()),
+    };
+    if let Some((next, header)) = messages.get(count).zip(answer.header.as_mut()) {
+        header.next_begin_offset = next.queue_offset();
+    }
+    answer.records = messages
+        .into_iter()
+        .take(count)
+        .map(|message| message.into_raw())
+        .collect();
+    answer
 }
 
 fn parse(command: &Command, connection: u64) -> Result<Pull, String> {

@@ -31,7 +31,7 @@ use crate::upload;
 /// How often the statistics of filters are logged.
 const LOG: Duration = Duration::from_secs(60);
 /// How often the ACL file is checked for changes.
-const ACCOUNTS: Duration = Duration::from_secs(5);
+const ACCOUNTS: Duration = Duration::from_millis(500);
 /// Time for open requests after the server has stopped accepting new ones.
 const FINISH: Duration = Duration::from_secs(2);
 

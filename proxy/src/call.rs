@@ -5,11 +5,13 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use http::HeaderMap;
-use minimq_protocol::header::SdkCaller;
+use minimq_protocol::code::request;
+use minimq_protocol::header::{POLLING_TIMEOUT, SdkCaller};
 use minimq_protocol::{Command, version};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::link::{ClientBinding, Link};
+use crate::place::Place;
 use crate::responses::Responses;
 use crate::routes::Route;
 use crate::server::State;
@@ -34,13 +36,15 @@ pub(crate) struct Call {
     pub(crate) has_renewed: Arc<AtomicBool>,
     pub(crate) responses: Arc<Responses>,
     pub(crate) deadline: Instant,
+    /// `None` in the requests that watch the place, which must not keep it.
+    pub(crate) place: Option<Arc<Place>>,
     peer: Arc<str>,
     /// The value of `x-mq-date-time` and its signature.
     signed: Option<(String, String)>,
 }
 
 impl Call {
-    pub(crate) fn new(link: &Link, headers: &HeaderMap) -> Result<Self> {
+    pub(crate) fn new(link: &Arc<Link>, headers: &HeaderMap) -> Result<Self> {
         let id = header(headers, "x-mq-client-id");
         if !(1..=LONGEST_CLIENT_ID).contains(&id.len()) || id.contains(char::is_control) {
             let why = format!(
@@ -60,7 +64,7 @@ impl Call {
         let ClientBinding {
             session,
             has_renewed,
-            ..
+            place,
         } = link.bind(identity, headers)?;
         Ok(Self {
             state: link.state.clone(),
@@ -68,6 +72,7 @@ impl Call {
             has_renewed,
             deadline: Instant::now() + (time - link.state.timings.deadline_margin.min(time / 10)),
             responses: link.responses.clone(),
+            place: Some(place),
             peer: link.peer_text.clone(),
             signed: credential.map(|(_, signature)| {
                 (
@@ -82,6 +87,13 @@ impl Call {
     pub(crate) fn with_timeout(&self, time: Duration) -> Self {
         Self {
             deadline: Instant::now() + time,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn without_place(&self) -> Self {
+        Self {
+            place: None,
             ..self.clone()
         }
     }
@@ -109,12 +121,23 @@ impl Call {
         self.state
             .memory
             .check_room_to_brokers(request.body.len())?;
+        // An account without any right may ask for a description of nothing.
+        let needs_right =
+            request.code != request::DESCRIBE_FOR_SDK || request.ext.contains("topic");
         let answer = self
             .session
             .brokers
             .call(address, self.with_caller(request), self.time_left())
             .await;
         let result = answer.map_err(Refusal::from).and_then(succeeded);
+        if let Some(place) = &self.place {
+            match &result {
+                Err(refusal) if refusal.code == code::UNAUTHORIZED => place.note_refusal(),
+                Err(refusal) if refusal.remoting != Some(POLLING_TIMEOUT) => {}
+                _ if needs_right => place.admit(self),
+                _ => {}
+            }
+        }
         if result
             .as_ref()
             .is_err_and(|refusal| refusal.is_transient() && refusal.code != code::TOPIC_NOT_FOUND)

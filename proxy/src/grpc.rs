@@ -28,7 +28,8 @@ const LARGEST_REQUEST: usize = 256 << 10;
 /// The messages of a response, as `responses` encodes them. An error ends it with that status of gRPC.
 pub(crate) type Frames = BoxStream<'static, tonic::Result<Bytes>>;
 
-const METHODS: [&str; 13] = [
+/// The calls that the proxy serves.
+pub const METHODS: [&str; 13] = [
     "SendMessage",
     "AckMessage",
     "ReceiveMessage",
@@ -100,10 +101,7 @@ async fn answer(
     let state = &link.state;
     if method == "Telemetry" {
         let commands = Requests::new(body, LARGEST_REQUEST);
-        return Ok((
-            code::OK,
-            telemetry::open(Call::new(link, headers)?, commands),
-        ));
+        return Ok((code::OK, telemetry::open(link, headers, commands)?));
     }
     let call = Call::new(link, headers);
     let limit = match method {

@@ -2,6 +2,7 @@
 
 use minimq_common::config::Config;
 
+pub use crate::grpc::METHODS;
 pub use crate::timings::Timings;
 use crate::{Proxy, ProxyConfig, Running, StartError};
 

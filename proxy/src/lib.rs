@@ -11,6 +11,7 @@
 //! | `call` | what every handler works with: the caller, its deadline, requests to brokers |
 //! | `routes` | the brokers of each topic |
 //! | `session`, `membership` | one producer or consumer, and how brokers learn of it |
+//! | `place` | how long a client keeps its place, and the watch on its rights |
 //! | `discovery`, `send`, `receive`, `settle`, `telemetry` | the handlers |
 //! | `message` | between a message of the protocol and a stored record |
 //! | `timings` | the periods and time limits that no key sets |
@@ -30,6 +31,7 @@ mod membership;
 mod memory;
 mod message;
 mod metrics;
+mod place;
 mod receive;
 mod requests;
 mod responses;

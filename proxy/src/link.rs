@@ -1,13 +1,12 @@
 //! One HTTP/2 connection, from its first byte to its end.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::convert::Infallible;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
 use futures_util::FutureExt;
 use hyper::server::conn::http2;
@@ -17,11 +16,12 @@ use minimq_common::internal::Charge;
 use minimq_remoting::{Stream, is_due};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use crate::grpc;
 use crate::memory::{CALL_BYTES, CONNECTION_BYTES};
+use crate::place::Place;
 use crate::responses::Responses;
 use crate::server::State;
 use crate::session::{Identity, Session};
@@ -38,15 +38,26 @@ pub(crate) struct Link {
     permit: Option<OwnedSemaphorePermit>,
     calls: AtomicU64,
     open_calls: AtomicUsize,
-    bindings: Mutex<HashMap<Identity, ClientBinding>>,
+    bindings: Mutex<HashMap<Identity, Bound>>,
+    /// Notified when access control has refused one of its clients.
+    pub(crate) refused: Notify,
 }
 
 /// One client on one connection.
-#[derive(Clone)]
 pub(crate) struct ClientBinding {
     pub(crate) session: Arc<Session>,
     /// Whether messages that brokers renew have gone out on this connection.
     pub(crate) has_renewed: Arc<AtomicBool>,
+    pub(crate) place: Arc<Place>,
+}
+
+/// What a connection knows of a client. It goes with the client's place.
+struct Bound {
+    session: Arc<Session>,
+    has_renewed: Arc<AtomicBool>,
+    place: Weak<Place>,
+    /// Keeps the place between calls. A place that ends takes the lock of the bindings, so this is never dropped under it.
+    kept: Option<Arc<Place>>,
     /// Whether it has made a call since the last look.
     is_used: bool,
 }
@@ -78,6 +89,7 @@ pub(crate) async fn serve(
         calls: AtomicU64::new(0),
         open_calls: AtomicUsize::new(0),
         bindings: Mutex::default(),
+        refused: Notify::new(),
     });
     if link.permit.is_none()
         && is_due(
@@ -99,7 +111,8 @@ pub(crate) async fn serve(
             "a connection to the proxy has failed before its first call: {error}. This port serves the gRPC SDKs; other clients need that of a name server"
         );
     }
-    for binding in std::mem::take(&mut *link.bindings.lock()).into_values() {
+    let bindings = std::mem::take(&mut *link.bindings.lock());
+    for binding in bindings.into_values() {
         // A response may have been lost with the connection, and the brokers would renew its messages for hours.
         if binding.has_renewed.load(Ordering::Relaxed) {
             binding.session.brokers.close_all();
@@ -162,6 +175,7 @@ impl Link {
                 tracing::warn!(peer = %self.peer_text, "a client does not read its responses: its connection is closed");
                 return Ok(());
             }
+            () = self.until_in_the_way() => return Ok(()),
             () = stopping.cancelled() => {}
         }
         connection.as_mut().graceful_shutdown();
@@ -176,13 +190,37 @@ impl Link {
         loop {
             let before = self.calls.load(Ordering::Relaxed);
             sleep(self.state.timings.idle).await;
-            self.bindings
+            let unused: Vec<_> = self
+                .bindings
                 .lock()
-                .retain(|_, binding| std::mem::take(&mut binding.is_used));
+                .extract_if(|_, binding| !std::mem::take(&mut binding.is_used))
+                .collect();
+            drop(unused);
             if self.calls.load(Ordering::Relaxed) == before
                 && self.open_calls.load(Ordering::Relaxed) == 0
             {
                 return;
+            }
+        }
+    }
+
+    /// Returns when the proxy is full, and this connection has only clients that were refused.
+    async fn until_in_the_way(&self) {
+        loop {
+            self.refused.notified().await;
+            loop {
+                sleep(self.state.timings.rights_pause).await;
+                if self
+                    .bindings
+                    .lock()
+                    .values()
+                    .any(|bound| bound.kept.is_some())
+                {
+                    break;
+                }
+                if self.state.connections.available_permits() == 0 {
+                    return;
+                }
             }
         }
     }
@@ -211,26 +249,54 @@ impl Link {
     }
 
     pub(crate) fn bind(
-        &self,
+        self: &Arc<Self>,
         identity: Identity,
         headers: &http::HeaderMap,
     ) -> Result<ClientBinding> {
         let mut bindings = self.bindings.lock();
-        let binding = match bindings.entry(identity) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => {
-                let session = self
-                    .state
-                    .sessions
-                    .open(&self.state, place.key(), headers)?;
-                place.insert(ClientBinding {
-                    session,
-                    has_renewed: Arc::default(),
-                    is_used: true,
-                })
-            }
+        if let Some(bound) = bindings.get_mut(&identity)
+            && let Some(place) = bound.place.upgrade()
+        {
+            bound.is_used = true;
+            return Ok(ClientBinding {
+                session: bound.session.clone(),
+                has_renewed: bound.has_renewed.clone(),
+                place,
+            });
+        }
+        let binding = ClientBinding {
+            session: self.state.sessions.open(&self.state, &identity, headers)?,
+            has_renewed: Arc::default(),
+            place: Place::new(self, identity.clone()),
         };
-        binding.is_used = true;
-        Ok(binding.clone())
+        let bound = Bound {
+            session: binding.session.clone(),
+            has_renewed: binding.has_renewed.clone(),
+            place: Arc::downgrade(&binding.place),
+            kept: None,
+            is_used: true,
+        };
+        bindings.insert(identity, bound);
+        Ok(binding)
+    }
+
+    /// Keeps a place until it is idle or the connection ends.
+    pub(crate) fn keep(&self, place: &Arc<Place>) {
+        if let Some(bound) = self.bindings.lock().get_mut(&place.identity)
+            && std::ptr::eq(bound.place.as_ptr(), &**place)
+        {
+            bound.kept = Some(place.clone());
+        }
+    }
+
+    /// Forgets the client of a place, unless it has a newer one.
+    pub(crate) fn unbind(&self, place: &Place) {
+        let mut bindings = self.bindings.lock();
+        let bound = bindings.get(&place.identity);
+        if bound.is_some_and(|bound| std::ptr::eq(bound.place.as_ptr(), place)) {
+            let removed = bindings.remove(&place.identity);
+            drop(bindings);
+            drop(removed);
+        }
     }
 }

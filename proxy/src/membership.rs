@@ -15,6 +15,7 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::subscription::{ALL, TYPE_SQL92, TYPE_TAG};
 use minimq_protocol::{Command, name};
+use tokio::time::timeout;
 
 use crate::call::Call;
 use crate::routes::Route;
@@ -247,7 +248,7 @@ impl Call {
     }
 
     /// A producer is a member of one group for each topic, which has the topic's name. Check-backs go to that group.
-    fn heartbeat_data(&self) -> HeartbeatData {
+    pub(crate) fn heartbeat_data(&self) -> HeartbeatData {
         let member = &self.session.member;
         let activity = member.activity.lock();
         let consumer = activity.group.clone().map(|group_name| ConsumerData {
@@ -276,7 +277,7 @@ impl Call {
     }
 
     /// The masters of all topics of the client.
-    async fn masters(&self) -> BTreeSet<Arc<str>> {
+    pub(crate) async fn masters(&self) -> BTreeSet<Arc<str>> {
         let topics = {
             let activity = self.session.member.activity.lock();
             activity
@@ -341,6 +342,17 @@ fn only_if_forbidden(result: Result<()>) -> Result<()> {
 }
 
 pub(crate) async fn heartbeat(call: &Call, _: HeartbeatRequest) -> Result<Outcome> {
+    let data = call.heartbeat_data();
+    if data.consumer_data_set.is_empty() && data.producer_data_set.is_empty() {
+        // No broker knows this client yet, but one has to check its account.
+        let routes = &call.state.routes;
+        let masters = timeout(call.with_short_timeout().time_left(), routes.all_masters()).await;
+        let masters = masters.ok().and_then(Result::ok).unwrap_or_default();
+        let one = masters
+            .iter()
+            .min_by_key(|address| routes.is_suspect(address));
+        only_if_forbidden(call.heartbeat_at(one.into_iter(), &data).await)?;
+    }
     call.send_heartbeat().await.map(|()| success())
 }
 

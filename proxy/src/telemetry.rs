@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use futures_util::stream::{self, StreamExt};
+use http::HeaderMap;
 use minimq_protocol::header::{CheckTransactionStateRequest, DescribeForSdkRequest, MOST_RECEIVED};
 use minimq_protocol::{Command, Language, MessageView};
 use prost::Message as _;
@@ -15,8 +17,11 @@ use tokio::time::sleep;
 
 use crate::call::Call;
 use crate::grpc::{Frames, decode};
+use crate::link::Link;
 use crate::membership::{Description, filter_of};
+use crate::memory::Pending;
 use crate::message;
+use crate::place::Place;
 use crate::requests::Requests;
 use crate::responses::Responses;
 use crate::send::TransactionId;
@@ -94,48 +99,99 @@ fn settings_of(command: TelemetryCommand) -> Option<(Settings, usize)> {
     Some((settings, items.into_iter().flatten().sum()))
 }
 
-/// Answers the client's commands until one side ends the stream.
-pub(crate) fn open(call: Call, commands: Requests) -> Frames {
+/// Answers the client's commands until one side ends the stream, or the client loses a right that it uses.
+pub(crate) fn open(link: &Arc<Link>, headers: &HeaderMap, commands: Requests) -> Result<Frames> {
+    // Only to check the headers: a stream takes no place before its first settings, with which a broker checks its account.
+    drop(Call::new(link, headers)?);
+    let link = link.clone();
+    let headers = headers.clone();
     let (frames, mut receiver) = mpsc::channel(BACKLOG);
     let sender = Sender {
         frames,
-        responses: call.responses.clone(),
+        responses: link.responses.clone(),
     };
     tokio::spawn(async move {
         let ended = tokio::select! {
-            ended = answer_commands(&call, commands, &sender) => ended,
+            ended = serve(&link, &headers, commands, &sender) => ended,
             () = sender.frames.closed() => Ok(()),
-            () = call.state.stopping.cancelled() => Err(tonic::Status::unavailable("the proxy stops")),
+            () = link.state.stopping.cancelled() => Err(tonic::Status::unavailable("the proxy stops")),
         };
-        call.session
-            .member
-            .activity
-            .lock()
-            .stream
-            .take_if(|stream| stream.frames.same_channel(&sender.frames));
         if let Err(status) = ended {
             let _ = sender.frames.try_send(Err(status));
         }
     });
-    stream::poll_fn(move |cx| receiver.poll_recv(cx)).boxed()
+    Ok(stream::poll_fn(move |cx| receiver.poll_recv(cx)).boxed())
+}
+
+/// Takes a stream from its client when it ends.
+struct OpenStream<'s>(&'s Member, &'s Sender);
+
+impl Drop for OpenStream<'_> {
+    fn drop(&mut self) {
+        let Self(member, sender) = self;
+        member
+            .activity
+            .lock()
+            .stream
+            .take_if(|stream| stream.frames.same_channel(&sender.frames));
+    }
+}
+
+async fn serve(
+    link: &Arc<Link>,
+    headers: &HeaderMap,
+    mut commands: Requests,
+    sender: &Sender,
+) -> tonic::Result<()> {
+    let Some(first) = next_settings(&link.state, &mut commands).await? else {
+        return Ok(());
+    };
+    let call = Call::new(link, headers).map_err(unreadable)?;
+    let _open = OpenStream(&call.session.member, sender);
+    let withdrawn = OptionFuture::from(call.place.as_deref().map(Place::withdrawn));
+    tokio::select! {
+        biased;
+        ended = answer_commands(&call, first, commands, sender) => ended,
+        Some(refusal) = withdrawn => {
+            sender.try_send(&TelemetryCommand {
+                status: refusal.status(),
+                ..Default::default()
+            });
+            Err(tonic::Status::permission_denied(refusal.message))
+        }
+    }
+}
+
+/// `None` when the client has ended the stream.
+async fn next_settings(
+    state: &State,
+    commands: &mut Requests,
+) -> tonic::Result<Option<(Settings, Pending)>> {
+    while let Some((bytes, mut pending)) = commands.next(&state.memory).await.map_err(unreadable)? {
+        if let Some((settings, items)) = settings_of(decode(bytes).map_err(unreadable)?) {
+            pending.add(items * ITEM_BYTES).map_err(unreadable)?;
+            return Ok(Some((settings, pending)));
+        }
+    }
+    Ok(None)
 }
 
 async fn answer_commands(
     call: &Call,
+    first: (Settings, Pending),
     mut commands: Requests,
     sender: &Sender,
 ) -> tonic::Result<()> {
     let mut is_first = true;
     let pause = call.state.timings.settings_pause;
-    while let Some((bytes, mut pending)) = commands
-        .next(&call.state.memory)
-        .await
-        .map_err(unreadable)?
-    {
-        let Some((settings, items)) = settings_of(decode(bytes).map_err(unreadable)?) else {
-            continue;
+    let mut unanswered = Some(first);
+    loop {
+        if unanswered.is_none() {
+            unanswered = next_settings(&call.state, &mut commands).await?;
+        }
+        let Some((settings, _pending)) = unanswered.take() else {
+            return Ok(());
         };
-        pending.add(items * ITEM_BYTES).map_err(unreadable)?;
         let answer = loop {
             match answer(
                 &call.with_timeout(call.state.timings.settings_attempt),
@@ -177,6 +233,9 @@ async fn answer_commands(
                 }
             }
         };
+        if let Some(place) = &call.place {
+            place.admit(call);
+        }
         call.session.member.activity.lock().stream = Some(sender.clone());
         sender.send(&command, is_first, pause).await;
         if std::mem::take(&mut is_first) && call.session.member.language == Language::NodeJs {
@@ -187,7 +246,6 @@ async fn answer_commands(
             ));
         }
     }
-    Ok(())
 }
 
 async fn repeat(

@@ -53,6 +53,10 @@ pub struct Timings {
     pub memory_release: Duration,
     /// The least time between two equal warnings about connections.
     pub warning_interval: Duration,
+    /// A broker holds the request that watches a client's rights for this long.
+    pub rights_watch: Duration,
+    /// The pause between two such requests, and between two looks whether a refused connection has to make room.
+    pub rights_pause: Duration,
     /// The time for one attempt to answer a client's settings.
     pub settings_attempt: Duration,
     /// The pause before the next attempt.
@@ -91,6 +95,8 @@ impl Timings {
             response_read: seconds(60),
             memory_release: seconds(1),
             warning_interval: seconds(60),
+            rights_watch: seconds(30),
+            rights_pause: millis(500),
             settings_attempt: seconds(5),
             settings_pause: millis(500),
             settings_repeats: [200, 800, 2000].map(millis),

@@ -11,11 +11,13 @@ use minimq_protocol::code::request;
 use minimq_protocol::header::{PullMessageRequest, PullMessageResponse};
 use minimq_protocol::message::split_records;
 use minimq_protocol::sys_flag::pull::SUBSCRIPTION;
+use minimq_remoting::{Credentials, RequestSigner};
 use serde_json::json;
 
 use super::filters::modulo;
 use super::service::dead_letters;
 use super::support::{Lab, WAIT, runtime};
+use crate::broker_process::Wire;
 
 /// Keeps a message if its `SequenceId` can be divided by the parameter `by`, without which it does not start. For a negative one it
 /// logs the parameter `say` and traps.
@@ -553,5 +555,42 @@ fn only_an_administrator_changes_filters_and_only_a_consumer_reads_their_failure
             lab.ok(&format!("filterAttachments {someone}"));
             lab.fails(&format!("filterAttachments -g G {someone}"), 3);
         }
+    }
+}
+
+#[test]
+fn an_account_sees_only_the_filters_of_its_topics_and_groups() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("plain_acl.yml");
+    let accounts = "globalWhiteRemoteAddresses: [127.0.0.1]
+accounts:
+- {accessKey: the-owner, secretKey: the-secret, topicPerms: [T=SUB], groupPerms: [G=SUB]}
+- {accessKey: the-other, secretKey: the-secret, topicPerms: [T=SUB]}
+";
+    std::fs::write(&file, accounts).unwrap();
+    let keys = Cluster::builder().set("aclEnable", "true");
+    let scene = Scene::start(keys.set("aclFile", file.to_str().unwrap()));
+    let lab = &scene.lab;
+    scene.deploy("divisible", DIVISIBLE);
+    lab.ok("filterAttach divisible -g G -t T --param by=3 --param say=private");
+    lab.ok("updateGlobalWhiteAddr -c DefaultCluster -g 127.0.0.2");
+    let mut wire = Wire::connect(lab.broker(0)).unwrap();
+    let module = Command::request(request::GET_FILTER_MODULE)
+        .with_ext("name", "divisible")
+        .with_ext("version", "1");
+    for (account, is_shown) in [("the-owner", true), ("the-other", false)] {
+        let mut ask = |mut request| {
+            Credentials::new(account, "the-secret").sign(&mut request);
+            wire.call(&request)
+        };
+        let list = ask(Command::request(request::GET_DEPLOYED_FILTERS));
+        for word in ["private", "divisible"] {
+            assert_eq!(
+                String::from_utf8_lossy(&list.body).contains(word),
+                is_shown,
+                "{list:?}"
+            );
+        }
+        assert_eq!(ask(module.clone()).code == 0, is_shown);
     }
 }

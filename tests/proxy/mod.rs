@@ -7,6 +7,7 @@ mod limits;
 mod memory;
 mod programs;
 mod receiving;
+mod rights;
 mod sdk;
 mod sending;
 mod timeouts;

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
+use minimq_common::acl::internal::Denied;
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_protocol::HeaderError;
 use minimq_protocol::code::response;
@@ -76,6 +77,12 @@ impl Refusal {
             self.kind,
             Some(RefusalKind::NotMaster | RefusalKind::Stopping)
         )
+    }
+}
+
+impl From<Denied> for Refusal {
+    fn from(denied: Denied) -> Self {
+        Self::new(denied.code(), denied.remark())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use minimq_common::acl::internal::{Right, Rights};
 use minimq_remoting::Connection;
 use tokio::time::Instant;
 
@@ -15,6 +16,7 @@ const AVOIDED: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 struct Entry {
     connection: Connection,
+    rights: Rights,
     address: String,
     seen: Instant,
     /// Whether it runs deployed filters.
@@ -48,6 +50,15 @@ impl FilterServerRegistry {
         runners.map(|entry| entry.connection.clone()).collect()
     }
 
+    /// The connections of those whose account may no longer register.
+    pub(crate) fn without_right(&self) -> Vec<Connection> {
+        let entries = self.entries.lock();
+        let refused = entries
+            .iter()
+            .filter(|entry| entry.rights.require([Right::ADMIN]).is_err());
+        refused.map(|entry| entry.connection.clone()).collect()
+    }
+
     /// One of them. The same `turn` gives the same one while they all answer.
     pub(crate) fn runner(&self, turn: usize) -> Option<Connection> {
         let entries = self.entries.lock();
@@ -73,6 +84,7 @@ impl FilterServerRegistry {
     pub(crate) fn register(
         &self,
         connection: &Connection,
+        rights: &Rights,
         (address, runs_deployed): (&str, bool),
         now: Instant,
     ) -> Result<bool, Refusal> {
@@ -91,6 +103,7 @@ impl FilterServerRegistry {
         }
         entries.push(Entry {
             connection: connection.clone(),
+            rights: rights.clone(),
             address: address.to_owned(),
             seen: now,
             runs_deployed,

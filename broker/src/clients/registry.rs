@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use minimq_common::acl::internal::Rights;
 use minimq_common::internal::{ByteCount, Charge};
 use minimq_protocol::Language;
 use minimq_protocol::body::{
@@ -37,6 +38,10 @@ pub struct Member {
     pub library_version: Option<Arc<str>>,
     /// Time of the last heartbeat, ms since 1970.
     pub seen_ms: i64,
+    /// The rights of the account that has signed that heartbeat.
+    pub(crate) rights: Rights,
+    /// The topics that it subscribes in this group.
+    pub(crate) topics: Arc<[String]>,
 }
 
 #[derive(Debug, Default)]
@@ -71,8 +76,8 @@ pub struct GroupView {
 struct Tables {
     consumers: HashMap<String, ConsumerGroup>,
     producers: HashMap<String, HashMap<u64, Member>>,
-    /// Client id → connection, of producers.
-    producer_clients: HashMap<Arc<str>, Connection>,
+    /// Client id → the producer that gets the replies for it.
+    producer_clients: HashMap<Arc<str>, Member>,
     /// Client id → the connection of its last request for a reply, and the reverse. A client may ask before its first heartbeat.
     askers: HashMap<Arc<str>, Connection>,
     asker_of: HashMap<u64, Arc<str>>,
@@ -206,14 +211,20 @@ impl ClientRegistry {
         let mut tables = self.tables.write();
         let id = member.connection.id();
         let client = member.client_id.clone();
-        let connection = member.connection.clone();
+        let is_taken = tables.producer_clients.get(&client).is_some_and(|known| {
+            !known.rights.is_same_account(&member.rights) && !known.connection.is_closed()
+        });
+        let is_free = !tables.producer_clients.contains_key(&client);
         let members = tables.producers.entry(group.to_owned()).or_default();
-        let before = members.insert(id, member).map(|before| before.client_id);
-        if before.as_ref() != Some(&client) {
-            if let Some(before) = before {
-                tables.forget_producer_client(&before, id);
-            }
-            tables.producer_clients.insert(client, connection);
+        let before = members
+            .insert(id, member.clone())
+            .map(|before| before.client_id);
+        let is_new = before.as_ref() != Some(&client);
+        if let Some(before) = before.filter(|_| is_new) {
+            tables.forget_producer_client(&before, id);
+        }
+        if is_free || is_new && !is_taken {
+            tables.producer_clients.insert(client, member);
         }
         tables.join(group, id);
     }
@@ -384,7 +395,8 @@ impl ClientRegistry {
 
     /// The connection of a producer, by client id.
     pub fn producer_client(&self, client_id: &str) -> Option<Connection> {
-        self.tables.read().producer_clients.get(client_id).cloned()
+        let tables = self.tables.read();
+        Some(tables.producer_clients.get(client_id)?.connection.clone())
     }
 
     /// A client has sent a request on this connection. The first open connection keeps an id, and each has at most one.
@@ -499,7 +511,7 @@ impl Tables {
         if self
             .producer_clients
             .get(client_id)
-            .is_some_and(|known| known.id() == connection)
+            .is_some_and(|known| known.connection.id() == connection)
         {
             self.producer_clients.remove(client_id);
         }

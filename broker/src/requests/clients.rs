@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     CheckClientRequestBody, ClientVersions, Connection as ConnectionBody, ConsumerConnection,
@@ -106,7 +107,11 @@ fn with_versions<B>(body: B, members: &[Member]) -> Extended<B, ClientVersions> 
 }
 
 /// Code 203.
-pub(crate) fn consumer_connections(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn consumer_connections(
+    broker: &Arc<Broker>,
+    request: &Command,
+    rights: &Rights,
+) -> Handled {
     let header: GetConsumerConnectionListRequest<'_> = request.header()?;
     let view = broker.clients.group(header.consumer_group).ok_or_else(|| {
         Refusal::new(
@@ -122,18 +127,32 @@ pub(crate) fn consumer_connections(broker: &Arc<Broker>, request: &Command) -> H
         subscription_table: view
             .subscriptions
             .iter()
+            .filter(|(topic, _)| rights.sees_topic(topic))
             .map(|(t, s)| (t.clone(), s.data.clone()))
             .collect(),
     };
     Ok(success(request).with_body(with_versions(body, &view.members).to_wire()))
 }
 
+/// The members of a producer group that a caller may see, if there are any. No right belongs to the name of such a group.
+fn visible_producers(mut members: Vec<Member>, rights: &Rights) -> Option<Vec<Member>> {
+    if !rights.allows([Level::Inspect.on_cluster()]) {
+        members.retain(|member| member.rights.is_same_account(rights));
+    }
+    (!members.is_empty()).then_some(members)
+}
+
 /// Code 204.
-pub(crate) fn producer_connections(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn producer_connections(
+    broker: &Arc<Broker>,
+    request: &Command,
+    rights: &Rights,
+) -> Handled {
     let header: GetProducerConnectionListRequest<'_> = request.header()?;
     let members = broker
         .clients
         .producers_of(header.producer_group)
+        .and_then(|members| visible_producers(members, rights))
         .ok_or_else(|| {
             Refusal::error(format!(
                 "the producer group[{}] not exist",
@@ -147,7 +166,7 @@ pub(crate) fn producer_connections(broker: &Arc<Broker>, request: &Command) -> H
 }
 
 /// Code 328.
-pub(crate) fn all_producers(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn all_producers(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let info = |member: &Member| ProducerInfo {
         client_id: member.client_id.to_string(),
         language: member.language.name().map(str::to_owned),
@@ -159,13 +178,18 @@ pub(crate) fn all_producers(broker: &Arc<Broker>, request: &Command) -> Handled 
         .clients
         .all_producers()
         .into_iter()
+        .filter_map(|(group, members)| Some((group, visible_producers(members, rights)?)))
         .map(|(group, members)| (group, members.iter().map(info).collect()))
         .collect();
     Ok(success(request).with_body(ProducerTableInfo { data }.to_wire()))
 }
 
 /// Code 300.
-pub(crate) fn topic_consumed_by(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn topic_consumed_by(
+    broker: &Arc<Broker>,
+    request: &Command,
+    rights: &Rights,
+) -> Handled {
     let header: QueryTopicConsumeByWhoRequest<'_> = request.header()?;
     let mut groups: BTreeSet<String> = broker
         .clients
@@ -173,6 +197,7 @@ pub(crate) fn topic_consumed_by(broker: &Arc<Broker>, request: &Command) -> Hand
         .into_iter()
         .collect();
     groups.extend(broker.offsets.groups_of(header.topic));
+    groups.retain(|group| rights.sees_group(group));
     let body = GroupList {
         group_list: groups.into_iter().collect(),
     };

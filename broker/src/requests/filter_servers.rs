@@ -1,8 +1,6 @@
 //! Registers filter servers: code 301 (`FilterServerManager` of RocketMQ 4.9.8). A connection registers one address, and repeats this
 //! to keep it. Changes of the list are sent to the name servers at once.
 
-use std::sync::Arc;
-
 use minimq_protocol::Command;
 use minimq_protocol::header::{JUDGES, RegisterFilterServerRequest, RegisterFilterServerResponse};
 use minimq_remoting::Connection;
@@ -15,11 +13,12 @@ use super::context::{Handled, RequestContext, success};
 
 /// Code 301.
 pub(crate) fn register(cx: &mut RequestContext<'_, '_>, request: &Command) {
-    let handled = register_from(cx.broker, cx.connection(), request);
+    let handled = register_from(cx, request);
     cx.reply(request.id(), handled);
 }
 
-fn register_from(broker: &Arc<Broker>, connection: &Connection, request: &Command) -> Handled {
+fn register_from(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
+    let broker = cx.broker;
     let header: RegisterFilterServerRequest<'_> = request.header()?;
     if !header.filter_server_addr.contains(':') {
         return Err(Refusal::error(format!(
@@ -28,7 +27,8 @@ fn register_from(broker: &Arc<Broker>, connection: &Connection, request: &Comman
         )));
     }
     if broker.filter_servers.register(
-        connection,
+        cx.connection(),
+        &cx.rights,
         (header.filter_server_addr, request.ext.get(JUDGES).is_some()),
         Instant::now(),
     )? {

@@ -1,9 +1,11 @@
 //! Deployed filters: codes 31030 to 31035.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
+use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::Command;
-use minimq_protocol::body::FilterAttachment;
+use minimq_protocol::body::{DeployedFilters, FilterAttachment};
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
 
 use crate::base::Refusal;
@@ -39,9 +41,25 @@ pub(super) fn detach(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
     Ok(PendingResponse::after(change, success(request)))
 }
 
-/// Code 31034.
-pub(crate) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
+/// The attachments that a caller may see. Without a right on the cluster, it sees only the versions of the filters that these use.
+fn visible(broker: &Broker, rights: &Rights) -> DeployedFilters {
     let mut body = broker.deployed.to_body();
+    body.attached
+        .retain(|one| rights.sees(&one.attachment.group, &one.attachment.topic));
+    if !rights.allows([Level::Inspect.on_cluster()]) {
+        let used: HashSet<_> = body
+            .attached
+            .iter()
+            .map(|one| &one.attachment.name)
+            .collect();
+        body.versions.retain(|one| used.contains(&one.name));
+    }
+    body
+}
+
+/// Code 31034.
+pub(crate) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+    let mut body = visible(broker, rights);
     // Notes may quote messages, so they are only for those who may read these. They would also outgrow a frame.
     let wanted = request
         .ext
@@ -57,7 +75,17 @@ pub(crate) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
 }
 
 /// Code 31035.
-pub(crate) fn module(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn module(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let FilterVersionRequest { name, version } = request.header()?;
+    let inspect = [Level::Inspect.on_cluster()];
+    let is_visible = || {
+        visible(broker, rights)
+            .versions
+            .iter()
+            .any(|one| one.name == name)
+    };
+    if !rights.allows(inspect) && !is_visible() {
+        rights.require(inspect)?;
+    }
     Ok(success(request).with_body(broker.filters.found(name, version)?.1))
 }

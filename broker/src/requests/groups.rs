@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::body::{FullGroup, GroupsToSet};
 use minimq_protocol::code::response;
@@ -38,8 +39,11 @@ pub(crate) fn update_and_create_list(
 }
 
 /// Code 201.
-pub(crate) fn get_all(broker: &Arc<Broker>, request: &Command) -> Handled {
-    Ok(success(request).with_body(broker.groups.to_body().to_wire()))
+pub(crate) fn get_all(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+    let mut body = broker.groups.to_body();
+    body.subscription_group_table
+        .retain(|group, _| rights.shows([Level::List.on_group(group)]));
+    Ok(success(request).with_body(body.to_wire()))
 }
 
 /// Code 207.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::body::{ClientVersions, HeartbeatData, SubscriptionData};
 use minimq_protocol::header::sdk_peer;
 use minimq_protocol::{Command, name, perm};
@@ -18,7 +19,7 @@ use super::context::{PendingResponse, RequestContext, success};
 
 /// Code 34.
 pub(crate) fn heartbeat(cx: &mut RequestContext<'_, '_>, request: &Command) {
-    let done = register(cx.broker, cx.connection(), request);
+    let done = register(cx.broker, cx.connection(), request, &cx.rights);
     cx.reply_when_done(request.id(), done);
 }
 
@@ -67,6 +68,7 @@ fn register(
     broker: &Arc<Broker>,
     connection: &Connection,
     request: &Command,
+    rights: &Rights,
 ) -> Result<PendingResponse, Refusal> {
     let durability = broker.log.begin_change().synced().allow_without_slave();
     let versions = || (broker.topics.version(), broker.groups.version());
@@ -89,6 +91,8 @@ fn register(
         version: request.version,
         library_version: library_version(request).map(Arc::from),
         seen_ms: broker.clock.now_ms(),
+        rights: rights.clone(),
+        topics: Arc::default(),
     };
     let is_slave = broker.config.get().is_slave();
     for consumer in &data.consumer_data_set {
@@ -112,7 +116,12 @@ fn register(
                 tracing::warn!(group, topic = retry, "not created: {}", refusal.remark);
             }
         }
-        let changed = broker.clients.register_consumer(consumer, member.clone());
+        let topics = consumer.subscription_data_set.iter();
+        let subscriber = Member {
+            topics: topics.map(|one| one.topic.clone()).collect(),
+            ..member.clone()
+        };
+        let changed = broker.clients.register_consumer(consumer, subscriber);
         let subscriptions = consumer.subscription_data_set.iter();
         let registered = broker
             .registered_filters

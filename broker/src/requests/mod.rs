@@ -29,5 +29,6 @@ mod timers;
 mod topics;
 mod transactions;
 mod users;
+pub(crate) mod withdrawal;
 
 pub(crate) use server::BrokerService;

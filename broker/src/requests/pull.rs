@@ -29,6 +29,7 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) {
                     for_group: command.ext.get(FOR_GROUP),
                     connection: cx.answers.connection().id(),
                     peer,
+                    rights: &cx.rights,
                     header: &header,
                 };
                 let plan = cx
@@ -75,7 +76,10 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) {
             );
             pulls.hold(held, &config);
         }
-        Ok(got) if plan.needs_verdicts(pulls, &got) => {
+        Ok(got)
+            if plan.needs_verdicts(pulls, &got)
+                || plan.rights.checks_each_message_of(&plan.topic) =>
+        {
             plan.respond(pulls, cx.answers.later(id), got)
         }
         Ok(got) => {

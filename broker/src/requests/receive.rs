@@ -18,15 +18,13 @@ use tokio::time::Instant;
 use crate::base::Refusal;
 use crate::clients::{Admission, filter_for};
 use crate::consume::receive::{
-    Handle, Outcome, ReceiveRequest, ReceivedBatch, Settled, Settlement,
+    Handle, MOST_ACKNOWLEDGED, Outcome, ReceiveRequest, ReceivedBatch, Settled, Settlement,
 };
 use crate::services::Broker;
 
 use super::context::{PendingResponse, RequestContext, admit};
 
 const LONGEST_POLL_MS: i64 = 600_000;
-/// Messages that one request acknowledges.
-const MOST_ACKNOWLEDGED: usize = 1 << 16;
 
 /// A number in each handle, by which one of another group or topic is noticed. It is never 999, which stands for order in 5.x.
 pub(super) fn checksum(group: &str, topic: &str) -> i32 {
@@ -62,6 +60,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) {
                     .check_group_length(header.consumer_group)?;
                 cx.broker.catalog.check_topic_length(header.topic)?;
                 let wanted = ReceiveRequest {
+                    rights: cx.rights.clone(),
                     queue_id: (header.queue_id >= 0).then_some(header.queue_id),
                     count: within(
                         "maxMsgNums",

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{MessageQueue, ReceivedQueues};
 use minimq_protocol::header::GetConsumerListByGroupRequest;
@@ -12,12 +13,13 @@ use crate::services::Broker;
 use super::context::{Handled, success};
 
 /// Code 31008.
-pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let group = request
         .header::<GetConsumerListByGroupRequest<'_>>()?
         .consumer_group;
     let mut topics = broker.log.tables().received.topics_of(group);
     let mut queues = Vec::new();
+    topics.retain(|topic| rights.sees(group, topic));
     topics.sort();
     let at_limit = broker.receives.room(group, &broker.config.get()) <= 0;
     for topic in topics {

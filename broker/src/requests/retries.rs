@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::header::{
     ConsumerSendMsgBackRequest, GetDeadLettersRequest, HandleDeadLettersResponse, LAST_ERROR,
@@ -46,8 +47,9 @@ pub(super) fn dead_letters(broker: &Arc<Broker>, request: &Command) -> Handled {
 pub(super) fn handle_dead_letters(
     broker: &Arc<Broker>,
     request: &Command,
+    rights: &Rights,
 ) -> Result<PendingResponse, Refusal> {
-    let (change, count) = broker.retries.handle_letters(&request.header()?)?;
+    let (change, count) = broker.retries.handle_letters(&request.header()?, rights)?;
     let answer = success(request).with_header(&HandleDeadLettersResponse { count });
     Ok(PendingResponse::after(change, answer))
 }

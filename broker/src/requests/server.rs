@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minimq_common::acl::AclError;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::command::UsualSend;
+use minimq_protocol::header::WATCH_RIGHTS;
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 
 use crate::base::Peer;
@@ -18,7 +18,7 @@ use super::context::RequestContext;
 use super::{
     access, admin, assignment, clients, filter_servers, filters, groups, heartbeat, locks, offsets,
     one_queue, pull, query, receive, received_queues, replication, reset, retries, sdk, send,
-    statistics, timers, topics, transactions, users,
+    statistics, timers, topics, transactions, users, withdrawal,
 };
 
 /// The broker as a service.
@@ -56,15 +56,15 @@ impl Service for BrokerService {
         if command.serialize == minimq_protocol::SerializeType::Rocketmq {
             command.code = whole_code(command.code);
         }
-        if let Some(control) = &self.broker.access
-            && let Err(refused) = access::check(control, answers.connection(), &command)
-        {
-            return answers.refuse(command.id(), AclError::CODE, &refused.remark());
-        }
+        let rights = match access::check(&self.broker, session.peer, &command) {
+            Ok(rights) => rights,
+            Err(refusal) => return answers.answer(command.id(), refusal.to_answer(command.id())),
+        };
         let mut cx = RequestContext {
             broker: &self.broker,
             session,
             answers,
+            rights,
         };
         dispatch(&mut cx, command);
     }
@@ -148,7 +148,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::DESCRIBE_FOR_SDK => cx.slow(command, sdk::describe),
         request::QUERY_ASSIGNMENT => assignment::query_assignment(cx, command),
         request::SET_MESSAGE_REQUEST_MODE => cx.slow(command, assignment::set_mode),
-        request::GET_RECEIVED_QUEUES => cx.slow(command, received_queues::received_queues),
+        request::GET_RECEIVED_QUEUES => cx.slow_as(command, received_queues::received_queues),
         request::QUERY_CONSUMER_OFFSET => offsets::query(cx, command),
         request::UPDATE_CONSUMER_OFFSET => offsets::update(cx, &command),
         request::GET_MAX_OFFSET => offsets::max(cx, &command),
@@ -160,22 +160,25 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
             cx.slow_with(Peer::Consumers, command, reset::consumer_status)
         }
         request::GET_DEAD_LETTERS => cx.slow(command, retries::dead_letters),
-        request::HANDLE_DEAD_LETTERS => cx.slow(command, retries::handle_dead_letters),
+        request::HANDLE_DEAD_LETTERS => cx.slow_as(command, retries::handle_dead_letters),
         request::MOVE_QUEUE_OFFSET => cx.slow(command, one_queue::move_queue_offset),
         request::CLONE_GROUP_OFFSET => cx.slow(command, offsets::clone_group),
+        request::HEART_BEAT if command.ext.contains(WATCH_RIGHTS) => {
+            withdrawal::watch_rights(cx, &command)
+        }
         request::HEART_BEAT => heartbeat::heartbeat(cx, &command),
         request::UNREGISTER_CLIENT => clients::unregister(cx, &command),
         request::CHECK_CLIENT_CONFIG => cx.slow(command, clients::check_client),
         request::GET_CONSUMER_LIST_BY_GROUP => cx.slow(command, clients::consumer_ids),
-        request::GET_CONSUMER_CONNECTION_LIST => cx.slow(command, clients::consumer_connections),
-        request::GET_PRODUCER_CONNECTION_LIST => cx.slow(command, clients::producer_connections),
-        request::GET_ALL_PRODUCER_INFO => cx.slow(command, clients::all_producers),
-        request::QUERY_TOPIC_CONSUME_BY_WHO => cx.slow(command, clients::topic_consumed_by),
+        request::GET_CONSUMER_CONNECTION_LIST => cx.slow_as(command, clients::consumer_connections),
+        request::GET_PRODUCER_CONNECTION_LIST => cx.slow_as(command, clients::producer_connections),
+        request::GET_ALL_PRODUCER_INFO => cx.slow_as(command, clients::all_producers),
+        request::QUERY_TOPIC_CONSUME_BY_WHO => cx.slow_as(command, clients::topic_consumed_by),
         request::LOCK_BATCH_MQ => locks::lock(cx, &command),
         request::UNLOCK_BATCH_MQ => locks::unlock(cx, &command),
         request::CONSUMER_SEND_MSG_BACK => cx.slow(command, retries::send_back),
         request::RECALL_MESSAGE => cx.slow_with(Peer::Slaves, command, timers::recall),
-        request::GET_WAITING_MESSAGES => cx.slow(command, timers::list),
+        request::GET_WAITING_MESSAGES => cx.slow_as(command, timers::list),
         request::UPDATE_AND_CREATE_TOPIC => cx.slow(command, topics::update_and_create),
         request::UPDATE_AND_CREATE_TOPIC_LIST => cx.slow(command, topics::update_and_create_list),
         request::DELETE_TOPIC_IN_BROKER => cx.slow(command, topics::delete),
@@ -185,27 +188,27 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
             cx.slow(command, groups::update_and_create_list);
         }
-        request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => cx.slow(command, groups::get_all),
+        request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => cx.slow_as(command, groups::get_all),
         request::DELETE_SUBSCRIPTIONGROUP => cx.slow(command, groups::delete),
         request::SEND_REPLY_MESSAGE | request::SEND_REPLY_MESSAGE_V2 => send::reply(cx, command),
         request::END_TRANSACTION => cx.session.ends.push(command),
         request::RESUME_CHECK_HALF_MESSAGE => cx.slow(command, transactions::resume),
-        request::QUERY_MESSAGE => cx.slow(command, query::by_key),
+        request::QUERY_MESSAGE => cx.slow_as(command, query::by_key),
         request::VIEW_MESSAGE_BY_ID => cx.slow(command, query::view),
         request::QUERY_CONSUME_QUEUE => cx.slow(command, query::consume_queue),
-        request::GET_ALL_TOPIC_CONFIG => cx.slow(command, admin::all_topics),
-        request::GET_ALL_CONSUMER_OFFSET => cx.slow(command, admin::all_offsets),
+        request::GET_ALL_TOPIC_CONFIG => cx.slow_as(command, admin::all_topics),
+        request::GET_ALL_CONSUMER_OFFSET => cx.slow_as(command, admin::all_offsets),
         request::GET_ALL_DELAY_OFFSET => cx.slow(command, admin::all_delay_offsets),
         request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => cx.slow(command, admin::system_topics),
         request::UPDATE_BROKER_CONFIG => cx.slow(command, admin::update_config),
         request::GET_BROKER_CONFIG => cx.slow(command, admin::get_config),
         request::GET_BROKER_RUNTIME_INFO => cx.slow(command, admin::runtime_info),
-        request::VIEW_BROKER_STATS_DATA => cx.slow(command, statistics::view),
+        request::VIEW_BROKER_STATS_DATA => cx.slow_as(command, statistics::view),
         request::GET_TOPIC_STATS_INFO => cx.slow(command, admin::topic_stats),
-        request::GET_CONSUME_STATS => cx.slow(command, admin::consume_stats),
-        request::GET_BROKER_CONSUME_STATS => cx.slow(command, admin::stats_of_all_groups),
+        request::GET_CONSUME_STATS => cx.slow_as(command, admin::consume_stats),
+        request::GET_BROKER_CONSUME_STATS => cx.slow_as(command, admin::stats_of_all_groups),
         request::QUERY_CONSUME_TIME_SPAN => cx.slow(command, admin::time_span),
-        request::QUERY_CORRECTION_OFFSET => cx.slow(command, admin::correction_offsets),
+        request::QUERY_CORRECTION_OFFSET => cx.slow_as(command, admin::correction_offsets),
         request::CLEAN_EXPIRED_CONSUMEQUEUE => cx.slow(command, admin::expired_queues),
         request::CLEAN_UNUSED_TOPIC => cx.slow(command, admin::unused_topics),
         request::DELETE_EXPIRED_COMMITLOG => cx.slow(command, admin::expired_log),
@@ -229,12 +232,12 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::GET_TOPIC_CONFIG => cx.slow(command, topics::get),
         request::GET_SUBSCRIPTIONGROUP_CONFIG => cx.slow(command, groups::get),
         request::GET_BROKER_HA_STATUS => cx.slow(command, replication::status),
-        request::GET_DAMAGED_RECORDS => cx.slow(command, admin::damaged_records),
-        request::GET_MIXED_SUBSCRIPTIONS => cx.slow(command, admin::mixed_subscriptions),
+        request::GET_DAMAGED_RECORDS => cx.slow_as(command, admin::damaged_records),
+        request::GET_MIXED_SUBSCRIPTIONS => cx.slow_as(command, admin::mixed_subscriptions),
         request::BEGIN_BACKUP => cx.slow_with(Peer::Slaves, command, admin::backup::begin),
         request::READ_LOG => cx.slow(command, admin::backup::read_log),
-        request::GET_HELD_PULLS => cx.slow(command, admin::held_pulls),
-        request::GET_QUEUE_LOCKS => cx.slow(command, admin::queue_locks),
+        request::GET_HELD_PULLS => cx.slow_as(command, admin::held_pulls),
+        request::GET_QUEUE_LOCKS => cx.slow_as(command, admin::queue_locks),
         request::ELECT_MASTER => replication::elect_master(cx, command),
         request::HAND_OVER => replication::hand_over(cx, command),
         request::REGISTER_FILTER_SERVER => filter_servers::register(cx, &command),
@@ -242,17 +245,8 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::DELETE_FILTER => cx.slow(command, filters::delete),
         request::ATTACH_FILTER => cx.slow_with(Peer::FilterServers, command, filters::attach),
         request::DETACH_FILTER => cx.slow(command, filters::detach),
-        request::GET_DEPLOYED_FILTERS => cx.slow(command, filters::list),
-        request::GET_FILTER_MODULE => cx.slow(command, filters::module),
-        _ => not_supported(cx, &command),
+        request::GET_DEPLOYED_FILTERS => cx.slow_as(command, filters::list),
+        request::GET_FILTER_MODULE => cx.slow_as(command, filters::module),
+        code => cx.reply(command.id(), Err(access::not_supported(code))),
     }
-}
-
-fn not_supported(cx: &mut RequestContext<'_, '_>, command: &Command) {
-    let remark = format!(" request type {} not supported", command.code);
-    cx.answers.refuse(
-        command.id(),
-        minimq_protocol::code::response::REQUEST_CODE_NOT_SUPPORTED,
-        &remark,
-    );
 }

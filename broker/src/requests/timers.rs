@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::Command;
-use minimq_protocol::header::RecallMessageResponse;
+use minimq_protocol::header::{GetWaitingMessagesRequest, RecallMessageResponse};
+use minimq_protocol::message_id::OffsetId;
 
 use crate::base::Refusal;
+use crate::log::records::message_at;
 use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, success};
@@ -18,7 +21,15 @@ pub(super) fn recall(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
 }
 
 /// Code 31004.
-pub(super) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let list = broker.waiting.list(&request.header()?)?;
+pub(super) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+    let header: GetWaitingMessagesRequest<'_> = request.header()?;
+    let mut list = broker.waiting.list(&header)?;
+    if rights.checks_each_message_of(header.topic) {
+        list.messages.retain(|listed| {
+            let id = listed.offset_id.parse::<OffsetId>().ok();
+            id.and_then(|id| message_at(&broker.store, id.physical_offset).ok()?)
+                .is_some_and(|message| rights.allows(rights.on_message(Level::Read, &message)))
+        });
+    }
     Ok(success(request).with_body(list.to_wire()))
 }

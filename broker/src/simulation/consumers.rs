@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::body::{FilterAttachment, LockBatchBody, MessageQueue};
 use minimq_protocol::code::response;
 use minimq_protocol::header::{PullMessageRequest, UpdateConsumerOffsetRequest};
@@ -98,6 +99,7 @@ impl Client {
             ..PullMessageRequest::default()
         };
         let request = PullRequest {
+            rights: &Rights::UNLIMITED,
             header: &header,
             for_group: None,
             connection: 1,
@@ -167,6 +169,7 @@ impl Client {
         manner: Manner,
     ) -> Result<(), Refusal> {
         let request = ReceiveRequest {
+            rights: Rights::UNLIMITED,
             queue_id: None,
             count: if manner == Manner::Thorough {
                 32

@@ -1,6 +1,7 @@
 //! What operators do: they change topics, groups and filters, and replay dead letters.
 
 use bytes::Bytes;
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::body::{FilterAttachment, SubscriptionGroupConfig, TopicConfig};
 use minimq_protocol::header::{
     FilterVersionRequest, HandleDeadLettersRequest, UpdateConsumerOffsetRequest, ranges_text,
@@ -207,7 +208,7 @@ fn replay_dead_letters(mut client: Client) -> Request {
             replay: true,
         };
         client.model.get().replayed.insert(group);
-        let replayed = retries.handle_letters(&header);
+        let replayed = retries.handle_letters(&header, &Rights::UNLIMITED);
         client.model.get().note(format!(
             "letter {first} of {group} is replayed: {}",
             replayed.is_ok()

@@ -63,6 +63,16 @@ pub(crate) struct RepeatedEnd {
 }
 
 impl Transactions {
+    /// The half message that a request names.
+    pub(crate) fn half_of(
+        &self,
+        header: &EndTransactionRequest<'_>,
+    ) -> Result<MessageView, Refusal> {
+        let at = header.commit_log_offset;
+        half::moved_copy(self, at, header.tran_state_table_offset)?
+            .map_or_else(|| read(self, at), Ok)
+    }
+
     /// Blocks this thread if the log has to wait for its next file.
     pub(crate) fn end(
         &self,

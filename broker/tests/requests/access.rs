@@ -294,15 +294,16 @@ async fn requests_that_change_settings_for_all_clients_need_an_admin() {
 async fn every_code_declares_what_it_needs_or_is_not_supported() {
     let broker = start(ACCOUNTS).await;
     let known = request::ALL.iter().map(|(code, _)| *code);
-    let codes = (0..=1100).chain(31_000..=31_099).chain(known);
+    let codes = (0..=1100)
+        .chain(3000..=3100)
+        .chain(31_000..=31_099)
+        .chain(200_000..=200_200)
+        .chain(known);
     for code in codes.filter(|code| !minimq_common::acl::is_declared(*code)) {
         let answer = broker.call(admin(Command::request(code))).await;
         assert_eq!(answer.code, 3, "declare {code} in common/src/acl/needs.rs");
         let answer = broker.call(user(Command::request(code))).await;
-        assert_eq!(
-            answer.code, 3,
-            "add {code} to is_for_others in broker/src/requests/access/mod.rs"
-        );
+        assert_eq!(answer.code, 3, "{code}");
     }
     broker.stop().await;
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::header::TRANSACTION_COMMIT;
 use minimq_protocol::header::{DeleteTopicRequest, ElectMasterRequest, ElectMasterResponse};
 use minimq_protocol::refusal::FORWARDED;
 use minimq_testkit::wait::until_async;
@@ -14,7 +15,9 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::copies::{NameServer, SLAVE, end, has_all};
 use super::in_sync::{Slave, in_sync};
+use super::rights::HALF;
 use super::support::{Harness, send_request, signed};
+use super::transactions::Half;
 
 pub(crate) async fn elect(slave: &Harness, force: bool) -> Command {
     let header = ElectMasterRequest { force };
@@ -340,6 +343,7 @@ async fn a_former_master_passes_sends_on_with_its_own_signature_or_else_the_clie
     let accounts = "accounts:
 - {accessKey: operator, secretKey: a-long-secret, admin: true}
 - {accessKey: orders-app, secretKey: orders-secret, defaultTopicPerm: PUB}
+- {accessKey: no-rights, secretKey: another-secret}
 ";
     std::fs::write(&file, accounts).unwrap();
     let account = ["accessKey=operator", "secretKey=a-long-secret"];
@@ -367,6 +371,19 @@ async fn a_former_master_passes_sends_on_with_its_own_signature_or_else_the_clie
             answer.remark()
         );
         assert_ne!(send("another-secret").await.code, 0, "{own:?}");
+        // The broker's own signature must not lend its rights on the message.
+        let of_orders = |request| master.call(signed(request, "orders-app", "orders-secret"));
+        let half = Half::of(&of_orders(send_request("T", &HALF, "x")).await);
+        let commit = || super::transactions::end(&half, "PG", TRANSACTION_COMMIT);
+        until_async("the refusal", async || {
+            let answer = master
+                .call(signed(commit(), "no-rights", "another-secret"))
+                .await;
+            assert_ne!(answer.code, 0);
+            answer.remark().contains("topic:T")
+        })
+        .await;
+        assert_eq!(of_orders(commit()).await.code, 0);
         master.stop().await;
         slave.stop().await;
     }

@@ -30,7 +30,7 @@ fn stored(answer: &Command) -> (String, String) {
 }
 
 /// A request each, with the code of its answer: what reads first, what deletes last.
-async fn right(broker: &Harness) -> Vec<(Command, i32)> {
+pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
     let (message_id, message_at) = stored(&broker.send("T", &[("KEYS", "k")], "x").await);
     let half = [("TRAN_MSG", "true"), ("PGROUP", "PG")];
     let (half_id, _) = stored(&broker.send("T", &half, "half").await);

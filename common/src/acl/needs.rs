@@ -1,12 +1,12 @@
-//! Which permissions a request needs (`PlainPermissionManager` of RocketMQ 4.9.8). Closes gaps of 4.9.8: every
-//! request that sends needs PUB on its topic, also batches and replies.
-//!
-//! Retry and dead-letter topics belong to a group: an account that may consume as the group may use them.
+//! The table of request code, resource and right, for brokers and filter servers. `docs/security.md` shows it.
 
 use minimq_protocol::code::request;
+use minimq_protocol::header::FOR_GROUP;
 use smallvec::SmallVec;
 
+use super::level::Level;
 use super::permission::Permission;
+use super::right::{Plain, Right, Target};
 
 /// What a permission applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -58,136 +58,381 @@ impl<'a> Need<'a> {
 /// The needs of one request. Most have none or few.
 pub type Needs<'a> = SmallVec<[Need<'a>; 2]>;
 
-/// What a request code needs at a broker or filter server.
-#[derive(Debug, Clone, Copy)]
-enum Access {
-    AnyAccount,
-    Admin,
-    /// PUB on the topic. The header may have one-letter names if `short`.
-    Publish {
-        short: bool,
-    },
-    /// SUB on the topic.
-    Topic,
-    /// SUB on the group in this field.
-    Group(&'static str),
-    /// SUB on the topic and on the consumer group.
-    TopicAndGroup,
-    /// PUB or SUB on the topic, and SUB on the consumer group.
-    Describe,
-    /// SUB on the groups and topics in the body.
-    InBody,
+/// A resource of a request, and the right on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ask {
+    /// The topic in this field.
+    Topic(&'static str, Level),
+    /// The group in this field.
+    Group(&'static str, Level),
+    /// The cluster.
+    Cluster(Level),
+    /// Each topic and group in the body.
+    Body(Level),
+    /// The real topic of each message. The broker checks that when it has read the message.
+    Message(Level),
+    /// The topic and group of each entry of the answer. The handler leaves the other entries out.
+    Entries(Level),
+    /// The cluster, to see clients of other accounts. The handler leaves them out otherwise.
+    OtherAccounts(Level),
 }
 
-/// The declaration of each code that a broker or filter server serves.
-fn declared(code: i32) -> Option<Access> {
+/// Requests that need the same rights.
+#[derive(Debug)]
+pub struct Row {
+    /// What they do, for the manual.
+    pub what: &'static str,
+    /// Their codes.
+    pub codes: &'static [i32],
+    /// All of these are needed. With none, any account will do.
+    pub asks: &'static [Ask],
+}
+
+/// Every code that a broker or filter server serves. It is searched from the top, so sends come first.
+pub const TABLE: &[Row] = {
+    use Ask::*;
+    use Level::*;
     use request::*;
-    Some(match code {
-        SEND_MESSAGE | SEND_REPLY_MESSAGE | RECALL_MESSAGE => Access::Publish { short: false },
-        SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE | SEND_REPLY_MESSAGE_V2 => {
-            Access::Publish { short: true }
-        }
-        PULL_MESSAGE
-        | LITE_PULL_MESSAGE
-        | UPDATE_CONSUMER_OFFSET
-        | POP_MESSAGE
-        | ACK_MESSAGE
-        | CHANGE_MESSAGE_INVISIBLETIME
-        | GET_DEPLOYED_FILTERS
-        | REGISTER_MESSAGE_FILTER_CLASS => Access::TopicAndGroup,
-        QUERY_MESSAGE | GET_WAITING_MESSAGES => Access::Topic,
-        CONSUMER_SEND_MSG_BACK | HANDLE_DEAD_LETTERS => Access::Group("group"),
-        UNREGISTER_CLIENT | GET_CONSUMER_LIST_BY_GROUP => Access::Group("consumerGroup"),
-        DESCRIBE_FOR_SDK => Access::Describe,
-        HEART_BEAT | BATCH_ACK_MESSAGE => Access::InBody,
-        QUERY_CONSUMER_OFFSET
-        | GET_MAX_OFFSET
-        | GET_MIN_OFFSET
-        | SEARCH_OFFSET_BY_TIMESTAMP
-        | GET_EARLIEST_MSG_STORETIME
-        | INVOKE_BROKER_TO_GET_CONSUMER_STATUS
-        | CHECK_CLIENT_CONFIG
-        | GET_CONSUMER_CONNECTION_LIST
-        | GET_PRODUCER_CONNECTION_LIST
-        | GET_ALL_PRODUCER_INFO
-        | QUERY_TOPIC_CONSUME_BY_WHO
-        | LOCK_BATCH_MQ
-        | UNLOCK_BATCH_MQ
-        | GET_ALL_SUBSCRIPTIONGROUP_CONFIG
-        | END_TRANSACTION
-        | VIEW_MESSAGE_BY_ID
-        | QUERY_CONSUME_QUEUE
-        | GET_ALL_TOPIC_CONFIG
-        | GET_ALL_CONSUMER_OFFSET
-        | GET_ALL_DELAY_OFFSET
-        | GET_SYSTEM_TOPIC_LIST_FROM_BROKER
-        | GET_BROKER_CONFIG
-        | GET_BROKER_RUNTIME_INFO
-        | VIEW_BROKER_STATS_DATA
-        | GET_TOPIC_STATS_INFO
-        | GET_CONSUME_STATS
-        | GET_BROKER_CONSUME_STATS
-        | QUERY_CONSUME_TIME_SPAN
-        | QUERY_CORRECTION_OFFSET
-        | GET_CONSUMER_RUNNING_INFO
-        | CONSUME_MESSAGE_DIRECTLY
-        | GET_BROKER_CLUSTER_ACL_INFO
-        | GET_TOPIC_CONFIG
-        | GET_SUBSCRIPTIONGROUP_CONFIG
-        | GET_BROKER_HA_STATUS
-        | GET_DAMAGED_RECORDS
-        | GET_MIXED_SUBSCRIPTIONS
-        | GET_HELD_PULLS
-        | GET_DEAD_LETTERS
-        | GET_QUEUE_LOCKS
-        | QUERY_ASSIGNMENT
-        | GET_RECEIVED_QUEUES
-        | GET_FILTER_MODULE
-        | GET_FILTER_STATS => Access::AnyAccount,
-        _ if BROKER_ADMIN_CODES.contains(&code) => Access::Admin,
-        _ => return None,
-    })
+    &[
+        Row {
+            what: "send, send a batch, reply",
+            codes: &[SEND_MESSAGE_V2, SEND_BATCH_MESSAGE, SEND_REPLY_MESSAGE_V2],
+            asks: &[Topic("b", Send), Topic("topic", Send)],
+        },
+        Row {
+            what: "send and reply with long field names; recall",
+            codes: &[SEND_MESSAGE, SEND_REPLY_MESSAGE, RECALL_MESSAGE],
+            asks: &[Topic("topic", Send)],
+        },
+        Row {
+            what: "end a transaction",
+            codes: &[END_TRANSACTION],
+            asks: &[Message(Send)],
+        },
+        Row {
+            what: "pull, receive, acknowledge, put off",
+            codes: &[
+                PULL_MESSAGE,
+                LITE_PULL_MESSAGE,
+                POP_MESSAGE,
+                ACK_MESSAGE,
+                CHANGE_MESSAGE_INVISIBLETIME,
+            ],
+            asks: &[
+                Topic("topic", Consume),
+                Group("consumerGroup", Consume),
+                Group(FOR_GROUP, Consume),
+                Message(Consume),
+            ],
+        },
+        Row {
+            what: "acknowledge a batch",
+            codes: &[BATCH_ACK_MESSAGE],
+            asks: &[Body(Consume), Message(Consume)],
+        },
+        Row {
+            what: "heartbeat, lock and unlock queues, ask for an assignment",
+            codes: &[HEART_BEAT, LOCK_BATCH_MQ, UNLOCK_BATCH_MQ, QUERY_ASSIGNMENT],
+            asks: &[Body(Consume)],
+        },
+        Row {
+            what: "commit an offset",
+            codes: &[UPDATE_CONSUMER_OFFSET],
+            asks: &[Topic("topic", Commit), Group("consumerGroup", Commit)],
+        },
+        Row {
+            what: "send back; replay or drop dead letters",
+            codes: &[CONSUMER_SEND_MSG_BACK, HANDLE_DEAD_LETTERS],
+            asks: &[Group("group", Consume), Message(Consume)],
+        },
+        Row {
+            what: "leave a group",
+            codes: &[UNREGISTER_CLIENT],
+            asks: &[Group("consumerGroup", Consume)],
+        },
+        Row {
+            what: "upload a filter",
+            codes: &[REGISTER_MESSAGE_FILTER_CLASS],
+            asks: &[Topic("topic", Consume), Group("consumerGroup", Consume)],
+        },
+        Row {
+            what: "route and settings of an SDK client",
+            codes: &[DESCRIBE_FOR_SDK],
+            asks: &[Topic("topic", Use), Group("consumerGroup", Consume)],
+        },
+        Row {
+            what: "messages by key, waiting timers",
+            codes: &[QUERY_MESSAGE, GET_WAITING_MESSAGES],
+            asks: &[Topic("topic", Read), Message(Read)],
+        },
+        Row {
+            what: "a message by id",
+            codes: &[VIEW_MESSAGE_BY_ID],
+            asks: &[Message(Read)],
+        },
+        Row {
+            what: "give a message to one consumer",
+            codes: &[CONSUME_MESSAGE_DIRECTLY],
+            asks: &[Group("consumerGroup", Consume), Message(Read)],
+        },
+        Row {
+            what: "entries of a queue",
+            codes: &[QUERY_CONSUME_QUEUE],
+            asks: &[Topic("topic", Read), Group("consumerGroup", See)],
+        },
+        Row {
+            what: "deployed filters, with the notes of one",
+            codes: &[GET_DEPLOYED_FILTERS],
+            asks: &[
+                Topic("topic", Read),
+                Group("consumerGroup", See),
+                Entries(See),
+            ],
+        },
+        Row {
+            what: "a topic's offsets, figures and settings",
+            codes: &[
+                SEARCH_OFFSET_BY_TIMESTAMP,
+                GET_MAX_OFFSET,
+                GET_MIN_OFFSET,
+                GET_EARLIEST_MSG_STORETIME,
+                GET_TOPIC_STATS_INFO,
+                GET_TOPIC_CONFIG,
+            ],
+            asks: &[Topic("topic", See)],
+        },
+        Row {
+            what: "a group's offsets, members, subscriptions and progress",
+            codes: &[
+                QUERY_CONSUMER_OFFSET,
+                GET_CONSUMER_LIST_BY_GROUP,
+                GET_CONSUMER_CONNECTION_LIST,
+                GET_CONSUME_STATS,
+                GET_CONSUMER_RUNNING_INFO,
+                GET_RECEIVED_QUEUES,
+            ],
+            asks: &[
+                Topic("topic", See),
+                Group("consumerGroup", See),
+                Entries(See),
+            ],
+        },
+        Row {
+            what: "a group's status, times, settings and open dead letters",
+            codes: &[
+                INVOKE_BROKER_TO_GET_CONSUMER_STATUS,
+                QUERY_CONSUME_TIME_SPAN,
+                GET_SUBSCRIPTIONGROUP_CONFIG,
+                GET_DEAD_LETTERS,
+            ],
+            asks: &[Topic("topic", See), Group("group", See)],
+        },
+        Row {
+            what: "the groups of a topic, and their lowest offsets",
+            codes: &[QUERY_TOPIC_CONSUME_BY_WHO, QUERY_CORRECTION_OFFSET],
+            asks: &[
+                Topic("topic", See),
+                Group("compareGroup", See),
+                Entries(See),
+            ],
+        },
+        Row {
+            what: "all topics, all groups",
+            codes: &[GET_ALL_TOPIC_CONFIG, GET_ALL_SUBSCRIPTIONGROUP_CONFIG],
+            asks: &[Entries(List)],
+        },
+        Row {
+            what: "all offsets, statistics, damage, mixed subscriptions, held pulls, locks, filters and their modules",
+            codes: &[
+                GET_ALL_CONSUMER_OFFSET,
+                VIEW_BROKER_STATS_DATA,
+                GET_BROKER_CONSUME_STATS,
+                GET_DAMAGED_RECORDS,
+                GET_MIXED_SUBSCRIPTIONS,
+                GET_HELD_PULLS,
+                GET_QUEUE_LOCKS,
+                GET_FILTER_STATS,
+                GET_FILTER_MODULE,
+            ],
+            asks: &[Entries(See)],
+        },
+        Row {
+            what: "connected producers",
+            codes: &[GET_PRODUCER_CONNECTION_LIST, GET_ALL_PRODUCER_INFO],
+            asks: &[OtherAccounts(Inspect)],
+        },
+        Row {
+            what: "the broker's settings, totals and replication; the version of the accounts; check an expression",
+            codes: &[
+                GET_BROKER_CONFIG,
+                GET_BROKER_RUNTIME_INFO,
+                GET_ALL_DELAY_OFFSET,
+                CHECK_CLIENT_CONFIG,
+                GET_BROKER_CLUSTER_ACL_INFO,
+                GET_SYSTEM_TOPIC_LIST_FROM_BROKER,
+                GET_BROKER_HA_STATUS,
+            ],
+            asks: &[],
+        },
+        Row {
+            what: "create or change a topic",
+            codes: &[UPDATE_AND_CREATE_TOPIC],
+            asks: &[Topic("topic", Create)],
+        },
+        Row {
+            what: "create or change groups, or several topics",
+            codes: &[
+                UPDATE_AND_CREATE_TOPIC_LIST,
+                UPDATE_AND_CREATE_SUBSCRIPTIONGROUP,
+                UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST,
+            ],
+            asks: &[Body(Create)],
+        },
+        Row {
+            what: "delete a topic",
+            codes: &[DELETE_TOPIC_IN_BROKER],
+            asks: &[Topic("topic", Delete)],
+        },
+        Row {
+            what: "delete a group",
+            codes: &[DELETE_SUBSCRIPTIONGROUP],
+            asks: &[Group("groupName", Delete)],
+        },
+        Row {
+            what: "reset or move offsets",
+            codes: &[INVOKE_BROKER_TO_RESET_OFFSET, MOVE_QUEUE_OFFSET],
+            asks: &[Topic("topic", Update), Group("group", Update)],
+        },
+        Row {
+            what: "clone offsets (without a topic: admin)",
+            codes: &[CLONE_GROUP_OFFSET],
+            asks: &[
+                Topic("topic", Update),
+                Group("srcGroup", Update),
+                Group("destGroup", Update),
+            ],
+        },
+        Row {
+            what: "show users and ACLs, check a right",
+            codes: &[
+                AUTH_GET_USER,
+                AUTH_LIST_USER,
+                AUTH_GET_ACL,
+                AUTH_LIST_ACL,
+                CHECK_ACCESS,
+            ],
+            asks: &[Cluster(Inspect)],
+        },
+        Row {
+            what: "change users and ACLs",
+            codes: &[
+                AUTH_CREATE_USER,
+                AUTH_UPDATE_USER,
+                AUTH_DELETE_USER,
+                AUTH_CREATE_ACL,
+                AUTH_UPDATE_ACL,
+                AUTH_DELETE_ACL,
+            ],
+            asks: &[Cluster(Update)],
+        },
+        Row {
+            what: "change the broker's settings, accounts, consume modes and filters; clean up; resume a transaction; change the master; begin a backup",
+            codes: &[
+                UPDATE_BROKER_CONFIG,
+                UPDATE_AND_CREATE_ACL_CONFIG,
+                DELETE_ACL_CONFIG,
+                UPDATE_GLOBAL_WHITE_ADDRS_CONFIG,
+                CLEAN_EXPIRED_CONSUMEQUEUE,
+                CLEAN_UNUSED_TOPIC,
+                RESUME_CHECK_HALF_MESSAGE,
+                DELETE_EXPIRED_COMMITLOG,
+                SET_MESSAGE_REQUEST_MODE,
+                ELECT_MASTER,
+                HAND_OVER,
+                DEPLOY_FILTER,
+                DELETE_FILTER,
+                ATTACH_FILTER,
+                DETACH_FILTER,
+                BEGIN_BACKUP,
+            ],
+            asks: &[Cluster(Admin)],
+        },
+        Row {
+            what: "read the log; register a filter server, which `filterServerAccessKey` may too",
+            codes: &[REGISTER_FILTER_SERVER, READ_LOG],
+            asks: &[Cluster(Admin)],
+        },
+    ]
+};
+
+/// What the table asks of a code. `None` if the code has no row.
+#[must_use]
+pub fn asks_of(code: i32) -> Option<&'static [Ask]> {
+    let row = TABLE.iter().find(|row| row.codes.contains(&code))?;
+    Some(row.asks)
 }
 
 /// Whether a code of a broker or filter server declares what it needs.
 #[must_use]
 pub fn is_declared(code: i32) -> bool {
-    declared(code).is_some()
+    asks_of(code).is_some()
 }
 
-/// The needs of a request, from its ext fields; `field` returns the last value of a name. `None` for HEART_BEAT (34)
-/// and BATCH_ACK_MESSAGE, whose needs are in the body: [`Need::consume_as`] for each consumer group and [`Need::subscribe`] for each of its
-/// topics.
-///
-/// A missing field makes no need, because the request's handler refuses the request.
-pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Option<Needs<'a>> {
-    let mut needs = Needs::new();
-    let topic = || field("topic").map(Need::subscribe);
-    let group = |name| field(name).map(Need::consume_as);
-    match declared(code) {
-        Some(Access::InBody) => return None,
-        // Reads the short name of V2 headers and the long one: otherwise a client could evade the check by its choice
-        // of header.
-        Some(Access::Publish { short }) => {
-            let short = if short { field("b") } else { None };
-            let long = field("topic").filter(|long| Some(*long) != short);
-            needs.extend(short.into_iter().chain(long).map(Need::publish));
-        }
-        Some(Access::Topic) => needs.extend(topic()),
-        Some(Access::Group(name)) => needs.extend(group(name)),
-        Some(Access::TopicAndGroup) => {
-            needs.extend(topic().into_iter().chain(group("consumerGroup")))
-        }
-        Some(Access::Describe) => {
-            let any = topic().map(|need| Need {
-                permission: Permission::ANY,
-                ..need
-            });
-            needs.extend(any.into_iter().chain(group("consumerGroup")))
-        }
-        Some(Access::AnyAccount | Access::Admin) | None => {}
+/// The rights on the cluster and on what the ext fields of a request name. `field` returns the last value of a name.
+pub fn rights_in_fields<'a>(
+    code: i32,
+    field: impl Fn(&str) -> Option<&'a str>,
+) -> impl Iterator<Item = Right<'a>> {
+    let asks = asks_of(code).unwrap_or_default();
+    asks.iter().filter_map(move |ask| match *ask {
+        Ask::Topic(name, level) => on_field(field(name), level, Level::on_topic),
+        Ask::Group(name, level) => on_field(field(name), level, Level::on_group),
+        Ask::Cluster(level) => Some(level.on_cluster()),
+        Ask::Body(_) | Ask::Message(_) | Ask::Entries(_) | Ask::OtherAccounts(_) => None,
+    })
+}
+
+/// A missing field needs no right, because the handler refuses the request or does without it. Tools leave a field blank to mean
+/// all topics or groups: a list then shows what the caller may see, and a change needs an admin.
+fn on_field<'a>(
+    value: Option<&'a str>,
+    level: Level,
+    right_on: impl Fn(Level, &'a str) -> Right<'a>,
+) -> Option<Right<'a>> {
+    let is_blank = || value.is_none_or(|name| name.trim().is_empty());
+    if level.plain() == Plain::Admin && is_blank() {
+        Some(Right::ADMIN)
+    } else if level == Level::See && is_blank() {
+        None
+    } else {
+        value.map(|name| right_on(level, name))
     }
-    Some(needs)
+}
+
+/// The permissions of `plain_acl.yml` on what the ext fields of a request name; `field` returns the last value of a name. `None` for a
+/// consumer's request that names its groups and topics in the body.
+pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Option<Needs<'a>> {
+    if asks_of(code).is_some_and(|asks| asks.contains(&Ask::Body(Level::Consume))) {
+        return None;
+    }
+    let needs = rights_in_fields(code, field).filter_map(|right| {
+        let resource = match right.target {
+            Target::Topic(topic) => Resource::Topic(topic),
+            Target::Group(group) => Resource::Group(group),
+            Target::Cluster => return None,
+        };
+        let permission = match right.plain {
+            Plain::Permission(permission) => permission,
+            Plain::Admin if BROKER_ADMIN_CODES.contains(&code) => return None,
+            // An internal topic. Only an admin without lists meets this need.
+            Plain::Admin => Permission::DENY,
+        };
+        Some(Need {
+            resource,
+            permission,
+        })
+    });
+    Some(needs.collect())
 }
 
 /// Codes of a broker that change what all its clients share, or show all their messages. They need an admin account. 4.9.8 has only 17, 25, 200,

@@ -170,3 +170,32 @@ async fn the_users_of_the_broker_count_at_its_filter_server() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_withdrawn_right_ends_a_held_pull_and_hides_the_figures() {
+    let (held, mut is_held) = tokio::sync::watch::channel(false);
+    let broker = FakeBroker::start(move |pull| {
+        held.send_modify(|held| *held |= pull.topic == "T");
+        (pull.topic != "T").then(|| answer(19, 0, Vec::new()))
+    });
+    let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
+    let file = folder.path().join("plain_acl.yml");
+    std::fs::write(&file, ACCOUNTS).unwrap();
+    let keys = ["aclEnable=true", &format!("aclFile={}", file.display())];
+    let server = filter_server(&broker.addr(), &keys).await;
+    let config = ClientConfig {
+        signer: Some(Arc::new(Account("reader1", "12345678"))),
+        ..ClientConfig::default()
+    };
+    let member = Member {
+        client: Client::new(config).unwrap(),
+        ..Member::new(server.local_addr(), "CG", "T")
+    };
+    member.uploaded(SEQUENCE_ID).await;
+    let (pulled, ()) = tokio::join!(member.pull(0), async {
+        is_held.wait_for(|held| *held).await.unwrap();
+        std::fs::write(&file, ACCOUNTS.replace("T=SUB", "T=DENY")).unwrap();
+    });
+    assert!(pulled.remark.contains("topic:T"), "{}", pulled.remark);
+    assert!(member.figures().await.filters.is_empty());
+}

@@ -7,6 +7,9 @@ use crate::Command;
 
 /// The ext field that marks the request of a proxy.
 pub const SDK_PEER: &str = "sdkPeer";
+/// A heartbeat with this ext field registers nobody. The broker holds it for so many ms, and refuses it as soon as a right that it needs
+/// is withdrawn.
+pub const WATCH_RIGHTS: &str = "watchRightsMillis";
 
 /// The address of the SDK client for which a proxy makes this request. `None`: the sender asks for itself.
 pub fn sdk_peer(request: &Command) -> Option<SocketAddr> {

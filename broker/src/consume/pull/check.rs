@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::body::{MessageModel, SubscriptionGroupConfig};
 use minimq_protocol::code::response;
 use minimq_protocol::header::PullMessageRequest;
@@ -29,6 +30,7 @@ pub(crate) struct PullRequest<'r> {
     /// Id of the connection.
     pub(crate) connection: u64,
     pub(crate) peer: SocketAddr,
+    pub(crate) rights: &'r Rights,
 }
 
 impl Pulls {
@@ -121,6 +123,7 @@ fn checked(
             .then(|| request.for_group.map(Into::into))
             .flatten(),
         connection: request.connection,
+        rights: request.rights.clone(),
         topic: topic.into(),
         queue_id: header.queue_id,
         offset: header.queue_offset,

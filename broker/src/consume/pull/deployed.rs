@@ -55,7 +55,7 @@ impl Plan {
         got: Got,
     ) {
         match self.read_until_kept(&pulls, got).await {
-            Ok(got) => self.respond_with_all(&pulls, responder, &got),
+            Ok(got) => self.respond_if_allowed(&pulls, responder, got),
             Err(refusal) => responder.refuse(refusal.code, &refusal.remark),
         }
     }

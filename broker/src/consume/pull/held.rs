@@ -179,6 +179,10 @@ impl HeldPulls {
         self.take(|held| *held.plan.topic == *topic)
     }
 
+    pub(super) fn take_without_right(&self) -> Vec<Held> {
+        self.take(|held| !held.plan.rights.allows(held.plan.needed_rights()))
+    }
+
     pub(super) fn take_all(&self) -> Vec<Held> {
         self.take(|_| true)
     }

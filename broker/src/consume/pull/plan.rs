@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use minimq_common::acl::internal::{Level, Right, Rights};
 use minimq_protocol::RequestId;
 use minimq_protocol::code::response;
 use minimq_store::GetStatus;
@@ -17,6 +18,7 @@ pub(crate) struct Plan {
     pub(crate) for_group: Option<Arc<str>>,
     /// Id of the connection.
     pub(crate) connection: u64,
+    pub(crate) rights: Rights,
     pub(crate) topic: Arc<str>,
     pub(crate) queue_id: i32,
     pub(crate) offset: i64,
@@ -31,6 +33,11 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// What the consumer needs for as long as the pull lasts.
+    pub(super) fn needed_rights(&self) -> [Right<'_>; 2] {
+        Level::Consume.on_both(&self.group, &self.topic)
+    }
+
     /// The response code for what a read brought.
     pub(crate) fn code_of(&self, status: GetStatus) -> i32 {
         match status {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use minimq_protocol::body::{MessageQueue, OffsetMovedEvent};
 use minimq_protocol::code::response;
 use minimq_protocol::header::PullMessageResponse;
+use minimq_protocol::message::split_records;
 use minimq_protocol::name;
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_remoting::Responder;
@@ -230,16 +231,52 @@ impl Plan {
         }
     }
 
+    /// Ends a result before the first retry or dead letter of a topic that the consumer may not read.
+    fn consumable(&self, mut got: Got) -> Result<Got, Refusal> {
+        if !self.rights.checks_each_message_of(&self.topic) {
+            return Ok(got);
+        }
+        let messages: Result<Vec<_>, _> = got
+            .records
+            .iter()
+            .cloned()
+            .flat_map(split_records)
+            .collect();
+        let messages =
+            messages.map_err(|error| Refusal::error(format!("a message is damaged: {error}")))?;
+        let count = self.rights.consumable(&messages)?;
+        if let Some(next) = messages.get(count) {
+            got.result.next_begin_offset = QueueOffset(next.queue_offset());
+            got.records = messages
+                .into_iter()
+                .take(count)
+                .map(|message| message.into_raw())
+                .collect();
+            got.result.count = count;
+            got.result.bytes = got.records.iter().map(Bytes::len).sum();
+        }
+        Ok(got)
+    }
+
     pub(crate) fn respond(self, pulls: &Arc<Pulls>, responder: Responder, got: Got) {
         if self.needs_verdicts(pulls, &got) {
             tokio::spawn(self.filter_and_respond(pulls.clone(), responder, got));
         } else {
-            self.respond_with_all(pulls, responder, &got);
+            self.respond_if_allowed(pulls, responder, got);
         }
     }
 
-    pub(super) fn respond_with_all(&self, pulls: &Arc<Pulls>, responder: Responder, got: &Got) {
-        let (code, header) = self.answer(pulls, &pulls.config.to_arc(), got);
+    /// A right may have been withdrawn while the pull waited for messages, for the disk or for a filter server.
+    pub(super) fn respond_if_allowed(&self, pulls: &Arc<Pulls>, responder: Responder, got: Got) {
+        let allowed = self
+            .rights
+            .require(self.needed_rights())
+            .map_err(Refusal::from);
+        let got = match allowed.and_then(|()| self.consumable(got)) {
+            Ok(got) => got,
+            Err(refusal) => return responder.refuse(refusal.code, &refusal.remark),
+        };
+        let (code, header) = self.answer(pulls, &pulls.config.to_arc(), &got);
         responder.respond_head(
             code,
             Some(status_name(got.result.status)),

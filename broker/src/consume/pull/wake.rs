@@ -92,6 +92,13 @@ impl Pulls {
         }
     }
 
+    /// Refuses the held pulls whose right was withdrawn.
+    pub(crate) fn refuse_without_right(self: &Arc<Self>) {
+        for held in self.held.take_without_right() {
+            self.run_again(held);
+        }
+    }
+
     /// Answers the held pulls of a deleted topic. If it is made again, its first messages lie before their offsets and would not
     /// wake them.
     pub(crate) fn release_pulls_of(self: &Arc<Self>, topic: &str) {

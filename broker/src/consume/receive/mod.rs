@@ -38,6 +38,9 @@ pub(crate) use settle::{Handle, Outcome, Settled, Settlement, pause_ms};
 pub(crate) use take::{ReceiveRequest, ReceivedBatch};
 pub(crate) use worker::Workers;
 
+/// Messages that one request acknowledges.
+pub(crate) const MOST_ACKNOWLEDGED: usize = 1 << 16;
+
 /// Serves the groups that receive.
 pub(crate) struct Receives {
     pub(crate) config: Arc<Config<BrokerConfig>>,

@@ -4,13 +4,15 @@
 //! All workers of a group share one lane for the retry topic. So the group has an ordinary offset there, from which it can pull again.
 //! A worker that meets a message of another topic *parks* it: the message is pending, and its due time stands for its topic.
 
+use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::message::MessageView;
 use minimq_protocol::properties::name as property;
 use minimq_protocol::{name, perm};
 use sha2::{Digest, Sha256};
 
-use crate::base::Refusal;
+use crate::base::{Refusal, may_block};
 use crate::config::RequestMode;
+use crate::log::records::message_in_queue;
 use crate::state::{MAX_QUEUES, Step, step_changes};
 
 use super::Receives;
@@ -39,6 +41,31 @@ pub(super) fn origin_of(message: &MessageView) -> Option<&str> {
 }
 
 impl Receives {
+    /// Checks the rights on retries and dead letters that a consumer names by their handles. They may be of any topic of the group.
+    pub(crate) fn require_handles(
+        &self,
+        rights: &Rights,
+        (group, topic): (&str, &str),
+        id: i32,
+        offsets: impl IntoIterator<Item = i64>,
+    ) -> Result<(), Refusal> {
+        let (topic, queue_id) = if is_retry_queue(id) {
+            (name::retry_topic(group), id - FIRST_RETRY_QUEUE)
+        } else if rights.checks_each_message_of(topic) {
+            (topic.to_owned(), id)
+        } else {
+            return Ok(());
+        };
+        may_block(|| {
+            for offset in offsets {
+                if let Some(message) = message_in_queue(&self.store, &topic, queue_id, offset)? {
+                    rights.require(rights.on_message(Level::Consume, &message))?;
+                }
+            }
+            Ok(())
+        })
+    }
+
     /// Moves a group that receives, with these steps by queue id. Returns the end of the journal.
     pub(crate) fn move_received(
         &self,

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::code::response;
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::{PropertiesBuf, name as property};
@@ -38,6 +39,7 @@ const HANDLE_PROPERTY: &str = "POP_CK";
 
 /// What a request asks for.
 pub(crate) struct ReceiveRequest {
+    pub(crate) rights: Rights,
     /// `None`: all queues.
     pub(crate) queue_id: Option<i32>,
     pub(crate) count: usize,
@@ -130,6 +132,7 @@ impl GroupWorker {
     ) -> Result<ReceivedBatch, Refusal> {
         let receives = self.receives.clone();
         let config = self.receives.config.to_arc();
+        request.rights.require(self.needed_rights())?;
         receives.log.refuse_changes()?;
         receives
             .catalog
@@ -238,6 +241,8 @@ impl GroupWorker {
             _ => (*id, i64::MAX),
         });
         if !steps.0.is_empty() {
+            // The search may have waited for a filter server.
+            request.rights.require(self.needed_rights())?;
             // Acknowledgements, resets and other workers may have changed the queues or taken the room during the search.
             let holds = || {
                 let has_cursor =
@@ -477,6 +482,20 @@ impl GroupWorker {
         Ok((messages.map_err(|error| unreadable(&error))?, next))
     }
 
+    /// Leaves the messages before the first one that the consumer may not get. Those of a further retry queue need no check, because
+    /// the ones of other topics are parked.
+    fn keep_consumable(
+        &self,
+        request: &ReceiveRequest,
+        id: i32,
+        messages: &mut Vec<MessageView>,
+    ) -> Result<(), Refusal> {
+        if !is_retry_queue(id) && request.rights.checks_each_message_of(&self.topic) {
+            messages.truncate(request.rights.consumable(messages)?);
+        }
+        Ok(())
+    }
+
     /// The due time that parks a message of this queue. `None`: it is for this worker.
     fn parking(&self, id: i32, message: &MessageView) -> Option<i64> {
         let origin = is_retry_queue(id).then(|| origin_of(message))??;
@@ -585,6 +604,7 @@ impl GroupWorker {
             search.steps.push(id, Step::End(offset..offset + 1));
             self.note_lost(id, offset);
         }
+        self.keep_consumable(search.request, id, &mut messages)?;
         if i64::from(run.attempts) >= search.most_attempts.max(1) {
             let why = format!("it was not acknowledged in {} attempts", run.attempts);
             // The consumer of another topic may still renew its message.
@@ -638,9 +658,10 @@ impl GroupWorker {
         while cursor < end && search.wanted() > 0 && search.room > 0 && untried < most_untried {
             // With order, most of the messages that are read may have to wait.
             let count = if is_in_order { 32 } else { search.wanted() };
-            let (messages, mut next) =
+            let (mut messages, mut next) =
                 self.read(id, cursor, count.min(search.room as usize), filter)?;
             let offsets: Vec<_> = messages.iter().map(MessageView::queue_offset).collect();
+            self.keep_consumable(request, id, &mut messages)?;
             let filtered = self.filtered(id, messages).await?;
             next = offsets.get(filtered.len()).copied().unwrap_or(next);
             for (message, verdict) in filtered {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use minimq_common::acl::internal::{Level, Right, Rights};
 use minimq_protocol::body::FullGroup;
 use minimq_protocol::header::{POLLING_FULL, POLLING_TIMEOUT};
 use minimq_protocol::name;
@@ -38,6 +39,8 @@ pub(crate) enum Job {
     Settle(Settling),
     /// The member with this connection has left the group.
     Leave(u64),
+    /// Accounts have changed.
+    CheckRights,
 }
 
 /// Gets the answer to a request for messages.
@@ -113,6 +116,14 @@ impl Workers {
         if let Some(group) = name::group_of_retry_topic(topic) {
             let of_group = mailboxes.values().filter_map(|groups| groups.get(group));
             of_group.for_each(|mailbox| mailbox.wake.notify_one());
+        }
+    }
+
+    /// Refuses the waiting requests whose right was withdrawn, and stops renewing the messages of their consumers.
+    pub(crate) fn check_rights(&self) {
+        for mailbox in self.mailboxes.lock().values().flat_map(HashMap::values) {
+            mailbox.jobs.lock().push(Job::CheckRights);
+            mailbox.wake.notify_one();
         }
     }
 
@@ -200,6 +211,7 @@ impl Receives {
 /// A consumer whose messages the broker renews.
 pub(super) struct Holder {
     connection: Arc<dyn ConsumerConnection>,
+    rights: Rights,
     received_bytes: u64,
     seen_ms: i64,
 }
@@ -368,6 +380,7 @@ impl GroupWorker {
                 match job {
                     Job::Receive(waiter) => self.admit(waiter),
                     Job::Settle(settling) => settlements.push(settling),
+                    Job::CheckRights => self.check_rights(),
                     Job::Leave(connection) => {
                         self.dismiss(|waiter| waiter.connection.id() == connection);
                         self.release(holder_of(connection));
@@ -475,6 +488,7 @@ impl GroupWorker {
                         let seen_ms = batch.pop_ms;
                         let holder = Holder {
                             connection: connection.clone(),
+                            rights: waiter.request.rights.clone(),
                             received_bytes,
                             seen_ms,
                         };
@@ -512,6 +526,27 @@ impl GroupWorker {
                 Refusal::new(POLLING_TIMEOUT, "no message came in time")
             }));
         }
+    }
+
+    /// What a consumer needs for as long as it waits or holds messages.
+    pub(super) fn needed_rights(&self) -> [Right<'_>; 2] {
+        Level::Consume.on_both(&self.group, &self.topic)
+    }
+
+    fn check_rights(&mut self) {
+        for waiter in std::mem::take(&mut self.waiters) {
+            match waiter.request.rights.require(self.needed_rights()) {
+                Ok(()) => self.waiters.push_back(waiter),
+                Err(denied) => waiter.answer(Err(denied.into())),
+            }
+        }
+        let refused: Vec<u32> = self
+            .holders
+            .iter()
+            .filter(|(_, holder)| !holder.rights.allows(self.needed_rights()))
+            .map(|(id, _)| *id)
+            .collect();
+        refused.into_iter().for_each(|id| self.release(id));
     }
 
     fn release_the_dead(&mut self) {

@@ -1,5 +1,6 @@
 //! A consumer sends a message back to get it again later (`SendMessageProcessor` of RocketMQ 4.9.8).
 
+use minimq_common::acl::internal::is_topic_of_group;
 use minimq_protocol::code::response;
 use minimq_protocol::header::with_error;
 use minimq_protocol::message::MessageView;
@@ -193,7 +194,9 @@ impl Redelivery<'_> {
         match self.attempts {
             // It may be another group's dead letter, or a forwarded retry, and then names a topic that this group does not receive.
             Attempts::Exhausted(_) if !topic.starts_with(name::RETRY_PREFIX) => topic,
-            _ => first_topic(self.message.properties(), topic),
+            _ if is_topic_of_group(topic) => first_topic(self.message.properties(), topic),
+            // The rights on the copy follow this name, so the producer must not choose it.
+            _ => topic,
         }
     }
 

@@ -5,13 +5,14 @@
 
 use std::ops::Range;
 
+use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::body::{ConsumeType, MessageModel};
 use minimq_protocol::header::{HandleDeadLettersRequest, MOST_REPLAYED, ranges_of};
 use minimq_protocol::name;
 
 use crate::base::Refusal;
 use crate::log::PendingChange;
-use crate::log::records::log_offset;
+use crate::log::records::{log_offset, message_in_queue};
 use crate::state::{Change, HANDLED_GROUP, Queues, Ranges, offset_changes};
 
 use super::Retries;
@@ -255,6 +256,7 @@ impl Retries {
     pub(crate) fn handle_letters(
         &self,
         header: &HandleDeadLettersRequest<'_>,
+        rights: &Rights,
     ) -> Result<(PendingChange, i64), Refusal> {
         let durability = self.log.begin_change();
         let wanted = ranges_of(header.offsets)
@@ -265,6 +267,13 @@ impl Retries {
         let open: Vec<_> = wanted.iter().flat_map(|one| letters.open(one)).collect();
         let count = open.iter().map(|one| one.end - one.start).sum();
         letters.check_room(&open)?;
+        if !rights.is_admin() {
+            for offset in open.iter().cloned().flatten() {
+                if let Some(letter) = message_in_queue(&self.store, &letters.topic, 0, offset)? {
+                    rights.require(rights.on_message(Level::Consume, &letter))?;
+                }
+            }
+        }
         if header.replay {
             if count > MOST_REPLAYED {
                 return Err(Refusal::error(format!(

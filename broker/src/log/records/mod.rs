@@ -187,6 +187,20 @@ pub(crate) fn log_offset(
     Ok(entries(&bytes).next().map(|entry| entry.physical_offset))
 }
 
+/// The message at an offset of a queue. May wait for the disk.
+pub(crate) fn message_in_queue(
+    store: &Store,
+    topic: &str,
+    queue_id: i32,
+    offset: i64,
+) -> Result<Option<MessageView>, Refusal> {
+    let Some(at) = log_offset(store, topic, queue_id, offset)? else {
+        return Ok(None);
+    };
+    message_at(store, at)
+        .map_err(|error| Refusal::error(format!("{topic} cannot be read: {error}")))
+}
+
 /// The topic to which a message was originally sent, before it came to a retry topic.
 pub(crate) fn first_topic<'m>(properties: Properties<'m>, topic: &'m str) -> &'m str {
     properties.get(property::RETRY_TOPIC).unwrap_or(topic)

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     ConsumeProgress, ConsumeStats, ConsumeStatsList, MessageQueue, OffsetWrapper,
@@ -86,7 +87,7 @@ fn add_progress(
 }
 
 /// Code 208.
-pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: GetConsumeStatsRequest<'_> = request.header()?;
     let group = header.consumer_group;
     let one = header.topic.filter(|topic| !topic.trim().is_empty());
@@ -103,7 +104,7 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command) -> Handled 
             tracing::debug!(group, topic, "consume stats: the topic is not known");
             continue;
         };
-        if has_left(broker, group, &topic) {
+        if has_left(broker, group, &topic) || !rights.sees(group, &topic) {
             continue;
         }
         let queues = settings.read_queue_nums.min(MAX_QUEUES);
@@ -129,7 +130,11 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command) -> Handled 
 }
 
 /// Code 317.
-pub(crate) fn stats_of_all_groups(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn stats_of_all_groups(
+    broker: &Arc<Broker>,
+    request: &Command,
+    rights: &Rights,
+) -> Handled {
     let header: GetConsumeStatsInBroker = request.header()?;
     let mut body = ConsumeStatsList {
         broker_addr: Some(broker.identity.address.clone()),
@@ -140,6 +145,7 @@ pub(crate) fn stats_of_all_groups(broker: &Arc<Broker>, request: &Command) -> Ha
         .to_wrapper()
         .subscription_group_table
         .into_keys()
+        .filter(|group| rights.sees_group(group))
     {
         let mut stats = Vec::new();
         for topic in topics_of(broker, &group) {
@@ -147,7 +153,7 @@ pub(crate) fn stats_of_all_groups(broker: &Arc<Broker>, request: &Command) -> Ha
                 continue;
             };
             let other = has_left(broker, &group, &topic);
-            if (header.is_order && !settings.order) || other {
+            if (header.is_order && !settings.order) || other || !rights.sees_topic(&topic) {
                 continue;
             }
             let mut table = BTreeMap::new();
@@ -208,7 +214,11 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
 
 /// Code 308: for each queue, the lowest offset of all groups except the excluded ones. If it is higher than the offset
 /// of the compared group, the result is the largest number.
-pub(crate) fn correction_offsets(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn correction_offsets(
+    broker: &Arc<Broker>,
+    request: &Command,
+    rights: &Rights,
+) -> Handled {
     let header: QueryCorrectionOffsetRequest<'_> = request.header()?;
     let topic = header.topic;
     let left_out: Vec<&str> = header
@@ -219,7 +229,7 @@ pub(crate) fn correction_offsets(broker: &Arc<Broker>, request: &Command) -> Han
         .collect();
     let mut least: BTreeMap<i32, i64> = BTreeMap::new();
     for group in broker.offsets.groups_of(topic) {
-        if left_out.contains(&group.as_str()) {
+        if left_out.contains(&group.as_str()) || !rights.sees_group(&group) {
             continue;
         }
         for (queue_id, offset) in broker.offsets.queues(&group, topic) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     DamagedRecordBody, DamagedRecordList, HeldPullBody, HeldPullList, MessageQueue, MixedMember,
@@ -13,8 +14,12 @@ use crate::services::Broker;
 use super::super::context::{Handled, success};
 
 /// Code 31000.
-pub(crate) fn damaged_records(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let ranges = broker.store.log_store().damage().ranges();
+pub(crate) fn damaged_records(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+    let mut ranges = broker.store.log_store().damage().ranges();
+    ranges.retain(|range| {
+        let record = range.record.as_ref();
+        record.is_none_or(|record| rights.sees_topic(&record.topic))
+    });
     let records = ranges.into_iter().map(|range| DamagedRecordBody {
         from: range.from.get(),
         queue: range
@@ -32,11 +37,18 @@ pub(crate) fn damaged_records(broker: &Arc<Broker>, request: &Command) -> Handle
 }
 
 /// Code 31001.
-pub(crate) fn mixed_subscriptions(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let groups = broker.clients.mixed().into_iter().map(|(group, members)| {
-        let members = members
-            .into_iter()
-            .map(|(client_id, topics)| MixedMember { client_id, topics });
+pub(crate) fn mixed_subscriptions(
+    broker: &Arc<Broker>,
+    request: &Command,
+    rights: &Rights,
+) -> Handled {
+    let mut mixed = broker.clients.mixed();
+    mixed.retain(|group, _| rights.sees_group(group));
+    let groups = mixed.into_iter().map(|(group, members)| {
+        let members = members.into_iter().map(|(client_id, mut topics)| {
+            topics.retain(|topic| rights.sees_topic(topic));
+            MixedMember { client_id, topics }
+        });
         (group, members.collect())
     });
     let body = MixedSubscriptions {
@@ -46,11 +58,12 @@ pub(crate) fn mixed_subscriptions(broker: &Arc<Broker>, request: &Command) -> Ha
 }
 
 /// Code 31002.
-pub(crate) fn held_pulls(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn held_pulls(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let pulls = broker
         .held
         .snapshot()
         .into_iter()
+        .filter(|(topic, ..)| rights.sees_topic(topic))
         .map(|(topic, queue_id, count, longest)| HeldPullBody {
             count: count as i64,
             longest_ms: longest.as_millis() as i64,
@@ -63,11 +76,12 @@ pub(crate) fn held_pulls(broker: &Arc<Broker>, request: &Command) -> Handled {
 }
 
 /// Code 31003.
-pub(crate) fn queue_locks(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn queue_locks(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let locks = broker
         .locks
         .snapshot()
         .into_iter()
+        .filter(|(group, queue, _)| rights.sees(group, &queue.topic))
         .map(|(group, queue, lock)| QueueLockBody {
             client_id: lock.client_id,
             group,

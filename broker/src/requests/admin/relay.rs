@@ -2,6 +2,8 @@
 //! is returned unchanged.
 
 use bytes::Bytes;
+use minimq_common::acl::internal::Level;
+use minimq_protocol::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
 use minimq_protocol::code::response;
 use minimq_protocol::header::{ConsumeMessageDirectlyResultRequest, GetConsumerRunningInfoRequest};
 use minimq_protocol::message_id::OffsetId;
@@ -20,7 +22,13 @@ pub(crate) fn running_info(cx: &mut RequestContext<'_, '_>, command: Command) {
     let found = command
         .header::<GetConsumerRunningInfoRequest<'_>>()
         .map_err(Refusal::from)
-        .and_then(|header| find(cx.broker, header.consumer_group, header.client_id));
+        .and_then(|header| {
+            let member = find(cx.broker, header.consumer_group, header.client_id)?;
+            // The consumer's answer has the filters and figures of all its topics.
+            cx.rights
+                .require(member.topics.iter().map(|topic| Level::See.on_topic(topic)))?;
+            Ok(member)
+        });
     relay(cx, command, found, None);
 }
 
@@ -77,7 +85,10 @@ fn relay(
     let broker = cx.broker.clone();
     let mut forwarded = Command::request(command.code);
     for (name, value) in command.ext.iter() {
-        forwarded.ext.set(name, value);
+        // A signature does not cover the code, so the consumer could use it for other requests.
+        if ![ACCESS_KEY, SIGNATURE, SECURITY_TOKEN].contains(&name) {
+            forwarded.ext.set(name, value);
+        }
     }
     forwarded.body = Bytes::copy_from_slice(&command.body);
     forwarded.serialize = member.connection.peer_serialize();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::body::TopicList;
 use minimq_protocol::{Command, name};
 
@@ -10,13 +11,21 @@ use crate::services::Broker;
 use super::super::context::{Handled, success};
 
 /// Code 21.
-pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command) -> Handled {
-    Ok(success(request).with_body(broker.topics.to_body().to_wire()))
+pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+    let mut body = broker.topics.to_body();
+    body.topic_config_table
+        .retain(|topic, _| rights.shows([Level::List.on_topic(topic)]));
+    Ok(success(request).with_body(body.to_wire()))
 }
 
 /// Code 43.
-pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command) -> Handled {
-    Ok(success(request).with_body(broker.offsets.to_wrapper().to_wire()))
+pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+    let mut body = broker.offsets.to_wrapper();
+    body.offset_table.retain(|key, _| {
+        key.split_once('@')
+            .is_some_and(|(topic, group)| rights.sees(group, topic))
+    });
+    Ok(success(request).with_body(body.to_wire()))
 }
 
 /// Code 45.

@@ -7,6 +7,7 @@ mod session;
 
 use std::sync::Arc;
 
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::code::response;
 use minimq_protocol::{Command, Header, RequestId, refusal};
 use minimq_remoting::{Answers, Connection};
@@ -29,6 +30,8 @@ pub(crate) struct RequestContext<'r, 'a> {
     pub(crate) session: &'r mut Session,
     /// Where answers go.
     pub(crate) answers: &'r mut Answers<'a>,
+    /// What the sender may do. The rights on all that the request names are checked already.
+    pub(crate) rights: Rights,
 }
 
 /// The answer of a handler that answers at once.
@@ -140,6 +143,18 @@ impl RequestContext<'_, '_> {
             request,
             Box::new(|broker, request| work(broker, request).map(A::into)),
         );
+    }
+
+    /// As [`RequestContext::slow`], for work that depends on the sender's rights.
+    pub(crate) fn slow_as<A: Into<PendingResponse>>(
+        &mut self,
+        request: Command,
+        work: impl FnOnce(&Arc<Broker>, &Command, &Rights) -> Result<A, Refusal> + Send + 'static,
+    ) {
+        let rights = self.rights.clone();
+        self.slow(request, move |broker, request| {
+            work(broker, request, &rights)
+        });
     }
 
     /// As [`RequestContext::slow`], for work that waits for a peer.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use minimq_protocol::Command;
 use minimq_remoting::Connection;
 use minimq_store::Store;
+use tokio_util::sync::DropGuard;
 
 use crate::statistics::{GetCache, ReadTimer};
 
@@ -32,6 +33,8 @@ pub(crate) struct Session {
     pub(crate) vip: bool,
     /// The client's address, for white lists.
     pub(crate) peer: IpAddr,
+    /// Ends the one request by which a proxy watches the rights of its client.
+    pub(crate) rights_watch: Option<DropGuard>,
 }
 
 impl Session {
@@ -45,6 +48,7 @@ impl Session {
             timer: ReadTimer::default(),
             vip: connection.listener() == VIP_LISTENER,
             peer: connection.peer().ip(),
+            rights_watch: None,
         }
     }
 }

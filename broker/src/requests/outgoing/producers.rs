@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use minimq_common::acl::internal::Level;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::CheckTransactionStateRequest;
@@ -29,7 +30,7 @@ impl Producers for ConnectedProducers {
     fn ask(&self, message: &MessageView, properties: &PropertiesBuf, stored: &AppendResult) {
         let own = properties.properties();
         let group = own.get(property::PGROUP).unwrap_or_default();
-        let members = self.clients.producers_of(group).unwrap_or_default();
+        let mut members = self.clients.producers_of(group).unwrap_or_default();
         let Some((topic, queue_id)) = real_queue(own) else {
             tracing::error!(
                 at = message.physical_offset(),
@@ -37,6 +38,8 @@ impl Producers for ConnectedProducers {
             );
             return;
         };
+        // Any account can join a producer group.
+        members.retain(|member| member.rights.allows([Level::Send.on_topic(topic)]));
         let mut fields = message.fields();
         fields.topic = topic;
         fields.queue_id = queue_id;

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use minimq_protocol::Command;
+use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::code::response;
 use minimq_protocol::header::{QueryMessageRequest, QueryMessageResponse, ViewMessageRequest};
+use minimq_protocol::{Command, MessageView};
 
 use crate::base::Refusal;
 use crate::log::records::message_at;
@@ -17,7 +18,7 @@ use super::super::context::{Handled, success};
 const MAX_ANSWER: usize = 16_000_000;
 
 /// Code 12. The index holds only hashes, so the client has to compare the keys.
-pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: QueryMessageRequest<'_> = request.header()?;
     let wanted = match header.unique_key_query {
         Some(true) => broker.config.get().store.default_query_max_num,
@@ -31,7 +32,12 @@ pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command) -> Handled {
         header.begin_timestamp,
         header.end_timestamp,
     );
-    let found = found.map_err(|e| Refusal::error(format!("the index cannot be read: {e}")))?;
+    let mut found = found.map_err(|e| Refusal::error(format!("the index cannot be read: {e}")))?;
+    // A record of any other topic may have the same hash.
+    found.records.retain(|record| {
+        MessageView::parse(record.clone())
+            .is_ok_and(|message| rights.allows(rights.on_message(Level::Read, &message)))
+    });
     let answer_header = QueryMessageResponse {
         index_last_update_timestamp: found.index_last_update_timestamp,
         index_last_update_phyoffset: found.index_last_update_physical_offset,

@@ -124,12 +124,18 @@ impl Reply<'_> {
                 property::REPLY_TO_CLIENT
             )
         })?;
-        let connection = self
-            .broker
-            .clients
+        let clients = &self.broker.clients;
+        let producer = clients
             .producer_client(client)
-            .filter(|connection| !connection.is_closed())
-            .or_else(|| self.broker.clients.asker(client))
+            .filter(|connection| !connection.is_closed());
+        let asker = clients.asker(client);
+        // A heartbeat can name any id and needs no right. The request needed one.
+        let connection = if self.broker.access.is_some() {
+            asker.or(producer)
+        } else {
+            producer.or(asker)
+        };
+        let connection = connection
             .ok_or_else(|| format!("push reply message fail, channel of <{client}> not found."))?;
         let mut pushed = PropertiesBuf::new();
         for (name, value) in properties

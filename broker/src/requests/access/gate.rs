@@ -1,0 +1,110 @@
+//! The check of each request before its handler, by the table in `minimq_common::acl`.
+
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use minimq_common::acl::internal::{Ask, Rights, asks_of, rights_in_fields};
+use minimq_common::acl::{AccessControl, AclError, Request};
+use minimq_protocol::Command;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::command::{FieldTexts, UsualSend};
+use minimq_protocol::header::{SDK_PEER, SdkCaller};
+
+use crate::base::Refusal;
+use crate::services::Broker;
+
+use super::messages;
+
+/// The requests that a proxy makes for its clients. An SDK's signature does not cover the request, so it counts for no other one.
+const FOR_SDKS: [i32; 11] = [
+    request::SEND_MESSAGE_V2,
+    request::SEND_BATCH_MESSAGE,
+    request::END_TRANSACTION,
+    request::RECALL_MESSAGE,
+    request::POP_MESSAGE,
+    request::ACK_MESSAGE,
+    request::BATCH_ACK_MESSAGE,
+    request::CHANGE_MESSAGE_INVISIBLETIME,
+    request::HEART_BEAT,
+    request::UNREGISTER_CLIENT,
+    request::DESCRIBE_FOR_SDK,
+];
+
+/// Reads a send of the usual form, if it may be handled. Every other frame goes through `check`, which tells why it is refused.
+pub fn allowed_send(control: &AccessControl, peer: IpAddr, frame: &Bytes) -> Option<UsualSend> {
+    let mut texts = FieldTexts::default();
+    let send = UsualSend::read_with_texts(frame, &mut texts)?;
+    let all = send.ext_fields(&texts);
+    let fields = || all.iter().copied();
+    let field = |name: &str| Some(fields().find(|(known, _)| *known == name)?.1);
+    let checked = Request {
+        code: send.code,
+        fields,
+        body: &send.body,
+        peer,
+    };
+    control
+        .authorize(&checked, rights_in_fields(send.code, field))
+        .ok()?;
+    drop(all);
+    Some(send)
+}
+
+/// The rights of a request's sender, if the request may be handled.
+pub(crate) fn check(broker: &Broker, peer: IpAddr, command: &Command) -> Result<Rights, Refusal> {
+    let Some(control) = &broker.access else {
+        return Ok(Rights::UNLIMITED);
+    };
+    let code = command.code;
+    // The handler of sends asks for no further right, so they are spared the allocation of `Rights`.
+    let is_send = matches!(
+        code,
+        request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE
+    );
+    let named = || rights_in_fields(code, |name| command.ext.get(name));
+    let caller = if command.ext.contains(SDK_PEER) {
+        let sdk: SdkCaller<'_> = command.header().unwrap_or_default();
+        let caller = control.identify_sdk(code, &sdk, peer)?;
+        if !FOR_SDKS.contains(&code) {
+            let why = AclError::WrongSignature(caller.name().to_owned());
+            return Err(control.refuse(&caller, why).into());
+        }
+        caller
+    } else {
+        let checked = Request {
+            code,
+            fields: || command.ext.iter(),
+            body: &command.body,
+            peer,
+        };
+        if is_send && control.authorize(&checked, named()).is_ok() {
+            return Ok(Rights::UNLIMITED);
+        }
+        control.identify(&checked)?
+    };
+    if is_send {
+        control.require(&caller, named())?;
+        return Ok(Rights::UNLIMITED);
+    }
+    let rights = Rights::of(control, caller);
+    let asks = match asks_of(code) {
+        Some(asks) => asks,
+        None if rights.is_admin() => &[],
+        // Clients probe for codes, and expect this answer.
+        None => return Err(not_supported(code)),
+    };
+    rights.require_named(command)?;
+    for ask in asks {
+        if let Ask::Message(level) = *ask {
+            messages::require(broker, &rights, level, command)?;
+        }
+    }
+    Ok(rights)
+}
+
+pub(crate) fn not_supported(code: i32) -> Refusal {
+    Refusal::new(
+        response::REQUEST_CODE_NOT_SUPPORTED,
+        format!(" request type {code} not supported"),
+    )
+}
