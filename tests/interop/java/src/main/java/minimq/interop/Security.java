@@ -55,6 +55,8 @@ final class Security {
             await("own messages", () -> inbox.bodies().containsAll(bodies));
         }));
 
+        UsualRights.check(c, user, TOPIC, GROUP);
+
         c.check("acl-user-beyond-rights", () -> {
             String broker = broker(admin);
             c.as(user, () -> {
