@@ -106,6 +106,10 @@ fn a_key_that_asks_for_safety_in_vain_stops_the_start_and_names_a_remedy() {
             "authorizationStrategy=org.example.Own",
             "StatelessAuthorizationStrategy",
         ),
+        (
+            "aclEnable=true authenticationEnabled=true",
+            "authorizationEnabled=true",
+        ),
         ("initAuthenticationUser=root:secret", "username"),
         ("innerClientAuthenticationCredentials={}", "secretKey"),
         (
@@ -211,6 +215,7 @@ fn no_server_ignores_a_security_setting() {
             &[],
             &[
                 ("MINIMQ_SECURITY_TOKEN", "of-mqadmin"),
+                ("MINIMQ_SERVICE_PORT_TLS", "8081"),
                 ("JAVA_OPT", "-Dtls.enable=true"),
             ],
         ))

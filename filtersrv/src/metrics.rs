@@ -22,6 +22,7 @@ impl Monitored for State {
         }
         let expired = minimq_common::tls::trouble(&*self.config);
         expired
+            .or_else(|| self.access.as_ref()?.trouble())
             .or_else(|| self.registration.trouble())
             .map_or(Ok(()), Err)
     }

@@ -141,6 +141,9 @@ impl BrokerConfig {
         if keys.authorization_enabled && !keys.authentication_enabled {
             return Err("authorizationEnabled=true needs authenticationEnabled=true: otherwise a client can name any user".to_owned());
         }
+        if self.broker.acl_enable && keys.authentication_enabled && !keys.authorization_enabled {
+            return Err("aclEnable=true with authenticationEnabled=true needs authorizationEnabled=true: otherwise no rights of users are checked".to_owned());
+        }
         let own = self.access_key.clone().zip(self.secret_key.clone());
         if own
             .zip(keys.inner_account()?)

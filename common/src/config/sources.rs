@@ -85,7 +85,7 @@ impl Sources {
             value: security::without_secret(key, value),
             expected,
         };
-        let mut known = OF_OTHER_PROGRAMS.map(environment_name).to_vec();
+        let mut known = Vec::new();
         T::keys(&mut |key| {
             known.extend(
                 key.aliases
@@ -105,6 +105,9 @@ impl Sources {
                 let of_tls = security::pairs_in(value).filter(|(key, _)| key.starts_with("tls."));
                 pairs.extend(of_tls.map(|pair| (origin(), pair)));
             } else if !known.contains(name)
+                && SWITCHED_ON
+                    .iter()
+                    .any(|on| on.eq_ignore_ascii_case(value.trim()))
                 && let Some(expected) = security::refusal(name, value)
             {
                 problems.push(problem(origin(), name, value, expected.to_owned()));
@@ -193,14 +196,9 @@ pub(super) struct Given {
 const PREFIX: &str = "MINIMQ_";
 /// RocketMQ's scripts take the `tls.` keys from these variables.
 const JAVA_OPTIONS: [&str; 2] = ["JAVA_OPT", "JAVA_OPT_EXT"];
-/// These belong to another program that shares the environment, and switch nothing on.
-const OF_OTHER_PROGRAMS: [&str; 5] = [
-    "security.token",
-    "aclFile",
-    "authConfigPath",
-    "initAuthenticationUser",
-    "innerClientAuthenticationCredentials",
-];
+/// Only a variable with such a value is taken for a setting. Others belong to another program, or come from Kubernetes, which
+/// sets `MINIMQ_SERVICE_PORT_TLS` for a service `minimq`.
+const SWITCHED_ON: [&str; 6] = ["true", "yes", "on", "1", "enforcing", "require"];
 
 /// Read as properties, such a file would set nothing of what it asks for.
 fn json_file(origin: Origin) -> ConfigError {
