@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use minimq_common::acl::{AccessControl, AclSettings, BROKER_ADMIN_CODES, Request, needs_of};
+use minimq_common::acl::internal::rights_in_fields;
+use minimq_common::acl::{AccessControl, AclSettings, BROKER_ADMIN_CODES, Request};
 use minimq_common::clock::Clock;
 use minimq_protocol::acl_signature::SigningKey;
 
@@ -64,7 +65,7 @@ fn signed_send(bencher: divan::Bencher<'_, '_>, body_len: usize) {
     };
     bencher.bench(|| {
         control
-            .check(&request, needs_of(310, field).unwrap_or_default())
+            .authorize(&request, rights_in_fields(310, field))
             .expect("it is signed")
     });
 }

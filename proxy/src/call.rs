@@ -134,8 +134,12 @@ impl Call {
             match &result {
                 Err(refusal) if refusal.code == code::UNAUTHORIZED => place.note_refusal(),
                 Err(refusal) if refusal.remoting != Some(POLLING_TIMEOUT) => {}
-                _ if needs_right => place.admit(self),
-                _ => {}
+                _ => {
+                    place.note_known_at(address);
+                    if needs_right {
+                        place.admit(self);
+                    }
+                }
             }
         }
         if result

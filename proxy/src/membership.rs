@@ -343,7 +343,8 @@ fn only_if_forbidden(result: Result<()>) -> Result<()> {
 
 pub(crate) async fn heartbeat(call: &Call, _: HeartbeatRequest) -> Result<Outcome> {
     let data = call.heartbeat_data();
-    if data.consumer_data_set.is_empty() && data.producer_data_set.is_empty() {
+    let is_admitted = call.place.as_ref().is_some_and(|place| place.is_admitted());
+    if !is_admitted && data.consumer_data_set.is_empty() && data.producer_data_set.is_empty() {
         // No broker knows this client yet, but one has to check its account.
         let routes = &call.state.routes;
         let masters = timeout(call.with_short_timeout().time_left(), routes.all_masters()).await;

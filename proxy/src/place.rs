@@ -1,9 +1,8 @@
 //! A client's place at the proxy. It keeps that from its first call that a broker allows, until a right that it uses is withdrawn.
 //! Before that, the place lasts only as long as its calls.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::future::try_join_all;
 use minimq_protocol::Command;
@@ -21,6 +20,8 @@ use crate::status::{Refusal, Result, code};
 pub(crate) struct Place {
     link: Weak<Link>,
     pub(crate) identity: Identity,
+    /// The first broker that has accepted its account. Other brokers may have other accounts.
+    known_at: OnceLock<Arc<str>>,
     is_admitted: AtomicBool,
     /// The refusal that has ended it.
     withdrawal: (
@@ -42,14 +43,24 @@ impl Place {
         Arc::new(Self {
             link: Arc::downgrade(link),
             identity,
+            known_at: OnceLock::new(),
             is_admitted: AtomicBool::new(false),
             withdrawal: watch::channel(None),
         })
     }
 
+    /// This broker has accepted the client's account.
+    pub(crate) fn note_known_at(&self, address: &Arc<str>) {
+        self.known_at.get_or_init(|| address.clone());
+    }
+
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.is_admitted.load(Ordering::Relaxed)
+    }
+
     /// A broker has allowed this call.
     pub(crate) fn admit(self: &Arc<Self>, call: &Call) {
-        if self.is_admitted.swap(true, Ordering::Relaxed) {
+        if self.is_admitted() || self.is_admitted.swap(true, Ordering::Relaxed) {
             return;
         }
         if let Some(link) = self.link.upgrade() {
@@ -83,10 +94,11 @@ impl Place {
     fn start_watch(self: &Arc<Self>, call: Call) {
         let place = Arc::downgrade(self);
         let sender = self.withdrawal.0.clone();
+        let known_at = self.known_at.get().cloned();
         tokio::spawn(async move {
             let refusal = tokio::select! {
                 () = sender.closed() => return,
-                refusal = first_refusal(&call) => refusal,
+                refusal = first_refusal(&call, known_at) => refusal,
             };
             {
                 // Its next calls bring back what it still may do.
@@ -107,7 +119,7 @@ impl Place {
 }
 
 /// Keeps a heartbeat waiting at each master of the client, and replaces them when its topics or masters change.
-async fn first_refusal(call: &Call) -> Refusal {
+async fn first_refusal(call: &Call, known_at: Option<Arc<str>>) -> Refusal {
     let timings = &call.state.timings;
     let masters_now = async || call.with_timeout(timings.short_request).masters().await;
     loop {
@@ -124,45 +136,25 @@ async fn first_refusal(call: &Call) -> Refusal {
                 }
             }
         };
+        // A client without topics can still lose its account.
+        let without_topics = known_at.as_ref().filter(|_| masters.is_empty());
+        let brokers = masters.iter().chain(without_topics);
+        let watches = try_join_all(brokers.map(|address| watch_at(call, address, &request)));
         tokio::select! {
-            Err(refusal) = watch_at_all(call, &masters, &request) => return refusal,
+            Err(refusal) = watches => return refusal,
             () = changed => {}
         }
     }
 }
 
-async fn watch_at_all(call: &Call, masters: &BTreeSet<Arc<str>>, request: &Command) -> Result<()> {
-    // A client without topics can lose only its account, which any master knows.
-    while masters.is_empty() {
-        let routes = &call.state.routes;
-        let all = routes.all_masters().await.unwrap_or_default();
-        if let Some(address) = all.iter().min_by_key(|address| routes.is_suspect(address)) {
-            watch_once(call, address, request).await?;
-        }
-        sleep(call.state.timings.rights_pause).await;
-    }
-    try_join_all(
-        masters
-            .iter()
-            .map(|address| keep_watching(call, address, request)),
-    )
-    .await?;
-    Ok(())
-}
-
-async fn keep_watching(call: &Call, address: &Arc<str>, request: &Command) -> Result<()> {
-    loop {
-        watch_once(call, address, request).await?;
-        sleep(call.state.timings.rights_pause).await;
-    }
-}
-
-/// Fails only for a missing right. A broker that is away withdraws nothing.
-async fn watch_once(call: &Call, address: &Arc<str>, request: &Command) -> Result<()> {
+/// Ends only for a missing right. A broker that is away withdraws nothing.
+async fn watch_at(call: &Call, address: &Arc<str>, request: &Command) -> Result<()> {
     let timings = &call.state.timings;
-    let call = call.with_timeout(timings.rights_watch + timings.poll_grace);
-    match call.ask(address, request.clone()).await {
-        Err(refusal) if refusal.code == code::UNAUTHORIZED => Err(refusal),
-        _ => Ok(()),
+    loop {
+        let call = call.with_timeout(timings.rights_watch + timings.poll_grace);
+        match call.ask(address, request.clone()).await {
+            Err(refusal) if refusal.code == code::UNAUTHORIZED => return Err(refusal),
+            _ => sleep(timings.rights_pause).await,
+        }
     }
 }

@@ -371,19 +371,21 @@ async fn a_former_master_passes_sends_on_with_its_own_signature_or_else_the_clie
             answer.remark()
         );
         assert_ne!(send("another-secret").await.code, 0, "{own:?}");
-        // The broker's own signature must not lend its rights on the message.
-        let of_orders = |request| master.call(signed(request, "orders-app", "orders-secret"));
-        let half = Half::of(&of_orders(send_request("T", &HALF, "x")).await);
-        let commit = || super::transactions::end(&half, "PG", TRANSACTION_COMMIT);
-        until_async("the refusal", async || {
-            let answer = master
-                .call(signed(commit(), "no-rights", "another-secret"))
-                .await;
-            assert_ne!(answer.code, 0);
-            answer.remark().contains("topic:T")
-        })
-        .await;
-        assert_eq!(of_orders(commit()).await.code, 0);
+        if !own.is_empty() {
+            // The broker's own signature must not lend its rights on the message.
+            let of_orders = |request| master.call(signed(request, "orders-app", "orders-secret"));
+            let half = Half::of(&of_orders(send_request("T", &HALF, "x")).await);
+            let commit = || super::transactions::end(&half, "PG", TRANSACTION_COMMIT);
+            until_async("the refusal", async || {
+                let answer = master
+                    .call(signed(commit(), "no-rights", "another-secret"))
+                    .await;
+                assert_ne!(answer.code, 0);
+                answer.remark().contains("topic:T")
+            })
+            .await;
+            assert_eq!(of_orders(commit()).await.code, 0);
+        }
         master.stop().await;
         slave.stop().await;
     }

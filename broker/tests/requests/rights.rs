@@ -32,7 +32,7 @@ pub(super) const HALF: [(&str, &str); 3] =
 pub(super) const QUICK_CHECKS: [&str; 3] = [
     "transactionTimeOut=1",
     "transactionCheckInterval=50",
-    "transactionCheckMax=100000",
+    "transactionCheckMax=1000",
 ];
 
 /// A connection of one account.

@@ -157,10 +157,10 @@ async fn a_normal_user_that_manages_users_gets_neither_passwords_nor_super_users
     for (name, request, code) in [
         ("root", new_user("app"), 0),
         ("app", Command::request(AUTH_LIST_USER), 16),
-        ("root", allow("Cluster:DefaultCluster", "Get"), 0),
+        ("root", allow("Cluster:C1", "Get"), 0),
         ("app", Command::request(AUTH_LIST_USER), 0),
         ("app", new_user("other"), 16),
-        ("root", allow("Cluster:DefaultCluster", "All"), 0),
+        ("root", allow("Cluster:C1", "All"), 0),
         ("app", new_user("other"), 0),
         (
             "app",
