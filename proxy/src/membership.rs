@@ -203,6 +203,7 @@ impl Call {
                         .lock()
                         .published
                         .insert(topic.to_owned(), only_type);
+                    self.session.member.topics_changed.notify_waiters();
                     return Ok(only_type);
                 }
                 Err(refusal) => self.retry_route(topic, refusal).await?,
@@ -324,6 +325,7 @@ impl Call {
 
     /// Tells the brokers that the client lives. One that does not hear it now will hear the next heartbeat.
     pub(crate) async fn send_heartbeat(&self) -> Result<()> {
+        self.session.member.topics_changed.notify_waiters();
         only_if_forbidden(
             self.heartbeat_at(self.masters().await.iter(), &self.heartbeat_data())
                 .await,

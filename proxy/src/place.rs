@@ -9,7 +9,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::WATCH_RIGHTS;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::call::Call;
 use crate::link::Link;
@@ -130,10 +130,11 @@ async fn first_refusal(call: &Call, known_at: Option<Arc<str>>) -> Refusal {
             .with_body(data.to_wire());
         let changed = async {
             loop {
-                sleep(timings.rights_pause).await;
+                let woken = call.session.member.topics_changed.notified();
                 if call.heartbeat_data() != data || masters_now().await != masters {
                     return;
                 }
+                let _ = timeout(timings.route_refresh, woken).await;
             }
         };
         // A client without topics can still lose its account.
@@ -142,7 +143,8 @@ async fn first_refusal(call: &Call, known_at: Option<Arc<str>>) -> Refusal {
         let watches = try_join_all(brokers.map(|address| watch_at(call, address, &request)));
         tokio::select! {
             Err(refusal) = watches => return refusal,
-            () = changed => {}
+            // The pause gathers the changes of a client that begins with many topics.
+            () = changed => sleep(timings.rights_pause).await,
         }
     }
 }

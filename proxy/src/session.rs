@@ -11,6 +11,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::{Command, Language};
 use minimq_remoting::{Answers, Client, ClientConfig, ClientTls, ServerRequests};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::call::header;
 use crate::server::State;
@@ -46,6 +47,8 @@ pub(crate) struct Member {
     pub(crate) language: Language,
     pub(crate) version: String,
     pub(crate) activity: Mutex<Activity>,
+    /// Wakes all waiters when its topics may have changed.
+    pub(crate) topics_changed: Notify,
 }
 
 pub(crate) struct Session {
@@ -109,6 +112,7 @@ impl Sessions {
                 .take(32)
                 .collect(),
             activity: Mutex::default(),
+            topics_changed: Notify::new(),
         });
         let config = ClientConfig {
             tls: self.tls.clone(),
