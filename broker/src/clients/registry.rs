@@ -51,6 +51,8 @@ struct ConsumerGroup {
     from_where: Option<ConsumeFromWhere>,
     subscriptions: BTreeMap<String, Arc<Subscription>>,
     members: HashMap<u64, Member>,
+    /// What the list of topics of each member counts.
+    topic_lists: HashMap<u64, Charge>,
     /// Members whose subscriptions differ from the group's, found at their last heartbeat.
     mixed: HashMap<u64, Vec<String>>,
     /// Topic → queue → the offset at which its member started, for queues that had no stored offset then.
@@ -126,6 +128,8 @@ impl ClientRegistry {
             .sum();
         for consumer in &data.consumer_data_set {
             let group = tables.consumers.get(&consumer.group_name);
+            let listed = group.and_then(|group| group.topic_lists.get(&connection));
+            added += topic_list_bytes(consumer).saturating_sub(listed.map_or(0, Charge::bytes));
             for wanted in &consumer.subscription_data_set {
                 added += match group.and_then(|group| group.subscriptions.get(&wanted.topic)) {
                     Some(known) if known.data.sub_version >= wanted.sub_version => 0,
@@ -160,6 +164,9 @@ impl ClientRegistry {
                 other.client_id == member.client_id && other.address.ip() != member.address.ip()
             });
         changed.membership = group.members.insert(id, member).is_none();
+        group
+            .topic_lists
+            .insert(id, bytes.charge(topic_list_bytes(data)));
 
         let topics: HashSet<&String> = data
             .subscription_data_set
@@ -458,6 +465,13 @@ fn member_bytes(group: &str) -> usize {
     ENTRY_BYTES + 2 * group.len()
 }
 
+fn topic_list_bytes(data: &ConsumerData) -> usize {
+    let subscriptions = data.subscription_data_set.iter();
+    subscriptions
+        .map(|one| size_of::<String>() + one.topic.len())
+        .sum()
+}
+
 /// Topics of a heartbeat that the group subscribes otherwise.
 fn differing_topics(
     group: &ConsumerGroup,
@@ -549,6 +563,7 @@ impl Tables {
         };
         let removed = entry.members.remove(&id).is_some();
         entry.mixed.remove(&id);
+        entry.topic_lists.remove(&id);
         if entry.members.is_empty() {
             self.consumers.remove(group);
         }

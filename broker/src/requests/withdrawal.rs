@@ -14,7 +14,7 @@ use crate::base::{Refusal, may_block};
 use crate::services::Broker;
 
 use super::clients::consumer_group_left;
-use super::context::{RequestContext, success};
+use super::context::{RequestContext, admit, success};
 
 /// A request that was allowed just before a change may begin to wait just after it. So the search is repeated after this time.
 const SECOND_LOOK: Duration = Duration::from_millis(500);
@@ -81,6 +81,10 @@ pub(super) fn watch_rights(cx: &mut RequestContext<'_, '_>, request: &Command) {
         let why = format!("{WATCH_RIGHTS} must be from 0 to {LONGEST_WATCH_MS}");
         return cx.reply(id, Err(Refusal::error(why)));
     };
+    let admission = match admit(cx.broker, request) {
+        Ok(admission) => admission,
+        Err(refusal) => return cx.reply(id, Err(refusal)),
+    };
     // A copy does not keep the read buffer alive.
     let mut heartbeat =
         Command::request(request.code).with_body(Bytes::copy_from_slice(&request.body));
@@ -93,6 +97,7 @@ pub(super) fn watch_rights(cx: &mut RequestContext<'_, '_>, request: &Command) {
     let rights = cx.rights.clone();
     let responder = cx.answers.later(id).held();
     tokio::spawn(async move {
+        let _admission = admission;
         let withdrawn = rights.withdrawn(|rights| rights.require_named(&heartbeat));
         let watching = timeout(Duration::from_millis(millis), withdrawn);
         responder.respond(match ended.run_until_cancelled(watching).await {
