@@ -234,6 +234,7 @@ impl OffsetTable {
             content.all.remove(group, topic);
             content.unwritten.remove(group, topic);
         });
+        self.on_slave.lock().offsets.remove(group, topic);
     }
 
     /// Forgets all groups' offsets of a topic.
@@ -242,6 +243,8 @@ impl OffsetTable {
             content.all.remove_topic(topic);
             content.unwritten.remove_topic(topic);
         });
+        // A slave applies the last records of a lost master only when it takes over, and has served the old topic until then.
+        self.on_slave.lock().offsets.remove_topic(topic);
     }
 
     /// Takes the content of a table that nobody else uses.
@@ -356,3 +359,20 @@ impl OffsetTable {
 
 /// The reserved group under which the table keeps the dead letters that are handled.
 pub(crate) const HANDLED_GROUP: &str = "CID_RMQ_SYS_MINIMQ_HANDLED";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commits_on_a_slave_go_with_their_topic_or_group() {
+        let table = OffsetTable::default();
+        for (group, topic) in [("G", "Deleted"), ("Deleted", "T"), ("G", "T")] {
+            table.on_slave(100, |kept| kept.set(group, topic, 0, 5));
+        }
+        table.remove_topic("Deleted");
+        table.remove("Deleted", None);
+        let kept = table.on_slave(100, std::mem::take);
+        assert_eq!((kept.count(), kept.offset("G", "T", 0)), (1, Some(5)));
+    }
+}
