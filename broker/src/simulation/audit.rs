@@ -147,8 +147,9 @@ impl Audit {
     pub(super) fn compare_tables(&mut self, hosts: &[Host]) {
         for host in hosts.iter().filter(|host| host.is_up()) {
             let journal = &host.broker().log.journal;
-            // A former master keeps the commits that it could no longer write.
+            // A former master keeps the commits that it could no longer write, and such progress until it joins the next master.
             let has_gathered = journal.tables().offsets.has_unwritten()
+                || journal.is_ahead_of_log()
                 || journal.writer().is_ok_and(|writer| writer.has_gathered());
             let is_from_log = journal.is_source() && journal.gap().is_none() && !has_gathered;
             let Some(at) = journal

@@ -95,6 +95,8 @@ struct State {
     gaps: Vec<Gap>,
     /// A record of the newest snapshot that has the ends of queues. Releases up to `5dcdc27` write none.
     queue_ends_at: Option<i64>,
+    /// The tables have progress that this broker could not write before it stopped being master.
+    is_ahead_of_log: bool,
     /// Where the log ended when the snapshot began that is being written.
     snapshot_begun_at: Option<i64>,
     /// When and why the last snapshot failed.
@@ -280,9 +282,15 @@ impl<L: JournalLog> Journal<L> {
     pub(crate) fn follow(&self) {
         let mut state = self.lock();
         state.is_leading = false;
+        state.is_ahead_of_log |= !state.gathered.is_empty();
         state.gathered = Gathered::default();
         state.snapshot_begun_at = None;
         state.snapshot_failure = None;
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_ahead_of_log(&self) -> bool {
+        self.lock().is_ahead_of_log
     }
 
     /// The right to change the tables. Nobody else changes them until it is dropped, except for commits of offsets.

@@ -13,10 +13,11 @@ use super::record::{Head, Kind, Record};
 use super::{Journal, JournalLog, Reach, Source, State};
 
 impl<L: JournalLog> Journal<L> {
-    /// Builds the tables from the log again, unless they come from it. They stay as they are if it has neither a snapshot nor a gap.
+    /// Builds the tables from the log again, unless they are just what it says. They stay as they are if it has
+    /// neither a snapshot nor a gap.
     pub(crate) fn reload(&self) -> Result<(), StoreError> {
         let state = &mut *self.lock();
-        if state.source == Source::Log {
+        if state.source == Source::Log && (state.is_leading || !state.is_ahead_of_log) {
             return Ok(());
         }
         let end = self.log.last_below(i64::MAX)?.map_or(0, |last| last.end);
