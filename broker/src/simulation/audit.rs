@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name;
+use minimq_store::PhysicalOffset;
 use minimq_store::commit_log::scanner::LogScanner;
 
 use crate::log::journal::is_journal_record;
@@ -14,7 +15,7 @@ use crate::services::Broker;
 use crate::state::{Change, Tables};
 
 use super::host::Host;
-use super::model::{GROUPS, Model, Outcome, TOPICS, number_of};
+use super::model::{GROUPS, Model, Outcome, RETRIES, TOPICS, number_of};
 
 #[derive(Default)]
 pub(super) struct Audit {
@@ -24,8 +25,8 @@ pub(super) struct Audit {
     last: Option<(Range<i64>, Vec<u8>)>,
     /// The last offset of each queue.
     queues: BTreeMap<(String, i32), i64>,
-    /// The tables after the journal's record at a log offset.
-    tables: BTreeMap<i64, Vec<String>>,
+    /// The tables after the journal's record of an epoch at a log offset. A former master may have another record there.
+    tables: BTreeMap<(Option<i64>, i64), Vec<String>>,
 }
 
 /// The content of the tables, in a form that is equal on all members.
@@ -160,7 +161,12 @@ impl Audit {
             };
             self.compare_queue_ends(host);
             let own = content_of(journal.tables());
-            let known = self.tables.entry(at).or_insert_with(|| own.clone());
+            let epochs = host.broker().store.log_store().epochs();
+            let epoch = epochs.map(|own| own.last_epoch(PhysicalOffset(at + 1)));
+            let known = self
+                .tables
+                .entry((epoch, at))
+                .or_insert_with(|| own.clone());
             assert_same(
                 known,
                 &own,
@@ -243,8 +249,10 @@ fn check_content(record: &RecordRef<'_>, model: &mut Model) {
             "message {number} is a dead letter of {group} twice"
         );
     } else if let Some(group) = group_of(name::retry_topic) {
-        // Also if it was a dead letter before, the group has to get it again.
-        if !message.delivered_from.contains(&(group, at)) {
+        // A replayed letter has to reach the group again. A late retry of a message that has a letter gets no second one.
+        let is_replay = record.reconsume_times() > RETRIES;
+        let is_settled = message.dead_at.contains_key(group) && !is_replay;
+        if !is_settled && !message.delivered_from.contains(&(group, at)) {
             message.finished_by.remove(group);
         }
         message.retried_at.insert(group, at);

@@ -15,6 +15,8 @@ pub(super) const FILTERED: &str = "Filtered";
 /// It both pulls and receives, and is deleted and made again.
 pub(super) const CHANGING: &str = "Changing";
 pub(super) const GROUPS: [&str; 5] = [PULLING, RECEIVING, ORDERED, FILTERED, CHANGING];
+/// How often each group tries a message again.
+pub(super) const RETRIES: i32 = 2;
 
 /// Whether the deployed filter keeps a message.
 pub(super) fn passes_filter(number: usize) -> bool {

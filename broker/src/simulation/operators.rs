@@ -11,7 +11,7 @@ use crate::base::Refusal;
 use crate::log::PendingChange;
 
 use super::audit::{assert_same, content_of};
-use super::model::{CHANGING, FILTERED, GROUPS, TOPICS};
+use super::model::{CHANGING, FILTERED, GROUPS, RETRIES, TOPICS};
 use super::{Client, Request, Work};
 
 /// The kinds of work, and how often each is chosen.
@@ -70,7 +70,7 @@ impl Client {
 
     fn set_group(&self, group: SubscriptionGroupConfig) -> Result<PendingChange, Refusal> {
         let group = SubscriptionGroupConfig {
-            retry_max_times: 2,
+            retry_max_times: RETRIES,
             ..group
         };
         let (change, _) = self.unchanged_if_refused("a group", || {
