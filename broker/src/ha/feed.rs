@@ -25,6 +25,7 @@ use super::frame::{Data, Frame};
 use super::join::JoinError;
 use super::plain::{BadOffset, LogState, Offsets};
 use super::restore::Offers;
+use super::slave_access::{may_copy, withdrawn};
 use super::{CHUNK_LEN, Replication, exchange, plain, port, read_log};
 
 /// Interval of heartbeats while the slave waits for a higher confirmed offset: its consumers get a message at most this much
@@ -50,6 +51,8 @@ pub(crate) enum FeedError {
     Left,
     #[error("access control is on, and its address is not in globalWhiteRemoteAddresses")]
     NotAllowed,
+    #[error("its account or address may no longer copy the log")]
+    Withdrawn,
     #[error(transparent)]
     Crowded(#[from] Crowded),
     #[error(transparent)]
@@ -189,7 +192,7 @@ impl Replication {
         let first = (&mut reading).take(size_of::<i64>() as u64);
         let requested = self.next_offset(first, &mut offsets).await?;
         let mut frames = (requested == -1).then(FrameReader::of_slave);
-        let at = match &mut frames {
+        let (at, account) = match &mut frames {
             Some(frames) => {
                 let connection = (&mut reading, &mut writing);
                 match self.admit(peer, connection, frames).await {
@@ -203,19 +206,16 @@ impl Replication {
                         }
                         return Err(restores.into());
                     }
-                    admitted => admitted?,
+                    admitted => admitted.map(|(at, account)| (at, Some(account)))?,
                 }
             }
             None => {
-                if let Some(access) = &self.access
-                    && !access.is_white_listed(peer.ip())
-                {
-                    access.audit_refused_slave("", peer.ip());
+                if !may_copy(self.access.as_deref(), peer.ip(), None) {
                     return Err(FeedError::NotAllowed);
                 }
                 let at = plain::start_offset(requested, self.log_state(peer))?;
                 self.slaves.begin(peer, None, requested, at)?;
-                at
+                (at, None)
             }
         };
         drop(eviction);
@@ -258,6 +258,7 @@ impl Replication {
         };
         tokio::select! {
             biased;
+            () = withdrawn(self.access.as_deref(), peer.ip(), account.as_ref()) => Err(FeedError::Withdrawn),
             ended = acknowledged => ended,
             ended = self.send_log(writing, peer, at, framed, &steps_down) => ended,
             () = has_left => Err(FeedError::Left),

@@ -17,6 +17,7 @@ use super::exchange::{
     ConnectionError, FrameReader, ReadHalf, WriteHalf, send, send_offset, write_all,
 };
 use super::frame::{Challenge, Frame, Greeting, Join, MasterLog};
+use super::slave_access::{SlaveAccount, may_copy};
 use super::{Replication, blocking};
 
 /// A mini-MQ master answers the offset −1 at once, a RocketMQ 4.9.8 master never. After this time the slave assumes the latter.
@@ -107,13 +108,13 @@ impl Replication {
         }
     }
 
-    /// The master's side. Returns the offset from which on the slave wants the log; a refused slave is told why.
+    /// The master's side. Returns the offset from which on the slave wants the log, and its account. A refused slave is told why.
     pub(super) async fn admit(
         &self,
         peer: SocketAddr,
         (reading, writing): (&mut ReadHalf<'_>, &mut WriteHalf<'_>),
         received: &mut FrameReader,
-    ) -> Result<i64, JoinError> {
+    ) -> Result<(i64, SlaveAccount), JoinError> {
         let admitted = self.shake_hands(peer, reading, writing, received).await;
         if let Err(JoinError::Refused(why)) = &admitted {
             send(writing, &Frame::Refuse(why.clone())).await?;
@@ -127,7 +128,7 @@ impl Replication {
         reading: &mut ReadHalf<'_>,
         writing: &mut WriteHalf<'_>,
         received: &mut FrameReader,
-    ) -> Result<i64, JoinError> {
+    ) -> Result<(i64, SlaveAccount), JoinError> {
         let challenge = challenge();
         write_all(
             writing,
@@ -138,7 +139,12 @@ impl Replication {
         else {
             return Err(ConnectionError::Unexpected("its name and account").into());
         };
-        self.check(peer, &join, &challenge, &proof)
+        let account = SlaveAccount {
+            access_key: join.access_key.clone(),
+            signed: join.signed(&challenge),
+            proof,
+        };
+        self.check(peer, &join, &account)
             .map_err(JoinError::Refused)?;
         let store = self.store.clone();
         let part = blocking(move || store.log_store().take_part(StoreRole::Master)).await?;
@@ -192,7 +198,7 @@ impl Replication {
         self.slaves
             .begin(peer, Some(join.member), at, at)
             .map_err(|crowded| JoinError::Refused(crowded.to_string()))?;
-        Ok(at)
+        Ok((at, account))
     }
 
     /// The range and the epochs of this broker's log.
@@ -211,18 +217,8 @@ impl Replication {
     }
 
     /// Checks account, role and broker name. The error tells the slave why it is refused.
-    fn check(
-        &self,
-        peer: SocketAddr,
-        join: &Join,
-        challenge: &Challenge,
-        proof: &Proof,
-    ) -> Result<(), String> {
-        if let Some(access) = &self.access
-            && !access.is_white_listed(peer.ip())
-            && !access.is_proved_admin(&join.access_key, &join.signed(challenge), proof)
-        {
-            access.audit_refused_slave(&join.access_key, peer.ip());
+    fn check(&self, peer: SocketAddr, join: &Join, account: &SlaveAccount) -> Result<(), String> {
+        if !may_copy(self.access.as_deref(), peer.ip(), Some(account)) {
             return Err(format!(
                 "access control is on, and the slave does not use an admin account of the master (accessKey={}): set \
                  accessKey and secretKey on the slave, or add {} to globalWhiteRemoteAddresses on the master",

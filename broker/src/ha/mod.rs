@@ -40,6 +40,7 @@ mod role_files;
 mod simulated_copies;
 #[cfg(test)]
 mod simulated_elections;
+mod slave_access;
 mod status;
 mod tables;
 mod transition;

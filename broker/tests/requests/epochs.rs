@@ -179,6 +179,9 @@ async fn with_access_control_a_slave_proves_an_admin_account() {
     has_all(&slave, &master).await;
     // The slave also signs its requests for the tables.
     until_async("the topic", async || slave.broker.topics.contains("T")).await;
+    let file = master.folder.path().join("conf/plain_acl.yml");
+    std::fs::write(file, rules.replace("admin: true", "admin: false")).unwrap();
+    trouble(&slave, &["accessKey=replica)"]).await;
     slave.stop().await;
     master.stop().await;
 }
