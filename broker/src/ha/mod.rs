@@ -13,6 +13,7 @@
 //! | `follow`, `copy` | a slave copies the log: retries and restarts; one connection |
 //! | `restore` | a master gets back from a slave what a power cut has removed |
 //! | `tables` | a slave copies topics, groups and offsets of a master that writes no journal |
+//! | `slave_access` | whether a slave may copy the log |
 //! | `status` | the state of replication for operators |
 //! | `role` | whether this broker is master or slave: a pure state machine |
 //! | `transition` | carries out its actions |
