@@ -549,7 +549,11 @@ fn a_power_cut_during_the_deletion_of_expired_queues_loses_no_new_message() {
     };
     let work = |store: &Store| {
         let deleted = store.clean_expired_queues()?;
-        assert_eq!(deleted, [("t".into(), 0)]);
+        // The queue keeps its files if the dispatcher has put a new message into it by then.
+        let has_new_message = store.log_store().next_queue_offset("t", 0) > QueueOffset(10);
+        if !(has_new_message && deleted.is_empty()) {
+            assert_eq!(deleted, [("t".into(), 0)]);
+        }
         Ok(())
     };
     every_cut(prepare, work, |store, _, when| {
