@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use clap::ArgMatches;
 use futures_util::stream::{self, StreamExt};
-use minimq_client::{Admin, Client, Credentials, Error};
+use minimq_client::{Admin, Client, Error};
 use minimq_protocol::body::ClusterInfo;
 
 use crate::failure::Failure;
@@ -59,7 +59,7 @@ impl Context {
 
     /// The account that signs the requests, if there is one.
     #[cfg(feature = "console")]
-    pub(crate) fn account(&self) -> Result<Option<Credentials>, Failure> {
+    pub(crate) fn account(&self) -> Result<Option<minimq_client::Credentials>, Failure> {
         crate::credentials::find(&self.matches)
     }
 

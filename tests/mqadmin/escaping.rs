@@ -46,6 +46,6 @@ fn control_characters_are_escaped_in_lines_tables_json_and_errors() {
         assert_escaped(&lab.ok(line));
         assert_escaped(&lab.ok(&format!("{line} --output json")));
     }
-    assert_eq!(lab.json("timerList -t Escaped")[0]["keys"][0], TEXT);
+    assert_eq!(lab.json(query)["tags"], TEXT);
     assert_escaped(&lab.run(&["topicStatus", "-t", TEXT]).err);
 }
