@@ -10,6 +10,7 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::SdkCaller;
 
 use super::entry::{Decision, Entry, Kind, Pattern};
+use super::level::Level;
 use super::needs::{Need, Resource};
 use super::permission::Permission;
 use super::plain::actions_of;
@@ -511,15 +512,28 @@ impl AccessControl {
             Target::Group(name) => (Kind::Group, name),
             Target::Cluster => (Kind::Cluster, &*self.user_settings.cluster),
         };
-        let (question, found) = account.policies.decide(
-            Question {
+        let ruling_on = |actions| {
+            let question = Question {
                 kind,
                 name,
                 actions,
-            },
-            addresses,
-        );
-        Ruling::Policies(question, found)
+            };
+            let (question, found) = account.policies.decide(question, addresses);
+            Ruling::Policies(question, found)
+        };
+        let ruling = ruling_on(actions);
+        // Routes and commits are parts of sending and consuming, so a Deny of another action must not take them away.
+        let is_route_or_commit =
+            actions == Level::Use.actions() || actions == Level::Commit.actions();
+        if ruling.allows() || account.plain.is_some() || !is_route_or_commit {
+            return ruling;
+        }
+        [Actions::PUB, Actions::SUB]
+            .into_iter()
+            .filter(|action| actions.intersects(*action))
+            .map(ruling_on)
+            .find(Ruling::allows)
+            .unwrap_or(ruling)
     }
 
     /// The addresses that the client may have. Any client can pose as a proxy, and name an address that is not its own.

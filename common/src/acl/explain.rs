@@ -8,6 +8,7 @@ use minimq_protocol::header::CheckAccessRequest;
 use super::AccessControl;
 use super::check::Ruling;
 use super::entry::{Kind, Pattern, name_of, one_of};
+use super::level::is_internal_topic;
 use super::permission::Permission;
 use super::policy::POLICY_TYPES;
 use super::right::{Actions, Plain, Right, Target};
@@ -63,6 +64,7 @@ impl AccessControl {
     fn right_for<'p>(&self, actions: Actions, pattern: &'p Pattern) -> Result<Right<'p>, String> {
         let cluster = &self.user_settings.cluster;
         let target = match pattern.kind.filter(|_| !pattern.is_prefix) {
+            Some(Kind::Topic) if is_internal_topic(&pattern.name) => return Ok(Right::ADMIN),
             Some(Kind::Topic) => Target::Topic(&pattern.name),
             Some(Kind::Group) => Target::Group(&pattern.name),
             Some(Kind::Cluster) if !self.has_users || *pattern.name == **cluster => Target::Cluster,

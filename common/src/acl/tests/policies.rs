@@ -268,3 +268,33 @@ fn a_change_that_cannot_be_stored_does_not_count() {
     assert!(error.remark.starts_with("nothing is changed"), "{error}");
     assert!(control.is_empty());
 }
+
+#[test]
+fn a_deny_of_other_actions_leaves_a_consumer_its_routes_and_commits() {
+    let acl = user_with(
+        &[
+            "Custom Allow Sub Topic:*",
+            "Custom Deny Pub Topic:T",
+            "Custom Deny Update Topic:T",
+            "Custom Deny Sub Topic:Closed",
+        ],
+        |_| {},
+    );
+    let rules = acl.control.rules.load();
+    let user = rules.accounts.get("u").unwrap();
+    let allows = |level: Level, topic| {
+        acl.control
+            .ruling(user, level.on_topic(topic), &[])
+            .allows()
+    };
+    for level in [Level::Use, Level::Commit] {
+        assert!(allows(level, "T") && !allows(level, "Closed"), "{level:?}");
+    }
+    assert!(!allows(Level::Send, "T"));
+}
+
+#[test]
+fn no_entry_is_said_to_open_an_internal_topic() {
+    let acl = user_with(&["Custom Allow Sub Topic:*"], |_| {});
+    assert!(!may(&acl.control, "u Sub Topic:SCHEDULE_TOPIC_XXXX"));
+}
