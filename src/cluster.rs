@@ -266,6 +266,17 @@ impl ClusterBuilder {
         Ok(given)
     }
 
+    /// Whether the brokers ask for accounts.
+    pub(crate) fn has_access_control(&self) -> Result<bool, ClusterError> {
+        let config: Config<minimq_broker::BrokerConfig> = self.load(&[], &[])?;
+        let mut is_on = false;
+        config.get().show(&mut |key, value| {
+            is_on |= ["aclEnable", "authenticationEnabled"].contains(&key.name)
+                && value.as_deref() == Some("true");
+        });
+        Ok(is_on)
+    }
+
     /// The settings that apply to every role.
     fn for_all(&self) -> impl Iterator<Item = (&str, &str)> {
         let settings = self.settings.iter().map(|(key, value)| (&**key, &**value));

@@ -271,6 +271,14 @@ fn start(options: &Options) -> Result<(), String> {
     let is_enforced = tls
         .iter()
         .any(|(key, value)| key == "tls.server.mode" && value == "enforcing");
+    if builder
+        .has_access_control()
+        .map_err(|error| error.to_string())?
+    {
+        eprintln!(
+            "warning: access control is a setting of the brokers. The name servers and filter servers of this program stay open and have no account: to close a cluster, run its roles as docs/security.md says"
+        );
+    }
     let log = log_config("warn")?;
     let _logging = logging::init(&log, "minimq").map_err(|error| error.to_string())?;
     if let Err(error) = limits::raise_open_files() {

@@ -110,6 +110,10 @@ fn a_key_that_asks_for_safety_in_vain_stops_the_start_and_names_a_remedy() {
             "aclEnable=true authenticationEnabled=true",
             "authorizationEnabled=true",
         ),
+        (
+            "migrateAuthFromV1Enabled=true",
+            "authenticationEnabled=true",
+        ),
         ("initAuthenticationUser=root:secret", "username"),
         ("innerClientAuthenticationCredentials={}", "secretKey"),
         (
@@ -221,6 +225,16 @@ fn no_server_ignores_a_security_setting() {
         ))
         .unwrap();
     }
+    refused(
+        || {
+            server(
+                FILTER_SERVER,
+                home.path(),
+                "authenticationEnabled=true authConfigPath=.",
+            )
+        },
+        &["authorizationEnabled=true"],
+    );
     for (program, remedy) in [
         (NAME_SERVER, "aclEnable=true"),
         (FILTER_SERVER, "authConfigPath"),

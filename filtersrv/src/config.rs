@@ -296,6 +296,12 @@ impl FiltersrvConfig {
                 "authConfigPath too: the folder of the broker's users.json",
             ));
         };
+        if !self.authorization_enabled {
+            return Err(Invalid::new(
+                "authenticationEnabled",
+                "authorizationEnabled=true too: otherwise every user can read all topics with this server's account",
+            ));
+        }
         Ok(Some(UserSettings {
             file: folder.join(USERS_FILE),
             authorizes: self.authorization_enabled,

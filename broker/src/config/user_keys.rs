@@ -154,7 +154,12 @@ impl BrokerConfig {
             ));
         }
         keys.check_classes()?;
-        keys.configured()?;
+        let makes_users = !keys.configured()?.is_empty() || keys.migrates;
+        if makes_users && !keys.authentication_enabled && !self.broker.acl_enable {
+            return Err(format!(
+                "initAuthenticationUser, {INNER_CLIENT} and migrateAuthFromV1Enabled make users, but this broker would let everybody in: set authenticationEnabled=true and authorizationEnabled=true, or remove these keys"
+            ));
+        }
         self.user_settings().map(drop)
     }
 

@@ -20,24 +20,6 @@ use crate::user_text;
 pub const USERS_FILE: &str = "users.json";
 /// Each change writes the whole file, and a list of all entries must fit into a frame.
 const LARGEST: usize = 8 << 20;
-/// The members of all objects in the file.
-const MEMBERS: [&str; 15] = [
-    "users",
-    "username",
-    "password",
-    "userType",
-    "userStatus",
-    "acls",
-    "subject",
-    "policies",
-    "policyType",
-    "entries",
-    "resource",
-    "actions",
-    "sourceIps",
-    "decision",
-    "migrated",
-];
 
 pub(super) struct UserFile {
     path: PathBuf,
@@ -138,7 +120,7 @@ fn read(path: &Path) -> Result<Users, AclFileError> {
 fn parse(bytes: &[u8]) -> Result<Users, UserError> {
     let text = user_text::read(bytes).map_err(|error| error.to_string())?;
     let root = json::read_with(&text, Limits::LARGE).map_err(|error| error.to_string())?;
-    check_members(&root)?;
+    check_members("", &root)?;
     let members = root.members()?;
     let mut users = Users {
         migrated: members.field(&["migrated"], Default::default)?,
@@ -153,16 +135,28 @@ fn parse(bytes: &[u8]) -> Result<Users, UserError> {
     Ok(users)
 }
 
-/// A misspelt `sourceIps` or `userStatus` would let in more than was meant.
-fn check_members(value: &Value<'_>) -> Result<(), String> {
+/// A misspelt or misplaced `sourceIps` or `userStatus` would let in more than was meant. `parent` is the member that has this value.
+fn check_members(parent: &str, value: &Value<'_>) -> Result<(), String> {
+    let known: &[&str] = match parent {
+        "" => &["users", "acls", "migrated"],
+        "users" => &["username", "password", "userType", "userStatus"],
+        "acls" => &["subject", "policies"],
+        "policies" => &["policyType", "entries"],
+        "entries" => &["resource", "actions", "sourceIps", "decision"],
+        _ => &[],
+    };
     match value {
-        Value::Array(items) => items.iter().try_for_each(check_members),
+        Value::Array(items) => items
+            .iter()
+            .try_for_each(|item| check_members(parent, item)),
         Value::Object(members) => members.iter().try_for_each(|(name, value)| {
             let name = name.as_text().unwrap_or_default();
-            if !MEMBERS.contains(&name) {
-                return Err(format!("`{name:.64}` is no member of this file"));
+            if !known.contains(&name) {
+                return Err(format!(
+                    "`{name:.64}` is no member at its place: expected one of {known:?}"
+                ));
             }
-            check_members(value)
+            check_members(name, value)
         }),
         _ => Ok(()),
     }

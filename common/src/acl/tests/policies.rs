@@ -227,6 +227,7 @@ fn a_damaged_file_of_users_is_reported_and_never_comes_into_force() {
         "",
         &good[..good.len() / 2],
         &good.replace("sourceIps", "sourceIp"),
+        &good.replace(r#""subject""#, r#""sourceIps":["10.0.0.1"],"subject""#),
         r#"{"users":["hidden"]}"#,
     ] {
         fs::write(&file, damaged).unwrap();
