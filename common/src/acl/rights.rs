@@ -8,7 +8,7 @@ use minimq_protocol::body::{
 };
 use minimq_protocol::code::request;
 use minimq_protocol::header::SDK_PEER;
-use minimq_protocol::properties::name as property;
+use minimq_protocol::properties::{MAX_PROPERTIES_LEN, name as property};
 use minimq_protocol::{Command, MessageView, name};
 
 use super::AccessControl;
@@ -16,6 +16,9 @@ use super::check::{Caller, Denied};
 use super::level::{Level, is_internal_topic, is_topic_of_group};
 use super::needs::{Ask, asks_of, rights_in_fields};
 use super::right::{Plain, Right};
+
+/// The most bytes that the property `RETRY_TOPIC` takes, with its separators.
+const ROOM_FOR_ORIGIN: usize = property::RETRY_TOPIC.len() + 2 + u8::MAX as usize;
 
 /// The rights of a caller whose signature has been checked.
 #[derive(Debug, Clone)]
@@ -115,10 +118,15 @@ impl Rights {
             .then(|| properties.get(property::RETRY_TOPIC))
             .flatten()
             .filter(|origin| !is_allowed_in_namespace(origin));
+        // A letter whose properties had no room for its origin may come from any topic.
+        let is_origin_unknown = topic.starts_with(name::DLQ_PREFIX)
+            && properties.as_bytes().len() > MAX_PROPERTIES_LEN - ROOM_FOR_ORIGIN
+            && properties.get(property::RETRY_TOPIC).is_none();
         [topic]
             .into_iter()
             .chain(origin)
             .map(move |topic| level.on_topic(topic))
+            .chain(is_origin_unknown.then_some(Right::ADMIN))
     }
 
     /// How many of these messages a consumer may get, from the first one on. None is skipped, because its group would lose it.
