@@ -56,6 +56,14 @@ fn slaves_get_every_change_and_a_copy_repairs_one_that_lacks_users() {
     assert_eq!(lab.json(&send)["status"], "SEND_OK");
     assert!(!differs());
 
+    for misspelt in [
+        "deleteUser -u User:app",
+        "deleteAcl -s User:app -r Topic:ord*",
+    ] {
+        let said = lab.fails(&format!("{misspelt} -c DefaultCluster {ROOT}"), 5);
+        assert!(said.contains("nothing is deleted"), "{said}");
+    }
+
     let check = format!("aclCheck app Pub Topic:Orders -b {slave}");
     ok(&format!("deleteUser -b {slave} -u app"));
     assert!(differs() && ok(&check).contains("denied"));

@@ -221,7 +221,7 @@ impl Replication {
         if !may_copy(self.access.as_deref(), peer.ip(), Some(account)) {
             return Err(format!(
                 "access control is on, and the slave does not use an admin account of the master (accessKey={}): set \
-                 accessKey and secretKey on the slave, or add {} to globalWhiteRemoteAddresses on the master",
+                 accessKey and secretKey on the slave (with ACL 2.0, innerClientAuthenticationCredentials), or add {} to globalWhiteRemoteAddresses on the master",
                 join.access_key,
                 peer.ip()
             ));

@@ -372,6 +372,16 @@ impl AccessControl {
     /// # Errors
     /// The account does not exist, or its file could not be written; for code 210.
     pub fn delete_account(&self, access_key: &str) -> Result<(), AclFileError> {
+        let rules = self.rules.load_full();
+        if rules
+            .accounts
+            .get(access_key)
+            .is_some_and(|account| account.plain.is_none())
+        {
+            return Err(AclFileError::Refused(format!(
+                "{access_key} is a user of ACL 2.0, and would keep its rights: run deleteUser first"
+            )));
+        }
         self.change(|files| files.delete_account(access_key))
     }
 

@@ -4,7 +4,9 @@ use minimq_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo};
 
 use super::access::list;
 use super::internals::{chosen, parts};
-use super::users::{BROKER, FROM, MASTERS, MEMBERS, TO, change_everywhere, copied, keep_listed};
+use super::users::{
+    BROKER, FROM, MASTERS, MEMBERS, TO, change_everywhere, check_exists, copied, keep_listed,
+};
 use crate::columns::{Cell, same, shown};
 use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional, required, word};
 use crate::context::Context;
@@ -161,6 +163,15 @@ async fn delete(cx: &Context) -> Outcome {
             "--policyType needs -r: without it, the entries of both policies are deleted"
                 .to_owned(),
         ));
+    }
+    if let Some(resource) = resource {
+        let what = format!("an entry of {subject} for {resource} (see getAcl)");
+        check_exists(cx, &what, async |addr| {
+            let acl = cx.admin.acl(addr, subject).await?.unwrap_or_default();
+            let mut entries = acl.policies.iter().flat_map(|policy| &policy.entries);
+            Ok(entries.any(|entry| entry.resource == resource))
+        })
+        .await?;
     }
     change_everywhere(cx, "delete acl", async |addr| match resource {
         Some(resource) => {

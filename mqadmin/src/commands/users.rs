@@ -125,6 +125,25 @@ pub(super) async fn change_everywhere(
         .missing(absent))
 }
 
+/// Fails if each chosen broker says that it lacks what is to be deleted. As in RocketMQ, brokers answer such a deletion with success,
+/// so a misspelt name would seem to withdraw a right.
+pub(super) async fn check_exists(
+    cx: &Context,
+    what: &str,
+    exists: impl AsyncFn(&str) -> Result<bool, Error>,
+) -> Result<(), Failure> {
+    let (brokers, _) = targets(cx).await?;
+    for addr in &brokers {
+        // An account may have the right to delete without the right to look.
+        if exists(addr).await.unwrap_or(true) {
+            return Ok(());
+        }
+    }
+    Err(Failure::NotFound(format!(
+        "no chosen broker has {what}, so nothing is deleted"
+    )))
+}
+
 /// Keeps the items that an option lists, if it is given.
 pub(super) fn keep_listed<T>(
     cx: &Context,
@@ -206,6 +225,10 @@ async fn update(cx: &Context) -> Outcome {
 
 async fn delete(cx: &Context) -> Outcome {
     let name = cx.text("username")?;
+    check_exists(cx, &format!("the user {name}"), async |addr| {
+        Ok(cx.admin.user(addr, name).await?.is_some())
+    })
+    .await?;
     change_everywhere(cx, "delete user", async |addr| {
         cx.admin.delete_user(addr, name).await
     })
