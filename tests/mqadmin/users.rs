@@ -133,7 +133,7 @@ fn the_audit_log_has_refusals_and_changes_and_only_the_file_of_users_has_passwor
             run(line, ROOT);
         }
         for _ in 0..12 {
-            run("deleteUser -u root", APP);
+            run("deleteAcl -s User:root", APP);
         }
         broker.stop();
         let log = broker.log();
@@ -153,7 +153,7 @@ fn the_audit_log_has_refusals_and_changes_and_only_the_file_of_users_has_passwor
             &[
                 "refused",
                 r#"user="app""#,
-                "AUTH_DELETE_USER",
+                "AUTH_DELETE_ACL",
                 "Update on Cluster:DefaultCluster",
             ],
         );

@@ -421,3 +421,24 @@ async fn a_heartbeat_with_the_id_of_another_account_gets_none_of_its_replies() {
         broker.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_letter_without_room_for_its_topic_is_only_for_admins() {
+    let (broker, ann, bob) = start(&[]).await;
+    let mut long = "k".repeat(32_767);
+    let sent = loop {
+        let answer = bob
+            .call(send_request(BOBS, &[("p", &long)], "private"))
+            .await;
+        if answer.code == 0 {
+            break Half::of(&answer);
+        }
+        long.pop().unwrap();
+    };
+    broker.broker.settle().await;
+    bob.ok(send_back(sent.physical, "-1")).await;
+    broker.broker.settle().await;
+    ann.is_refused(pull("%DLQ%G", 0), "admin").await;
+    assert_eq!(broker.messages("%DLQ%G", 0).await.len(), 1);
+    broker.stop().await;
+}
