@@ -234,15 +234,20 @@ impl Admin {
             .brokers
             .iter()
             .find_map(|broker| broker.attached(group, topic));
-        let found = found.ok_or_else(|| Error::FilterNotFound {
-            filter: format!("of group {group} for topic {topic}"),
-        })?;
         let request = Command::request_with(
             request::DETACH_FILTER,
             &DetachFilterRequest { group, topic },
         );
-        self.change_all(&all, found.attachment.version, |_| vec![request.clone()])
-            .await
+        // Brokers hide the attachments of others, so only their answer tells a missing right from a missing attachment.
+        let version = found.map_or(0, |found| found.attachment.version);
+        let change = self
+            .change_all(&all, version, |_| vec![request.clone()])
+            .await?;
+        if found.is_none() {
+            let filter = format!("of group {group} for topic {topic}");
+            return Err(Error::FilterNotFound { filter });
+        }
+        Ok(change)
     }
 
     /// Deletes a version, or for 0 all versions. Deletes nothing if one of them is attached at any broker.

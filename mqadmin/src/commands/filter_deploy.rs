@@ -311,6 +311,15 @@ async fn list_attachments(cx: &Context) -> Outcome {
     let mut rows = attachments(&all);
     if let Some(group) = cx.optional("consumerGroup") {
         rows.retain(|one| one.sums.attachment.group == group);
+        // Brokers hide the attachments of others. A question about the group's own topic is refused if that is why there are none.
+        if rows.is_empty()
+            && let Some(broker) = all.brokers.first()
+        {
+            let topic = minimq_protocol::name::retry_topic(group);
+            cx.admin
+                .attached_filter(&broker.addr, group, &topic)
+                .await?;
+        }
         for row in &mut rows {
             row.add_notes(cx, &all).await?;
         }
