@@ -872,8 +872,14 @@ fn users(book: &mut Book) {
             "aclCheck billing Pub Topic:Other -b broker-a",
             "copyUser -f broker-a -t broker-b -u billing",
             "copyAcl -f broker-a -t broker-b",
-            "deleteAcl -c DefaultCluster -s User:billing -r Topic:Orders",
-            "deleteUser -c DefaultCluster -u billing",
         ],
     );
+    // An entry or a user can only be deleted once.
+    book.text(
+        Kept::Loose,
+        "deleteAcl -c DefaultCluster -s User:billing -r Topic:Orders",
+    );
+    book.json(&["deleteAcl", "-b", "broker-a", "-s", "User:billing"]);
+    book.text(Kept::Loose, "deleteUser -c DefaultCluster -u billing");
+    book.json(&["deleteUser", "-b", "broker-a", "-u", "shop"]);
 }
