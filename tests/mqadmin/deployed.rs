@@ -584,9 +584,13 @@ accounts:
             wire.call(&request)
         };
         let list = ask(Command::request(request::GET_DEPLOYED_FILTERS));
-        let text = String::from_utf8_lossy(&list.body);
-        assert!(text.contains("divisible"), "{text}");
-        assert_eq!(text.contains("private"), is_shown, "{text}");
+        for word in ["private", "divisible"] {
+            assert_eq!(
+                String::from_utf8_lossy(&list.body).contains(word),
+                is_shown,
+                "{list:?}"
+            );
+        }
         assert_eq!(ask(module.clone()).code == 0, is_shown);
     }
 }

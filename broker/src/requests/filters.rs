@@ -1,5 +1,6 @@
 //! Deployed filters: codes 31030 to 31035.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use minimq_common::acl::internal::{Level, Rights};
@@ -40,11 +41,19 @@ pub(super) fn detach(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
     Ok(PendingResponse::after(change, success(request)))
 }
 
-/// The attachments that a caller may see. All versions are named, or a tool would take a filter for missing when a right is.
+/// The attachments that a caller may see. Without a right on the cluster, it sees only the versions of the filters that these use.
 fn visible(broker: &Broker, rights: &Rights) -> DeployedFilters {
     let mut body = broker.deployed.to_body();
     body.attached
         .retain(|one| rights.sees(&one.attachment.group, &one.attachment.topic));
+    if !rights.allows([Level::Inspect.on_cluster()]) {
+        let used: HashSet<_> = body
+            .attached
+            .iter()
+            .map(|one| &one.attachment.name)
+            .collect();
+        body.versions.retain(|one| used.contains(&one.name));
+    }
     body
 }
 
@@ -71,9 +80,9 @@ pub(crate) fn module(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     let inspect = [Level::Inspect.on_cluster()];
     let is_visible = || {
         visible(broker, rights)
-            .attached
+            .versions
             .iter()
-            .any(|one| one.attachment.name == name)
+            .any(|one| one.name == name)
     };
     if !rights.allows(inspect) && !is_visible() {
         rights.require(inspect)?;

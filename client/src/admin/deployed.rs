@@ -179,9 +179,26 @@ impl Admin {
 
     /// The module of a version, or for 0 of the newest one.
     pub async fn filter_module(&self, name: &str, version: i32) -> Result<(FilterVersion, Bytes)> {
-        let all = self.deployed_filters().await?;
+        let all = self.filters_to_search(name, version).await?;
         let (found, broker) = all.find_one(name, version)?;
         Ok((found.clone(), self.module_at(broker, found).await?))
+    }
+
+    /// The deployed filters, for a caller that needs this one. Brokers leave out the filters of other accounts. If that may be why
+    /// it is not listed, this returns a broker's refusal to send it.
+    async fn filters_to_search(&self, name: &str, version: i32) -> Result<ClusterFilters> {
+        let all = self.deployed_filters().await?;
+        if all.find(name, version).is_err()
+            && let Some(broker) = all.brokers.first()
+        {
+            let request = about(request::GET_FILTER_MODULE, name, version);
+            if let Err(error) = self.call(&broker.addr, request).await
+                && error.to_string().contains("AclException")
+            {
+                return Err(error);
+            }
+        }
+        Ok(all)
     }
 
     async fn module_at(&self, broker: &BrokerFilters, version: &FilterVersion) -> Result<Bytes> {
@@ -207,7 +224,9 @@ impl Admin {
     /// From now on the group gets only those messages of the topic that the filter keeps. Replaces an earlier attachment, with its
     /// parameters and its policy. A broker that lacks the version gets it from another one.
     pub async fn attach_filter(&self, attachment: &FilterAttachment) -> Result<FilterChange> {
-        let all = self.deployed_filters().await?;
+        let all = self
+            .filters_to_search(&attachment.name, attachment.version)
+            .await?;
         let (found, source) = all.find_one(&attachment.name, attachment.version)?;
         let mut attachment = attachment.clone();
         attachment.version = found.version;
@@ -252,7 +271,7 @@ impl Admin {
 
     /// Deletes a version, or for 0 all versions. Deletes nothing if one of them is attached at any broker.
     pub async fn delete_filter(&self, name: &str, version: i32) -> Result<FilterChange> {
-        let all = self.deployed_filters().await?;
+        let all = self.filters_to_search(name, version).await?;
         all.find(name, version)?;
         let is_meant = |other: &str, number: i32| other == name && [0, number].contains(&version);
         for broker in &all.brokers {
