@@ -298,9 +298,10 @@ impl ClearWithoutAnswer for Vec<minimq_remoting::Responder> {
 
 #[tokio::test]
 async fn after_a_failed_connection_the_pauses_become_longer() {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let addr = listener.local_addr().unwrap().to_string();
-    drop(listener);
+    // It never listens. A dropped listener may live on in a process that another test is starting.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let addr = closed.local_addr().unwrap().to_string();
     let config = ClientConfig {
         backoff_min: Duration::from_secs(100),
         backoff_max: Duration::from_secs(150),
