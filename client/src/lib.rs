@@ -93,3 +93,8 @@ pub use producer::{
     Batching, Producer, ProducerBuilder, SendReceipt, SendStatus, Transaction, TransactionState,
     split_batch,
 };
+
+/// Compiles the code of the README as doc tests.
+#[cfg(all(doctest, feature = "json"))]
+#[doc = include_str!("../README.md")]
+struct Readme;
