@@ -28,7 +28,7 @@ pub use values::{BrokerRole, FlushDiskType, Hours, RequestMode};
 minimq_common::config! {
     /// All keys of a broker.
     pub struct BrokerConfig {
-        /// Address to which the sockets are bound. `brokerIP1` is the address for clients.
+        /// Address on which the broker listens. The address that it advertises to clients is `brokerIP1`.
         bind_address: String = "0.0.0.0".into(), "bindAddress", important;
         /// Maximum number of connections. Raise it, and the limit of open files, if more clients must connect.
         max_connections: usize = 65_536, "maxConnections", range(1..=1_000_000);
@@ -45,42 +45,40 @@ minimq_common::config! {
         max_in_flight_per_group: i64 = 1_000_000, "maxInFlightPerGroup", mutable, range(1..=100_000_000);
         /// Maximum number of messages in flight of all groups together. The default is at least `maxInFlightPerGroup`.
         max_in_flight: i64 = 10_000_000, "maxInFlight", mutable, range(1..=1_000_000_000), derived(|c| c.max_in_flight_per_group.max(10_000_000));
-        /// Maximum number of locks on queues. A group that pulls in order has one for each queue.
+        /// Maximum number of queue locks. An ordered group in pull mode holds one lock for each queue.
         max_queue_locks: usize = 500_000, "maxQueueLocks", mutable, range(1..=100_000_000);
-        /// Maximum memory for large requests that wait: for messages, for their turn, or for another client.
+        /// Maximum memory for large pending requests, bytes. These requests wait for messages, for their turn, or for another client.
         max_pending_request_bytes: ByteSize = ByteSize::mib(256), "maxPendingRequestBytes", mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
         /// Maximum memory for the members of groups and their subscriptions.
         max_subscription_bytes: ByteSize = ByteSize::mib(512), "maxSubscriptionBytes", mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
-        /// Whether stock consumers that let the broker share their queues pull or receive (POP), unless setConsumeMode says.
+        /// Mode of stock consumers that let the broker assign their queues: `PULL`, or `POP` for receive mode. `mqadmin setConsumeMode`
+        /// overrides this default.
         default_message_request_mode: RequestMode = RequestMode::Pull, "defaultMessageRequestMode", mutable;
         /// Maximum number of administration requests that run at the same time.
         admin_concurrency: usize = 8, "adminConcurrency", range(1..=1024);
-        /// Messages are refused if more than this percentage of a disk is used. With 100, only a disk without any space
-        /// refuses them. Raise it on a large disk, where the rest is still ample. A system property of RocketMQ
-        /// (`rocketmq.broker.diskSpaceWarningLevelRatio`).
+        /// The broker refuses messages if more than this percentage of a disk is used. With 100, the broker refuses them only when no space
+        /// is left. Raise the limit on a large disk. In RocketMQ this is the system property `rocketmq.broker.diskSpaceWarningLevelRatio`.
         disk_space_warning_level_ratio: i32 = 90, "diskSpaceWarningLevelRatio", mutable, range(10..=100);
-        /// If more than this percentage of a disk is used, the oldest log files are deleted at any age. 100 means
-        /// never. Lower it if other programs need space on the same disk. A system property of RocketMQ
-        /// (`rocketmq.broker.diskSpaceCleanForciblyRatio`).
+        /// If more than this percentage of a disk is used, the oldest log files are deleted even if they have not expired. 100 means never.
+        /// Lower the limit if other programs need space on the same disk. In RocketMQ this is the system property
+        /// `rocketmq.broker.diskSpaceCleanForciblyRatio`.
         disk_space_clean_forcibly_ratio: i32 = 85, "diskSpaceCleanForciblyRatio", mutable, range(10..=100);
-        /// Access control file. Files in the folder `acl` beside it are read too. If the default has no accounts, the broker
-        /// looks below `rocketmqHome`, and then beside the file of `-c`.
+        /// File with the accounts for access control. The broker also reads the folder `acl` beside this file. If the default path has no
+        /// accounts, the broker looks below `rocketmqHome`, and then beside its configuration file.
         acl_file: PathBuf = "conf/plain_acl.yml".into(), "aclFile";
         /// Port for metrics; 0 chooses a free one.
         metrics_port: u16 = 5557, "metricsPromExporterPort", important;
-        /// Account of this broker's filter servers. It may register (301) without being an admin.
+        /// Account that may register filter servers (request 301) without being an admin.
         filter_server_access_key: Option<String> = None, "filterServerAccessKey";
         /// A filter server is removed if it has not registered for this time, ms.
         filter_server_expiry: u64 = 30_000, "filterServerExpiry", range(1_000..=600_000);
-        /// Account of this broker at other servers with access control. For a slave it must be an admin account of its
-        /// master.
+        /// Account with which this broker signs its requests to other servers. A slave needs an admin account of its master.
         access_key: Option<String> = None, "accessKey";
-        /// Secret of this account.
+        /// Secret of the account `accessKey`.
         secret_key: Option<String> = None, "secretKey", secret;
         /// TLS on the ports for clients and slaves: `disabled`, `permissive` or `enforcing`.
         tls_mode: String = "permissive".into(), "tls.server.mode";
-        /// Uses a certificate that is generated at start, and not the files of the following keys. With
-        /// `tls.server.certPath` the default is `false`.
+        /// Generates a certificate at start instead of reading certificate files. If `tls.server.certPath` is set, the default is `false`.
         tls_test_mode: bool = true, "tls.test.mode.enable", derived(|c| c.tls_cert.is_none());
         /// Certificate chain of the server, PEM.
         tls_cert: Option<PathBuf> = None, "tls.server.certPath";
@@ -90,9 +88,9 @@ minimq_common::config! {
         tls_key_password: Option<String> = None, "tls.server.keyPassword", secret;
         /// Whether to check the certificates of clients.
         tls_auth_client: bool = false, "tls.server.authClient";
-        /// Certificates for checking those of clients, PEM.
+        /// Trusted certificates for verifying clients, PEM.
         tls_trust: Option<PathBuf> = None, "tls.server.trustCertPath";
-        /// Certificates of clients: `none`, `optional` or `require`.
+        /// Whether clients must present a certificate: `none`, `optional` or `require`.
         tls_client_auth: String = "none".into(), "tls.server.need.client.auth";
     }
     with {

@@ -6,11 +6,14 @@ use super::{BrokerConfig, BrokerRole};
 minimq_common::config! {
     /// Keys of RocketMQ 5.x for replication.
     pub struct ReplicaKeys {
-        /// A send waits for all brokers in sync. A `SYNC_MASTER` always does; an `ASYNC_MASTER` does not start with this.
+        /// Requires that a send waits for all in-sync brokers. A `SYNC_MASTER` always waits for them. An `ASYNC_MASTER` refuses to start if
+        /// this is on.
         all_ack: bool = false, "allAckInSyncStateSet";
-        /// Locks of queues are on several brokers. Those of a `SYNC_MASTER` always are; an `ASYNC_MASTER` does not start with this.
+        /// Requires that queue locks are replicated before they are granted. A `SYNC_MASTER` always works that way. An `ASYNC_MASTER`
+        /// refuses to start if this is on.
         strict_locks: bool = false, "lockInStrictMode";
-        /// How many brokers must have a message. More than 1 needs `brokerRole=SYNC_MASTER`, and as many `minInSyncReplicas`.
+        /// How many brokers must have a message. A value above 1 needs `brokerRole=SYNC_MASTER`, and `minInSyncReplicas` must be at least
+        /// as high.
         in_sync_replicas: usize = 1, "inSyncReplicas";
         /// Lets `minInSyncReplicas` be lower than `inSyncReplicas`.
         may_shrink: bool = false, "enableAutoInSyncReplicas";

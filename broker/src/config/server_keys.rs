@@ -3,8 +3,9 @@
 minimq_common::config! {
     /// The sockets' keys.
     pub struct ServerKeys {
-        /// Port for clients. The port two below it does not serve pulls (VIP channel). Change it to run several brokers
-        /// on one machine. A change at run time changes only the port in routes, until the next start.
+        /// Port for clients. The broker also listens on this port minus 2 (the VIP channel), where it does not serve pulls. Change the port
+        /// to run several brokers on one machine. A change at run time is advertised in routes, but the broker listens on the old port
+        /// until it restarts.
         listen_port: u16 = 10911, "listenPort", mutable;
         /// Threads that read and write frames.
         server_worker_threads: i64 = 8, "serverWorkerThreads", ignored("requests run on their connection's task; there are no thread pools");
@@ -54,7 +55,7 @@ minimq_common::config! {
         client_pooled_byte_buf_allocator_enable: bool = false, "clientPooledByteBufAllocatorEnable", ignored("without effect in RocketMQ 4.9.8 too");
         /// Closes the connection to a name server that does not answer in time.
         client_close_socket_if_timeout: bool = true, "clientCloseSocketIfTimeout", ignored("the transport has its own limits");
-        /// As `tls.enable`.
+        /// Has the same effect as `tls.enable`.
         use_tls: bool = false, "useTLS";
     }
 }

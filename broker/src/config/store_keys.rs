@@ -7,8 +7,8 @@ use super::values::{BrokerRole, FlushDiskType};
 minimq_common::config! {
     /// The store's keys.
     pub struct StoreKeys {
-        /// Folder of the store. Its folder `config` contains topics, groups and offsets. Give each broker its own, on a
-        /// disk with room for the log.
+        /// Folder of the store. The subfolder `config` contains topics, groups and offsets. Give each broker its own folder, on a disk with
+        /// room for the log.
         store_path_root_dir: PathBuf = super::values::default_store_path(), "storePathRootDir", important;
         /// Folders of the log, separated by `,`. New files go to them in turn. Use one folder for each disk.
         store_path_commit_log: String = String::new(), "storePathCommitLog", important, derived(|c| c.store_path_root_dir.join("commitlog").display().to_string());
@@ -24,10 +24,10 @@ minimq_common::config! {
         abort_file: PathBuf = PathBuf::new(), "abortFile", ignored("always abort below storePathRootDir"), derived(|c| c.store_path_root_dir.join("abort"));
         /// Folders of the log that get no new files, separated by `,`. Use it for disks that will be removed.
         read_only_commit_log_store_paths: Option<String> = None, "readOnlyCommitLogStorePaths";
-        /// Size of a log file, bytes. It must be larger than the largest message. On a small disk, lower it before the
-        /// first start, since only whole files are deleted.
+        /// Size of a log file, bytes. A file must be larger than the largest message. Retention deletes only whole files, so on a small
+        /// disk lower the size before the first start.
         mapped_file_size_commit_log: i64 = 1_073_741_824, "mappedFileSizeCommitLog";
-        /// Size of a queue file, bytes; 20 for each message.
+        /// Size of a consume queue file, bytes. Each message takes 20 bytes.
         mapped_file_size_consume_queue: i64 = 6_000_000, "mappedFileSizeConsumeQueue";
         /// Writes an extension for each queue. Needed for `enableCalcFilterBitMap`.
         enable_consume_queue_ext: bool = false, "enableConsumeQueueExt";
@@ -44,7 +44,7 @@ minimq_common::config! {
         use_reentrant_lock_when_put_message: bool = true, "useReentrantLockWhenPutMessage", ignored("the append lock is of one kind");
         /// Flushes at regular intervals (`flushIntervalCommitLog`). If this is off, a send can start a flush earlier.
         flush_commit_log_timed: bool = true, "flushCommitLogTimed", mutable, important;
-        /// Interval between flushes of the queues, ms. After a crash, unflushed entries are made again from the log.
+        /// Interval between flushes of the consume queues, ms. After a crash, unflushed entries are rebuilt from the log.
         flush_interval_consume_queue: i64 = 1000, "flushIntervalConsumeQueue", mutable;
         /// Interval between searches for expired files, ms.
         clean_resource_interval: i64 = 10_000, "cleanResourceInterval", mutable;
@@ -69,7 +69,7 @@ minimq_common::config! {
         put_msg_index_hight_water: i64 = 600_000, "putMsgIndexHightWater", ignored("without effect in RocketMQ 4.9.8 too");
         /// Maximum size of a message's body, bytes. Producers have their own limit. Raise both to send larger messages.
         max_message_size: i64 = 4_194_304, "maxMessageSize", mutable, range(1..=16_000_000);
-        /// Checks the checksum of each message when a start after a crash reads the log.
+        /// Verifies the checksum of each message that crash recovery reads.
         check_crc_on_recover: bool = true, "checkCRCOnRecover";
         /// If fewer 4 KiB pages than this are unflushed, they wait for a later flush, at most for
         /// `flushCommitLogThoroughInterval`.
@@ -81,12 +81,11 @@ minimq_common::config! {
         /// If fewer pages of a queue than this are unflushed, they wait for a later flush, at most for
         /// `flushConsumeQueueThoroughInterval`.
         flush_consume_queue_least_pages: i64 = 2, "flushConsumeQueueLeastPages", mutable;
-        /// After this time everything is flushed, even if it is little, ms. If it is not set, it equals
-        /// `flushIntervalCommitLog`.
+        /// Interval after which the log is flushed regardless of `flushCommitLogLeastPages`, ms. Default: `flushIntervalCommitLog`.
         flush_commit_log_thorough_interval: i64 = 500, "flushCommitLogThoroughInterval", mutable, derived(|c| c.flush_interval_commit_log);
-        /// Empties the off-heap pool so often, ms.
+        /// Interval for emptying the off-heap pool, ms.
         commit_commit_log_thorough_interval: i64 = 200, "commitCommitLogThoroughInterval", ignored("appends write the mapped file directly; there is no off-heap pool");
-        /// After this time all queues are flushed, even if it is little, ms.
+        /// Interval after which all queues are flushed regardless of `flushConsumeQueueLeastPages`, ms.
         flush_consume_queue_thorough_interval: i64 = 60_000, "flushConsumeQueueThoroughInterval", mutable;
         /// Maximum number of bytes in the answer to a pull of new messages. Raise it if large messages keep batches
         /// small.
@@ -98,8 +97,8 @@ minimq_common::config! {
         max_transfer_bytes_on_message_in_disk: i64 = 262_144, "maxTransferBytesOnMessageInDisk", mutable, important;
         /// Maximum number of old messages in the answer to a pull. A consumer may ask for fewer.
         max_transfer_count_on_message_in_disk: i64 = 1024, "maxTransferCountOnMessageInDisk", mutable, important;
-        /// Messages count as new for pulls while the newest part of the log that contains them is smaller than this
-        /// percentage of the machine's memory. Lower it if other programs use much of the memory.
+        /// Size of the log's tail that is assumed to be cached, as a percentage of the machine's memory. Pulls treat messages in that tail
+        /// as new, and earlier ones as old. Lower it if other programs use much of the memory.
         access_message_in_memory_max_ratio: i32 = 40, "accessMessageInMemoryMaxRatio", mutable, important, range(0..=95);
         /// Keeps an index to find messages by key and id. Switch it off to save CPU time and disk space if nobody
         /// searches by key or unique id.
@@ -110,8 +109,7 @@ minimq_common::config! {
         max_index_num: i64 = 20_000_000, "maxIndexNum";
         /// Maximum number of results of a query by key.
         max_msgs_num_batch: i64 = 64, "maxMsgsNumBatch", mutable;
-        /// After a crash, also reads the log from where the index was flushed. The start takes longer, but no key is
-        /// missing.
+        /// Makes crash recovery also read the log from the last flush of the index. Recovery takes longer, but no key is missing.
         message_index_safe: bool = false, "messageIndexSafe", important;
         /// Port that slaves copy the log from.
         ha_listen_port: u16 = 10912, "haListenPort", ignored("always `listenPort` + 1, as in RocketMQ 4.9.8");
@@ -124,18 +122,18 @@ minimq_common::config! {
         /// The address from which a slave copies the log: the master's host and its `listenPort` + 1. If it is not set,
         /// the slave asks the name servers.
         ha_master_address: Option<String> = None, "haMasterAddress", important;
-        /// If all slaves lack more than this of the log, sends do not wait for them (`SYNC_MASTER`), bytes.
+        /// A `SYNC_MASTER` does not wait for its slaves if all of them are more than this many bytes behind.
         ha_slave_fallbehind_max: i64 = 268_435_456, "haSlaveFallbehindMax", mutable;
-        /// `ASYNC_MASTER` answers a send without waiting for slaves. `SYNC_MASTER` waits until all in-sync slaves have
-        /// the message; of RocketMQ's slaves, one is enough. `SLAVE` copies a master and refuses sends. Use
-        /// `SYNC_MASTER` if acknowledged messages must survive the loss of the master.
+        /// `ASYNC_MASTER` answers a send without waiting for slaves. `SYNC_MASTER` waits until all in-sync slaves have the message, or
+        /// until one slave has it if all run RocketMQ. `SLAVE` replicates a master and refuses sends. Use `SYNC_MASTER` if acknowledged
+        /// messages must survive the loss of the master.
         broker_role: BrokerRole = BrokerRole::AsyncMaster, "brokerRole", important;
-        /// Lets the name servers elect the master among the brokers with this `brokerName`. `brokerRole` then only
-        /// decides how this broker answers sends as master; with `SLAVE` it is never elected. The name servers need
+        /// Lets the name servers elect the master among the brokers with this `brokerName`. `brokerRole` then decides how this broker
+        /// answers sends once it is elected. A broker with the role `SLAVE` is never elected. The name servers need
         /// `enableControllerInNamesrv`.
         enable_controller_mode: bool = false, "enableControllerMode", important;
-        /// Interval between heartbeats to the name servers with `enableControllerMode`, ms. They consider a broker lost
-        /// after 5 s without one.
+        /// Interval between heartbeats to the name servers with `enableControllerMode`, ms. The name servers consider a broker failed after
+        /// 5 s without a heartbeat.
         broker_heartbeat_interval: u64 = 1000, "brokerHeartbeatInterval", mutable, range(50..=2000);
         /// `ASYNC_FLUSH` answers a send when the message is in memory, `SYNC_FLUSH` when it is on disk. Use
         /// `SYNC_FLUSH` if acknowledged messages must survive a power cut.
@@ -146,8 +144,8 @@ minimq_common::config! {
         /// Minimum number of brokers in sync, including the master. With fewer, a master refuses messages. Only
         /// slaves of mini-MQ count. Set it to 2, with `SYNC_MASTER`, if every acknowledged message must be on two brokers.
         min_in_sync_replicas: usize = 1, "minInSyncReplicas", mutable, range(1..=64);
-        /// A slave stays in sync until it has lacked messages for this time, ms. For that long it can delay sends with
-        /// `SYNC_MASTER`. Raise it if short network stalls remove slaves from the in-sync set.
+        /// How long a slave may lag before it leaves the in-sync set, ms. A lagging slave can delay the sends to a `SYNC_MASTER` for this
+        /// long. Raise the limit if short network stalls remove slaves from the in-sync set.
         ha_max_time_slave_not_catchup: u64 = 3000, "haMaxTimeSlaveNotCatchup", mutable, range(100..=600_000);
         /// How long a send waits for a slave with `SYNC_MASTER`, ms. Then the answer says that the message was not
         /// copied in time. Raise it if a slow network causes such answers.
@@ -157,20 +155,20 @@ minimq_common::config! {
         message_delay_level: String = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".into(), "messageDelayLevel";
         /// Interval for exporting the progress of delayed messages to `config/delayOffset.json`, ms.
         flush_delay_offset_interval: i64 = 10_000, "flushDelayOffsetInterval", mutable;
-        /// If the disk is nearly full, deletes the oldest messages before they expire and does not refuse new ones.
-        /// Switch it off if refusing sends is better than losing old messages.
+        /// If the disk is nearly full, deletes the oldest messages before they expire, to make room for new ones. Switch it off if refusing
+        /// sends is better than losing old messages.
         clean_file_forcibly_enable: bool = true, "cleanFileForciblyEnable", mutable, important;
         /// Writes new files with zeros before they are used.
         warm_maped_file_enable: bool = false, "warmMapedFileEnable", ignored("files are always populated ahead of the append position");
-        /// A slave corrects offsets outside a queue as a master does.
+        /// Lets a slave correct a consumer's out-of-range offset, as a master does.
         offset_check_in_slave: bool = false, "offsetCheckInSlave", mutable;
         /// Logs stacks if an append takes long.
         debug_lock_enable: bool = false, "debugLockEnable", ignored("the append lock is of one kind");
-        /// Dispatches only what was copied.
+        /// Dispatches only the replicated part of the log.
         duplication_enable: bool = false, "duplicationEnable", ignored("everything is dispatched");
         /// Records how far groups are behind.
         disk_fall_recorded: bool = true, "diskFallRecorded", ignored("always recorded");
-        /// Refuses sends while one append has taken longer than this, ms.
+        /// The broker refuses sends while an append has been running for longer than this, ms.
         os_page_cache_busy_time_out_mills: i64 = 1000, "osPageCacheBusyTimeOutMills", mutable;
         /// Maximum number of results of a query by unique key.
         default_query_max_num: i64 = 32, "defaultQueryMaxNum", mutable;
@@ -192,7 +190,7 @@ minimq_common::config! {
         preferred_leader_id: Option<String> = None, "preferredLeaderId", ignored("there is no DLedger mode");
         /// Copies batches in DLedger. Tools see it as `isEnableBatchPush`.
         enable_batch_push: bool = false, "enableBatchPush", ignored("there is no DLedger mode");
-        /// The same as RocketMQ lists it.
+        /// The name under which RocketMQ lists `enableBatchPush`.
         is_enable_batch_push: bool = false, "isEnableBatchPush", ignored("there is no DLedger mode");
         /// Counts delayed messages as sent when they are delivered.
         enable_schedule_message_stats: bool = true, "enableScheduleMessageStats", mutable;
@@ -200,13 +198,13 @@ minimq_common::config! {
         enable_lmq: bool = false, "enableLmq", ignored("there are no light queues");
         /// Writes a message to several light queues.
         enable_multi_dispatch: bool = false, "enableMultiDispatch", ignored("there are no light queues");
-        /// Most light queues.
+        /// Maximum number of light queues.
         max_lmq_consume_queue_num: i64 = 20_000, "maxLmqConsumeQueueNum", ignored("there are no light queues");
         /// Delivers delayed messages without waiting for each.
         enable_schedule_async_deliver: bool = false, "enableScheduleAsyncDeliver", ignored("one thread delivers delayed messages one by one, and retries after a failure");
-        /// Delayed messages under way.
+        /// Maximum number of pending deliveries of delayed messages.
         schedule_async_deliver_max_pending_limit: i64 = 2000, "scheduleAsyncDeliverMaxPendingLimit", ignored("one thread delivers delayed messages one by one, and retries after a failure");
-        /// Failures before the delivery of delayed messages waits.
+        /// Number of failures after which the delivery of delayed messages pauses.
         schedule_async_deliver_max_resend_num2_blocked: i64 = 3, "scheduleAsyncDeliverMaxResendNum2Blocked", ignored("one thread delivers delayed messages one by one, and retries after a failure");
     }
 }

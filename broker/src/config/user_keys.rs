@@ -17,35 +17,35 @@ minimq_common::config! {
     pub struct UserKeys {
         /// Checks that a user of ACL 2.0 has signed each request.
         authentication_enabled: bool = false, "authenticationEnabled";
-        /// Also checks the policies of that user.
+        /// Checks that the policies of the authenticated user allow each request.
         authorization_enabled: bool = false, "authorizationEnabled";
-        /// JSON with `username` and `password`: a Super user that a start creates unless it exists.
+        /// A Super user, as JSON with `username` and `password`. The broker creates this user at start if it does not exist.
         initial_user: Option<String> = None, "initAuthenticationUser", secret;
-        /// JSON with `accessKey` and `secretKey`: a Super user that is created in the same way, and signs this broker's own
-        /// requests.
+        /// The Super user that signs this broker's own requests, as JSON with `accessKey` and `secretKey`. The broker creates this user at
+        /// start if it does not exist.
         inner_client: Option<String> = None, "innerClientAuthenticationCredentials", secret;
-        /// At a start, the accounts of `aclFile` become users, each of them once.
+        /// Converts the accounts of `aclFile` into users at start. Each account is converted only once.
         migrates: bool = false, "migrateAuthFromV1Enabled";
         /// Folder of `users.json`. Default: `config` in the store.
         folder: Option<PathBuf> = None, "authConfigPath";
-        /// Request codes and full names of gRPC requests whose signature is not checked, with commas.
+        /// Requests whose signature is not checked, as a comma-separated list of request codes and full gRPC names.
         authentication_white_list: String = String::new(), "authenticationWhitelist";
-        /// The same for requests whose rights are not checked.
+        /// Requests whose rights are not checked, in the format of `authenticationWhitelist`.
         authorization_white_list: String = String::new(), "authorizationWhitelist";
-        /// Addresses and CIDR blocks of the proxies that are believed when they name a client's address, with commas.
-        /// Default: this machine.
+        /// Proxies that the broker trusts to report a client's address, as a comma-separated list of addresses and CIDR blocks. Default:
+        /// this machine.
         trusted_proxies: Option<String> = None, "trustedProxies";
-        /// Only Apache's `DefaultAuthenticationProvider`.
+        /// Only Apache's `DefaultAuthenticationProvider` is accepted.
         authentication_provider: Option<String> = None, "authenticationProvider";
-        /// Only Apache's `LocalAuthenticationMetadataProvider`.
+        /// Only Apache's `LocalAuthenticationMetadataProvider` is accepted.
         authentication_metadata: Option<String> = None, "authenticationMetadataProvider";
-        /// Only Apache's stateless or stateful strategy. With both, every request is checked.
+        /// Only Apache's stateless and stateful strategies are accepted. The broker checks every request with either one.
         authentication_strategy: Option<String> = None, "authenticationStrategy";
-        /// Only Apache's `DefaultAuthorizationProvider`.
+        /// Only Apache's `DefaultAuthorizationProvider` is accepted.
         authorization_provider: Option<String> = None, "authorizationProvider";
-        /// Only Apache's `LocalAuthorizationMetadataProvider`.
+        /// Only Apache's `LocalAuthorizationMetadataProvider` is accepted.
         authorization_metadata: Option<String> = None, "authorizationMetadataProvider";
-        /// As `authenticationStrategy`.
+        /// Only Apache's stateless and stateful strategies are accepted. The broker checks every request with either one.
         authorization_strategy: Option<String> = None, "authorizationStrategy";
     }
 }
