@@ -54,9 +54,14 @@ def table(figures: Figures) -> str:
 
 
 def chart(figures: Figures) -> str:
-    """An SVG with two columns of bars: the medians of the rate and of the CPU time."""
+    """An SVG with two columns of bars: the medians of the rate and of the CPU time, as multiples of the other system's.
+
+    The speed of a machine varies from day to day, so absolute rates would disagree with those of other benchmarks.
+    """
     medians = {key: (statistics.median(one.rate for one in all), statistics.median(one.cpu for one in all)) for key, all in figures.items()}
-    columns = [(160, "thousand messages a second (more is better)", 0), (490, "server CPU seconds a million (less is better)", 1)]
+    others = {load: pair for (load, system), pair in medians.items() if system != OURS}
+    ratios = {(load, system): (rate / others[load][0], cpu / others[load][1]) for (load, system), (rate, cpu) in medians.items()}
+    columns = [(160, "relative throughput (more is better)", 1), (490, "relative CPU per message (less is better)", 2)]
     parts, y = [f'<text x="{x}" y="22">{title}</text>' for x, title, _ in columns], 22
     for load in LOADS:
         y += 28
@@ -67,10 +72,10 @@ def chart(figures: Figures) -> str:
             y += 20
             parts.append(f'<text x="10" y="{y}">{system}</text>')
             for column, (x, _, digits) in enumerate(columns):
-                value = medians[load, system][column]
-                width = round(260 * value / max(pair[column] for pair in medians.values()))
+                value = ratios[load, system][column]
+                width = round(250 * value / max(pair[column] for pair in ratios.values()))
                 parts.append(f'<rect x="{x}" y="{y - 12}" width="{width}" height="15" fill="{colour}"/>')
-                parts.append(f'<text x="{x + width + 6}" y="{y}">{value:,.{digits}f}</text>')
+                parts.append(f'<text x="{x + width + 6}" y="{y}">{value:,.{digits}f}&#215;</text>')
     head = f'<svg xmlns="http://www.w3.org/2000/svg" width="800" height="{y + 16}" font-family="sans-serif" font-size="13">'
     return "\n".join([head, '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>\n"])
 
