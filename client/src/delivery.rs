@@ -26,6 +26,24 @@ pub struct Delivery {
     pub(crate) local_retries: i32,
     local_error: Option<Arc<str>>,
     pub(crate) failure: Arc<Failure>,
+    /// `None` if no consumer has fetched it.
+    pub(crate) recipient: Option<Arc<Recipient>>,
+}
+
+/// The consumer of a message, as its span names it.
+#[cfg_attr(not(feature = "opentelemetry"), expect(dead_code))]
+pub(crate) struct Recipient {
+    pub(crate) namespace: String,
+    pub(crate) group: String,
+}
+
+impl Recipient {
+    pub(crate) fn new(settings: &Settings, group: &str) -> Arc<Self> {
+        Arc::new(Self {
+            namespace: settings.namespace.clone(),
+            group: settings.unwrap(group).into_owned(),
+        })
+    }
 }
 
 impl Delivery {
@@ -64,7 +82,13 @@ impl Delivery {
             local_retries: 0,
             local_error: None,
             failure: Arc::default(),
+            recipient: None,
         })
+    }
+
+    pub(crate) fn for_recipient(mut self, recipient: &Arc<Recipient>) -> Self {
+        self.recipient = Some(recipient.clone());
+        self
     }
 
     /// The topic to which the message was sent. This is also true if it was delivered again from the group's retry

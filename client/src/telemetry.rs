@@ -1,9 +1,11 @@
 //! Carries a trace from the span of a producer to that of a handler, in the properties `traceparent` and `tracestate` of
 //! [W3C Trace Context](https://www.w3.org/TR/trace-context/). The program needs a layer of `tracing-opentelemetry`.
 
+use minimq_protocol::properties::name;
 use opentelemetry::Context;
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId};
 use tracing::Span;
+use tracing::field::Empty;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
 use crate::hooks::{ConsumeHook, Consuming, SendHook};
@@ -14,6 +16,8 @@ const STATE: &str = "tracestate";
 
 /// A hook for producers and push consumers. Messages get the context of the span in which they are sent, and handlers run in a
 /// child of it. A handler of several messages runs in a span with a link to each.
+///
+/// The span of a handler that does not succeed has the `error.type` `failed`, `timed_out` or `panicked`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TraceContext;
 
@@ -40,22 +44,33 @@ impl ConsumeHook for TraceContext {
         let span = match consuming.deliveries {
             [one] => span_of(one),
             all => {
-                let span = new_span(all.first()?);
+                let span = new_span(all.first()?, all);
+                span.record("messaging.batch.message_count", all.len() as i64);
                 all.iter()
                     .filter_map(context_of)
                     .for_each(|context| span.add_link(context));
                 span
             }
         };
-        span.record("messaging.consumer.group.name", consuming.group);
         Some(span)
     }
 }
 
 /// A span for the work on a message, as a child of the one in which it was sent. For consumers without a handler.
 pub fn span_of(message: &Delivery) -> Span {
-    let span = new_span(message);
+    let span = new_span(message, &[]);
     span.record("messaging.message.id", message.id());
+    span.record("messaging.rocketmq.message.tag", message.tag());
+    span.record("messaging.rocketmq.message.group", message.message_group());
+    let number = |name| message.property(name)?.parse::<i64>().ok();
+    span.record(
+        "messaging.rocketmq.message.delay_time_level",
+        number(name::DELAY),
+    );
+    span.record(
+        "messaging.rocketmq.message.delivery_timestamp",
+        number(name::TIMER_DELIVER_MS).or_else(|| number(name::TIMER_OUT_MS)),
+    );
     if let Some(parent) = context_of(message) {
         // This fails only if the program records no such spans.
         let _ = span.set_parent(Context::new().with_remote_span_context(parent));
@@ -64,16 +79,33 @@ pub fn span_of(message: &Delivery) -> Span {
 }
 
 /// The names are those of OpenTelemetry's conventions for messaging.
-fn new_span(message: &Delivery) -> Span {
+fn new_span(message: &Delivery, batch: &[Delivery]) -> Span {
+    // A batch of retries may have several topics.
+    let topic =
+        Some(message.topic()).filter(|topic| batch.iter().all(|other| other.topic() == *topic));
+    let recipient = message.recipient.as_deref();
+    let broker = message.record().store_host();
     tracing::info_span!(
         parent: None,
         "process",
-        otel.name = format!("process {}", message.topic()),
+        otel.name = topic.map(|topic| format!("process {topic}")),
         otel.kind = "consumer",
+        otel.status_code = Empty,
+        "error.type" = Empty,
+        server.address = %broker.ip(),
+        server.port = i64::from(broker.port()),
         messaging.system = "rocketmq",
-        messaging.destination.name = message.topic(),
-        messaging.consumer.group.name = tracing::field::Empty,
-        messaging.message.id = tracing::field::Empty,
+        messaging.operation.name = "process",
+        "messaging.operation.type" = "process",
+        messaging.destination.name = topic,
+        messaging.consumer.group.name = recipient.map(|one| one.group.as_str()),
+        messaging.rocketmq.namespace = recipient.map_or("", |one| one.namespace.as_str()),
+        messaging.batch.message_count = Empty,
+        messaging.message.id = Empty,
+        messaging.rocketmq.message.tag = Empty,
+        messaging.rocketmq.message.group = Empty,
+        messaging.rocketmq.message.delay_time_level = Empty,
+        messaging.rocketmq.message.delivery_timestamp = Empty,
     )
 }
 

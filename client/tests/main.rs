@@ -22,6 +22,7 @@ mod receiving;
 mod returning;
 mod sending;
 mod slaves;
+mod spans;
 mod support;
 mod timers;
 mod unpulled;

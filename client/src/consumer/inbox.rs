@@ -25,6 +25,7 @@ use super::settings::StartFrom;
 use super::taken::{Change, Slip, Taken};
 use crate::Delivery;
 use crate::clock::now_ms;
+use crate::delivery::Recipient;
 use crate::error::{Error, Result};
 
 /// Pause after a failed request.
@@ -231,6 +232,7 @@ impl Engine {
         let until = (!receiving.renews).then(|| Instant::now() + receiving.invisible);
         let (mut wanted, mut unwanted, mut queue) =
             (Vec::new(), Vec::new(), None::<Arc<MessageQueue>>);
+        let recipient = Recipient::new(&self.core.settings, &self.group);
         for view in split_records(answer.body.clone()) {
             let view = view.map_err(|error| Error::bad_answer(&addr, error))?;
             queue.take_if(|queue| queue.queue_id != view.queue_id());
@@ -246,7 +248,7 @@ impl Engine {
             );
             match Delivery::new(&self.core.settings, view, Some(queue), 0, 0) {
                 Ok(delivery) if is_wanted => wanted.push(Slip {
-                    delivery,
+                    delivery: delivery.for_recipient(&recipient),
                     place,
                     until,
                 }),

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::engine::{Engine, Mode};
 use super::queue::AssignedQueue;
 use crate::Delivery;
+use crate::delivery::Recipient;
 use crate::error::{Error, Result};
 use crate::filter::Subscription;
 use crate::random;
@@ -270,6 +271,7 @@ impl Engine {
         let left_out = |error: &dyn std::fmt::Display| {
             tracing::error!(queue = %queue.queue, %error, "a message that cannot be read is left out");
         };
+        let recipient = Recipient::new(&self.core.settings, &self.group);
         for record in split_records(answer.body) {
             let Ok(view) = record.inspect_err(|error| left_out(error)) else {
                 continue;
@@ -279,7 +281,7 @@ impl Engine {
             }
             let (offset, min, max) = (view.queue_offset(), header.min_offset, header.max_offset);
             match Delivery::new(&self.core.settings, view, Some(&queue.queue), min, max) {
-                Ok(one) => messages.push(one),
+                Ok(one) => messages.push(one.for_recipient(&recipient)),
                 Err(error) if !error.is_missing_feature() => left_out(&error),
                 Err(error) if offset <= queue.messages.lock().next() => {
                     return Pulled::Unreadable(error);

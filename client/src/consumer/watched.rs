@@ -18,6 +18,7 @@ struct Run<'a> {
     deliveries: Vec<Delivery>,
     id: String,
     begun: Instant,
+    span: Option<Span>,
 }
 
 impl<'a> Watched<'a> {
@@ -31,39 +32,56 @@ impl<'a> Watched<'a> {
         if engine.settings.hooks.is_empty() {
             return Self(None);
         }
-        let run = Run {
+        let mut run = Run {
             engine,
             queue,
             deliveries: deliveries.to_vec(),
             id: engine.core.unique_keys.next(now_ms()),
             begun: Instant::now(),
+            span: None,
         };
         for hook in &engine.settings.hooks {
             hook.before(&run.consuming());
         }
+        run.span = engine
+            .settings
+            .hooks
+            .iter()
+            .find_map(|hook| hook.span(&run.consuming()));
         Self(Some(run))
     }
 
     /// The span in which the handler runs.
     pub(super) fn span(&self) -> Span {
-        let hooks = |run: &Run<'_>| {
-            run.engine
-                .settings
-                .hooks
-                .iter()
-                .find_map(|hook| hook.span(&run.consuming()))
-        };
-        self.0.as_ref().and_then(hooks).unwrap_or_else(Span::none)
+        self.0
+            .as_ref()
+            .and_then(|run| run.span.clone())
+            .unwrap_or_else(Span::none)
     }
 
     /// Calls the hooks after the handler.
     pub(super) fn end(self, end: HandlerEnd) {
         let Some(run) = self.0 else { return };
+        if let Some(span) = &run.span {
+            record_failure(span, end);
+        }
         let elapsed = run.begun.elapsed();
         for hook in &run.engine.settings.hooks {
             hook.after(&run.consuming(), end, elapsed);
         }
     }
+}
+
+/// Fills the fields by which OpenTelemetry knows a failure, if the span has them.
+fn record_failure(span: &Span, end: HandlerEnd) {
+    let kind = match end {
+        HandlerEnd::Done => return,
+        HandlerEnd::Failed => "failed",
+        HandlerEnd::TimedOut => "timed_out",
+        HandlerEnd::Panicked => "panicked",
+    };
+    span.record("error.type", kind);
+    span.record("otel.status_code", "error");
 }
 
 impl Run<'_> {
