@@ -5,7 +5,7 @@
 name: minimq
 
 x-role: &role
-  image: minimq
+  image: minimq:0.1.2
   pull_policy: never
   read_only: true
   volumes: [data:/data]

@@ -67,6 +67,7 @@ class Pod:
 class Cases:
     def __init__(self, engine: Engine, stock: bool) -> None:
         self.engine, self.home, self.stock = engine, engine.home, stock
+        self.tag = "minimq:" + run("sh", self.home / "bin/minimq", "--version").split()[-1]
 
     def admin(self, namesrv: str, words: str) -> str:
         return run("sh", self.home / "bin/mqadmin", *words.split(), "-n", namesrv)
@@ -149,6 +150,7 @@ class Cases:
         hosts: dict[str, Host] = {}
         processes, ports = [], []
         for name, service in services.items():
+            assert service["image"] == self.tag
             assert set(service.get("depends_on", [])) <= set(hosts)
             shared = service.get("network_mode", "").removeprefix("service:")
             host = hosts[name] = hosts[shared] if shared else Host()
@@ -174,7 +176,13 @@ class Cases:
         spec = workload["spec"]
         assert service["spec"]["selector"] == documents["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"] == spec["selector"]["matchLabels"]
         assert spec["selector"]["matchLabels"] == spec["template"]["metadata"]["labels"]
-        if workload["kind"] == "StatefulSet":
+        pod = spec["template"]["spec"]
+        assert {container["image"] for container in pod["containers"]} == {self.tag}
+        if workload["kind"] == "Deployment":
+            assert 0 < pod["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"] < pod["terminationGracePeriodSeconds"]
+        else:
+            # Brokers register every 30 s.
+            assert spec["minReadySeconds"] >= 30
             # Only then do all pods start, and have their names, before one is ready.
             assert spec["podManagementPolicy"] == "Parallel" and spec["serviceName"] == service["metadata"]["name"]
             assert service["spec"]["clusterIP"] == "None" and service["spec"]["publishNotReadyAddresses"]

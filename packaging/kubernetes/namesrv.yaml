@@ -20,7 +20,8 @@ spec:
   replicas: 3
   # Their group forms only when all three run.
   podManagementPolicy: Parallel
-  minReadySeconds: 10
+  # A new name server has all routes after up to 30 s (docs/upgrading.md). In an update, the next one stops only then.
+  minReadySeconds: 35
   selector:
     matchLabels: { app: minimq-namesrv }
   template:
@@ -42,7 +43,7 @@ spec:
             matchLabels: { app: minimq-namesrv }
       containers:
         - name: namesrv
-          image: minimq
+          image: minimq:0.1.2
           imagePullPolicy: IfNotPresent
           command: [mqnamesrv]
           env:

@@ -35,7 +35,7 @@ spec:
             matchLabels: { app: minimq-proxy }
       containers:
         - name: proxy
-          image: minimq
+          image: minimq:0.1.2
           imagePullPolicy: IfNotPresent
           command: [mqproxy]
           env:
@@ -45,6 +45,10 @@ spec:
           ports:
             - { name: grpc, containerPort: 8081 }
             - { name: metrics, containerPort: 5560 }
+          # The Service sends new connections for a moment after the pod has begun to end.
+          lifecycle:
+            preStop:
+              sleep: { seconds: 5 }
           livenessProbe:
             httpGet: { path: /healthz, port: metrics }
             timeoutSeconds: 5
