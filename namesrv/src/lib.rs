@@ -17,6 +17,7 @@ mod handler;
 #[doc(hidden)]
 pub mod kv_config;
 mod metrics;
+mod proxies;
 #[doc(hidden)]
 pub mod registry;
 #[doc(hidden)]

@@ -107,6 +107,7 @@ impl NameServer {
             kv,
             access,
             consensus,
+            proxies: Mutex::default(),
             registered: DashMap::new(),
             slow: Semaphore::new(keys.max_slow_requests),
             waiting: AtomicUsize::new(0),

@@ -17,6 +17,7 @@ mod heartbeat;
 mod lists;
 mod offsets;
 mod own;
+mod proxies;
 mod queue;
 mod receive;
 mod registration;
@@ -44,6 +45,8 @@ pub use heartbeat::*;
 pub use lists::*;
 pub use offsets::*;
 pub use own::*;
+#[doc(hidden)]
+pub use proxies::*;
 pub use queue::*;
 pub use receive::*;
 #[doc(hidden)]

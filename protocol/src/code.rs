@@ -166,6 +166,8 @@ codes! {
         BEGIN_BACKUP = 31041, "B, our own: the range of its log, and what a restore needs beside it.";
         READ_LOG = 31042, "B, our own: bytes of its log.";
         CHECK_ACCESS = 31050, "B, our own: whether a user may do something, and by which rule.";
+        REPORT_PROXY = 31060, "N, our own: a proxy is there.";
+        GET_PROXIES = 31061, "N, our own: the proxies that have reported.";
         POP_MESSAGE = 200050, "B: receives messages, which are then invisible for the group, as in 5.x.";
         ACK_MESSAGE = 200051, "B: acknowledges a received message.";
         CHANGE_MESSAGE_INVISIBLETIME = 200053, "B: sets when a received message comes again.";

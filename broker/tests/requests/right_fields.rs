@@ -403,8 +403,8 @@ async fn the_table_names_every_code_that_is_served() {
             39, 40, 220, 221, 302, 326, 31_010, 31_011,
             31_012, // clients and the filter server
             13, 22, 23, 27, 54, 209, 210, 211, 212, 213, 214, // nobody
-            304, 311, 312, 313, 318, 319, 322, 327, 1005, 1006, 1011, 31_020,
-            31_023, // the name server
+            304, 311, 312, 313, 318, 319, 322, 327, 1005, 1006, 1011, 31_020, 31_023, 31_060,
+            31_061, // the name server
         ]
         .contains(code)
             || (100..=106).contains(code)

@@ -12,6 +12,7 @@ use crate::queries::overview::{
     BrokerState, FilterServerState, broker_states, filter_server_states, name_server_states, size,
 };
 use crate::queries::progress::{GroupProgress, all_groups};
+use crate::queries::proxies::{ProxyState, proxy_states};
 use crate::report::{Colour, Form, Report};
 use crate::text;
 
@@ -144,12 +145,23 @@ const FILTER_SERVER_COLUMNS: &[Column<FilterServerState>] = &[
     }),
 ];
 
+const PROXY_COLUMNS: &[Column<ProxyState>] = &[
+    ("#Proxy", "addr", |one| same(one.addr.as_str())),
+    ("#Health", "health", |one| {
+        same(one.health()).colour_row(one.state.colour())
+    }),
+    ("", "error", |one| same(one.state.reason())),
+    ("#Version", "version", |one| same(one.version.as_str())),
+    ("#Connections", "connections", |one| same(one.connections)),
+    ("#Clients", "clients", |one| same(one.clients)),
+];
+
 fn reached(state: &Health) -> Cell {
     shown(!state.is_away(), state.word()).colour_row(state.colour())
 }
 
 async fn status(cx: &Context) -> Outcome {
-    let name_servers = name_server_states(cx).await;
+    let (name_servers, proxies) = tokio::join!(name_server_states(cx), proxy_states(cx));
     let brokers = broker_states(cx).await?;
     let filter_servers = filter_server_states(cx).await;
     let others = name_servers
@@ -164,8 +176,15 @@ async fn status(cx: &Context) -> Outcome {
             .filter_map(|one| Some((&one.state, one.notice()?))),
     );
     // A server that reports trouble has answered, so the report is complete.
-    let (troubles, missing): (Vec<_>, Vec<_>) =
+    let (mut troubles, missing): (Vec<_>, Vec<_>) =
         notices.partition(|(state, _)| matches!(state, Health::Trouble(_)));
+    // So is it with a proxy that is away, for which the name servers have answered.
+    troubles.extend(proxies.iter().filter_map(|one| {
+        Some((
+            &one.state,
+            format!("proxy {}: {}", one.addr, one.state.reason()?),
+        ))
+    }));
     let mut missing: Vec<String> = missing.into_iter().map(|(_, text)| text).collect();
     let (groups, unanswered) = busiest(cx).await?;
     missing.extend(unanswered);
@@ -173,6 +192,7 @@ async fn status(cx: &Context) -> Outcome {
         "nameServers": json_rows(&name_servers, NAME_SERVER_COLUMNS),
         "brokers": json_rows(&brokers, BROKER_COLUMNS),
         "filterServers": json_rows(&filter_servers, FILTER_SERVER_COLUMNS),
+        "proxies": json_rows(&proxies, PROXY_COLUMNS),
         "groups": json_rows(&groups, GROUP_COLUMNS),
     });
     let mut report = Report::default()
@@ -184,6 +204,11 @@ async fn status(cx: &Context) -> Outcome {
             report
                 .line("")
                 .screen_columns(&filter_servers, FILTER_SERVER_COLUMNS, &["#Memory"]);
+    }
+    if !proxies.is_empty() {
+        report = report
+            .line("")
+            .screen_columns(&proxies, PROXY_COLUMNS, &["#Version"]);
     }
     if !groups.is_empty() {
         report = report

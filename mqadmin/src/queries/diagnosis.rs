@@ -2,6 +2,7 @@
 
 mod deployed;
 mod groups;
+mod proxies;
 mod replicas;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,7 +91,8 @@ pub(crate) async fn look(cx: &Context) -> Result<Diagnosis, Failure> {
     let apart = cx.number_in("clock", 1..=86_400i64)?;
     let stuck = Duration::from_secs(cx.number_in("stuck", 1..=3_600u64)?);
     let places = cx.places(cx.optional("clusterName")).await?;
-    let mut found = name_servers(cx).await;
+    let (mut found, of_proxies) = tokio::join!(name_servers(cx), proxies::examine(cx));
+    found.extend(of_proxies);
     replicas::without_master(&places, &mut found);
     let alive = brokers(cx, &places, apart, &mut found).await;
     replicas::absent(cx, &places, &mut found).await;

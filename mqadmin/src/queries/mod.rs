@@ -13,6 +13,7 @@ pub(crate) mod messages;
 pub(crate) mod one_queue;
 pub(crate) mod overview;
 pub(crate) mod progress;
+pub(crate) mod proxies;
 pub(crate) mod ranking;
 pub(crate) mod reading;
 pub(crate) mod replication;

@@ -10,7 +10,7 @@ use minimq_remoting::Connection;
 use super::{Refusal, State, kv};
 use crate::config::NamesrvConfig;
 
-/// Requests that only read. They need no account.
+/// Requests that need no account: those that only read, and the report of a proxy, which has none.
 const OPEN: &[i32] = &[
     request::GET_ROUTEINFO_BY_TOPIC,
     request::GET_BROKER_CLUSTER_INFO,
@@ -25,6 +25,8 @@ const OPEN: &[i32] = &[
     request::GET_NAMESRV_CONFIG,
     request::CONTROLLER_GET_METADATA_INFO,
     request::CONTROLLER_GET_SYNC_STATE_DATA,
+    request::GET_PROXIES,
+    request::REPORT_PROXY,
     kv::GET_KV_CONFIG_BY_VALUE,
 ];
 

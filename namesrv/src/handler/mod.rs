@@ -30,6 +30,7 @@ pub(crate) use access::settings as access_settings;
 use crate::config::NamesrvConfig;
 use crate::consensus::Consensus;
 use crate::kv_config::KvConfig;
+use crate::proxies::Proxies;
 use crate::registry::{Change, Registry, View};
 
 /// A registration with a longer body is decoded on another thread.
@@ -53,6 +54,7 @@ pub(crate) struct State {
     pub(crate) view: Arc<View>,
     pub(crate) registry: Mutex<Registry>,
     pub(crate) kv: KvConfig,
+    pub(crate) proxies: Mutex<Proxies>,
     pub(crate) config: Arc<Config<NamesrvConfig>>,
     pub(crate) access: Option<Arc<AccessControl>>,
     /// Agreement with other name servers; `None` without `enableControllerInNamesrv`.
@@ -174,6 +176,7 @@ impl State {
             request::PUT_KV_CONFIG
             | request::DELETE_KV_CONFIG
             | kv::DELETE_KV_CONFIG_BY_VALUE
+            | request::GET_PROXIES
             | request::UPDATE_NAMESRV_CONFIG => true,
             request::REGISTER_BROKER => {
                 request.body.len() > LARGE_BODY
@@ -246,6 +249,18 @@ impl State {
             }
             request::UPDATE_NAMESRV_CONFIG => self.update_config(request, connection),
             request::GET_NAMESRV_CONFIG => Ok(self.show_config(request)),
+            request::REPORT_PROXY => {
+                let sender = connection.peer().ip().to_canonical();
+                self.proxies
+                    .lock()
+                    .report(&request.body, sender, connection.id(), self.now_ms())
+                    .map_err(Refusal::error)?;
+                Ok(done(request))
+            }
+            request::GET_PROXIES => {
+                let list = self.proxies.lock().list(self.now_ms());
+                Ok(done(request).with_body(list.to_wire()))
+            }
             code => Err(Refusal::not_supported(code)),
         }
     }
@@ -376,6 +391,7 @@ impl Service for Handler {
         tracing::debug!(peer = %connection.peer(), %reason, "disconnected");
         let state = &self.0;
         let id = connection.id();
+        state.proxies.lock().connection_closed(id);
         if state.registered.remove(&id).is_none() || state.stopping.load(Ordering::Relaxed) {
             return;
         }

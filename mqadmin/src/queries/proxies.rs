@@ -1,0 +1,66 @@
+//! The proxies, as they report to the name servers.
+
+use minimq_protocol::Command;
+use minimq_protocol::body::{KnownProxy, ProxyList};
+use minimq_protocol::code::request;
+
+use super::health::Health;
+use crate::context::Context;
+
+pub(crate) struct ProxyState {
+    pub(crate) addr: String,
+    pub(crate) state: Health,
+    pub(crate) is_stopping: bool,
+    pub(crate) version: String,
+    pub(crate) connections: i64,
+    pub(crate) clients: i64,
+}
+
+impl ProxyState {
+    fn new(known: KnownProxy) -> Self {
+        let report = known.report;
+        let state = if known.is_away {
+            Health::Away(format!(
+                "it no longer reports to the name servers; its last report is {} s old",
+                known.silent_ms / 1000
+            ))
+        } else {
+            report.trouble.map_or(Health::Well, Health::Trouble)
+        };
+        Self {
+            addr: report.addr,
+            state,
+            is_stopping: report.is_stopping,
+            version: report.version,
+            connections: if known.is_away { 0 } else { report.connections },
+            clients: if known.is_away { 0 } else { report.clients },
+        }
+    }
+
+    pub(crate) fn health(&self) -> &'static str {
+        if self.is_stopping && self.state == Health::Well {
+            "STOPPING"
+        } else {
+            self.state.word()
+        }
+    }
+}
+
+/// Sorted by address. A name server that is away, or does not know the request, adds none.
+pub(crate) async fn proxy_states(cx: &Context) -> Vec<ProxyState> {
+    let servers = cx.admin.name_servers();
+    let answers = cx
+        .all(&servers, |server| {
+            cx.admin.raw(server, Command::request(request::GET_PROXIES))
+        })
+        .await;
+    let mut known: Vec<KnownProxy> = answers
+        .into_iter()
+        .filter_map(|answer| ProxyList::from_json(&answer.ok()?.body).ok())
+        .flat_map(|list| list.proxies)
+        .collect();
+    // A proxy serves as long as it reaches one name server.
+    known.sort_by_cached_key(|one| (one.report.addr.clone(), one.is_away, one.silent_ms));
+    known.dedup_by(|a, b| a.report.addr == b.report.addr);
+    known.into_iter().map(ProxyState::new).collect()
+}

@@ -1,0 +1,137 @@
+//! The proxies that report here. A proxy has no account, so anybody can report. The list is therefore only shown to operators:
+//! no route comes from it, and nothing connects to its addresses.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use minimq_common::internal::escape_line;
+use minimq_protocol::body::{KnownProxy, ProxyList, ProxyReport};
+
+/// A proxy reports every 5 s.
+const AWAY_MS: i64 = 20_000;
+/// A proxy may be replaced by one at another address, so it is not missed for ever.
+const FORGOTTEN_MS: i64 = 600_000;
+const MOST_PROXIES: usize = 1024;
+const MOST_OF_ONE_HOST: usize = 64;
+const LARGEST_REPORT: usize = 1024;
+
+struct Entry {
+    report: ProxyReport,
+    reported_ms: i64,
+    /// `None` when it has ended.
+    connection: Option<u64>,
+}
+
+/// By the sender and the address that it names, so that one host cannot change the entry of another.
+#[derive(Default)]
+pub(crate) struct Proxies(BTreeMap<(IpAddr, SocketAddr), Entry>);
+
+impl Proxies {
+    pub(crate) fn report(
+        &mut self,
+        body: &[u8],
+        sender: IpAddr,
+        connection: u64,
+        now_ms: i64,
+    ) -> Result<(), String> {
+        if body.len() > LARGEST_REPORT {
+            return Err(format!(
+                "the report of a proxy has at most {LARGEST_REPORT} bytes"
+            ));
+        }
+        let mut report = ProxyReport::from_json(body).map_err(|error| error.to_string())?;
+        let Ok(mut addr) = report.addr.parse::<SocketAddr>() else {
+            return Err("the report of a proxy needs its ip:port in addr".to_owned());
+        };
+        if addr.ip().is_unspecified() || (addr.ip().is_loopback() && !sender.is_loopback()) {
+            addr.set_ip(sender);
+        }
+        if !self.0.contains_key(&(sender, addr)) {
+            self.forget_old(now_ms);
+            let of_host = self.0.keys().filter(|(host, _)| *host == sender).count();
+            if self.0.len() >= MOST_PROXIES || of_host >= MOST_OF_ONE_HOST {
+                return Err(format!(
+                    "a name server lists {MOST_PROXIES} proxies, and {MOST_OF_ONE_HOST} of one host"
+                ));
+            }
+        }
+        report.addr = addr.to_string();
+        report.version = escape_line(&report.version).to_string();
+        report.trouble = report.trouble.map(|why| escape_line(&why).to_string());
+        let entry = Entry {
+            report,
+            reported_ms: now_ms,
+            connection: Some(connection),
+        };
+        self.0.insert((sender, addr), entry);
+        Ok(())
+    }
+
+    /// A proxy that has announced its stop is forgotten. Any other is away.
+    pub(crate) fn connection_closed(&mut self, connection: u64) {
+        self.0.retain(|_, entry| {
+            let has_ended = entry.connection.take_if(|own| *own == connection).is_some();
+            !(has_ended && entry.report.is_stopping)
+        });
+    }
+
+    pub(crate) fn list(&mut self, now_ms: i64) -> ProxyList {
+        self.forget_old(now_ms);
+        let mut list = ProxyList::default();
+        for entry in self.0.values() {
+            let mut known = KnownProxy::default();
+            known.report = entry.report.clone();
+            known.silent_ms = now_ms - entry.reported_ms;
+            known.is_away = entry.connection.is_none() || known.silent_ms >= AWAY_MS;
+            list.proxies.push(known);
+        }
+        list
+    }
+
+    fn forget_old(&mut self, now_ms: i64) {
+        self.0
+            .retain(|_, entry| now_ms - entry.reported_ms < FORGOTTEN_MS);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(proxies: &mut Proxies, host: u8, port: usize, now_ms: i64) -> Result<(), String> {
+        let body = format!(r#"{{"addr":"0.0.0.0:{port}","version":"1\n2"}}"#);
+        proxies.report(body.as_bytes(), [192, 0, 2, host].into(), 1, now_ms)
+    }
+
+    #[test]
+    fn a_silent_proxy_is_away_and_later_forgotten() {
+        let mut proxies = Proxies::default();
+        report(&mut proxies, 7, 8081, 0).unwrap();
+        proxies.connection_closed(2);
+        let known = proxies.list(AWAY_MS - 1).proxies.remove(0);
+        assert_eq!(known.report.addr, "192.0.2.7:8081");
+        assert!(!known.is_away && !known.report.version.contains('\n'));
+        assert!(proxies.list(AWAY_MS).proxies[0].is_away);
+        assert!(proxies.list(FORGOTTEN_MS).proxies.is_empty());
+    }
+
+    #[test]
+    fn reports_are_limited_in_number_and_size() {
+        let mut proxies = Proxies::default();
+        let large = format!(r#"{{"addr":"0.0.0.0:1","trouble":"{:1024}"}}"#, "");
+        for body in ["", "{}", r#"{"addr":"here"}"#, &large] {
+            proxies
+                .report(body.as_bytes(), [192, 0, 2, 1].into(), 1, 0)
+                .unwrap_err();
+        }
+        for host in 0..16 {
+            for port in 0..MOST_OF_ONE_HOST {
+                report(&mut proxies, host, port, 0).unwrap();
+            }
+            report(&mut proxies, host, 8081, 0).unwrap_err();
+        }
+        report(&mut proxies, 16, 1, 0).unwrap_err();
+        report(&mut proxies, 0, 1, 0).unwrap();
+        report(&mut proxies, 16, 1, FORGOTTEN_MS).unwrap();
+    }
+}
