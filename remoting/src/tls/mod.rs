@@ -10,6 +10,8 @@ mod files;
 #[cfg(feature = "tls")]
 mod server;
 #[cfg(feature = "tls")]
+mod server_name;
+#[cfg(feature = "tls")]
 mod verify;
 
 use std::path::PathBuf;

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::PrivateKeyDer;
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 
 use super::files::{Renewed, read_chain, read_key, read_roots};
 use super::verify::AnyClient;
-use super::{Chain, ClientAuth, ServerTls, TlsError, TlsMode, needed, provider};
+use super::{Chain, ClientAuth, ServerTls, TlsError, TlsMode, needed, provider, server_name};
 use crate::stream::Stream;
 
 /// First byte of a TLS connection; a plain frame begins with 0.
@@ -23,7 +25,41 @@ const HANDSHAKE: u8 = 0x16;
 pub struct Acceptor {
     settings: ServerTls,
     is_grpc: bool,
-    config: Renewed<ServerConfig>,
+    config: Renewed<Configs>,
+}
+
+struct Configs {
+    usual: Arc<ServerConfig>,
+    /// For gRPC clients with an invalid server name.
+    unmasking: Option<Arc<ServerConfig>>,
+}
+
+impl Configs {
+    async fn accept(&self, mut stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let Some(unmasking) = &self.unmasking else {
+            return TlsAcceptor::from(self.usual.clone()).accept(stream).await;
+        };
+        let mut record = server_name::read_record(&mut stream).await?;
+        let config = if server_name::mask_if_invalid(&mut record) {
+            unmasking
+        } else {
+            &self.usual
+        };
+        let mut refusal = None;
+        let accept = TlsAcceptor::from(config.clone()).accept_with(stream, |connection| {
+            let mut rest = &record[..];
+            while !rest.is_empty() && connection.read_tls(&mut rest).is_ok_and(|len| len > 0) {}
+            refusal = connection.process_new_packets().err();
+        });
+        match refusal {
+            None => accept.await,
+            Some(error) => {
+                // One poll sends the alert.
+                let _ = tokio::time::timeout(Duration::ZERO, accept).await;
+                Err(io::Error::new(io::ErrorKind::InvalidData, error))
+            }
+        }
+    }
 }
 
 impl Acceptor {
@@ -63,7 +99,7 @@ impl Acceptor {
         if first == [HANDSHAKE] {
             let config = self.config.get(|| configure(&self.settings, self.is_grpc));
             // Boxed to keep this future small: there may be many connections that have not sent anything.
-            let accept = Box::pin(TlsAcceptor::from(config).accept(stream));
+            let accept = Box::pin(config.accept(stream));
             return match tokio::time::timeout(handshake, accept).await {
                 Ok(stream) => Ok(Stream::Tls(Box::new(stream?.into()))),
                 Err(_) => Err(io::Error::new(
@@ -82,7 +118,7 @@ impl Acceptor {
     }
 }
 
-fn configure(settings: &ServerTls, is_grpc: bool) -> Result<Arc<ServerConfig>, TlsError> {
+fn configure(settings: &ServerTls, is_grpc: bool) -> Result<Arc<Configs>, TlsError> {
     let (chain, key) = if settings.test_mode {
         made_up()?
     } else {
@@ -92,16 +128,31 @@ fn configure(settings: &ServerTls, is_grpc: bool) -> Result<Arc<ServerConfig>, T
         true => WebPkiClientVerifier::no_client_auth(),
         false => clients(settings)?,
     };
-    let mut config = ServerConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| TlsError::unusable("TLS versions", error))?
-        .with_client_cert_verifier(clients)
-        .with_single_cert(chain, key)
-        .map_err(|error| TlsError::unusable("tls.server.keyPath and tls.server.certPath", error))?;
-    config
-        .alpn_protocols
-        .extend(is_grpc.then(|| b"h2".to_vec()));
-    Ok(Arc::new(config))
+    let with = |provider: Arc<CryptoProvider>| -> Result<ServerConfig, TlsError> {
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| TlsError::unusable("TLS versions", error))?
+            .with_client_cert_verifier(clients.clone())
+            .with_single_cert(chain.clone(), key.clone_key())
+            .map_err(|error| {
+                TlsError::unusable("tls.server.keyPath and tls.server.certPath", error)
+            })?;
+        config
+            .alpn_protocols
+            .extend(is_grpc.then(|| b"h2".to_vec()));
+        Ok(config)
+    };
+    let mut configs = Configs {
+        usual: Arc::new(with(provider())?),
+        unmasking: None,
+    };
+    if is_grpc {
+        let mut config = with(server_name::unmasking_provider())?;
+        // Resuming a session takes the hash of a part of the ClientHello, which is not unmasked.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        configs.unmasking = Some(Arc::new(config));
+    }
+    Ok(Arc::new(configs))
 }
 
 fn from_files(settings: &ServerTls) -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
