@@ -159,7 +159,7 @@ fn run_as_called() -> Option<ExitCode> {
         "mqfiltersrv" => minimq_filtersrv::run(std::env::args_os()),
         "mqnamesrv" => minimq_namesrv::run(std::env::args_os()),
         #[cfg(feature = "proxy")]
-        "mqproxy" => minimq_proxy::run(std::env::args_os()),
+        "mqproxy" => minimq_proxy::internal::run_with_broker(std::env::args_os(), broker),
         _ => return None,
     })
 }

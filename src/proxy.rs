@@ -5,38 +5,93 @@ pub(crate) use role::{INSIDE_BROKER, Running, start};
 #[cfg(feature = "proxy")]
 mod role {
     use std::io::ErrorKind;
+    use std::path::Path;
 
     use minimq_broker::{BrokerConfig, StartProxy};
-    use minimq_common::config::{Section, Sources};
+    use minimq_common::config::{Config, Origin, Section, Sources, find_key};
     use minimq_common::ready;
+    use minimq_proxy::internal::{JsonFile, check};
     use minimq_proxy::{Proxy, ProxyConfig, StartError};
 
     pub(crate) use minimq_proxy::Running;
 
     /// For `mqbroker --enable-proxy`.
-    pub(crate) const INSIDE_BROKER: Option<StartProxy> = Some(|keys| {
-        let running = start(keys, false)?;
-        ready::announce(format_args!(
-            "The proxy listens on {}",
-            running.local_addr()
-        ));
-        Ok((running.monitored(), Box::pin(running.stop())))
+    pub(crate) const INSIDE_BROKER: Option<StartProxy> = Some(StartProxy {
+        broker_file: |json_file| Ok(JsonFile::read(json_file)?.broker_file),
+        check: |broker, json_file| {
+            check(&load_with_file(broker, json_file)?.get()).map_err(not_started)
+        },
+        start: |broker, json_file| {
+            let running = Proxy::start(&load_with_file(broker, json_file)?).map_err(not_started)?;
+            ready::announce(format_args!(
+                "The proxy listens on {}",
+                running.local_addr()
+            ));
+            Ok((running.monitored(), Box::pin(running.drain_and_stop())))
+        },
     });
 
-    /// Starts a proxy on `grpcServerPort`. With `may_move` it takes a free port if that one is in use.
-    pub(crate) fn start(broker: &BrokerConfig, may_move: bool) -> Result<Running, String> {
-        let mut sources = Sources::default();
+    fn not_started(error: impl std::fmt::Display) -> String {
+        format!("the proxy does not start: {error}")
+    }
+
+    /// The file of `-pc` overrides the broker's file, but not its options and variables. It changes nothing at the broker.
+    fn load_with_file(
+        broker: &Config<BrokerConfig>,
+        json_file: Option<&Path>,
+    ) -> Result<Config<ProxyConfig>, String> {
+        let mut of_file = JsonFile::read(json_file)?.values;
+        let keys = broker.to_arc();
+        // The broker checks the proxy's clients. So a field such as authenticationEnabled is honoured if the broker has it too.
+        keys.show(&mut |key, own| {
+            if key.name == "aclEnable" || find_key::<ProxyConfig>(key.name).is_none() {
+                of_file.retain(|(name, value, _)| name != key.name || own.as_ref() != Some(value));
+            }
+        });
+        let has_certificate = of_file
+            .iter()
+            .any(|(name, ..)| name == "tls.server.certPath");
+        let (overriding, inherited) = shared_keys(&keys)
+            .into_iter()
+            // The broker's test mode would put the file's certificate aside.
+            .filter(|(name, _)| !(has_certificate && *name == "tls.test.mode.enable"))
+            .map(|(name, value)| (name.to_owned(), value, broker.origin(name)))
+            .partition(|(_, _, origin)| {
+                matches!(origin, Origin::CommandLine | Origin::Environment(_))
+            });
+        let sources = Sources::default()
+            .with_values(inherited)
+            .with_values(of_file)
+            .with_values(overriding);
+        let config = ProxyConfig::load(&sources).map_err(not_started)?;
+        for warning in config.warnings() {
+            tracing::warn!("{warning}");
+        }
+        Ok(config)
+    }
+
+    fn shared_keys(broker: &BrokerConfig) -> Vec<(&'static str, String)> {
+        let mut shared = Vec::new();
         broker.show(&mut |key, value| {
             let is_shared = ["grpc", "tls."]
                 .iter()
                 .any(|prefix| key.name.starts_with(prefix))
                 || ["namesrvAddr", "bindAddress", "maxMessageSize"].contains(&key.name);
             if let Some(value) = value.filter(|_| is_shared) {
-                sources.set_key(key.name, &value);
+                shared.push((key.name, value));
             }
         });
         if broker.server.use_tls {
-            sources.set_key("tls.enable", "true");
+            shared.push(("tls.enable", "true".to_owned()));
+        }
+        shared
+    }
+
+    /// Starts a proxy on `grpcServerPort`. With `may_move` it takes a free port if that one is in use.
+    pub(crate) fn start(broker: &BrokerConfig, may_move: bool) -> Result<Running, String> {
+        let mut sources = Sources::default();
+        for (name, value) in shared_keys(broker) {
+            sources.set_key(name, &value);
         }
         let load =
             |sources: &Sources| ProxyConfig::load(sources).map_err(|error| error.to_string());
@@ -47,7 +102,7 @@ mod role {
             }
             started => started,
         };
-        started.map_err(|error| format!("the proxy does not start: {error}"))
+        started.map_err(not_started)
     }
 }
 

@@ -1,12 +1,14 @@
 //! The program `mqbroker`: options, start, signals, stop.
 
 use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Parser;
 use minimq_common::config::Config;
+use minimq_common::grpc::{ProxyMode, ProxyOptions, with_long_options};
 use minimq_common::monitoring::Monitored;
 use minimq_common::shutdown::Shutdown;
 use minimq_common::{logging, names, program, ready};
@@ -44,15 +46,38 @@ struct Arguments {
     /// Also serve the gRPC SDKs of RocketMQ 5.x, on grpcServerPort
     #[arg(long)]
     enable_proxy: bool,
+
+    #[command(flatten)]
+    proxy: ProxyOptions,
+
+    /// What `mqproxy -pm local` calls the file of -c
+    #[arg(
+        long = "brokerConfigPath",
+        hide = true,
+        requires = "enable_proxy",
+        conflicts_with = "config_file"
+    )]
+    broker_file: Option<PathBuf>,
 }
 
 /// A proxy inside the broker's process: its figures, and what stops it.
 #[doc(hidden)]
-pub type InnerProxy = (Arc<dyn Monitored>, Pin<Box<dyn Future<Output = ()>>>);
+pub type InnerProxy = (Arc<dyn Monitored>, Pin<Box<dyn Future<Output = ()> + Send>>);
 
-/// Starts a proxy with the keys of a broker. The program passes it in, so that this crate does not depend on gRPC.
+/// Takes the keys of a broker, and the file of `-pc`.
+type WithKeys<T> = fn(&Config<BrokerConfig>, Option<&Path>) -> Result<T, String>;
+
+/// How to start a proxy. The program passes it in, so that this crate does not depend on gRPC.
 #[doc(hidden)]
-pub type StartProxy = fn(&BrokerConfig) -> Result<InnerProxy, String>;
+#[derive(Clone, Copy)]
+pub struct StartProxy {
+    /// The broker's file, if the file of `-pc` names one.
+    pub broker_file: fn(Option<&Path>) -> Result<Option<PathBuf>, String>,
+    /// For `-t`.
+    pub check: WithKeys<()>,
+    /// Binds its port.
+    pub start: WithKeys<InnerProxy>,
+}
 
 /// Runs `mqbroker` with the arguments of the process, and returns its exit status.
 pub fn run() -> ExitCode {
@@ -70,7 +95,31 @@ pub fn run_with_proxy(
     arguments: impl IntoIterator<Item = OsString>,
     proxy: Option<StartProxy>,
 ) -> ExitCode {
-    program::run(arguments, |arguments: Arguments| start(&arguments, proxy))
+    let mut words: Vec<OsString> = arguments.into_iter().collect();
+    if words.iter().any(|word| word == "--enable-proxy") {
+        words = with_long_options(words);
+    }
+    program::run(words, |mut arguments: Arguments| {
+        apply_proxy_options(&mut arguments, proxy)?;
+        start(&arguments, proxy)
+    })
+}
+
+fn apply_proxy_options(arguments: &mut Arguments, proxy: Option<StartProxy>) -> Result<(), String> {
+    let ProxyOptions { json_file, mode } = &arguments.proxy;
+    if !arguments.enable_proxy && (json_file.is_some() || mode.is_some()) {
+        return Err("--proxyConfigPath and --proxyMode need --enable-proxy".to_owned());
+    }
+    if *mode == Some(ProxyMode::Cluster) {
+        return Err("-pm cluster is a proxy without a broker: start `mqproxy`".to_owned());
+    }
+    if let Some(proxy) = proxy
+        && arguments.options.config_file.is_none()
+    {
+        let named = (proxy.broker_file)(json_file.as_deref())?;
+        arguments.options.config_file = arguments.broker_file.take().or(named);
+    }
+    Ok(())
 }
 
 fn load(options: &program::Options) -> Result<Config<BrokerConfig>, String> {
@@ -109,8 +158,13 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
     {
         return Err("--enable-proxy needs name servers: add -n HOST:PORT".to_owned());
     }
+    let proxy = proxy.filter(|_| arguments.enable_proxy);
+    let json_file = arguments.proxy.json_file.as_deref();
     if arguments.test {
         let check = async {
+            if let Some(proxy) = proxy {
+                (proxy.check)(&config, json_file)?;
+            }
             start_check::check(&config)
                 .await
                 .map_err(|error| error.to_string())
@@ -136,18 +190,36 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
         shutdown
             .on_signals()
             .map_err(|error| format!("cannot listen for signals: {error}"))?;
-        let proxy = proxy.filter(|_| arguments.enable_proxy);
-        let (figures, stop_proxy) = proxy.map(|start| start(&config.get())).transpose()?.unzip();
+        let (figures, shutdown) = match proxy {
+            Some(proxy) => {
+                let (figures, stop) = (proxy.start)(&config, json_file)?;
+                (Some(figures), after_proxy(shutdown, stop))
+            }
+            None => (None, shutdown),
+        };
         let mut port = serve(config, begin, 0, (&shutdown, &figures)).await?;
         while !shutdown.is_requested() {
             let config = load(&arguments.options)?;
             port = serve(config, Instant::now(), port, (&shutdown, &figures)).await?;
         }
-        if let Some(stop) = stop_proxy {
-            stop.await;
-        }
         Ok(())
     })
+}
+
+/// The broker's shutdown. It follows that of its proxy, which needs the broker for its last calls.
+fn after_proxy(
+    signalled: Shutdown,
+    stop_proxy: impl Future<Output = ()> + Send + 'static,
+) -> Shutdown {
+    let shutdown = Shutdown::new();
+    let of_broker = shutdown.clone();
+    tokio::spawn(async move {
+        let reason = signalled.requested().await;
+        tracing::info!(reason, "stopping the proxy");
+        stop_proxy.await;
+        shutdown.request(reason);
+    });
+    of_broker
 }
 
 fn repair(keys: Arc<BrokerConfig>) -> Result<(), String> {

@@ -1,12 +1,24 @@
-//! The keys of a proxy that a broker knows too, for the proxy that may run inside it.
+//! The keys and options of a proxy that a broker knows too, for the proxy that may run inside it.
 
-use crate::config::ByteSize;
+use std::ffi::OsString;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use crate::acl::internal::Network;
+use crate::config::{ByteSize, Reading, Value};
 
 crate::config! {
     /// The port and the limits of a proxy.
     pub struct GrpcKeys {
         /// Port of the proxy for the gRPC SDKs; 0 takes a free one. A broker has a proxy only with `--enable-proxy`.
         port: u16 = 8081, "grpcServerPort";
+        /// Addresses or CIDR blocks of balancers, separated by commas. Their connections to the proxy must begin with a header of
+        /// the PROXY protocol, which names the client.
+        balancers: Networks = Networks::default(), "grpcProxyProtocolFrom";
+        /// How long the proxy still serves after SIGTERM, while its health checks fail.
+        drain_ms: u64 = 2_000, "grpcDrainMillis", range(0..=600_000);
+        /// How long open calls may take after the proxy has closed its port.
+        shutdown_s: u64 = 3, "grpcShutdownTimeSeconds", range(0..=600);
         /// Maximum number of connections at the proxy, and of producers and consumers behind them.
         max_connections: usize = 10_000, "grpcMaxConnections", range(1..=1_000_000);
         /// Maximum number of open calls on one connection to the proxy.
@@ -17,4 +29,77 @@ crate::config! {
         /// have not read yet may have as much again.
         max_pending_bytes: ByteSize = ByteSize::mib(256), "grpcMaxPendingBytes", range(ByteSize(1 << 16)..=ByteSize(1 << 40));
     }
+}
+
+/// A list of addresses and CIDR blocks.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Networks(Vec<Network>);
+
+impl Networks {
+    /// Whether one of them has this address.
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.0.iter().any(|network| network.contains(address))
+    }
+}
+
+impl Value for Networks {
+    const EXPECTED: &'static str = "addresses or CIDR blocks, as in 10.0.0.7,10.1.0.0/16";
+
+    fn parse(text: &str, _: Reading) -> Result<Self, String> {
+        let items = text
+            .split([',', ';'])
+            .filter(|item| !item.trim().is_empty());
+        let networks: Result<_, _> = items.map(Network::parse).collect();
+        networks.map(Self).map_err(|_| Self::EXPECTED.to_owned())
+    }
+
+    fn show(&self) -> Option<String> {
+        let items: Vec<String> = self.0.iter().map(Network::to_string).collect();
+        (!items.is_empty()).then(|| items.join(","))
+    }
+}
+
+/// Where a proxy runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum ProxyMode {
+    /// In a process of its own
+    Cluster,
+    /// In one process with a broker
+    Local,
+}
+
+/// The options of RocketMQ's `ProxyStartup`.
+#[derive(Debug, clap::Args)]
+pub struct ProxyOptions {
+    /// RocketMQ's rmq-proxy.json; also -pc
+    #[arg(long = "proxyConfigPath", value_name = "FILE")]
+    pub json_file: Option<PathBuf>,
+
+    /// Where the proxy runs; also -pm
+    #[arg(long = "proxyMode", value_name = "MODE", ignore_case = true)]
+    pub mode: Option<ProxyMode>,
+}
+
+/// Writes out RocketMQ's options of two letters, each with its value as the next word. `-pc` would be read as `-p -c`.
+pub fn with_long_options(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let mut words = Vec::new();
+    for argument in arguments {
+        let mut parts = argument.to_str().unwrap_or_default().splitn(2, '=');
+        let long = match parts
+            .next()
+            .and_then(|name| name.strip_prefix('-'))
+            .map(|name| name.trim_start_matches('-'))
+        {
+            Some("pc" | "proxyConfigPath") => "--proxyConfigPath",
+            Some("pm" | "proxyMode") => "--proxyMode",
+            Some("bc" | "brokerConfigPath") => "--brokerConfigPath",
+            _ => {
+                words.push(argument);
+                continue;
+            }
+        };
+        words.push(long.into());
+        words.extend(parts.map(OsString::from));
+    }
+    words
 }

@@ -2,15 +2,18 @@
 
 use std::error::Error;
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
 use minimq_common::config::Config;
+use minimq_common::grpc::{ProxyMode, ProxyOptions, with_long_options};
 use minimq_common::shutdown::Shutdown;
 use minimq_common::{logging, program, ready};
 use minimq_remoting::cannot_listen;
 
+use crate::json_file::JsonFile;
 use crate::{Proxy, ProxyConfig};
 
 /// The mini-MQ proxy: serves the gRPC SDKs of RocketMQ 5.x.
@@ -19,11 +22,22 @@ use crate::{Proxy, ProxyConfig};
     name = "mqproxy",
     version,
     after_help = "Example:\n  mqproxy -n 127.0.0.1:9876 --set grpcServerPort=8081\n\n\
-                  Keys come from the file, then the environment (MINIMQ_GRPCSERVERPORT=…), then these options."
+                  Keys come from the files of -c and -pc, then the environment (MINIMQ_GRPCSERVERPORT=…), then these options."
 )]
 struct Arguments {
     #[command(flatten)]
     options: program::Options,
+
+    #[command(flatten)]
+    proxy: ProxyOptions,
+
+    /// The broker's properties file, with -pm local; also -bc
+    #[arg(
+        long = "brokerConfigPath",
+        value_name = "FILE",
+        conflicts_with = "config_file"
+    )]
+    broker_file: Option<PathBuf>,
 
     /// Check the configuration, files and addresses without starting or writing anything
     #[arg(short = 't', long = "test")]
@@ -34,16 +48,46 @@ type Outcome = Result<(), Box<dyn Error>>;
 
 /// Runs the program. Returns its exit status.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    program::run(arguments, |arguments| as_text(start(&arguments)))
+    run_with_broker(arguments, |_| {
+        eprintln!(
+            "mqproxy: this program has no broker for -pm local: use `mqbroker --enable-proxy`"
+        );
+        ExitCode::FAILURE
+    })
+}
+
+/// Runs the program. In local mode it calls `broker` with the arguments for `mqbroker`.
+pub fn run_with_broker(
+    arguments: impl IntoIterator<Item = OsString>,
+    broker: fn(Vec<OsString>) -> ExitCode,
+) -> ExitCode {
+    let mut words = with_long_options(arguments);
+    let mut of_broker = None;
+    let own = program::run(words.clone(), |arguments: Arguments| {
+        let file = JsonFile::read(arguments.proxy.json_file.as_deref())?;
+        if arguments.proxy.mode.or(file.mode) != Some(ProxyMode::Local) {
+            return as_text(start(&arguments, file));
+        }
+        words.push("--enable-proxy".into());
+        of_broker = Some(broker(words));
+        Ok(())
+    });
+    of_broker.unwrap_or(own)
 }
 
 fn as_text(outcome: Outcome) -> Result<(), String> {
     outcome.map_err(|error| error.to_string())
 }
 
-fn start(Arguments { options, test }: &Arguments) -> Outcome {
+fn start(arguments: &Arguments, file: JsonFile) -> Outcome {
+    let Arguments { options, test, .. } = arguments;
+    if arguments.broker_file.is_some() {
+        return Err("-bc needs -pm local: in cluster mode no broker is started".into());
+    }
     let begin = Instant::now();
-    let mut sources = options.sources_with("grpcServerPort")?;
+    let mut sources = options
+        .sources_with("grpcServerPort")?
+        .with_values(file.values);
     if let Some(list) = &options.namesrv_addr {
         sources.set_key("namesrvAddr", list);
     }
@@ -62,7 +106,10 @@ fn start(Arguments { options, test }: &Arguments) -> Outcome {
 }
 
 /// What a start would refuse.
-fn check(keys: &ProxyConfig) -> Outcome {
+///
+/// # Errors
+/// The first of it.
+pub fn check(keys: &ProxyConfig) -> Outcome {
     keys.name_servers()?;
     keys.logging
         .folder
@@ -85,6 +132,6 @@ async fn serve(config: &Config<ProxyConfig>, begin: Instant) -> Outcome {
     ));
     let reason = shutdown.requested().await;
     tracing::info!(reason, "stopping");
-    running.stop().await;
+    running.drain_and_stop().await;
     Ok(())
 }

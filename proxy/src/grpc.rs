@@ -14,11 +14,12 @@ use tonic::body::Body;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use crate::call::{Call, header};
+use crate::compression::{ACCEPT_ENCODING, ACCEPTED, Encoding};
 use crate::link::{Link, OpenCall};
 use crate::requests::{Requests, damaged};
 use crate::status::{Refusal, Result, code, code_of};
-use crate::wire::{Outcome, SERVICE};
-use crate::{discovery, membership, receive, send, settle, telemetry};
+use crate::wire::{HEALTH_SERVICE, Outcome, SERVICE};
+use crate::{discovery, health, membership, receive, send, settle, telemetry};
 
 /// What a send may have beside the largest body.
 const SEND_OVERHEAD: usize = 1 << 20;
@@ -47,17 +48,35 @@ pub const METHODS: [&str; 13] = [
 
 /// Answers one request.
 pub(crate) async fn serve(link: Arc<Link>, request: Request<Incoming>) -> Response<Body> {
-    let (head, body) = request.into_parts();
-    let open = match link.open_call() {
-        Ok(open) => open,
-        Err(why) => return tonic::Status::resource_exhausted(why).into_http(),
+    let mut response = match dispatch(link, request).await {
+        Ok(body) => Response::new(body),
+        Err(status) => status.into_http(),
     };
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    headers.insert(ACCEPT_ENCODING, ACCEPTED);
+    response
+}
+
+async fn dispatch(link: Arc<Link>, request: Request<Incoming>) -> tonic::Result<Body> {
+    let (head, body) = request.into_parts();
+    let open = link
+        .open_call()
+        .map_err(tonic::Status::resource_exhausted)?;
+    let encoding = Encoding::named(header(&head.headers, "grpc-encoding"))?;
+    if let Some(method) = head.uri.path().strip_prefix(HEALTH_SERVICE) {
+        let requests = Requests::new(body, health::LARGEST_REQUEST, encoding);
+        return Ok(body_of(
+            health::answer(&link, method, requests).await?,
+            open,
+        ));
+    }
     let asked = head.uri.path().strip_prefix(SERVICE);
     let Some(method) = METHODS.into_iter().find(|method| Some(*method) == asked) else {
         let why = "the proxy serves the calls of producers, simple consumers and push consumers; this is none of them";
-        return tonic::Status::unimplemented(why).into_http();
+        return Err(tonic::Status::unimplemented(why));
     };
-    let frames = match answer(&link, method, &head.headers, body).await {
+    let frames = match answer(&link, method, &head.headers, body, encoding).await {
         Ok((code, frames)) => {
             link.state.counts.add(method, code);
             frames
@@ -84,11 +103,7 @@ pub(crate) async fn serve(link: Arc<Link>, request: Request<Incoming>) -> Respon
             )
         }
     };
-    let mut response = Response::new(body_of(frames, open));
-    response
-        .headers_mut()
-        .insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
-    response
+    Ok(body_of(frames, open))
 }
 
 /// The code of the result, and the response.
@@ -97,10 +112,11 @@ async fn answer(
     method: &str,
     headers: &HeaderMap,
     body: Incoming,
+    encoding: Encoding,
 ) -> Result<(i32, Frames)> {
     let state = &link.state;
     if method == "Telemetry" {
-        let commands = Requests::new(body, LARGEST_REQUEST);
+        let commands = Requests::new(body, LARGEST_REQUEST, encoding);
         return Ok((code::OK, telemetry::open(link, headers, commands)?));
     }
     let call = Call::new(link, headers);
@@ -109,7 +125,10 @@ async fn answer(
         _ => LARGEST_REQUEST,
     };
     let time = state.timings.request_read;
-    let read = tokio::time::timeout(time, Requests::new(body, limit).only(&state.memory));
+    let read = tokio::time::timeout(
+        time,
+        Requests::new(body, limit, encoding).only(&state.memory),
+    );
     let too_slow = |_| damaged(format!("it has not ended in {} s", time.as_secs_f64()));
     let (bytes, mut pending) = read.await.map_err(too_slow)??;
     let call = call?;
@@ -165,7 +184,7 @@ pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M> {
     M::decode(bytes).map_err(damaged)
 }
 
-fn one(link: &Link, message: &impl Message) -> Frames {
+pub(crate) fn one(link: &Link, message: &impl Message) -> Frames {
     stream::iter([Ok(link.responses.encode(message))]).boxed()
 }
 

@@ -2,7 +2,9 @@
 
 use minimq_common::config::Config;
 
+pub use crate::command_line::{check, run_with_broker};
 pub use crate::grpc::METHODS;
+pub use crate::json_file::JsonFile;
 pub use crate::timings::Timings;
 use crate::{Proxy, ProxyConfig, Running, StartError};
 

@@ -5,8 +5,9 @@
 //! | module | what |
 //! |---|---|
 //! | `server`, `link` | the port, and one connection at it |
+//! | `proxy_protocol`, `authority` | what a connection passes before HTTP/2 reads it |
 //! | `grpc` | from an HTTP/2 request to its handler, and back |
-//! | `requests`, `responses`, `memory` | the messages of a call as bytes, and the limit on them |
+//! | `requests`, `compression`, `responses`, `memory` | the messages of a call as bytes, and the limit on them |
 //! | `wire`, `status` | the protocol's messages and codes |
 //! | `call` | what every handler works with: the caller, its deadline, requests to brokers |
 //! | `routes` | the brokers of each topic |
@@ -15,24 +16,31 @@
 //! | `discovery`, `send`, `receive`, `settle`, `telemetry` | the handlers |
 //! | `message` | between a message of the protocol and a stored record |
 //! | `timings` | the periods and time limits that no key sets |
-//! | `config`, `command_line`, `metrics` | the program `mqproxy` |
+//! | `health`, `metrics`, `reports` | its state, for balancers, Prometheus and name servers |
+//! | `config`, `json_file`, `command_line` | the program `mqproxy` |
 #![forbid(unsafe_code)]
 #![warn(clippy::match_bool, clippy::from_iter_instead_of_collect)]
 
+mod authority;
 mod call;
 mod command_line;
+mod compression;
 mod config;
 mod discovery;
 mod grpc;
+mod health;
 #[doc(hidden)]
 pub mod internal;
+mod json_file;
 mod link;
 mod membership;
 mod memory;
 mod message;
 mod metrics;
 mod place;
+mod proxy_protocol;
 mod receive;
+mod reports;
 mod requests;
 mod responses;
 mod routes;

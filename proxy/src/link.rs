@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use hyper::server::conn::http2;
@@ -19,6 +20,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{sleep, timeout};
 
+use crate::authority::AnyAuthority;
 use crate::grpc;
 use crate::memory::{CALL_BYTES, CONNECTION_BYTES};
 use crate::place::Place;
@@ -129,7 +131,7 @@ impl Link {
         let stopping = &self.state.stopping;
         stream.set_nodelay(true)?;
         let secure = async {
-            // A probe of the port says nothing, and is not worth a line in the log.
+            // A balancer's probe ends after its header, and is not worth a line in the log.
             if stream.peek(&mut [0]).await.unwrap_or(0) == 0 {
                 return Ok(None);
             }
@@ -166,7 +168,7 @@ impl Link {
                 .max_concurrent_streams((state.config.grpc.max_streams + SURPLUS_STREAMS) as u32)
                 // A consumer that closes cancels all its calls at once.
                 .max_pending_accept_reset_streams(state.config.grpc.max_streams)
-                .serve_connection(TokioIo::new(stream), service)
+                .serve_connection(TokioIo::new(AnyAuthority::new(stream)), service)
         );
         tokio::select! {
             ended = &mut connection => return Ok(ended?),
@@ -179,7 +181,12 @@ impl Link {
             () = stopping.cancelled() => {}
         }
         connection.as_mut().graceful_shutdown();
-        let _ = timeout(self.state.timings.drain, connection).await;
+        let time = if stopping.is_cancelled() {
+            Duration::from_secs(state.config.grpc.shutdown_s)
+        } else {
+            state.timings.drain
+        };
+        let _ = timeout(time, connection).await;
         Ok(())
     }
 

@@ -20,7 +20,7 @@ impl Counts {
 
 impl Monitored for State {
     fn ready(&self) -> Result<(), String> {
-        if self.stopping.is_cancelled() {
+        if self.draining.is_cancelled() {
             return Err("the proxy is stopping".to_owned());
         }
         let unready_reason =

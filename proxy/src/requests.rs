@@ -5,6 +5,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
+use crate::compression::Encoding;
 use crate::memory::{Memory, Pending};
 use crate::status::{Refusal, Result, code};
 
@@ -16,6 +17,7 @@ pub(crate) struct Requests {
     /// What is left of the last frame of HTTP/2.
     rest: Bytes,
     largest: usize,
+    encoding: Encoding,
 }
 
 pub(crate) fn damaged(why: impl std::fmt::Display) -> Refusal {
@@ -23,11 +25,12 @@ pub(crate) fn damaged(why: impl std::fmt::Display) -> Refusal {
 }
 
 impl Requests {
-    pub(crate) fn new(body: Incoming, largest: usize) -> Self {
+    pub(crate) fn new(body: Incoming, largest: usize, encoding: Encoding) -> Self {
         Self {
             body,
             rest: Bytes::new(),
             largest,
+            encoding,
         }
     }
 
@@ -44,7 +47,8 @@ impl Requests {
         if !self.has_more().await? {
             return Ok(None);
         }
-        let len = self.read_length().await?;
+        let (is_compressed, len) = self.read_prefix().await?;
+        self.check_length(len)?;
         let mut pending = memory.new_request();
         let mut message = Vec::new();
         while message.len() < len {
@@ -56,10 +60,19 @@ impl Requests {
             }
             message.extend_from_slice(&part);
         }
+        if is_compressed {
+            let mut unpacked = memory.new_request();
+            message = self
+                .encoding
+                .unpack(&message, self.largest, &mut unpacked)?;
+            self.check_length(message.len())?;
+            pending = unpacked;
+        }
         Ok(Some((message.into(), pending)))
     }
 
-    async fn read_length(&mut self) -> Result<usize> {
+    /// Whether the message is compressed, and its length.
+    async fn read_prefix(&mut self) -> Result<(bool, usize)> {
         let mut prefix = [0; 5];
         let mut filled = 0;
         while filled < prefix.len() {
@@ -68,11 +81,13 @@ impl Requests {
             filled += part.len();
         }
         let [compression, len @ ..] = prefix;
-        if compression != 0 {
-            let why = "the proxy takes no compressed requests: switch off the compression of gRPC";
-            return Err(Refusal::new(code::BAD_REQUEST, why));
+        if compression > 1 {
+            return Err(damaged("its flag of compression is neither 0 nor 1"));
         }
-        let len = u32::from_be_bytes(len) as usize;
+        Ok((compression == 1, u32::from_be_bytes(len) as usize))
+    }
+
+    fn check_length(&self, len: usize) -> Result<()> {
         if len > self.largest {
             let why = format!(
                 "the request has more than {} bytes; only a send may be larger than 256 KiB, by maxMessageSize",
@@ -80,7 +95,7 @@ impl Requests {
             );
             return Err(Refusal::new(code::PAYLOAD_TOO_LARGE, why));
         }
-        Ok(len)
+        Ok(())
     }
 
     async fn read_at_most(&mut self, len: usize) -> Result<Bytes> {

@@ -3,26 +3,27 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use minimq_common::config::{Config, Invalid};
 use minimq_common::internal::UnidentifiedConnections;
 use minimq_common::monitoring::{Monitored, Monitoring, Node};
 use minimq_remoting::tls::Acceptor;
-use minimq_remoting::{TlsError, grpc_client, listen};
+use minimq_remoting::{Client, ClientConfig, TlsError, grpc_client, is_due, listen};
 use parking_lot::Mutex;
-use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::config::ProxyConfig;
-use crate::link;
 use crate::memory::Memory;
 use crate::metrics::Counts;
 use crate::routes::Routes;
 use crate::session::Sessions;
 use crate::timings::Timings;
+use crate::{link, proxy_protocol, reports};
 
 /// Why a proxy did not start.
 #[derive(Debug, thiserror::Error)]
@@ -65,6 +66,11 @@ pub(crate) struct State {
     /// When a connection without a call, and one beyond the limit, was last logged.
     pub(crate) failure_logged: Mutex<Option<Instant>>,
     pub(crate) limit_logged: Mutex<Option<Instant>>,
+    /// The same for one that was refused for the PROXY protocol.
+    header_logged: Mutex<Option<Instant>>,
+    /// The first stage of a stop: health checks fail, and all calls are still served.
+    pub(crate) draining: CancellationToken,
+    /// The second stage: the port is closed, and calls that wait end.
     pub(crate) stopping: CancellationToken,
 }
 
@@ -96,6 +102,8 @@ impl Proxy {
             counts: Counts::default(),
             failure_logged: Mutex::default(),
             limit_logged: Mutex::default(),
+            header_logged: Mutex::default(),
+            draining: CancellationToken::new(),
             stopping: CancellationToken::new(),
             config: keys.clone(),
             timings,
@@ -116,6 +124,16 @@ impl Proxy {
         let monitoring = monitoring.map_err(io::Error::other)?;
         grpc_client::name_proxy_port(address.port());
         let tasks = TaskTracker::new();
+        let reporter = Client::new(ClientConfig {
+            tls: keys.client_tls(),
+            ..ClientConfig::default()
+        })?;
+        tasks.spawn(reports::run(
+            state.clone(),
+            reporter,
+            keys.name_servers()?,
+            address,
+        ));
         let stopping = &state.stopping;
         tasks.spawn(stopping.clone().run_until_cancelled_owned(accept(
             state.clone(),
@@ -152,7 +170,7 @@ async fn accept(state: Arc<State>, listener: TcpListener, tasks: TaskTracker) {
                 let permit = state.connections.clone().try_acquire_owned().ok();
                 // A connection beyond the limit stays for a moment, so that its client learns the reason.
                 let eviction = permit.is_none().then(|| surplus.add());
-                let serve = link::serve(state.clone(), stream, peer, permit);
+                let serve = serve(state.clone(), stream, peer, permit);
                 tasks.spawn(async move {
                     match eviction {
                         Some(eviction) => _ = eviction.run_until_cancelled(serve).await,
@@ -169,6 +187,28 @@ async fn accept(state: Arc<State>, listener: TcpListener, tasks: TaskTracker) {
     }
 }
 
+/// Finds out who the client of a connection is, and serves it.
+async fn serve(
+    state: Arc<State>,
+    mut stream: TcpStream,
+    peer: SocketAddr,
+    permit: Option<OwnedSemaphorePermit>,
+) {
+    let client = proxy_protocol::client_of(
+        &mut stream,
+        peer,
+        &state.config.grpc.balancers,
+        state.timings.handshake,
+    );
+    match state.stopping.run_until_cancelled(client).await {
+        Some(Ok(Some(client))) => link::serve(state, stream, client, permit).await,
+        Some(Err(error)) if is_due(&state.header_logged, state.timings.warning_interval) => {
+            tracing::warn!(%peer, "PROXY protocol: a connection is refused: {error}");
+        }
+        _ => {}
+    }
+}
+
 impl Running {
     /// The address on which it listens.
     pub fn local_addr(&self) -> SocketAddr {
@@ -181,8 +221,16 @@ impl Running {
         self.state.clone()
     }
 
-    /// Stops accepting, gives open calls a few seconds to end, and closes all connections.
+    /// As [`Running::stop`], but first serves for `grpcDrainMillis` with failing health checks, so that balancers turn away.
+    pub async fn drain_and_stop(self) {
+        self.state.draining.cancel();
+        tokio::time::sleep(Duration::from_millis(self.state.config.grpc.drain_ms)).await;
+        self.stop().await;
+    }
+
+    /// Stops accepting, gives open calls `grpcShutdownTimeSeconds` to end, and closes all connections.
     pub async fn stop(self) {
+        self.state.draining.cancel();
         self.state.stopping.cancel();
         self.tasks.close();
         self.tasks.wait().await;

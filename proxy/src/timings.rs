@@ -37,6 +37,10 @@ pub struct Timings {
     pub broker_avoidance: Duration,
     /// A broker that has left the cluster keeps its place in routes for this long, and an unused route is kept as long.
     pub route_retention: Duration,
+    /// The pause between two reports to the name servers.
+    pub report: Duration,
+    /// A client that watches the proxy's health learns of a change within this time.
+    pub health_watch: Duration,
     /// The pause after accepting has failed, for example because the process has no file descriptors left.
     pub accept_pause: Duration,
     /// The time for the first byte of a connection and its TLS handshake.
@@ -45,7 +49,7 @@ pub struct Timings {
     pub idle: Duration,
     /// A silent connection gets a ping after this time, and has as long again to answer.
     pub ping: Duration,
-    /// The time for open calls when a connection is to close. The SDKs give a call 3 s.
+    /// The time for open calls when an unused or surplus connection is to close. The SDKs give a call 3 s.
     pub drain: Duration,
     /// A connection is closed if a response is not read for this long. That can take up to twice as long.
     pub response_read: Duration,
@@ -87,6 +91,8 @@ impl Timings {
             name_server_answer: seconds(1),
             broker_avoidance: seconds(5),
             route_retention: seconds(600),
+            report: seconds(5),
+            health_watch: seconds(1),
             accept_pause: millis(200),
             handshake: seconds(10),
             idle: seconds(120),

@@ -21,6 +21,24 @@ macro_rules! messages {
 /// The path of a method is this, followed by its name.
 pub const SERVICE: &str = "/apache.rocketmq.v2.MessagingService/";
 
+/// The same for gRPC's own health service.
+pub const HEALTH_SERVICE: &str = "/grpc.health.v1.Health/";
+
+pub mod serving_status {
+    pub const SERVING: i32 = 1;
+    pub const NOT_SERVING: i32 = 2;
+    pub const SERVICE_UNKNOWN: i32 = 3;
+}
+
+messages! {
+    HealthCheckRequest {
+        service: String = "1" [string];
+    }
+    HealthCheckResponse {
+        status: i32 = "1" [int32];
+    }
+}
+
 pub mod client_type {
     pub const PRODUCER: i32 = 1;
     pub const PUSH_CONSUMER: i32 = 2;

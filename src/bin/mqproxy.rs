@@ -4,5 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    minimq_proxy::run(std::env::args_os())
+    minimq_proxy::internal::run_with_broker(std::env::args_os(), minimq::command_line::broker)
 }

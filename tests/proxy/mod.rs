@@ -5,6 +5,8 @@ mod access;
 mod failures;
 mod limits;
 mod memory;
+mod network;
+mod options;
 mod programs;
 mod receiving;
 mod rights;

@@ -17,10 +17,10 @@ use crate::broker_process::broker_command;
 use crate::metrics::{figures_show, monitored, readiness, values};
 use crate::mqadmin::support::finish;
 
-const MQPROXY: &str = env!("CARGO_BIN_EXE_mqproxy");
+pub(super) const MQPROXY: &str = env!("CARGO_BIN_EXE_mqproxy");
 
 /// A connection as gRPC makes it.
-async fn secure(
+pub(super) async fn secure(
     address: &str,
     trusted: &CertificateDer<'static>,
 ) -> std::io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
@@ -40,13 +40,13 @@ async fn secure(
 }
 
 /// Sends these bytes, and waits until the server has closed the connection.
-async fn knock(address: &str, bytes: &[u8]) {
+pub(super) async fn knock(address: &str, bytes: &[u8]) {
     let mut socket = TcpStream::connect(address).await.unwrap();
     socket.write_all(bytes).await.unwrap();
     let _ = socket.read_to_end(&mut Vec::new()).await;
 }
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mqproxy_serves_tells_its_health_and_stops_with_open_calls() {

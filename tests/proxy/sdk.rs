@@ -246,7 +246,11 @@ impl Sdk {
     }
 
     pub(super) async fn open(&self, method: &str) -> Stream {
-        let mut request = http::Request::post(format!("http://proxy{SERVICE}{method}"))
+        self.open_path(&format!("{SERVICE}{method}")).await
+    }
+
+    pub(super) async fn open_path(&self, path: &str) -> Stream {
+        let mut request = http::Request::post(format!("http://proxy{path}"))
             .body(())
             .unwrap();
         *request.headers_mut() = self.headers.clone();

@@ -10,6 +10,7 @@ use crate::properties_file::PropertiesFile;
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
     file: Option<PathBuf>,
+    values: Vec<(String, String, Origin)>,
     environment: Vec<(String, String)>,
     command_line: Vec<(String, String)>,
     words: Vec<String>,
@@ -20,6 +21,14 @@ impl Sources {
     #[must_use]
     pub fn with_file(mut self, path: Option<PathBuf>) -> Self {
         self.file = path;
+        self
+    }
+
+    /// Adds keys with their values and origins. They override the file, and the environment overrides them.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_values(mut self, values: Vec<(String, String, Origin)>) -> Self {
+        self.values.extend(values);
         self
     }
 
@@ -162,6 +171,12 @@ impl Sources {
                 });
             }
         }
+        given.extend(
+            self.values
+                .iter()
+                .cloned()
+                .map(|(key, value, origin)| Given { key, value, origin }),
+        );
         T::keys(&mut |key: &'static Key| {
             for name in key.aliases.iter().chain(std::iter::once(&key.name)) {
                 let variable = environment_name(name);
@@ -206,8 +221,7 @@ fn json_file(origin: Origin) -> ConfigError {
         origin,
         key: "format".to_owned(),
         value: "JSON".to_owned(),
-        expected: "lines of key=value. Of rmq-proxy.json, authenticationEnabled and authorizationEnabled belong into the files of \
-                   the brokers, and certificates into tls.server.certPath and tls.server.keyPath".to_owned(),
+        expected: "lines of key=value. A proxy takes rmq-proxy.json with -pc".to_owned(),
     }])
 }
 

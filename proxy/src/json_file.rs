@@ -1,0 +1,93 @@
+//! RocketMQ's `rmq-proxy.json`. Its fields become keys, and get the checks of any key: one that is unknown causes a warning, or
+//! stops the start if it asks for security.
+
+use std::path::{Path, PathBuf};
+
+use clap::ValueEnum;
+use minimq_common::config::Origin;
+use minimq_common::grpc::ProxyMode;
+use serde_json::{Map, Value};
+
+const RENAMED: [(&str, &str); 4] = [
+    ("tlsTestModeEnable", "tls.test.mode.enable"),
+    ("tlsCertPath", "tls.server.certPath"),
+    ("tlsKeyPath", "tls.server.keyPath"),
+    ("tlsKeyPassword", "tls.server.keyPassword"),
+];
+
+/// The content of the file of `-pc`.
+#[derive(Default)]
+pub struct JsonFile {
+    /// Each key with its value and its line.
+    pub values: Vec<(String, String, Origin)>,
+    pub(crate) mode: Option<ProxyMode>,
+    /// `brokerConfigPath`, which counts in local mode.
+    pub broker_file: Option<PathBuf>,
+}
+
+impl JsonFile {
+    /// Without a path it is empty.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is no JSON object.
+    pub fn read(path: Option<&Path>) -> Result<Self, String> {
+        let mut file = Self::default();
+        let Some(path) = path else {
+            return Ok(file);
+        };
+        let text = std::fs::read_to_string(path)
+            .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let fields: Map<String, Value> = serde_json::from_str(text.trim_start_matches('\u{FEFF}'))
+            .map_err(|error| {
+                format!(
+                    "{}: -pc expects a JSON object, and -c lines of key=value: {error}",
+                    path.display()
+                )
+            })?;
+        for (name, value) in &fields {
+            let quoted = format!("\"{name}\"");
+            let line = text.lines().position(|line| line.contains(&quoted));
+            file.add(
+                name,
+                value,
+                &Origin::File(path.to_owned(), line.unwrap_or(0) + 1),
+            )?;
+        }
+        Ok(file)
+    }
+
+    /// Nested fields get names with dots, so that none escapes the checks.
+    fn add(&mut self, name: &str, value: &Value, origin: &Origin) -> Result<(), String> {
+        match value {
+            Value::Null => Ok(()),
+            // RocketMQ's way to leave a text unset.
+            Value::String(text) if text.is_empty() => Ok(()),
+            Value::String(text) => self.set(name, text.clone(), origin),
+            Value::Bool(_) | Value::Number(_) => self.set(name, value.to_string(), origin),
+            Value::Object(fields) => fields
+                .iter()
+                .try_for_each(|(inner, value)| self.add(&format!("{name}.{inner}"), value, origin)),
+            Value::Array(items) => items
+                .iter()
+                .enumerate()
+                .try_for_each(|(at, value)| self.add(&format!("{name}.{at}"), value, origin)),
+        }
+    }
+
+    fn set(&mut self, name: &str, value: String, origin: &Origin) -> Result<(), String> {
+        match name {
+            "proxyMode" => {
+                let wrong =
+                    |_| format!("{origin}: proxyMode={value} is wrong: expected cluster or local");
+                self.mode = Some(ProxyMode::from_str(&value, true).map_err(wrong)?);
+            }
+            "brokerConfigPath" => self.broker_file = Some(value.into()),
+            _ => {
+                let renamed = RENAMED.iter().find(|(theirs, _)| *theirs == name);
+                let key = renamed.map_or(name, |(_, ours)| ours);
+                self.values.push((key.to_owned(), value, origin.clone()));
+            }
+        }
+        Ok(())
+    }
+}
