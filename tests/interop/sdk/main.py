@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+import balancers
 import cases
 from cases import Case
 from harness import BIN, HERE, Cluster, Driver, Ours, Processes, until
@@ -27,6 +28,9 @@ def plan(processes: Processes) -> Checks:
     checks: Checks = {}
     if "ENDPOINT" in os.environ:
         cluster, chosen = Cluster(os.environ["NAMESRV"], os.environ["ENDPOINT"]), cases.PORTABLE
+    elif "BALANCERS" in os.environ:
+        cluster, chosen = Ours(processes, "main"), []
+        checks = {case.__name__: partial(case, cluster, drivers) for case in balancers.CASES}
     else:
         cluster = Ours(processes, "main", "transactionTimeOut=1000", "transactionCheckInterval=1000", "transactionCheckMax=1000")
         processes.start("main-filtersrv", BIN / "mqfiltersrv", "--broker", *cluster.brokers, "--listen", "127.0.0.1:0")
