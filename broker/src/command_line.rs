@@ -36,11 +36,11 @@ struct Arguments {
     help_keys: bool,
 
     /// Check the configuration, files, folders and addresses without starting or writing anything
-    #[arg(short = 't', long = "test")]
+    #[arg(short = 't', long = "test", conflicts_with_all = ["print", "print_important"])]
     test: bool,
 
     /// Repair a damaged journal as far as possible, list what is lost, and exit
-    #[arg(long, conflicts_with = "test")]
+    #[arg(long, conflicts_with_all = ["test", "print", "print_important"])]
     repair_journal: bool,
 
     /// Also serve the gRPC SDKs of RocketMQ 5.x, on grpcServerPort

@@ -48,7 +48,7 @@ pub enum Error {
         source: CallError,
     },
     /// The topic is unknown to the name servers, and no broker creates topics automatically.
-    #[error("no name server knows topic {topic}: {remark}")]
+    #[error("no name server knows topic {topic}: {}", with_own_link(.remark))]
     TopicNotFound {
         /// The topic.
         topic: String,
@@ -128,7 +128,7 @@ pub enum Error {
     #[error(transparent)]
     Call(#[from] CallError),
     /// A broker, name server or filter server refused a request.
-    #[error("{addr} answered code {code} ({}): {remark}", response::name(*.code).unwrap_or("unknown"))]
+    #[error("{addr} answered code {code} ({}): {}", response::name(*.code).unwrap_or("unknown"), with_own_link(.remark))]
     Refused {
         /// Who refused.
         addr: String,
@@ -146,7 +146,7 @@ pub enum Error {
         reason: String,
     },
     /// All attempts to send failed.
-    #[error("sending to topic {topic} failed after {attempts} attempts in {} ms, brokers tried: {}: {source}", .elapsed.as_millis(), if .brokers.is_empty() { "none" } else { .brokers })]
+    #[error("sending to topic {topic} failed after {attempts} {} in {} ms, brokers tried: {}: {source}", if *.attempts == 1 { "attempt" } else { "attempts" }, .elapsed.as_millis(), if .brokers.is_empty() { "none" } else { .brokers })]
     SendFailed {
         /// The topic.
         topic: String,
@@ -218,6 +218,17 @@ pub enum Error {
         /// The system's reason.
         source: Arc<std::io::Error>,
     },
+}
+
+/// Servers keep RocketMQ's remarks word for word for its clients. Our users find their remedies on another page than its FAQ.
+fn with_own_link(remark: &str) -> String {
+    match remark.split_once("\nSee http://rocketmq.apache.org/docs/faq/ for further details.") {
+        Some((before, after)) => format!(
+            "{}; see docs/first-hour.md of mini-MQ{after}",
+            before.trim_end_matches([' ', ',', '!'])
+        ),
+        None => remark.to_owned(),
+    }
 }
 
 impl Error {

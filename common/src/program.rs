@@ -77,14 +77,24 @@ impl Options {
         Ok(sources)
     }
 
-    /// Prints the configuration if the options ask for it. Returns whether they do.
+    /// Prints the configuration, and its warnings to standard error, if the options ask for it. Returns whether they do.
     pub fn prints<T: Section>(&self, config: &Config<T>) -> bool {
         if self.print {
             ready::announce(config.print_all().trim_end());
         } else if self.print_important {
             ready::announce(config.print_important().trim_end());
+        } else {
+            return false;
         }
-        self.print || self.print_important
+        // The warnings come last, because the long list would push them off the screen.
+        logging::show_warnings();
+        for warning in config.warnings() {
+            tracing::warn!("{warning}");
+        }
+        if let Err(warning) = self.check_file_sets_a_key::<T>() {
+            tracing::warn!("{warning}");
+        }
+        true
     }
 
     /// Does what `-t` asks for: shows the warnings, and runs the role's own `check`, which writes nothing.
@@ -98,6 +108,13 @@ impl Options {
     ) -> Result<(), String> {
         logging::show_warnings();
         warn_and_raise_limits(config);
+        self.check_file_sets_a_key::<T>()?;
+        check()?;
+        println!("the configuration is good");
+        Ok(())
+    }
+
+    fn check_file_sets_a_key<T: Section>(&self) -> Result<(), String> {
         if let Some(path) = &self.config_file {
             let file = std::fs::read(path)
                 .ok()
@@ -112,8 +129,6 @@ impl Options {
                 ));
             }
         }
-        check()?;
-        println!("the configuration is good");
         Ok(())
     }
 

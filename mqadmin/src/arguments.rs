@@ -3,7 +3,8 @@
 
 use jiff::civil;
 
-use crate::command::{CommandSpec, find};
+use crate::command::{CommandSpec, Kind, Opt, find};
+use crate::when;
 
 /// Converts the arguments after the program's name. Also returns the command, if there is one.
 pub(crate) fn normalise(arguments: &[String]) -> (Vec<String>, Option<&'static CommandSpec>) {
@@ -16,6 +17,11 @@ pub(crate) fn normalise(arguments: &[String]) -> (Vec<String>, Option<&'static C
             [.., option, date] if takes_time(option, spec) && are_date_and_time(date, word) => {
                 *date = format!("{date} {word}");
             }
+            // The stock tool passes over this word, and scripts for it often have it.
+            [.., option]
+                if word == "true"
+                    && typed(option, spec).is_some_and(|option| option.kind == Kind::Flag)
+                    && spec.name != "send" => {}
             [.., option] if means_output(&format!("{option}{word}"), spec) && option == "-o" => {
                 *option = format!("--output={word}");
             }
@@ -52,19 +58,26 @@ fn takes_time(word: &str, spec: &CommandSpec) -> bool {
         "endTimestamp",
         "begin",
         "end",
+        "at",
+        "until",
     ];
-    spec.options.iter().any(|option| {
-        let typed = match word.strip_prefix("--") {
+    typed(word, spec).is_some_and(|option| times.contains(&option.long))
+}
+
+/// The option that a word names.
+fn typed(word: &str, spec: &CommandSpec) -> Option<&'static Opt> {
+    spec.options
+        .iter()
+        .find(|option| match word.strip_prefix("--") {
             Some(long) => long == option.long,
             None => *word == format!("-{}", option.short),
-        };
-        typed && times.contains(&option.long)
-    })
+        })
 }
 
 /// Otherwise `-s 2026-12-23 13:00` would mean midnight, followed by an unknown word.
 fn are_date_and_time(date: &str, time: &str) -> bool {
-    date.parse::<civil::Date>().is_ok() && time.contains(':') && time.parse::<civil::Time>().is_ok()
+    let is_day = date.parse::<civil::Date>().is_ok() || when::days_from_today(date).is_some();
+    is_day && time.contains(':') && time.parse::<civil::Time>().is_ok()
 }
 
 /// Converts `-topic` to `--topic`: a long name after a single dash, unless it is a group of one-letter options.

@@ -208,6 +208,12 @@ impl CommandSpec {
                     .help("Shows the requests that would change something instead of sending them")
                     .help_heading(common),
             );
+        let json = Arg::new("json")
+            .long("json")
+            .action(ArgAction::SetTrue)
+            .conflicts_with("output")
+            .help_heading(common);
+        command = command.arg(json.help("The same as --output json"));
         let tls = Arg::new("tls")
             .long("tls")
             .action(ArgAction::SetTrue)
@@ -224,7 +230,7 @@ impl CommandSpec {
                 .help_heading(common);
             command = command.arg(arg);
         }
-        // Ignores unknown words, as the stock tool does.
+        // These words are the messages of `send`. For other commands, `effect` refuses them.
         command.arg(Arg::new("surplus").num_args(0..).hide(true))
     }
 }

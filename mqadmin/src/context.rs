@@ -1,6 +1,7 @@
 //! The context of a command: the values of its options, the cluster, and the form of the output.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::str::FromStr;
 
 use clap::ArgMatches;
@@ -9,6 +10,7 @@ use minimq_client::{Admin, Client, Error};
 use minimq_protocol::body::ClusterInfo;
 
 use crate::failure::Failure;
+use crate::reach::{Needs, Reach};
 use crate::report::{Form, Report};
 
 /// How many servers are asked at the same time by default.
@@ -23,6 +25,7 @@ pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) form: Form,
     pub(crate) dry_run: bool,
+    pub(crate) reach: Rc<Reach>,
     parallel: usize,
     matches: ArgMatches,
 }
@@ -48,6 +51,7 @@ impl Context {
             client,
             form,
             dry_run: matches.get_flag("dry-run"),
+            reach: Rc::default(),
             parallel: PARALLEL,
             matches,
         };
@@ -152,6 +156,28 @@ impl Context {
             .transpose()
     }
 
+    /// The value of `--times`, for commands that repeat.
+    pub(crate) fn rounds(&self) -> Result<Option<u64>, Failure> {
+        self.optional("times")
+            .map(|_| self.number_in("times", 1..=u64::from(u32::MAX)))
+            .transpose()
+    }
+
+    /// Two time options, of which the first must not be the later one.
+    pub(crate) fn period(
+        &self,
+        begin: &str,
+        end: &str,
+    ) -> Result<(Option<i64>, Option<i64>), Failure> {
+        match (self.time(begin)?, self.time(end)?) {
+            // The stock tool takes -1 for "no end".
+            (Some(from), Some(to)) if (0..from).contains(&to) => Err(Failure::Usage(format!(
+                "--{begin} is after --{end}, so no message can match"
+            ))),
+            period => Ok(period),
+        }
+    }
+
     /// Prints a report now, for commands that continue. In JSON each report is one line.
     pub(crate) fn show(&self, report: &Report) -> Result<(), Failure> {
         crate::report::print(&report.to_string_in(self.form, true))
@@ -181,18 +207,27 @@ impl Context {
     {
         let answers = self.all(addrs, |addr| act(addr)).await;
         let (mut done, mut missing, mut first) = (Vec::new(), Vec::new(), None);
+        let mut silent = Vec::new();
         for (addr, answer) in addrs.iter().zip(answers) {
             match answer {
                 Ok(answer) => done.push((addr.as_str(), answer)),
                 Err(error) => {
                     let failure = Failure::from(error);
-                    missing.push(failure.describe_at(addr));
+                    missing.push(self.reach.describe(addr, &failure));
+                    if failure.is_unanswered() {
+                        silent.push(addr);
+                    }
                     first.get_or_insert(failure);
                 }
             }
         }
         match first {
-            Some(failure) if done.is_empty() => Err(failure),
+            Some(failure) if done.is_empty() => {
+                for addr in silent {
+                    self.reach.note_silent(addr);
+                }
+                Err(failure)
+            }
             _ => Ok((done, missing)),
         }
     }
@@ -203,33 +238,68 @@ impl Context {
         places(&info, cluster)
     }
 
+    /// As [`places`](Self::places). The command ends with status 4 if a set is absent.
+    pub(crate) async fn members(&self, cluster: Option<&str>) -> Result<Vec<Place>, Failure> {
+        self.reachable(cluster, Needs::AnyMember).await
+    }
+
+    /// The masters of one cluster or of all. The command ends with status 4 if a set has none.
+    pub(crate) async fn masters(&self, cluster: Option<&str>) -> Result<Vec<Place>, Failure> {
+        self.reachable(cluster, Needs::Master).await
+    }
+
+    async fn reachable(&self, cluster: Option<&str>, needs: Needs) -> Result<Vec<Place>, Failure> {
+        let info = self.admin.cluster_info_with_absent_sets().await?;
+        let mut places = places(&info, cluster)?;
+        self.reach.note_sets(&info, cluster, needs);
+        places.retain(|place| needs == Needs::AnyMember || place.id == 0);
+        Ok(places)
+    }
+
+    /// Makes the command end with status 4 if a set of any cluster lacks that member. For commands that do not choose their brokers here.
+    pub(crate) async fn expect_all_sets(&self, needs: Needs) -> Result<(), Failure> {
+        self.reachable(None, needs).await.map(drop)
+    }
+
+    /// Makes the command end with status 4 if a set is absent from the clusters of this topic. Nobody can tell whether it has the topic.
+    pub(crate) async fn expect_sets_of(&self, topic: &str) -> Result<(), Failure> {
+        let route = match self.admin.topic_route(topic).await {
+            // The route goes with the last set that has the topic.
+            Err(Error::TopicNotFound { .. }) => {
+                return self.expect_all_sets(Needs::AnyMember).await;
+            }
+            route => route?,
+        };
+        let info = self.admin.cluster_info_with_absent_sets().await?;
+        for set in &route.data.broker_datas {
+            self.reach
+                .note_sets(&info, set.cluster.as_deref(), Needs::AnyMember);
+        }
+        Ok(())
+    }
+
     /// The masters that `-b` (a name or an address) or `-c` (a cluster) selects.
     pub(crate) async fn brokers(&self) -> Result<Vec<String>, Failure> {
-        self.chosen(false).await
+        self.chosen(Needs::Master).await
     }
 
     /// As [`brokers`](Self::brokers), with the slaves.
     pub(crate) async fn brokers_and_slaves(&self) -> Result<Vec<String>, Failure> {
-        self.chosen(true).await
+        self.chosen(Needs::AnyMember).await
     }
 
-    async fn chosen(&self, slaves: bool) -> Result<Vec<String>, Failure> {
+    async fn chosen(&self, needs: Needs) -> Result<Vec<String>, Failure> {
         let cluster = self
             .optional("clusterName")
             .or_else(|| self.optional("cluster"));
         match (self.optional("brokerAddr"), cluster) {
             (Some(broker), _) => Ok(vec![self.broker_addr(broker).await?]),
             (None, Some(cluster)) => {
-                let places = self.places(Some(cluster)).await?;
-                let chosen: Vec<String> = places
-                    .into_iter()
-                    .filter(|place| slaves || place.id == 0)
-                    .map(|place| place.addr)
-                    .collect();
-                if chosen.is_empty() {
-                    return Err(Failure::NotFound(format!("cluster {cluster} has no master")));
+                let places = self.reachable(Some(cluster), needs).await?;
+                if places.is_empty() {
+                    return Err(Failure::Unreached(format!("cluster {cluster} has no master")));
                 }
-                Ok(chosen)
+                Ok(places.into_iter().map(|place| place.addr).collect())
             }
             (None, None) => Err(Failure::Usage(
                 "give a broker with -b host:port, or a cluster with -c NAME (a broker's name will do too; mqadmin clusterList shows them)".to_owned(),

@@ -25,6 +25,9 @@ pub(crate) fn find(matches: &ArgMatches) -> Result<Option<Credentials>, Failure>
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let access = text("access-key").or_else(|| variable("MINIMQ_ACCESS_KEY"));
     let secret = text("secret-key").or_else(|| variable("MINIMQ_SECRET_KEY"));
+    if access.is_some() && text("credentials").is_some() {
+        return Err(Failure::Usage("--credentials has no effect with --access-key or MINIMQ_ACCESS_KEY: give only one account".to_owned()));
+    }
     match (access, secret) {
         (Some(access), Some(secret)) => {
             let account = Credentials::new(access, &secret);

@@ -13,6 +13,9 @@ pub(crate) enum Failure {
     /// The requested item does not exist.
     #[error("{0}")]
     NotFound(String),
+    /// There is no broker to ask.
+    #[error("{0}")]
+    Unreached(String),
     /// The check of a file or value has found errors.
     #[error("{0}")]
     Refused(String),
@@ -49,11 +52,17 @@ impl Failure {
             Self::ReaderGone => 0,
             Self::Usage(_) | Self::Declined(_) => 1,
             Self::NotFound(_) => 5,
+            Self::Unreached(_) => 2,
             Self::Refused(_) => 3,
             Self::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound => 5,
             Self::Io { .. } => 3,
             Self::Client(error) => status(error),
         }
+    }
+
+    /// Whether no server was reached.
+    pub(crate) fn is_unanswered(&self) -> bool {
+        self.status() == 2
     }
 
     /// What the user can try, if there is a suggestion.
@@ -86,12 +95,15 @@ impl Failure {
     }
 }
 
-/// An error with its code.
+/// An error with its code at the end, in the form that scripts for the stock tool look for.
 fn describe(error: &Error) -> String {
-    match error.code() {
-        Some(code) => format!("{error} (CODE: {code})"),
-        None => error.to_string(),
-    }
+    let text = error.to_string();
+    let Some(code) = error.code() else {
+        return text;
+    };
+    let name = response::name(code).unwrap_or("unknown");
+    let text = text.replacen(&format!("code {code} ({name})"), name, 1);
+    format!("{text} (CODE: {code})")
 }
 
 fn with_addr(text: String, addr: &str) -> String {

@@ -21,6 +21,8 @@ pub(crate) fn instead_of(report: Report, mut planned: Vec<PlannedRequest>) -> Re
         return report;
     }
     Report::default()
+        .missing(report.not_done().to_vec())
+        .with_warnings(report.warnings().to_vec())
         .line("Nothing was changed. These requests would be sent:")
         .columns(
             &planned,

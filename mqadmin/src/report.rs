@@ -72,6 +72,7 @@ pub(crate) struct Report {
     blocks: Vec<Block>,
     json: Value,
     partly: Vec<String>,
+    warnings: Vec<String>,
     /// Everything has been shown already.
     quiet: bool,
 }
@@ -166,6 +167,16 @@ impl Report {
     pub(crate) fn missing(mut self, what: impl IntoIterator<Item = String>) -> Self {
         self.partly.extend(what);
         self
+    }
+
+    /// Adds what the user should know although the command was done. It goes to standard error, and leaves the exit status as it is.
+    pub(crate) fn with_warnings(mut self, warnings: impl IntoIterator<Item = String>) -> Self {
+        self.warnings.extend(warnings);
+        self
+    }
+
+    pub(crate) fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     /// What was not done.

@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::{Form, Report, print, warn};
 use crate::tls::TlsKeys;
-use crate::{commands, credentials, plan};
+use crate::{commands, credentials, effect, plan};
 
 /// Exit status if something could not be done.
 const PARTLY: u8 = 4;
@@ -90,9 +90,11 @@ fn help_for(words: &[String]) -> u8 {
 fn perform(spec: &'static CommandSpec, matches: ArgMatches) -> u8 {
     let form = match matches.get_one::<String>("output").map(String::as_str) {
         Some("json") => Form::Json,
+        _ if matches.get_flag("json") => Form::Json,
         _ => Form::Text,
     };
-    let outcome = confirm(spec, &matches)
+    let outcome = effect::check(spec, &matches)
+        .and_then(|()| confirm(spec, &matches))
         .and_then(|()| execute(spec, matches, form))
         .and_then(|report| {
             print(&report.to_string_in(form, false))?;
@@ -100,6 +102,9 @@ fn perform(spec: &'static CommandSpec, matches: ArgMatches) -> u8 {
         });
     match outcome {
         Ok(report) => {
+            for warning in report.warnings() {
+                warn(&format!("mqadmin {}: warning: {warning}", spec.name));
+            }
             for missing in report.not_done() {
                 warn(&format!("mqadmin {}: {missing}", spec.name));
             }
@@ -140,6 +145,10 @@ fn execute(spec: &'static CommandSpec, matches: ArgMatches, form: Form) -> Resul
         let tls = TlsKeys::of(&matches)?;
         let cx = connect(form, matches, &tls).await?;
         let outcome = outcome_of(spec, &cx).await;
+        // A command that has failed has no report that could name them.
+        for set in cx.reach.take_unreached() {
+            warn(&format!("mqadmin {}: {set}", spec.name));
+        }
         for master in cx.admin.masters_without_slave() {
             warn(&format!("mqadmin {}: warning: {master} has no slave in sync, so the change is on that broker only", spec.name));
         }
@@ -183,7 +192,7 @@ pub(crate) async fn connect(
 
 /// Runs a command. For a dry run, returns the requests that would have been sent.
 pub(crate) async fn outcome_of(spec: &CommandSpec, cx: &Context) -> Outcome {
-    let report = (spec.run)(cx).await?;
+    let report = (spec.run)(cx).await?.missing(cx.reach.take_unreached());
     Ok(if cx.dry_run {
         plan::instead_of(report, cx.admin.planned())
     } else {

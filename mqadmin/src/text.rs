@@ -127,6 +127,18 @@ pub(crate) fn now_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }
 
+/// `1 message`, `2 messages`.
+pub(crate) fn count(number: impl ToString, one: &str) -> String {
+    count_as(number, one, &format!("{one}s"))
+}
+
+/// `1 message waits`, `2 messages wait`.
+pub(crate) fn count_as(number: impl ToString, one: &str, several: &str) -> String {
+    let number = number.to_string();
+    let words = if number == "1" { one } else { several };
+    format!("{number} {words}")
+}
+
 /// `1.5 GiB`.
 pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];

@@ -9,6 +9,20 @@ use minimq_common::properties_file::PropertiesFile;
 
 use crate::failure::Failure;
 
+const BOOLEAN: &[&str] = &["true", "false"];
+/// The keys that take one of a few words.
+const CHOICES: &[(&str, &[&str])] = &[
+    ("tls.enable", BOOLEAN),
+    ("tls.test.mode.enable", BOOLEAN),
+    ("tls.client.authServer", BOOLEAN),
+    ("tls.server.authClient", BOOLEAN),
+    ("tls.server.mode", &["disabled", "permissive", "enforcing"]),
+    (
+        "tls.server.need.client.auth",
+        &["none", "optional", "require"],
+    ),
+];
+
 /// The `tls.` keys of a command.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TlsKeys(pub(crate) HashMap<String, String>);
@@ -36,7 +50,32 @@ impl TlsKeys {
         if path.is_some() || matches.get_flag("tls") {
             keys.insert("tls.enable".to_owned(), "true".to_owned());
         }
-        Ok(Self(keys))
+        let mut keys = Self(keys);
+        keys.check_choices()?;
+        Ok(keys)
+    }
+
+    /// A misspelt value would switch encryption or a check off. Right ones are brought into the spelling that the transport reads.
+    fn check_choices(&mut self) -> Result<(), Failure> {
+        for (key, choices) in CHOICES {
+            let Some(value) = self.get(key).filter(|value| !value.is_empty()) else {
+                continue;
+            };
+            let choice = value.trim().to_ascii_lowercase();
+            if !choices.contains(&choice.as_str()) {
+                let name = if self.0.contains_key(*key) {
+                    (*key).to_owned()
+                } else {
+                    environment_name(key)
+                };
+                return Err(Failure::Usage(format!(
+                    "{name}={value} is wrong: expected {}",
+                    choices.join(" or ")
+                )));
+            }
+            self.0.insert((*key).to_owned(), choice);
+        }
+        Ok(())
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<String> {

@@ -7,7 +7,7 @@ use jiff::{Span, SpanRelativeTo, Timestamp, Zoned, civil};
 use minimq_protocol::time_zone;
 
 /// Value in requests for resetting offsets that means "the end of the queue".
-const LATEST: i64 = -1;
+pub(crate) const LATEST: i64 = -1;
 
 /// The machine's time zone. If `TZ` has an unknown value, prints one warning and uses UTC.
 pub(crate) fn zone() -> TimeZone {
@@ -26,6 +26,44 @@ pub(crate) fn moment(text: &str) -> Result<i64, String> {
     read(text, &now).ok_or_else(|| {
         format!("\"{text}\" is not a time: use now, beginning, yesterday, \"2026-12-23 13:00\", -2h, or milliseconds since 1970")
     })
+}
+
+/// As [`moment`], for the time at which a message is due.
+pub(crate) fn due(text: &str) -> Result<i64, String> {
+    let now = Timestamp::now().to_zoned(zone());
+    read_due(text, &now).ok_or_else(|| {
+        format!("\"{text}\" is not a time: use +2h, 13:00, tomorrow, \"tomorrow 08:00\", \"2027-01-31 08:00\", or milliseconds since 1970")
+    })
+}
+
+fn read_due(text: &str, now: &Zoned) -> Option<i64> {
+    match text.strip_prefix('+').or_else(|| text.strip_prefix("in ")) {
+        Some(span) => {
+            let due = now.checked_add(span.parse::<Span>().ok()?).ok()?;
+            Some(due.timestamp().as_millisecond())
+        }
+        None => read(text, now),
+    }
+}
+
+pub(crate) fn days_from_today(word: &str) -> Option<i8> {
+    match word.to_ascii_lowercase().as_str() {
+        "yesterday" => Some(-1),
+        "today" => Some(0),
+        "tomorrow" => Some(1),
+        _ => None,
+    }
+}
+
+/// `tomorrow 08:00`, or `yesterday` for the start of that day.
+fn on_named_day(text: &str, now: &Zoned) -> Option<Timestamp> {
+    let (day, time) = text.split_once(' ').unwrap_or((text, "00:00"));
+    let day = now
+        .date()
+        .checked_add(Span::new().days(days_from_today(day)?))
+        .ok()?;
+    let local = day.to_datetime(time.trim().parse().ok()?);
+    Some(local.to_zoned(now.time_zone().clone()).ok()?.timestamp())
 }
 
 /// A length of time given as an option. A day has 24 hours.
@@ -55,11 +93,9 @@ fn read(text: &str, now: &Zoned) -> Option<i64> {
     if is_now(text) {
         return Some(now.timestamp().as_millisecond());
     }
-    let start_of = |day: civil::Date| Some(day.to_zoned(now.time_zone().clone()).ok()?.timestamp());
     let time = match text.to_ascii_lowercase().as_str() {
         "beginning" | "earliest" => return Some(0),
-        "today" => start_of(now.date())?,
-        "yesterday" => start_of(now.date().yesterday().ok()?)?,
+        _ if let Some(time) = on_named_day(text, now) => time,
         _ if text.contains('#') => return stock(text, now),
         _ => {
             if let Ok(ms) = text.parse() {
@@ -113,6 +149,8 @@ mod tests {
             ("beginning", "1970-01-01 08:00:00"),
             ("today", "2026-12-23 00:00:00"),
             ("yesterday", "2026-12-22 00:00:00"),
+            ("Tomorrow", "2026-12-24 00:00:00"),
+            ("tomorrow 08:00", "2026-12-24 08:00:00"),
             ("-2h", "2026-12-23 11:45:10.5"),
             ("-1d12h", "2026-12-22 01:45:10.5"),
             ("30 minutes ago", "2026-12-23 13:15:10.5"),

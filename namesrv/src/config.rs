@@ -37,6 +37,8 @@ minimq_common::config! {
         scan_not_active_broker_interval: u64 = 10_000, "scanNotActiveBrokerInterval", range(10..=3_600_000);
         /// A broker that does not report for this long is removed, ms.
         broker_inactive_time: u32 = 120_000, "brokerInactiveTime", range(100..=86_400_000);
+        /// For this long after the last broker of a set has left, `mqadmin` reports that its commands do not reach the set, ms.
+        absent_broker_keep_time: u32 = 3_600_000, "absentBrokerKeepTime", mutable;
         /// Whether clients older than 4.9.4 get routes in standard JSON too. All known clients can read it.
         standard_json_for_all: bool = false, "standardJsonForAll", mutable;
 

@@ -9,6 +9,13 @@ pub const WRITE: i32 = 2;
 /// Automatically created topics may take this topic's settings.
 pub const INHERIT: i32 = 1;
 
+/// Whether only bits with a meaning are set.
+#[doc(hidden)]
+#[must_use]
+pub fn is_valid(perm: i32) -> bool {
+    perm & !(READ | WRITE | INHERIT) == 0
+}
+
 /// Whether messages may be consumed.
 #[must_use]
 pub fn is_readable(perm: i32) -> bool {

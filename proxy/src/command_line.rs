@@ -40,7 +40,7 @@ struct Arguments {
     broker_file: Option<PathBuf>,
 
     /// Check the configuration, files and addresses without starting or writing anything
-    #[arg(short = 't', long = "test")]
+    #[arg(short = 't', long = "test", conflicts_with_all = ["print", "print_important"])]
     test: bool,
 }
 

@@ -221,7 +221,7 @@ fn a_consumer_s_account_handles_its_dead_letters_and_only_an_admin_moves_a_queue
     lab.ok(&format!("{skip} {admin}"));
     WAIT.until("the one dead letter", || {
         let list = lab.line(&format!("deadLetterList -g G {consumer}"));
-        list.out.ends_with("1 of 1 dead letters.\n")
+        list.out.ends_with("1 of 1 dead letter.\n")
     });
     lab.fails(&format!("deadLetterDiscard -g G --all {stranger}"), 3);
     let done = lab.json(&format!("deadLetterReplay -g G --all {consumer}"));
@@ -253,7 +253,7 @@ fn what_was_handled_survives_a_failover() {
         lab.line("deadLetterReplay -g G -k bad1");
         lab.line("deadLetterList -g G")
             .out
-            .ends_with("1 of 1 dead letters.\n")
+            .ends_with("1 of 1 dead letter.\n")
     });
     let third = left.iter().find(|one| one["keys"][0] == "bad3").unwrap();
     let id = third["id"].as_str().unwrap();

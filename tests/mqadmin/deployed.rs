@@ -158,7 +158,11 @@ fn versions_are_attached_switched_rolled_back_and_deleted_at_two_brokers() {
         scene.deploy("f", DIVISIBLE),
         "f@1 is deployed at broker-a, broker-b\n"
     );
-    lab.ok("filterAttach f -g G -t T --param by=20 --dry-run");
+    let run = lab.line("filterAttach f -g G -t T --param by=20 --dry-run");
+    assert!(
+        run.status == 0 && run.err.contains("knows a group G"),
+        "{run:?}"
+    );
     assert_eq!(scene.gets(0, "G", 40).len(), 40);
     lab.ok("filterAttach f -g G -t T --param by=20 --on-error drop");
     assert_eq!(
@@ -383,12 +387,17 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
         .block_on(cluster.stop_role(Role::Broker(1)))
         .unwrap();
     WAIT.until("one broker", || !lab.ok("clusterList").contains("broker-b"));
+    let run = lab.line(&format!("filterDeploy f {}", scene.file(DIVISIBLE)));
     assert_eq!(
-        scene.deploy("f", DIVISIBLE),
-        "f@1 is deployed at broker-a\n"
+        (run.status, &*run.out),
+        (4, "f@1 is deployed at broker-a\n")
     );
     let attach = "filterAttach f -g G -t T --param by=2";
-    lab.ok(attach);
+    let run = lab.line(attach);
+    assert!(
+        run.status == 4 && run.err.contains("broker-b was not reached"),
+        "{run:?}"
+    );
     scene
         .runtime
         .block_on(cluster.start_role(Role::Broker(1)))

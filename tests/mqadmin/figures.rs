@@ -136,7 +136,7 @@ fn topics_groups_settings_and_figures_are_exported() {
     let topics = read("topic.json");
     assert_eq!(topics["topicConfigTable"]["Exported"]["readQueueNums"], 3);
     assert_eq!(topics["subscriptionGroupTable"], Value::Null);
-    let json = lab.json(&format!("exportMetadata -b broker-a -f {path} -g -s"));
+    let json = lab.json(&format!("exportMetadata -b broker-a -f {path} -g"));
     assert_eq!(json["content"], read("subscriptionGroup.json"));
 
     lab.ok(&format!("exportConfigs -c DefaultCluster -f {path}"));
@@ -210,7 +210,7 @@ fn monitoring_reports_a_group_that_falls_behind() {
     assert_eq!(found, ["behind", "no consumer"]);
     let text = lab.line("startMonitoring --times 1 --behind 1").out;
     assert!(
-        text.contains("[MONITOR] group WatchedCG is 1 messages behind"),
+        text.contains("[MONITOR] group WatchedCG is 1 message behind"),
         "{text}"
     );
 }

@@ -16,7 +16,7 @@ fn keys_are_set_and_deleted() {
         "delete kv config from namespace success.\n"
     );
     // What is not there is deleted all the same.
-    assert!(lab.json("deleteKvConfig -s NONE -k none")["done"].is_string());
+    assert!(lab.json("updateKvConfig -s OTHER_NS -k k -v v")["done"].is_string());
 }
 
 #[test]

@@ -179,7 +179,7 @@ fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
                 .any(|(k, what)| k == kind && what.contains(part))
         };
         (has("address not reached", &free.to_string())
-            && has("group without consumers", "LeftCG: 1 messages")
+            && has("group without consumers", "LeftCG: 1 message waits")
             && has("mixed subscriptions", "SplitCG"))
         .then_some(found)
     });

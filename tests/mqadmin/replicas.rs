@@ -206,3 +206,15 @@ fn masters_and_in_sync_sets_are_shown_as_the_name_servers_agree_on_them() {
     assert_eq!(unknown.status, 5, "{unknown:?}");
     runtime.block_on(server.stop(Duration::ZERO));
 }
+
+#[test]
+fn a_dry_run_of_an_election_waits_for_no_new_master() {
+    let lab = lab(Cluster::builder()
+        .name_servers(3)
+        .replicas(2)
+        .filter_servers(0));
+    assert!(
+        lab.ok("electMaster -b broker-a --dry-run")
+            .contains("ELECT_MASTER")
+    );
+}

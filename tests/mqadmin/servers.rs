@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use minimq_protocol::Command;
-use minimq_protocol::code::response;
+use minimq_protocol::code::{request, response};
 
-use super::support::{Lab, finish, register_ghost, tool};
+use super::support::{Lab, commit, finish, register_ghost, tool};
 
 /// The connections and requests that a test server has counted.
 #[derive(Debug, Default, Clone, Copy)]
@@ -207,4 +207,27 @@ fn times_are_shown_in_the_requested_zone() {
     let (hour, err) = shown("Asia/Shangai", "");
     assert_eq!(hour, utc);
     assert!(err.contains("TZ=Asia/Shangai names no time zone"), "{err}");
+}
+
+#[test]
+fn a_reset_for_cpp_clients_reaches_them_as_an_array() {
+    let lab = Lab::start(&[], 1);
+    lab.topic("T", 1);
+    commit(&lab, "G", "T", 0);
+    let mut member = TcpStream::connect(lab.broker(0)).unwrap();
+    member
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .unwrap();
+    let body = r#"{"clientID":"cpp","consumerDataSet":[{"groupName":"G","consumeType":"CONSUME_PASSIVELY",
+        "messageModel":"CLUSTERING","subscriptionDataSet":[{"topic":"T","subString":"*"}]}]}"#;
+    let heartbeat = Command::request(request::HEART_BEAT).with_body(body.to_owned());
+    member.write_all(&heartbeat.to_frame()).unwrap();
+    let mut received = std::iter::from_fn(|| frame(&mut member))
+        .map(|frame| minimq_protocol::frame::parse(Bytes::from(frame)).unwrap());
+    assert!(received.any(|answer| answer.code == response::SUCCESS));
+    lab.ok("resetOffsetByTime -g G -t T -s now -c");
+    let reset = received
+        .find(|sent| sent.code == request::RESET_CONSUMER_CLIENT_OFFSET)
+        .unwrap();
+    assert!(reset.body.starts_with(br#"{"offsetTable":["#), "{reset:?}");
 }

@@ -216,6 +216,7 @@ fn every_command_prints_its_snapshot_and_the_documented_json() {
     groups(&lab, &mut book, &first);
     filters(&lab, &mut book, folder.path());
     files(&mut book, folder.path());
+    lab.ok("updateSubGroup -b broker-a -g SnapCopyCG");
     deletions(&mut book);
     drop(lab);
     stores(&mut book, &data.join("broker-a"));
@@ -326,7 +327,7 @@ fn messages(lab: &Lab, book: &mut Book) -> String {
         "queryMsgByKey -t Snap -k no-such-key",
         "queryMsgByOffset -t Snap -b broker-a -i 0 -o 99",
         "queryMsgByOffset -t Snap -b broker-x -i 0 -o 0",
-        "printMsg -t Snap -b tomorrow",
+        "printMsg -t Snap -b someday",
         "printMsgByQueue -t Snap -a broker-a -i 9",
         "sendMessage -t Snap -p x -b broker-a -i 77",
         "sendMessage -t Snap -p x -i 0",

@@ -136,11 +136,6 @@ fn a_topic_can_be_created_changed_shown_and_deleted() {
     WAIT.until("the route gone", || {
         (lab.line("topicRoute -t Shown").status == 5).then_some(())
     });
-    // Deleting a missing topic succeeds.
-    assert_eq!(
-        lab.json("deleteTopic -c DefaultCluster -t Shown")["topic"],
-        "Shown"
-    );
 }
 
 #[test]

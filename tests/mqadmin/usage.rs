@@ -316,7 +316,7 @@ fn the_stock_liberties_with_arguments_work() {
         "topicRoute -topic TBW102",
         "topicRoute --topic=TBW102",
         "topicRoute -tTBW102",
-        "topicRoute -t TBW102 surplus words",
+        "topicRoute -t TBW102 -l true",
         "topicRoute -lt TBW102",
     ] {
         let run = lab.line(line);

@@ -32,6 +32,27 @@ pub(crate) fn with_users(brokers: usize, replicas: usize) -> Lab {
 }
 
 #[test]
+fn an_election_warns_about_users_that_the_new_master_lacks() {
+    let lab = with_users(1, 2);
+    let ok = |line: &str| lab.ok(&format!("{line} {ROOT}"));
+    let slave = &lab.cluster.slaves()[0];
+    WAIT.until("the slave", || ok("clusterList").contains(slave));
+    ok("createUser -c DefaultCluster -u shared -p shared-hidden");
+    ok("electMaster -b broker-a --dry-run");
+    ok("createUser -b broker-a -u app -p app-hidden");
+    for option in ["--dry-run", "--force"] {
+        let run = lab.line(&format!("electMaster -b broker-a {option} {ROOT}"));
+        let lacks = format!("{slave} lacks 1 user that {} has (app)", lab.broker(0));
+        assert!(
+            run.status == 0 && run.err.contains(&lacks) && run.err.contains("copyUser"),
+            "{run:?}"
+        );
+    }
+    let copy = format!("copyUser -f {slave} -t {slave} {ROOT}");
+    assert!(lab.fails(&copy, 1).contains("no effect"));
+}
+
+#[test]
 fn slaves_get_every_change_and_a_copy_repairs_one_that_lacks_users() {
     let lab = with_users(1, 2);
     let ok = |line: &str| lab.ok(&format!("{line} {ROOT}"));

@@ -70,6 +70,11 @@ fn settings_are_changed_by_request_and_invalid_requests_change_nothing() {
     );
     let (code, _, dump) = update(b"orderMessageEnable=notabool");
     assert!(
+        code == 1 && dump.contains("orderMessageEnable=true\n"),
+        "{dump}"
+    );
+    let (code, _, dump) = update(b"orderMessageEnable=false");
+    assert!(
         code == 0 && dump.contains("orderMessageEnable=false\n"),
         "{dump}"
     );

@@ -119,6 +119,18 @@ fn check(group: &mut FullGroup) -> Result<(), String> {
             group.retry_queue_nums
         ));
     }
+    for (field, value) in [
+        ("retryMaxTimes", i64::from(group.retry_max_times)),
+        ("brokerId", group.broker_id),
+        (
+            "whichBrokerWhenConsumeSlowly",
+            group.which_broker_when_consume_slowly,
+        ),
+    ] {
+        if value < 0 {
+            return Err(format!("{field} is {value}, it must be at least 0"));
+        }
+    }
     if let Some(why) = SubscriptionGroupConfig::remove_unsupported(&mut group.extras).pop() {
         return Err(why);
     }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use minimq_protocol::body::FullTopic;
-use minimq_protocol::name;
+use minimq_protocol::{name, perm};
 
 use crate::base::Refusal;
 use crate::log::PendingChange;
@@ -41,16 +41,7 @@ impl Catalog {
                     topic.topic_name
                 )));
             }
-            for (field, queues) in [
-                ("readQueueNums", topic.read_queue_nums),
-                ("writeQueueNums", topic.write_queue_nums),
-            ] {
-                if !(0..=MAX_QUEUES).contains(&queues) {
-                    return Err(Refusal::error(format!(
-                        "{field} is {queues}, a topic has 0 to {MAX_QUEUES} queues"
-                    )));
-                }
-            }
+            check_values(topic).map_err(Refusal::error)?;
         }
         // With the writer, no other request changes the attributes between reading and writing them.
         let mut writer = self.log.writer()?;
@@ -140,4 +131,30 @@ impl Catalog {
         }
         Ok(durability.until(writer.end()))
     }
+}
+
+fn check_values(topic: &FullTopic) -> Result<(), String> {
+    for (field, queues) in [
+        ("readQueueNums", topic.read_queue_nums),
+        ("writeQueueNums", topic.write_queue_nums),
+    ] {
+        if !(0..=MAX_QUEUES).contains(&queues) {
+            return Err(format!(
+                "{field} is {queues}, a topic has 0 to {MAX_QUEUES} queues"
+            ));
+        }
+    }
+    if !perm::is_valid(topic.perm) {
+        return Err(format!(
+            "perm is {}, it must be from 0 to 7: the sum of 4 (read), 2 (write) and 1 (inherit)",
+            topic.perm
+        ));
+    }
+    if !(0..=3).contains(&topic.topic_sys_flag) {
+        return Err(format!(
+            "topicSysFlag is {}, it must be from 0 to 3: the sum of 1 (unit) and 2 (unit subscription)",
+            topic.topic_sys_flag
+        ));
+    }
+    Ok(())
 }

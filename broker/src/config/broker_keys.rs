@@ -61,7 +61,7 @@ minimq_common::config! {
         end_transaction_thread_pool_nums: i64 = 0, "endTransactionThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
         /// Interval for exporting topics, groups and offsets to their files in `config/`, ms. The broker recovers these tables from its
         /// log, so a longer interval loses no offsets in a crash.
-        flush_consumer_offset_interval: i64 = 5000, "flushConsumerOffsetInterval", mutable;
+        flush_consumer_offset_interval: i64 = 5000, "flushConsumerOffsetInterval", mutable, range(0..=i64::MAX);
         /// Pause between writes of old offsets, ms.
         flush_consumer_offset_history_interval: i64 = 60_000, "flushConsumerOffsetHistoryInterval", ignored("without effect in RocketMQ 4.9.8 too");
         /// Refuses transactional messages.
@@ -91,7 +91,7 @@ minimq_common::config! {
         /// A pull that finds no messages waits for as long as the client asks. If this is off, the pull waits for `shortPollingTimeMills`.
         long_polling_enable: bool = true, "longPollingEnable", mutable;
         /// How long a pull without messages waits if `longPollingEnable` is off, ms.
-        short_polling_time_mills: i64 = 1000, "shortPollingTimeMills", mutable;
+        short_polling_time_mills: i64 = 1000, "shortPollingTimeMills", mutable, range(0..=i64::MAX);
         /// Notifies the members of a group at once when a member joins or leaves. If this is off, the members notice the change within 20
         /// s.
         notify_consumer_ids_changed_enable: bool = true, "notifyConsumerIdsChangedEnable", mutable;
@@ -114,7 +114,7 @@ minimq_common::config! {
         /// Name of the region that clients write into message traces.
         region_id: String = "DefaultRegion".into(), "regionId";
         /// How long a registration waits for a name server, ms.
-        register_broker_timeout_mills: i64 = 6000, "registerBrokerTimeoutMills", mutable;
+        register_broker_timeout_mills: i64 = 6000, "registerBrokerTimeoutMills", mutable, range(0..=i64::MAX);
         /// Refers consumers that are far behind to a slave. Switch it on if reads of old messages slow down the
         /// master's disk.
         slave_read_enable: bool = false, "slaveReadEnable", mutable;
@@ -133,7 +133,7 @@ minimq_common::config! {
         /// How long the end of a transaction may wait for a thread, ms.
         wait_time_mills_in_transaction_queue: i64 = 3000, "waitTimeMillsInTransactionQueue", ignored("there is no queue between a connection and its handler");
         /// Refuses sends before this time, ms since 1970.
-        start_accept_send_request_time_stamp: i64 = 0, "startAcceptSendRequestTimeStamp", mutable;
+        start_accept_send_request_time_stamp: i64 = 0, "startAcceptSendRequestTimeStamp", mutable, range(0..=i64::MAX);
         /// Tells clients that they may write message traces.
         trace_on: bool = true, "traceOn", mutable;
         /// Stores with each queue entry which groups' SQL filters match, so that pulls can skip the other messages.
@@ -146,7 +146,7 @@ minimq_common::config! {
         /// disk space.
         max_error_rate_of_bloom_filter: i32 = 20, "maxErrorRateOfBloomFilter", range(1..=99);
         /// Deletes the filter of a group that had no consumer for this time, ms.
-        filter_data_clean_time_span: i64 = 86_400_000, "filterDataCleanTimeSpan", mutable;
+        filter_data_clean_time_span: i64 = 86_400_000, "filterDataCleanTimeSpan", mutable, range(0..=i64::MAX);
         /// Also applies SQL filters to messages that are consumed again.
         filter_support_retry: bool = false, "filterSupportRetry", mutable;
         /// Allows SQL filters.
@@ -157,16 +157,16 @@ minimq_common::config! {
         /// lacks changes.
         force_register: bool = true, "forceRegister", mutable;
         /// Interval between registrations, ms; 10,000 to 60,000.
-        register_name_server_period: i64 = 30_000, "registerNameServerPeriod", mutable;
+        register_name_server_period: i64 = 30_000, "registerNameServerPeriod", mutable, range(0..=i64::MAX);
         /// Age at which the broker starts to ask the producer for the outcome of an open transaction, ms. Raise it if local transactions
         /// usually take longer.
-        transaction_time_out: i64 = 6000, "transactionTimeOut", mutable, important;
+        transaction_time_out: i64 = 6000, "transactionTimeOut", mutable, important, range(0..=i64::MAX);
         /// Maximum number of times that the producer is asked about a transaction. Then the transaction is discarded.
         /// Raise it if transactions can stay undecided for long.
         transaction_check_max: i64 = 15, "transactionCheckMax", mutable, important, range(1..=1000);
         /// Interval between checks for transactions that were not ended, ms. Lower it to resolve the transactions of a
         /// crashed producer sooner.
-        transaction_check_interval: i64 = 60_000, "transactionCheckInterval", mutable, important;
+        transaction_check_interval: i64 = 60_000, "transactionCheckInterval", mutable, important, range(0..=i64::MAX);
         /// Checks the signature and the rights of every request, see `aclFile`. Switch it on if untrusted clients can
         /// reach the broker.
         acl_enable: bool = false, "aclEnable", important;

@@ -18,7 +18,7 @@ minimq_common::config! {
         /// Maximum number of concurrent calls to clients.
         server_async_semaphore_value: i64 = 64, "serverAsyncSemaphoreValue", ignored("the transport has its own limits");
         /// Closes a connection after this time without data, s.
-        server_channel_max_idle_time_seconds: i64 = 120, "serverChannelMaxIdleTimeSeconds";
+        server_channel_max_idle_time_seconds: i64 = 120, "serverChannelMaxIdleTimeSeconds", range(0..=i64::MAX);
         /// Send buffer of a socket, bytes.
         server_socket_snd_buf_size: i64 = 0, "serverSocketSndBufSize", ignored("the transport has its own limits");
         /// Receive buffer of a socket, bytes.

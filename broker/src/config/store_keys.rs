@@ -37,7 +37,7 @@ minimq_common::config! {
         bit_map_length_consume_queue_ext: i64 = 64, "bitMapLengthConsumeQueueExt", ignored("follows from the filter keys, as in RocketMQ");
         /// Acknowledged messages are on disk after this time, ms (`ASYNC_FLUSH`). Lower it to lose fewer messages in a
         /// power cut.
-        flush_interval_commit_log: i64 = 500, "flushIntervalCommitLog", mutable, important;
+        flush_interval_commit_log: i64 = 500, "flushIntervalCommitLog", mutable, important, range(0..=i64::MAX);
         /// Pause between copies from the off-heap pool to the log, ms.
         commit_interval_commit_log: i64 = 200, "commitIntervalCommitLog", important, ignored("appends write the mapped file directly; there is no off-heap pool");
         /// Kind of lock around appends.
@@ -45,13 +45,13 @@ minimq_common::config! {
         /// Flushes at regular intervals (`flushIntervalCommitLog`). If this is off, a send can start a flush earlier.
         flush_commit_log_timed: bool = true, "flushCommitLogTimed", mutable, important;
         /// Interval between flushes of the consume queues, ms. After a crash, unflushed entries are rebuilt from the log.
-        flush_interval_consume_queue: i64 = 1000, "flushIntervalConsumeQueue", mutable;
+        flush_interval_consume_queue: i64 = 1000, "flushIntervalConsumeQueue", mutable, range(0..=i64::MAX);
         /// Interval between searches for expired files, ms.
-        clean_resource_interval: i64 = 10_000, "cleanResourceInterval", mutable;
+        clean_resource_interval: i64 = 10_000, "cleanResourceInterval", mutable, range(0..=i64::MAX);
         /// Pause after deleting a log file, ms. Distributes the load on the disk.
-        delete_commit_log_files_interval: i64 = 100, "deleteCommitLogFilesInterval", mutable;
+        delete_commit_log_files_interval: i64 = 100, "deleteCommitLogFilesInterval", mutable, range(0..=i64::MAX);
         /// Pause after deleting queue files, ms.
-        delete_consume_queue_files_interval: i64 = 100, "deleteConsumeQueueFilesInterval", mutable;
+        delete_consume_queue_files_interval: i64 = 100, "deleteConsumeQueueFilesInterval", mutable, range(0..=i64::MAX);
         /// How long a deleted file may be read, ms.
         destroy_maped_file_interval_forcibly: i64 = 120_000, "destroyMapedFileIntervalForcibly", ignored("a deleted file's pages live until the last reader is done");
         /// Tries again to delete a file that is still read, ms.
@@ -73,30 +73,30 @@ minimq_common::config! {
         check_crc_on_recover: bool = true, "checkCRCOnRecover";
         /// If fewer 4 KiB pages than this are unflushed, they wait for a later flush, at most for
         /// `flushCommitLogThoroughInterval`.
-        flush_commit_log_least_pages: i64 = 4, "flushCommitLogLeastPages", mutable;
+        flush_commit_log_least_pages: i64 = 4, "flushCommitLogLeastPages", mutable, range(0..=i64::MAX);
         /// Fewer pages than this stay in the off-heap pool.
         commit_commit_log_least_pages: i64 = 4, "commitCommitLogLeastPages", ignored("appends write the mapped file directly; there is no off-heap pool");
         /// Pages between two flushes while a new file is written with zeros.
         flush_least_pages_when_warm_maped_file: i64 = 4096, "flushLeastPagesWhenWarmMapedFile", ignored("files are always populated ahead of the append position");
         /// If fewer pages of a queue than this are unflushed, they wait for a later flush, at most for
         /// `flushConsumeQueueThoroughInterval`.
-        flush_consume_queue_least_pages: i64 = 2, "flushConsumeQueueLeastPages", mutable;
+        flush_consume_queue_least_pages: i64 = 2, "flushConsumeQueueLeastPages", mutable, range(0..=i64::MAX);
         /// Interval after which the log is flushed regardless of `flushCommitLogLeastPages`, ms. Default: `flushIntervalCommitLog`.
-        flush_commit_log_thorough_interval: i64 = 500, "flushCommitLogThoroughInterval", mutable, derived(|c| c.flush_interval_commit_log);
+        flush_commit_log_thorough_interval: i64 = 500, "flushCommitLogThoroughInterval", mutable, derived(|c| c.flush_interval_commit_log), range(0..=i64::MAX);
         /// Interval for emptying the off-heap pool, ms.
         commit_commit_log_thorough_interval: i64 = 200, "commitCommitLogThoroughInterval", ignored("appends write the mapped file directly; there is no off-heap pool");
         /// Interval after which all queues are flushed regardless of `flushConsumeQueueLeastPages`, ms.
-        flush_consume_queue_thorough_interval: i64 = 60_000, "flushConsumeQueueThoroughInterval", mutable;
+        flush_consume_queue_thorough_interval: i64 = 60_000, "flushConsumeQueueThoroughInterval", mutable, range(0..=i64::MAX);
         /// Maximum number of bytes in the answer to a pull of new messages. Raise it if large messages keep batches
         /// small.
-        max_transfer_bytes_on_message_in_memory: i64 = 262_144, "maxTransferBytesOnMessageInMemory", mutable, important;
+        max_transfer_bytes_on_message_in_memory: i64 = 262_144, "maxTransferBytesOnMessageInMemory", mutable, important, range(0..=i64::MAX);
         /// Maximum number of new messages in the answer to a pull. A consumer may ask for fewer.
-        max_transfer_count_on_message_in_memory: i64 = 1024, "maxTransferCountOnMessageInMemory", mutable, important;
+        max_transfer_count_on_message_in_memory: i64 = 1024, "maxTransferCountOnMessageInMemory", mutable, important, range(0..=i64::MAX);
         /// Maximum number of bytes in the answer to a pull of old messages, which are read from disk. Raise it for
         /// consumers that must catch up.
-        max_transfer_bytes_on_message_in_disk: i64 = 262_144, "maxTransferBytesOnMessageInDisk", mutable, important;
+        max_transfer_bytes_on_message_in_disk: i64 = 262_144, "maxTransferBytesOnMessageInDisk", mutable, important, range(0..=i64::MAX);
         /// Maximum number of old messages in the answer to a pull. A consumer may ask for fewer.
-        max_transfer_count_on_message_in_disk: i64 = 1024, "maxTransferCountOnMessageInDisk", mutable, important;
+        max_transfer_count_on_message_in_disk: i64 = 1024, "maxTransferCountOnMessageInDisk", mutable, important, range(0..=i64::MAX);
         /// Size of the log's tail that is assumed to be cached, as a percentage of the machine's memory. Pulls treat messages in that tail
         /// as new, and earlier ones as old. Lower it if other programs use much of the memory.
         access_message_in_memory_max_ratio: i32 = 40, "accessMessageInMemoryMaxRatio", mutable, important, range(0..=95);
@@ -108,22 +108,22 @@ minimq_common::config! {
         /// Number of entries in an index file, 20 bytes each.
         max_index_num: i64 = 20_000_000, "maxIndexNum";
         /// Maximum number of results of a query by key.
-        max_msgs_num_batch: i64 = 64, "maxMsgsNumBatch", mutable;
+        max_msgs_num_batch: i64 = 64, "maxMsgsNumBatch", mutable, range(0..=i64::MAX);
         /// Makes crash recovery also read the log from the last flush of the index. Recovery takes longer, but no key is missing.
         message_index_safe: bool = false, "messageIndexSafe", important;
         /// Port that slaves copy the log from.
         ha_listen_port: u16 = 10912, "haListenPort", ignored("always `listenPort` + 1, as in RocketMQ 4.9.8");
         /// Interval between heartbeats of master and slave while there is no data to send, ms.
-        ha_send_heartbeat_interval: i64 = 5000, "haSendHeartbeatInterval", mutable;
+        ha_send_heartbeat_interval: i64 = 5000, "haSendHeartbeatInterval", mutable, range(0..=i64::MAX);
         /// Closes the connection between master and slave after this time without data, ms.
-        ha_housekeeping_interval: i64 = 20_000, "haHousekeepingInterval", mutable;
+        ha_housekeeping_interval: i64 = 20_000, "haHousekeepingInterval", mutable, range(0..=i64::MAX);
         /// Maximum size of a block of the log that is sent to a slave, bytes.
-        ha_transfer_batch_size: i64 = 32_768, "haTransferBatchSize", mutable;
+        ha_transfer_batch_size: i64 = 32_768, "haTransferBatchSize", mutable, range(0..=i64::MAX);
         /// The address from which a slave copies the log: the master's host and its `listenPort` + 1. If it is not set,
         /// the slave asks the name servers.
         ha_master_address: Option<String> = None, "haMasterAddress", important;
         /// A `SYNC_MASTER` does not wait for its slaves if all of them are more than this many bytes behind.
-        ha_slave_fallbehind_max: i64 = 268_435_456, "haSlaveFallbehindMax", mutable;
+        ha_slave_fallbehind_max: i64 = 268_435_456, "haSlaveFallbehindMax", mutable, range(0..=i64::MAX);
         /// `ASYNC_MASTER` answers a send without waiting for slaves. `SYNC_MASTER` waits until all in-sync slaves have the message, or
         /// until one slave has it if all run RocketMQ. `SLAVE` replicates a master and refuses sends. Use `SYNC_MASTER` if acknowledged
         /// messages must survive the loss of the master.
@@ -140,7 +140,7 @@ minimq_common::config! {
         flush_disk_type: FlushDiskType = FlushDiskType::AsyncFlush, "flushDiskType", important;
         /// How long a send waits for the disk with `SYNC_FLUSH`, ms. Then the answer says that the message was not
         /// flushed in time. Raise it if a slow disk causes such answers.
-        sync_flush_timeout: i64 = 5000, "syncFlushTimeout", mutable;
+        sync_flush_timeout: i64 = 5000, "syncFlushTimeout", mutable, range(0..=i64::MAX);
         /// Minimum number of brokers in sync, including the master. With fewer, a master refuses messages. Only
         /// slaves of mini-MQ count. Set it to 2, with `SYNC_MASTER`, if every acknowledged message must be on two brokers.
         min_in_sync_replicas: usize = 1, "minInSyncReplicas", mutable, range(1..=64);
@@ -149,12 +149,12 @@ minimq_common::config! {
         ha_max_time_slave_not_catchup: u64 = 3000, "haMaxTimeSlaveNotCatchup", mutable, range(100..=600_000);
         /// How long a send waits for a slave with `SYNC_MASTER`, ms. Then the answer says that the message was not
         /// copied in time. Raise it if a slow network causes such answers.
-        slave_timeout: i64 = 3000, "slaveTimeout", mutable;
+        slave_timeout: i64 = 3000, "slaveTimeout", mutable, range(0..=i64::MAX);
         /// Delays of the levels 1, 2, …, separated by spaces, with the units `s`, `m`, `h` or `d`. Append levels if you
         /// need other delays, on the master and its slaves alike.
         message_delay_level: String = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".into(), "messageDelayLevel";
         /// Interval for exporting the progress of delayed messages to `config/delayOffset.json`, ms.
-        flush_delay_offset_interval: i64 = 10_000, "flushDelayOffsetInterval", mutable;
+        flush_delay_offset_interval: i64 = 10_000, "flushDelayOffsetInterval", mutable, range(0..=i64::MAX);
         /// If the disk is nearly full, deletes the oldest messages before they expire, to make room for new ones. Switch it off if refusing
         /// sends is better than losing old messages.
         clean_file_forcibly_enable: bool = true, "cleanFileForciblyEnable", mutable, important;
@@ -169,9 +169,9 @@ minimq_common::config! {
         /// Records how far groups are behind.
         disk_fall_recorded: bool = true, "diskFallRecorded", ignored("always recorded");
         /// The broker refuses sends while an append has been running for longer than this, ms.
-        os_page_cache_busy_time_out_mills: i64 = 1000, "osPageCacheBusyTimeOutMills", mutable;
+        os_page_cache_busy_time_out_mills: i64 = 1000, "osPageCacheBusyTimeOutMills", mutable, range(0..=i64::MAX);
         /// Maximum number of results of a query by unique key.
-        default_query_max_num: i64 = 32, "defaultQueryMaxNum", mutable;
+        default_query_max_num: i64 = 32, "defaultQueryMaxNum", mutable, range(0..=i64::MAX);
         /// Appends to an off-heap pool first.
         transient_store_pool_enable: bool = false, "transientStorePoolEnable", important, ignored("appends write the mapped file directly; there is no off-heap pool");
         /// Files of the off-heap pool.

@@ -220,7 +220,7 @@ async fn a_change_takes_effect_at_once_and_keeps_the_files_comments() {
     std::fs::write(&file, "# kept\ntraceOn=true\n\nbrokerName=b0\n").unwrap();
     let broker = Harness::start_in(folder, &[]).await;
     assert_eq!(
-        configure(&broker, "maxMessageSize=1048576\ntraceOn=nonsense")
+        configure(&broker, "maxMessageSize=1048576\ntraceOn=FALSE")
             .await
             .code,
         0

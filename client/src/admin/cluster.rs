@@ -7,7 +7,7 @@ use minimq_protocol::body::{BrokerReplicasInfo, ClusterInfo, HaRuntimeInfo, KvTa
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
     AddWritePermOfBrokerRequest, AddWritePermOfBrokerResponse, ElectMemberRequest,
-    GetMetaDataResponse, RemoveMemberRequest, WipeWritePermOfBrokerRequest,
+    GetMetaDataResponse, RemoveMemberRequest, WITH_ABSENT_SETS, WipeWritePermOfBrokerRequest,
     WipeWritePermOfBrokerResponse,
 };
 
@@ -22,6 +22,14 @@ impl Admin {
             ClusterInfo::from_json,
         )
         .await
+    }
+
+    /// As [`cluster_info`](Self::cluster_info). A name server of mini-MQ adds the names of the sets that have recently left to their clusters.
+    #[doc(hidden)]
+    pub async fn cluster_info_with_absent_sets(&self) -> Result<ClusterInfo> {
+        let request =
+            Command::request(request::GET_BROKER_CLUSTER_INFO).with_ext(WITH_ABSENT_SETS, "true");
+        self.name_server(request, ClusterInfo::from_json).await
     }
 
     /// The clusters and brokers that one name server knows.

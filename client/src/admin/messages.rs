@@ -130,11 +130,7 @@ impl Admin {
 
     /// Messages with a key (12) from all brokers of the topic, sorted by store time.
     pub async fn messages_by_key(&self, lookup: MessageLookup<'_>) -> Result<Vec<Delivery>> {
-        let mut found = self.query(lookup, false).await?;
-        found.retain(|message| {
-            message.record().topic() == lookup.topic && message.keys().any(|key| key == lookup.key)
-        });
-        Ok(found)
+        self.query(lookup, false).await
     }
 
     /// The message with this unique id of its producer (12). If there are several copies, the one that was stored
@@ -153,39 +149,52 @@ impl Admin {
             begin_ms: 0,
             end_ms: i64::MAX,
         };
-        let mut found = self.query(lookup, true).await?;
-        found.retain(|message| message.id() == id);
+        self.query(lookup, true).await
+    }
+
+    /// The messages of one broker that have a key, or with `unique` a producer's id (12).
+    #[doc(hidden)]
+    pub async fn query_at(
+        &self,
+        addr: &str,
+        lookup: MessageLookup<'_>,
+        unique: bool,
+    ) -> Result<Vec<Delivery>> {
+        let header = QueryMessageRequest {
+            topic: lookup.topic,
+            key: lookup.key,
+            max_num: lookup.max,
+            begin_timestamp: lookup.begin_ms,
+            end_timestamp: lookup.end_ms,
+            unique_key_query: Some(unique),
+        };
+        let request = Command::request_with(request::QUERY_MESSAGE, &header);
+        let mut found = match self.call_long(addr, request).await {
+            Err(error) if error.code() == Some(response::QUERY_NOT_FOUND) => Vec::new(),
+            answer => self.deliveries(answer?, None, 0, 0)?,
+        };
+        // The index compares only hashes.
+        if unique {
+            found.retain(|message| message.id() == lookup.key);
+        } else {
+            found.retain(|message| {
+                message.record().topic() == lookup.topic
+                    && message.keys().any(|key| key == lookup.key)
+            });
+        }
         Ok(found)
     }
 
     async fn query(&self, lookup: MessageLookup<'_>, unique: bool) -> Result<Vec<Delivery>> {
         let brokers = self.brokers_of(lookup.topic).await?;
-        let asked = brokers.iter().map(|(_, addr)| async move {
-            let header = QueryMessageRequest {
-                topic: lookup.topic,
-                key: lookup.key,
-                max_num: lookup.max,
-                begin_timestamp: lookup.begin_ms,
-                end_timestamp: lookup.end_ms,
-                unique_key_query: Some(unique),
-            };
-            match self
-                .call_long(addr, Command::request_with(request::QUERY_MESSAGE, &header))
-                .await
-            {
-                Ok(answer) => self.deliveries(answer, None, 0, 0).map(Some),
-                Err(Error::Refused {
-                    code: response::QUERY_NOT_FOUND,
-                    ..
-                }) => Ok(None),
-                Err(error) => Err(error),
-            }
-        });
+        let asked = brokers
+            .iter()
+            .map(|(_, addr)| self.query_at(addr, lookup, unique));
         let mut all = Vec::new();
         let mut failed = None;
         for answer in join_all(asked).await {
             match answer {
-                Ok(found) => all.extend(found.unwrap_or_default()),
+                Ok(found) => all.extend(found),
                 Err(error) => failed = Some(error),
             }
         }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use minimq_protocol::Command;
 use minimq_protocol::body::{
     ConsumerOffsetWrapper, DelayOffsetWrapper, GetConsumerStatusBody, MessageQueue,
     QueryCorrectionOffsetBody, ResetOffsetBody,
@@ -12,6 +11,7 @@ use minimq_protocol::header::{
     CloneGroupOffsetRequest, GetConsumerStatusRequest, GetEarliestMsgStoretimeRequest,
     GetEarliestMsgStoretimeResponse, QueryCorrectionOffsetRequest, ResetOffsetRequest,
 };
+use minimq_protocol::{Command, Language};
 
 use super::{Admin, body, header};
 use crate::error::Result;
@@ -122,20 +122,31 @@ impl Admin {
         timestamp: i64,
         forward: bool,
     ) -> Result<BTreeMap<MessageQueue, i64>> {
-        let header = ResetOffsetRequest {
-            topic,
-            group,
-            timestamp,
-            is_force: forward,
-            queue_id: None,
-            offset: None,
-        };
-        let answer = self
-            .call_long(
-                addr,
-                Command::request_with(request::INVOKE_BROKER_TO_RESET_OFFSET, &header),
-            )
-            .await?;
+        self.send_reset(addr, reset_request(topic, group, timestamp, forward))
+            .await
+    }
+
+    /// As [`reset_offsets_at`](Self::reset_offsets_at), for members that use the C++ client, which reads another form of the offsets.
+    #[doc(hidden)]
+    pub async fn reset_cpp_offsets_at(
+        &self,
+        addr: &str,
+        topic: &str,
+        group: &str,
+        timestamp: i64,
+        forward: bool,
+    ) -> Result<BTreeMap<MessageQueue, i64>> {
+        let mut request = reset_request(topic, group, timestamp, forward);
+        request.language = Language::Cpp;
+        self.send_reset(addr, request).await
+    }
+
+    async fn send_reset(
+        &self,
+        addr: &str,
+        request: Command,
+    ) -> Result<BTreeMap<MessageQueue, i64>> {
+        let answer = self.call_long(addr, request).await?;
         if answer.body.is_empty() {
             return Ok(BTreeMap::new());
         }
@@ -154,8 +165,21 @@ impl Admin {
             .core
             .refresh_route(topic, std::time::Duration::ZERO)
             .await?;
+        self.reset_queues_offline(&route.readable, group, timestamp, forward)
+            .await
+    }
+
+    /// As [`reset_offsets_offline`](Self::reset_offsets_offline), in these queues.
+    #[doc(hidden)]
+    pub async fn reset_queues_offline(
+        &self,
+        queues: &[MessageQueue],
+        group: &str,
+        timestamp: i64,
+        forward: bool,
+    ) -> Result<Vec<QueueReset>> {
         let mut resets = Vec::new();
-        for queue in route.readable.iter() {
+        for queue in queues {
             let addr = self
                 .core
                 .master_or_slave(&queue.topic, &queue.broker_name)
@@ -218,19 +242,30 @@ impl Admin {
         offline: bool,
     ) -> Result<()> {
         for (_, addr) in self.brokers_of_group(from).await? {
-            let header = CloneGroupOffsetRequest {
-                src_group: from,
-                dest_group: to,
-                topic,
-                offline,
-            };
-            self.call_long(
-                &addr,
-                Command::request_with(request::CLONE_GROUP_OFFSET, &header),
-            )
-            .await?;
+            self.clone_offsets_at(&addr, from, to, topic, offline)
+                .await?;
         }
         Ok(())
+    }
+
+    /// As [`clone_offsets`](Self::clone_offsets), at one broker.
+    #[doc(hidden)]
+    pub async fn clone_offsets_at(
+        &self,
+        addr: &str,
+        from: &str,
+        to: &str,
+        topic: Option<&str>,
+        offline: bool,
+    ) -> Result<()> {
+        let header = CloneGroupOffsetRequest {
+            src_group: from,
+            dest_group: to,
+            topic,
+            offline,
+        };
+        let request = Command::request_with(request::CLONE_GROUP_OFFSET, &header);
+        self.call_long(addr, request).await.map(drop)
     }
 
     /// The lowest offsets of groups in a topic at a broker, by queue id (308).
@@ -271,4 +306,16 @@ impl Admin {
             .await?;
         body(addr, &answer, DelayOffsetWrapper::from_json)
     }
+}
+
+fn reset_request(topic: &str, group: &str, timestamp: i64, forward: bool) -> Command {
+    let header = ResetOffsetRequest {
+        topic,
+        group,
+        timestamp,
+        is_force: forward,
+        queue_id: None,
+        offset: None,
+    };
+    Command::request_with(request::INVOKE_BROKER_TO_RESET_OFFSET, &header)
 }

@@ -412,20 +412,17 @@ fn updates_change_values_and_what_follows_from_them_at_once() {
 }
 
 #[test]
-fn booleans_at_run_time_are_read_as_java_reads_them() {
+fn a_boolean_at_run_time_is_true_or_false() {
     let config = load(&Sources::default()).unwrap();
-    for (text, expected) in [
-        ("TRUE", true),
-        ("notabool", false),
-        ("true", true),
-        ("yes", false),
-        ("tRuE", true),
-        ("", false),
-    ] {
-        config
-            .update_text(format!("longPollingEnable={text}").as_bytes())
-            .unwrap();
+    let update = |text| config.update_text(format!("longPollingEnable={text}").as_bytes());
+    for (text, expected) in [("FALSE", false), ("tRuE", true)] {
+        update(text).unwrap();
         assert_eq!(config.get().long_polling, expected, "{text}");
+    }
+    for text in ["ture", "yes", "1", ""] {
+        let error = update(text).unwrap_err().to_string();
+        assert!(error.contains("expected true or false"), "{error}");
+        assert!(config.get().long_polling, "{text}");
     }
 }
 
@@ -500,7 +497,7 @@ fn updates_are_stored_beside_comments_and_other_keys_and_come_back() {
         file("# mine\nbrokerName = b\n\nlisten.extra=1\nlistenPort=77\n");
     let config = load(&sources).unwrap();
     config
-        .update_text("brokerName=ünï \\\\x\nheldPulls=9\nlongPollingEnable=maybe".as_bytes())
+        .update_text("brokerName=ünï \\\\x\nheldPulls=9\nlongPollingEnable=FALSE".as_bytes())
         .unwrap();
     assert_eq!(
         fs::read_to_string(&path).unwrap(),

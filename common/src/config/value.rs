@@ -3,12 +3,12 @@
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-/// When a value is read, which decides how strictly.
+/// When a value is read. A value that is not understood is an error at both times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
-    /// At start: what is not clearly a value is an error.
+    /// At start.
     Start,
-    /// At run time: booleans are read as in Java. `true` in any case is true, everything else is false.
+    /// At run time.
     RunTime,
 }
 
@@ -30,11 +30,8 @@ pub trait Value: Sized {
 impl Value for bool {
     const EXPECTED: &'static str = "true or false";
 
-    fn parse(text: &str, reading: Reading) -> Result<Self, String> {
+    fn parse(text: &str, _reading: Reading) -> Result<Self, String> {
         let text = text.trim();
-        if reading == Reading::RunTime {
-            return Ok(text.eq_ignore_ascii_case("true"));
-        }
         if text.eq_ignore_ascii_case("true") {
             Ok(true)
         } else if text.eq_ignore_ascii_case("false") {

@@ -96,7 +96,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 ];
 
 pub(super) fn list(cx: &Context, long: &str) -> Option<Vec<String>> {
-    cx.optional(long)
+    cx.verbatim(long)
         .map(|text| text.split(',').map(|item| item.trim().to_owned()).collect())
 }
 
@@ -161,7 +161,9 @@ async fn update(cx: &Context) -> Outcome {
     let account = PlainAccessConfig {
         access_key: Some(cx.text("accessKey")?.to_owned()),
         secret_key: Some(secret(cx, "secretKey")?),
-        white_remote_address: cx.optional("whiteRemoteAddress").map(str::to_owned),
+        white_remote_address: cx
+            .verbatim("whiteRemoteAddress")
+            .map(|list| list.trim().to_owned()),
         default_topic_perm: cx.optional("defaultTopicPerm").map(str::to_owned),
         default_group_perm: cx.optional("defaultGroupPerm").map(str::to_owned),
         topic_perms: list(cx, "topicPerms"),

@@ -34,6 +34,9 @@ async fn allocate(cx: &Context) -> Outcome {
         .collect();
     consumers.sort();
     consumers.dedup();
+    if consumers.is_empty() {
+        return Err(Failure::Usage("--ipList names no consumer".to_owned()));
+    }
     if consumers.len() > MAX_CONSUMERS {
         return Err(Failure::Usage(format!(
             "--ipList has {} consumers, {MAX_CONSUMERS} are the limit",

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use minimq_protocol::header::MINIMQ_VERSION;
 use serde_json::json;
 
 use super::shape::key_lines;
 use crate::columns::{Cell, Column, same, shown};
 use crate::command::{CommandSpec, Kind, Outcome, flag, long, optional, required};
 use crate::context::{Context, Place};
-use crate::queries::brokers::{first_rate, number};
+use crate::failure::Failure;
+use crate::queries::brokers::{first_rate, number, version};
 use crate::queries::pairs;
 use crate::report::{Colour, Report};
 use crate::text;
@@ -148,8 +150,11 @@ async fn cluster_table(cx: &Context) -> Outcome {
         (rates("#BID"), "id", |one| same(one.place.id)),
         (rates("#Addr"), "addr", |one| same(&*one.place.addr)),
         (rates("#Version"), "version", |one| {
-            let version = one.figures.get("brokerVersionDesc");
-            same(version.cloned().unwrap_or_default())
+            let protocol = one.figures.get("brokerVersionDesc");
+            shown(protocol.cloned().unwrap_or_default(), version(&one.figures))
+        }),
+        ("", "minimqVersion", |one| {
+            same(one.figures.get(MINIMQ_VERSION).cloned())
         }),
         (rates("#InTPS(LOAD)"), "inTps", |one| {
             one.load("putTps", "send")
@@ -264,12 +269,48 @@ async fn update_config(cx: &Context) -> Outcome {
     Ok(
         Report::new(json!({ "key": key, "value": value, "brokers": addrs }))
             .lines(lines)
+            .with_warnings(
+                addrs
+                    .iter()
+                    .filter_map(|addr| address_warning(addr, key, value)),
+            )
             .missing(missing),
     )
 }
 
+/// What follows if a change gives the broker at `addr` another address in routes.
+fn address_warning(addr: &str, key: &str, value: &str) -> Option<String> {
+    let (host, port) = addr.rsplit_once(':')?;
+    let host = host.trim_matches(['[', ']']);
+    let undo = format!("To undo this: mqadmin updateBrokerConfig -b {addr} -k {key} -v");
+    match key {
+        "listenPort" if value != port => Some(format!(
+            "routes name port {value} at once, but the broker listens on its old port until it is restarted. Until then, clients \
+             reach it only if the new port is forwarded. {undo} {port}"
+        )),
+        "brokerIP1" if value != host => Some(format!(
+            "routes name {value} at once, so clients must be able to reach the broker there. {undo} {host}"
+        )),
+        _ => None,
+    }
+}
+
+/// The name of the set that `broker` stands for, which is a name or an address.
+async fn set_name(cx: &Context, broker: &str) -> Result<String, Failure> {
+    if !broker.contains(':') {
+        return Ok(broker.to_owned());
+    }
+    let places = cx.places(None).await?;
+    let found = places.into_iter().find(|place| place.addr == broker);
+    found.map(|place| place.broker).ok_or_else(|| {
+        Failure::NotFound(format!(
+            "no broker is registered at {broker}; `mqadmin clusterList` shows the brokers"
+        ))
+    })
+}
+
 async fn permission(cx: &Context, add: bool) -> Outcome {
-    let broker = cx.text("brokerName")?;
+    let broker = &set_name(cx, cx.text("brokerName")?).await?;
     let verb = if add { "add" } else { "wipe" };
     let servers = cx.admin.name_servers();
     let (done, missing) = cx

@@ -12,6 +12,7 @@ use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::pairs;
 use crate::report::{Colour, Report};
+use crate::text;
 
 const FILE: Opt = Opt {
     short: '\0',
@@ -29,7 +30,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
         long(
             "role",
             Kind::Optional,
-            "broker, namesrv or filtersrv; without it told from the file's keys",
+            "broker, namesrv, filtersrv or proxy; without it told from the file's keys",
         ),
         optional('c', "clusterName", "Without a file: only this cluster"),
     ],
@@ -61,9 +62,10 @@ fn role(cx: &Context, file: &PropertiesFile) -> Result<&'static str, Failure> {
         Some("broker") => "broker",
         Some("namesrv") => "namesrv",
         Some("filtersrv") => "filtersrv",
+        Some("proxy") => "proxy",
         Some(other) => {
             return Err(Failure::Usage(format!(
-                "--role is \"{other}\", it must be broker, namesrv or filtersrv"
+                "--role is \"{other}\", it must be broker, namesrv, filtersrv or proxy"
             )));
         }
     })
@@ -76,10 +78,8 @@ fn check_file(cx: &Context, path: &str) -> Outcome {
         .map_err(|error| Failure::Refused(format!("{path}: {error}")))?;
     let role = role(cx, &file)?;
     let program = beside(&format!("mq{role}"))?;
-    // The others have no option for this. `-p` reads the file as a start does.
-    let test = if role == "broker" { "-t" } else { "-p" };
     let output = Command::new(&program)
-        .args(["-c", path, test])
+        .args(["-c", path, "-t"])
         .stdin(Stdio::null())
         .output()
         .map_err(|error| Failure::io(format!("cannot run {}", program.display()), error))?;
@@ -163,7 +163,7 @@ struct Finding {
 }
 
 async fn compare(cx: &Context) -> Outcome {
-    let places = cx.places(cx.optional("clusterName")).await?;
+    let places = cx.members(cx.optional("clusterName")).await?;
     let answers = cx
         .all(&places, |place| cx.admin.broker_config(&place.addr))
         .await;
@@ -171,7 +171,7 @@ async fn compare(cx: &Context) -> Outcome {
     for (place, answer) in places.iter().zip(answers) {
         match answer {
             Ok(text) => settings.push((place, pairs(&text))),
-            Err(error) => missing.push(Failure::describe_error_at(&place.addr, &error)),
+            Err(error) => missing.push(cx.reach.describe(&place.addr, &error.into())),
         }
     }
     if settings.is_empty() {
@@ -194,7 +194,10 @@ async fn compare(cx: &Context) -> Outcome {
     if findings.is_empty() {
         report = report.painted(
             Colour::Green,
-            format!("{} brokers looked at, nothing found", settings.len()),
+            format!(
+                "{} looked at, nothing found",
+                text::count(settings.len(), "broker")
+            ),
         );
     }
     Ok(report.missing(missing))

@@ -2,6 +2,7 @@
 //! handled.
 
 use minimq_client::Delivery;
+use minimq_protocol::name;
 use serde_json::json;
 
 use crate::columns::{Column, same, shown};
@@ -12,6 +13,7 @@ use crate::queries::answers::is_foreign;
 use crate::queries::dead_letters::{
     BEGIN, DeadLetters, END, Handling, ID, KEY, Letter, MOST_LISTED, Selection, TAG, counts, handle,
 };
+use crate::reach::Needs;
 use crate::report::Report;
 use crate::text;
 
@@ -125,6 +127,7 @@ async fn list(cx: &Context) -> Outcome {
             let why = "a selection and --max need a group: give it with -g";
             return Err(Failure::Usage(why.to_owned()));
         }
+        cx.expect_all_sets(Needs::AnyMember).await?;
         let (counts, missing) = counts(cx).await?;
         let columns: &[Column<(String, i64)>] = &[
             ("#Group", "group", |(group, _)| same(&**group)),
@@ -132,6 +135,7 @@ async fn list(cx: &Context) -> Outcome {
         ];
         return Ok(Report::default().columns(&counts, columns).missing(missing));
     };
+    cx.expect_sets_of(&name::dlq_topic(group)).await?;
     let all = DeadLetters::of(cx, group).await?;
     let mut letters = all.oldest(cx, &selection, max + 1, &all.bar()).await?;
     let (total, more) = (all.count(), letters.len() > max);
@@ -142,6 +146,10 @@ async fn list(cx: &Context) -> Outcome {
         .wrap_json(
             |letters| json!({ "group": group, "total": total, "more": more, "letters": letters }),
         )
-        .line(format!("{} of {total} dead letters.{hint}", letters.len()))
+        .line(format!(
+            "{} of {}.{hint}",
+            letters.len(),
+            text::count(total, "dead letter")
+        ))
         .missing(all.missing))
 }

@@ -7,6 +7,7 @@ use crate::command::{CommandSpec, Kind, Outcome, long, optional};
 use crate::context::Context;
 use crate::queries::diagnosis::{Blocker, Diagnosis, Severity, look};
 use crate::report::{Colour, Report};
+use crate::text;
 
 /// Clocks that differ by more seconds are reported. Brokers report their time in whole seconds.
 const CLOCK_APART_S: &str = "5";
@@ -75,7 +76,10 @@ async fn diagnose(cx: &Context) -> Outcome {
     if found.is_empty() {
         report = report.painted(
             Colour::Green,
-            format!("{brokers} brokers looked at, nothing found"),
+            format!(
+                "{} looked at, nothing found",
+                text::count(brokers, "broker")
+            ),
         );
     }
     let errors = found

@@ -8,6 +8,7 @@ use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::body::ReplicasInfo;
 use serde_json::json;
 
+use super::user_gaps::UsersOfSet;
 use crate::command::{CommandSpec, Kind, Outcome, long, optional, required};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
@@ -78,6 +79,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 async fn elect(cx: &Context) -> Outcome {
     let broker = cx.text("brokerAddr")?;
+    let users = UsersOfSet::read(cx, broker).await;
     // Name servers that elect no masters know none.
     if let Ok(leader) = leader(cx).await {
         let sets = cx
@@ -99,8 +101,12 @@ async fn elect(cx: &Context) -> Outcome {
             cx.admin
                 .elect_member(&leader, name, id, cx.flag("force"))
                 .await?;
+            if cx.dry_run {
+                return Ok(Report::default().with_warnings(users.warning(broker)));
+            }
             let by_force = id.is_some() && cx.flag("force");
-            return elected(cx, &leader, (name, before), by_force).await;
+            let (addr, elected) = elected(cx, &leader, (name, before), by_force).await?;
+            return Ok(report(&addr, &elected).with_warnings(users.warning(&addr)));
         }
     }
     let addr = match broker.contains(':') {
@@ -117,7 +123,9 @@ async fn elect(cx: &Context) -> Outcome {
             "{old}, master before, becomes its slave when it comes back. If it is RocketMQ, do not start it as a master again."
         )),
     };
-    Ok(report(&addr, &elected).lines(before))
+    Ok(report(&addr, &elected)
+        .lines(before)
+        .with_warnings(users.warning(&addr)))
 }
 
 fn report(addr: &str, elected: &ElectedMaster) -> Report {
@@ -131,13 +139,13 @@ fn report(addr: &str, elected: &ElectedMaster) -> Report {
     ))
 }
 
-/// Waits until the broker that the name servers elect in the place of `before` is master.
+/// Waits until the broker that the name servers elect in the place of `before` is master. Returns its address too.
 async fn elected(
     cx: &Context,
     leader: &str,
     (name, before): (&str, &ReplicasInfo),
     by_force: bool,
-) -> Outcome {
+) -> Result<(String, ElectedMaster), Failure> {
     let begun = Instant::now();
     while begun.elapsed() < PATIENCE {
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -174,7 +182,7 @@ async fn elected(
             old_master: before.master_address.clone(),
             handed_over: is_there(before.master_broker_id) && !by_force,
         };
-        return Ok(report(&addr, &elected));
+        return Ok((addr, elected));
     }
     Err(Failure::Refused(format!(
         "no other broker is master of {name} after {PATIENCE:?}; see mqadmin getSyncStateSet -b {name}, and the log of the name \

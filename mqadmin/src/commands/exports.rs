@@ -89,6 +89,9 @@ fn write(cx: &Context, file: &str, value: Value, missing: Vec<String>) -> Outcom
     let folder = Path::new(cx.text("filePath")?);
     let path: PathBuf = folder.join(file);
     let shown = path.display();
+    if cx.dry_run {
+        return Ok(Report::done(format!("would write {shown}")).missing(missing));
+    }
     std::fs::create_dir_all(folder)
         .map_err(|error| Failure::io(format!("cannot make {}", folder.display()), error))?;
     let mut text = serde_json::to_string_pretty(&value).unwrap_or_default();
@@ -103,12 +106,6 @@ fn write(cx: &Context, file: &str, value: Value, missing: Vec<String>) -> Outcom
             .line(line)
             .missing(missing),
     )
-}
-
-async fn masters(cx: &Context) -> Result<Vec<Place>, Failure> {
-    let mut places = cx.places(cx.optional("clusterName")).await?;
-    places.retain(|place| place.id == 0);
-    Ok(places)
 }
 
 fn is_wanted(topic: &str, system: &BTreeSet<String>, special: bool) -> bool {
@@ -143,7 +140,7 @@ async fn metadata(cx: &Context) -> Outcome {
     let brokers = cx.brokers().await?;
     let (done, missing) = cx
         .each(&brokers, |addr| async move {
-            let topics = match only_groups && !only_topics {
+            let topics = match only_groups {
                 true => BTreeMap::new(),
                 false => topics_at(cx, addr, special).await?,
             };
@@ -205,9 +202,10 @@ async fn metadata(cx: &Context) -> Outcome {
 }
 
 async fn configs(cx: &Context) -> Outcome {
-    let all = cx.places(cx.optional("clusterName")).await?;
-    let (masters, slaves): (Vec<Place>, Vec<Place>) =
-        all.into_iter().partition(|place| place.id == 0);
+    let cluster = cx.optional("clusterName");
+    let masters = cx.masters(cluster).await?;
+    let mut slaves = cx.places(cluster).await?;
+    slaves.retain(|place| place.id != 0);
     let answers = cx
         .all(&masters, |place| cx.admin.broker_config(&place.addr))
         .await;
@@ -219,7 +217,7 @@ async fn configs(cx: &Context) -> Outcome {
                 settings.retain(|key, _| KEPT.contains(&key.as_str()));
                 brokers.insert(place.broker.clone(), json!(settings));
             }
-            Err(error) => missing.push(Failure::from(error).describe_at(&place.addr)),
+            Err(error) => missing.push(cx.reach.describe(&place.addr, &error.into())),
         }
     }
     let value = json!({
@@ -333,7 +331,7 @@ async fn metrics_of(
 }
 
 async fn metrics(cx: &Context) -> Outcome {
-    let masters = masters(cx).await?;
+    let masters = cx.masters(cx.optional("clusterName")).await?;
     let answers = cx.all(&masters, |place| metrics_of(cx, place)).await;
     let (mut report, mut missing, mut totals) = (Map::new(), Vec::new(), Totals::default());
     for (place, answer) in masters.iter().zip(answers) {
@@ -347,7 +345,7 @@ async fn metrics(cx: &Context) -> Outcome {
                 }
                 report.insert(place.broker.clone(), value);
             }
-            Err(error) => missing.push(Failure::from(error).describe_at(&place.addr)),
+            Err(error) => missing.push(cx.reach.describe(&place.addr, &error.into())),
         }
     }
     let value = json!({

@@ -1,8 +1,9 @@
 //! Deploys filters by name, attaches them to groups, and lists both.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_client::admin::FilterChange;
+use minimq_client::admin::{ClusterFilters, FilterChange};
+use minimq_common::similar::most_similar;
 use minimq_protocol::body::{FilterAttachment, FilterNote};
 use serde_json::json;
 
@@ -14,6 +15,7 @@ use crate::failure::Failure;
 use crate::queries::filter_deploy::{
     Attachment, Version, attachments, missed, parameters_text, versions,
 };
+use crate::reach::Needs;
 use crate::report::{Colour, Report};
 use crate::text;
 
@@ -112,16 +114,6 @@ pub(super) fn name_and_version(filter: &str) -> Result<(&str, i32), Failure> {
     Ok((name, version.ok_or_else(wrong)?))
 }
 
-/// Other commands ignore surplus words. Here one may be a parameter that lacks its `--param`, or a version without its `@`.
-pub(super) fn refuse_words(cx: &Context) -> Result<(), Failure> {
-    match cx.words().next() {
-        Some(word) => Err(Failure::Usage(format!(
-            "{word:?} belongs to no option: see --help"
-        ))),
-        None => Ok(()),
-    }
-}
-
 pub(super) fn parameters(cx: &Context) -> Result<BTreeMap<String, String>, Failure> {
     let mut parameters = BTreeMap::new();
     for pair in cx.many("param") {
@@ -142,7 +134,7 @@ pub(super) fn parameters(cx: &Context) -> Result<BTreeMap<String, String>, Failu
     Ok(parameters)
 }
 
-/// Names the brokers, because name servers forget one that is away, and only the user can tell that it is missing.
+/// Names the brokers, because name servers forget one that has been away for long.
 fn changed(change: &FilterChange, line: &str, remedy: &str) -> Report {
     let missed = missed(&change.missed).into_iter();
     Report::new(json!({ "version": change.version, "brokers": change.done }))
@@ -151,13 +143,13 @@ fn changed(change: &FilterChange, line: &str, remedy: &str) -> Report {
 }
 
 async fn deploy(cx: &Context) -> Outcome {
-    refuse_words(cx)?;
     let (name, path) = (cx.text("NAME")?, cx.text("MODULE")?);
     let module = read_module(path)?;
     // A broker without a filter server cannot check it.
     if cfg!(feature = "filters") {
         LocalFilter::compile(path, &module, "", "")?;
     }
+    cx.expect_all_sets(Needs::AnyMember).await?;
     let change = cx.admin.deploy_filter(name, module).await?;
     let line = format!("{name}@{} is deployed", change.version);
     Ok(changed(
@@ -168,7 +160,6 @@ async fn deploy(cx: &Context) -> Outcome {
 }
 
 async fn attach(cx: &Context) -> Outcome {
-    refuse_words(cx)?;
     let (name, version) = name_and_version(cx.text("FILTER")?)?;
     let (group, topic) = (cx.text("consumerGroup")?, cx.text("topic")?);
     let mut attachment = FilterAttachment::new(name, group, topic);
@@ -187,6 +178,7 @@ async fn attach(cx: &Context) -> Outcome {
     }
     // A mistyped topic would leave the group without its filter.
     cx.admin.topic_route(topic).await?;
+    cx.expect_all_sets(Needs::AnyMember).await?;
     let all = cx.admin.deployed_filters().await?;
     let before = all
         .brokers
@@ -205,6 +197,7 @@ async fn attach(cx: &Context) -> Outcome {
     if let Some(policy) = policy {
         policy.clone_into(&mut attachment.on_error);
     }
+    let unknown = unknown_group(cx, &all, group).await;
     let change = cx.admin.attach_filter(&attachment).await?;
     let line = format!(
         "group {group} consumes {topic} through {name}@{}",
@@ -220,21 +213,49 @@ async fn attach(cx: &Context) -> Outcome {
         "parameters: {}; on an error: {}",
         parameters.as_deref().unwrap_or("none"),
         attachment.on_error
-    )))
+    ))
+    .wrap_json(|mut json| {
+        json["unknownGroup"] = unknown.is_some().into();
+        json
+    })
+    // A dry run shows its requests in place of these lines.
+    .with_warnings(unknown.clone().filter(|_| cx.dry_run))
+    .lines(unknown))
+}
+
+/// A sentence if no broker lists the group. That is right before the group's first start, but after a mistyped name the real group stays
+/// without its filter.
+async fn unknown_group(cx: &Context, all: &ClusterFilters, group: &str) -> Option<String> {
+    let mut known = BTreeSet::new();
+    for answer in cx
+        .all(&all.brokers, |broker| cx.admin.groups(&broker.addr))
+        .await
+    {
+        known.extend(answer.ok()?.subscription_group_table.into_keys());
+    }
+    if known.contains(group) {
+        return None;
+    }
+    let similar = most_similar(group, known.iter().map(String::as_str));
+    let question = similar.map(|name| format!(" Did you mean {name}?"));
+    Some(format!(
+        "No broker knows a group {group} yet. The filter applies when a group of this name starts.{}",
+        question.unwrap_or_default()
+    ))
 }
 
 async fn detach(cx: &Context) -> Outcome {
-    refuse_words(cx)?;
     let (group, topic) = (cx.text("consumerGroup")?, cx.text("topic")?);
+    cx.expect_all_sets(Needs::AnyMember).await?;
     let change = cx.admin.detach_filter(group, topic).await?;
     let line = format!("the filter of group {group} for {topic} is detached");
     Ok(changed(&change, &line, "repeat this command"))
 }
 
 async fn delete(cx: &Context) -> Outcome {
-    refuse_words(cx)?;
     let filter = cx.text("FILTER")?;
     let (name, version) = name_and_version(filter)?;
+    cx.expect_all_sets(Needs::AnyMember).await?;
     let change = cx.admin.delete_filter(name, version).await?;
     Ok(changed(
         &change,
@@ -244,7 +265,7 @@ async fn delete(cx: &Context) -> Outcome {
 }
 
 async fn list_versions(cx: &Context) -> Outcome {
-    refuse_words(cx)?;
+    cx.expect_all_sets(Needs::AnyMember).await?;
     let all = cx.admin.deployed_filters().await?;
     let columns: &[Column<Version<'_>>] = &[
         ("#Name", "name", |one| same(&*one.version.name)),
@@ -306,7 +327,7 @@ const ATTACHMENTS: &[Column<Attachment>] = &[
 ];
 
 async fn list_attachments(cx: &Context) -> Outcome {
-    refuse_words(cx)?;
+    cx.expect_all_sets(Needs::AnyMember).await?;
     let all = cx.admin.deployed_filters().await?;
     let mut rows = attachments(&all);
     if let Some(group) = cx.optional("consumerGroup") {

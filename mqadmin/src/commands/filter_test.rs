@@ -147,8 +147,8 @@ impl Tally {
             "p50Micros": p50, "p99Micros": p99, "failures": Vec::from_iter(failures),
         });
         let sum = format!(
-            "{} messages: {kept} kept, {dropped} dropped, {failed} failed; {p50:.1} us median, {p99:.1} us at 99 %",
-            self.total()
+            "{}: {kept} kept, {dropped} dropped, {failed} failed; {p50:.1} us median, {p99:.1} us at 99 %",
+            text::count(self.total(), "message")
         );
         let failures = self.failures.iter().map(|(message, error)| {
             format!(
@@ -188,7 +188,10 @@ impl Comparison {
         let (mut json, mut lines) = self.other.report();
         let second = &self.other.name;
         lines[0] = format!("against {second}, {}", lines[0]);
-        lines.push(format!("They differ on {} messages.", self.differing));
+        lines.push(format!(
+            "They differ on {}.",
+            text::count(self.differing, "message")
+        ));
         let mut differences = Vec::new();
         for (message, verdict, against) in &self.differences {
             differences.push(json!({ "message": message, "verdict": verdict, "against": against }));
@@ -205,9 +208,6 @@ impl Comparison {
 async fn test(cx: &Context) -> Outcome {
     let most = cx.number_in("max", 1..=10_000_000u64)?;
     let (topic, file) = (cx.optional("topic"), cx.optional("file"));
-    if cx.was_given("param") {
-        super::filter_deploy::refuse_words(cx)?;
-    }
     let mut tally = Tally::load(cx, cx.text("MODULE")?).await?;
     let mut comparison = match cx.optional("against") {
         Some(other) => Some(Comparison {
@@ -286,7 +286,10 @@ async fn test(cx: &Context) -> Outcome {
     }
     report = report.with_json(all);
     if tally.failed > 0 {
-        report = report.partly(format!("the filter failed on {} messages", tally.failed));
+        report = report.partly(format!(
+            "the filter failed on {}",
+            text::count(tally.failed, "message")
+        ));
     }
     Ok(report)
 }

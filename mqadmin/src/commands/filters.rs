@@ -60,6 +60,7 @@ async fn push(cx: &Context) -> Outcome {
         Some(name) => name.to_owned(),
         None => format!("minimq.wasm.x{:08x}x{}", body_crc(&module), module.len()),
     };
+    cx.expect_sets_of(topic).await?;
     let outcomes = cx.admin.push_filter(topic, group, &name, &module).await?;
     let (mut done, mut missing, mut first) = (Vec::new(), Vec::new(), None);
     for (addr, outcome) in outcomes {

@@ -44,6 +44,7 @@ async fn find(cx: &Context) -> Outcome {
         0 => i64::MAX,
         limit => limit,
     };
+    cx.expect_sets_of(cx.text("TOPIC")?).await?;
     let search = Search {
         queues: &readable(cx, cx.text("TOPIC")?).await?,
         selection: &selection,

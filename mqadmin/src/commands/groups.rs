@@ -9,6 +9,7 @@ use minimq_protocol::name;
 use serde_json::json;
 
 use super::shape::value_of;
+use super::topics::delete_in_cluster;
 use crate::command::{CommandSpec, Kind, Outcome, default, long, optional, required};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -211,11 +212,15 @@ async fn update(cx: &Context) -> Outcome {
 
 async fn delete(cx: &Context) -> Outcome {
     let (group, offsets) = (cx.text("groupName")?, cx.boolean("removeOffset")?);
-    let cluster = cx
-        .optional("clusterName")
-        .filter(|_| cx.optional("brokerAddr").is_none());
+    let cluster = cx.optional("clusterName");
     let brokers = cx.brokers().await?;
-    let (done, missing) = cx
+    let known = cx
+        .all(&brokers, |addr| cx.admin.group_config(addr, group))
+        .await;
+    let is_unknown = known.iter().all(|answer| matches!(answer, Ok(None)));
+    let unknown = is_unknown
+        .then(|| format!("no broker listed a group {group}; `mqadmin groupList` shows the groups"));
+    let (done, mut missing) = cx
         .each(&brokers, |addr| cx.admin.delete_group(addr, group, offsets))
         .await?;
     let place = cluster.map(|cluster| format!(" in cluster [{cluster}]"));
@@ -230,30 +235,28 @@ async fn delete(cx: &Context) -> Outcome {
     // If a group is deleted in a whole cluster, its topics are deleted too.
     if let Some(cluster) = cluster {
         for topic in [name::retry_topic(group), name::dlq_topic(group)] {
-            cx.admin.delete_topic(&topic, cluster).await?;
-            lines.push(format!(
-                "delete topic [{topic}] from cluster [{cluster}] success."
-            ));
-            lines.push(format!("delete topic [{topic}] from NameServer success."));
-            topics.push(topic);
+            match delete_in_cluster(cx, &topic, cluster, &brokers).await {
+                Ok(deletion) => {
+                    lines.extend(deletion.lines);
+                    missing.extend(deletion.missing);
+                    topics.push(topic);
+                }
+                Err(failure) => missing.push(format!("topic {topic}: {}", failure.describe())),
+            }
         }
     }
     let addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
     Ok(
         Report::new(json!({ "group": group, "brokers": addrs, "topics": topics }))
             .lines(lines)
+            .with_warnings(unknown)
             .missing(missing),
     )
 }
 
 async fn config(cx: &Context) -> Outcome {
     let group = cx.text("groupName")?;
-    let places: Vec<_> = cx
-        .places(None)
-        .await?
-        .into_iter()
-        .filter(|place| place.id == 0)
-        .collect();
+    let places = cx.masters(None).await?;
     let answers = cx
         .all(&places, |place| cx.admin.full_group(&place.addr, group))
         .await;
@@ -263,7 +266,7 @@ async fn config(cx: &Context) -> Outcome {
             Ok(Some(found)) => found,
             Ok(None) => continue,
             Err(error) => {
-                report = report.partly(Failure::from(error).describe_at(&place.addr));
+                report = report.partly(cx.reach.describe(&place.addr, &error.into()));
                 continue;
             }
         };

@@ -7,6 +7,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::health::Health;
 use crate::report::Report;
+use crate::text;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -49,8 +50,9 @@ async fn why_not_ready(cx: &Context, wanted: usize) -> Option<String> {
         Ok(places) if places.len() >= wanted => places,
         Ok(places) => {
             return Some(format!(
-                "{} of {wanted} brokers are registered",
-                places.len()
+                "{} of {} registered",
+                places.len(),
+                text::count_as(wanted, "broker is", "brokers are")
             ));
         }
         Err(failure) => return Some(failure.describe()),

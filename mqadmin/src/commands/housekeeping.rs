@@ -65,7 +65,7 @@ enum Clean {
 async fn clean(cx: &Context, what: Clean) -> Outcome {
     let everywhere = cx.optional("brokerAddr").is_none() && cx.optional("cluster").is_none();
     let brokers = if everywhere {
-        let places = cx.places(None).await?.into_iter();
+        let places = cx.members(None).await?.into_iter();
         places.map(|place| place.addr).collect()
     } else {
         cx.brokers_and_slaves().await?

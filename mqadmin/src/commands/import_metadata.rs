@@ -6,10 +6,12 @@ use minimq_protocol::body::{FullGroup, FullGroupTable, FullTopic, FullTopicTable
 use minimq_protocol::name;
 use serde_json::json;
 
+use super::metadata_check::check_entries;
 use crate::command::{CommandSpec, Outcome, optional, word};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
+use crate::text;
 
 /// So many failures are named.
 const TOLD: usize = 20;
@@ -34,8 +36,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     run: |cx| Box::pin(import(cx)),
 }];
 
-/// The topics and groups of users.
-fn read(path: &str) -> Result<(Vec<FullTopic>, Vec<FullGroup>), Failure> {
+/// The topics and groups of users, and what else the file has that is not imported.
+struct Metadata {
+    topics: Vec<FullTopic>,
+    groups: Vec<FullGroup>,
+    warnings: Vec<String>,
+}
+
+fn read(path: &str) -> Result<Metadata, Failure> {
     let bytes =
         std::fs::read(path).map_err(|error| Failure::io(format!("cannot read {path}"), error))?;
     let text = minimq_common::user_text::decode(&bytes);
@@ -53,6 +61,8 @@ fn read(path: &str) -> Result<(Vec<FullTopic>, Vec<FullGroup>), Failure> {
             &"it has neither topics (topicConfigTable) nor groups (subscriptionGroupTable)",
         ));
     }
+    let warnings = check_entries(&text, &topics, &groups)
+        .map_err(|why| Failure::Refused(format!("{path}: {why}. Nothing was imported")))?;
     let is_built_in =
         |group: &str| name::is_system_group(group) || name::BUILT_IN_GROUPS.contains(&group);
     let topics = topics
@@ -74,7 +84,11 @@ fn read(path: &str) -> Result<(Vec<FullTopic>, Vec<FullGroup>), Failure> {
             });
             group
         });
-    Ok((topics.collect(), groups.collect()))
+    Ok(Metadata {
+        topics: topics.collect(),
+        groups: groups.collect(),
+        warnings,
+    })
 }
 
 /// An export of a cluster has added the queues of its masters up.
@@ -94,8 +108,9 @@ async fn set_topic(
     if let Some(present) = present.filter(|present| present.read_queue_nums > topic.read_queue_nums)
     {
         return Err(format!(
-            "it has {} queues at {addr}, and would get {}: if you mean that, use updateTopic",
-            present.read_queue_nums, topic.read_queue_nums
+            "it has {} at {addr}, and would get {}: if you mean that, use updateTopic",
+            text::count(present.read_queue_nums, "queue"),
+            topic.read_queue_nums
         ));
     }
     let set = cx.admin.create_full_topic(addr, topic).await;
@@ -103,20 +118,23 @@ async fn set_topic(
 }
 
 async fn import(cx: &Context) -> Outcome {
-    let (mut topics, mut groups) = read(cx.text("FILE")?)?;
+    let Metadata {
+        mut topics,
+        mut groups,
+        warnings,
+    } = read(cx.text("FILE")?)?;
     let masters = cx.brokers().await?;
+    // A set that is away gets its share when the command is repeated.
+    let sets = masters.len() + cx.reach.unreached_count();
     for topic in topics
         .iter_mut()
         .map(|topic| Arc::make_mut(&mut topic.base))
     {
-        share(&mut topic.read_queue_nums, masters.len());
-        share(&mut topic.write_queue_nums, masters.len());
+        share(&mut topic.read_queue_nums, sets);
+        share(&mut topic.write_queue_nums, sets);
     }
     for group in &mut groups {
-        share(
-            &mut Arc::make_mut(&mut group.base).retry_queue_nums,
-            masters.len(),
-        );
+        share(&mut Arc::make_mut(&mut group.base).retry_queue_nums, sets);
         // A request names the changes of attributes, each with its sign.
         let attributes = group
             .extras
@@ -169,5 +187,8 @@ async fn import(cx: &Context) -> Outcome {
         count => format!("imported only in part at {at}; {all}, refusals: {count}"),
     };
     missing.extend(failures.into_iter().take(TOLD));
-    Ok(Report::new(json).line(line).missing(missing))
+    Ok(Report::new(json)
+        .line(line)
+        .with_warnings(warnings)
+        .missing(missing))
 }

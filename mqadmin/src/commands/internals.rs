@@ -59,11 +59,8 @@ pub(crate) async fn chosen(cx: &Context) -> Result<Vec<String>, Failure> {
     if !all {
         return cx.brokers().await;
     }
-    let places = cx.places(None).await?.into_iter();
-    Ok(places
-        .filter(|place| place.id == 0)
-        .map(|place| place.addr)
-        .collect())
+    let places = cx.masters(None).await?.into_iter();
+    Ok(places.map(|place| place.addr).collect())
 }
 
 fn queue_json(queue: &MessageQueue) -> Value {

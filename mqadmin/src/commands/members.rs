@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use minimq_client::Error;
-use minimq_protocol::body::{Connection, ConsumerRunningInfo};
+use minimq_protocol::body::{Connection, ConsumerRunningInfo, FullConsumerConnection};
 use minimq_protocol::json::Flavour;
+use minimq_protocol::name;
 use serde_json::json;
 
 use super::shape::{key_lines, value_of};
 use crate::columns::{Cell, same};
 use crate::command::{CommandSpec, Outcome, flag, optional, required};
 use crate::context::Context;
+use crate::failure::Failure;
 use crate::queries::members::all_connections;
 use crate::report::{Colour, Report};
 use crate::text;
@@ -65,8 +67,15 @@ fn language(connection: &Connection) -> String {
     connection.language.clone().unwrap_or_default()
 }
 
+async fn connections_of(cx: &Context, group: &str) -> Result<FullConsumerConnection, Failure> {
+    if cx.optional("brokerAddr").is_none() {
+        cx.expect_sets_of(&name::retry_topic(group)).await?;
+    }
+    all_connections(cx, group).await
+}
+
 async fn connections(cx: &Context) -> Outcome {
-    let found = all_connections(cx, cx.text("consumerGroup")?).await?;
+    let found = connections_of(cx, cx.text("consumerGroup")?).await?;
     let members = found.connection_set.iter();
     let members: Vec<_> = members.map(|c| (c, found.extras.of(c))).collect();
     let shown = |value: Option<String>| value.unwrap_or_default();
@@ -153,7 +162,7 @@ async fn status(cx: &Context) -> Outcome {
     let ids = match cx.optional("clientId") {
         Some(id) => vec![id.to_owned()],
         None => {
-            let members = all_connections(cx, group).await?;
+            let members = connections_of(cx, group).await?;
             let members = members.connection_set.iter();
             members.map(|member| member.client_id.clone()).collect()
         }

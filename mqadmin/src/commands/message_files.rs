@@ -157,9 +157,9 @@ impl Described {
                     read.queue_id = number_in(field, value.as_i64())?;
                     read.original.queue_id = Some(read.queue_id);
                 }
-                "id" => read.original.id = value.as_str().map(str::to_owned),
-                "broker" => read.original.broker = value.as_str().map(str::to_owned),
-                "born" => read.original.born_ms = value.as_i64(),
+                "id" => read.original.id = Some(text_in(field, value)?),
+                "broker" => read.original.broker = Some(text_in(field, value)?),
+                "born" => read.original.born_ms = Some(number_in(field, value.as_i64())?),
                 "queueOffset" => read.queue_offset = number_in(field, value.as_i64())?,
                 "properties" => {
                     let properties = value.as_object().ok_or("properties must be an object")?;
@@ -362,6 +362,11 @@ mod tests {
             ("nonsense", "no JSON: expected ident at byte 2"),
             ("{", "one object on one line"),
             ("[1]", "not a JSON object"),
+            (
+                r#"{"body":"x","born":"today"}"#,
+                "born must be a whole number",
+            ),
+            (r#"{"body":"x","id":7}"#, "id must be a string"),
             ("{}", "neither body nor bodyHex"),
             (r#"{"body":5}"#, "body must be a string"),
             (r#"{"body":"x","tagz":"A"}"#, "no field tagz"),

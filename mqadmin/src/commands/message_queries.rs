@@ -20,6 +20,7 @@ use crate::queries::fate::{Failed, failed};
 use crate::queries::messages::BROKERS_MOST;
 use crate::queries::shape::body_text;
 use crate::report::{Report, warn};
+use crate::text;
 
 /// How many messages of one broker a search by key shows, unless `--max` changes it.
 const MAX_BY_KEY: &str = "64";
@@ -60,7 +61,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
                 "false",
                 "Sends the message again; a dead letter goes only to its group",
             ),
-            optional('u', "unitName", "Accepted; units have no meaning here"),
+            optional(
+                'u',
+                "unitName",
+                "Refused, because units have no meaning here",
+            ),
             PRETTY,
             BODY_FILE,
         ],
@@ -157,7 +162,7 @@ fn describe_with_body(cx: &Context, report: Report, message: &Delivery) -> Outco
     if let Some(path) = cx.optional(BODY_FILE.long) {
         std::fs::write(path, body)
             .map_err(|error| Failure::io(format!("cannot write {path}"), error))?;
-        shown = format!("{} bytes written to {path}", body.len());
+        shown = format!("{} written to {path}", text::count(body.len(), "byte"));
     }
     if cx.flag(PRETTY.long) {
         let pretty = View::all_for(body)[0].show(body);
@@ -179,8 +184,8 @@ async fn with_tracks(cx: &Context, messages: &[Delivery]) -> Outcome {
             )));
         };
         if cx.dry_run {
-            let bytes = message.body().len();
-            return Ok(Report::done(format!("would write {bytes} bytes to {path}")));
+            let bytes = text::count(message.body().len(), "byte");
+            return Ok(Report::done(format!("would write {bytes} to {path}")));
         }
     }
     let (mut json, mut report) = (Vec::new(), Report::default());
@@ -207,7 +212,7 @@ async fn with_tracks(cx: &Context, messages: &[Delivery]) -> Outcome {
                         "MessageTrack [consumerGroup={}, trackType={}, exceptionDesc={}]",
                         track.group,
                         state,
-                        track.error.as_deref().unwrap_or("null")
+                        track.error.as_deref().unwrap_or_default()
                     )
                 }));
             }
@@ -247,8 +252,8 @@ async fn push_to(cx: &Context, (group, client): (&str, &str), topic: &str, id: &
         "ConsumeMessageDirectlyResult [order={}, autoCommit={}, consumeResult={}, remark={}, spentTimeMills={}]",
         result.order,
         result.auto_commit,
-        name.as_deref().unwrap_or("null"),
-        result.remark.as_deref().unwrap_or("null"),
+        name.as_deref().unwrap_or_default(),
+        result.remark.as_deref().unwrap_or_default(),
         result.spent_time_mills
     );
     let json = value_of(&result.to_json(minimq_protocol::json::Flavour::Standard));
@@ -336,6 +341,14 @@ async fn by_id(cx: &Context) -> Outcome {
         .map(str::trim)
         .filter(|id| !id.is_empty())
         .collect();
+    if ids.is_empty() {
+        return Err(Failure::Usage("--msgId names no id".to_owned()));
+    }
+    if cx.was_given("unitName") {
+        return Err(Failure::Usage(
+            "--unitName has no effect here: give the unit's name servers with -n".to_owned(),
+        ));
+    }
     let member = member(cx)?;
     let again = cx.boolean("sendMessage")?;
     let mut found = Vec::new();
@@ -364,16 +377,34 @@ async fn by_id(cx: &Context) -> Outcome {
     Ok(last)
 }
 
+/// The messages with a key, or with `unique` a producer's id, the oldest first. Also a line for each broker that did not tell.
+async fn look_up(
+    cx: &Context,
+    lookup: MessageLookup<'_>,
+    unique: bool,
+) -> Result<(Vec<Delivery>, Vec<String>), Failure> {
+    cx.expect_sets_of(lookup.topic).await?;
+    let brokers = cx.admin.brokers_of(lookup.topic).await?;
+    let addrs: Vec<String> = brokers.into_iter().map(|(_, addr)| addr).collect();
+    let (done, missing) = cx
+        .each(&addrs, |addr| cx.admin.query_at(addr, lookup, unique))
+        .await?;
+    let mut found: Vec<Delivery> = done.into_iter().flat_map(|(_, found)| found).collect();
+    found.sort_by_key(|message| (message.stored_ms(), message.queue_offset()));
+    Ok((found, missing))
+}
+
 async fn by_key(cx: &Context) -> Outcome {
+    let (begin_ms, end_ms) = cx.period("begin", "end")?;
     let lookup = MessageLookup {
         topic: cx.text("topic")?,
         key: cx.text("msgKey")?,
         max: cx.number_in("max", 1..=10_000)?,
-        begin_ms: cx.time("begin")?.unwrap_or(0),
-        end_ms: cx.time("end")?.unwrap_or(i64::MAX),
+        begin_ms: begin_ms.unwrap_or(0),
+        end_ms: end_ms.unwrap_or(i64::MAX),
     };
-    let found = cx.admin.messages_by_key(lookup).await?;
-    if found.is_empty() {
+    let (found, missing) = look_up(cx, lookup, false).await?;
+    if found.is_empty() && missing.is_empty() {
         return Err(Failure::NotFound(format!(
             "query message by key finished, but no message. (CODE: 208): topic {} holds no message with key {}",
             lookup.topic, lookup.key
@@ -384,7 +415,7 @@ async fn by_key(cx: &Context) -> Outcome {
             "mqadmin queryMsgByKey: these are the newest matches, and there may be more: --end shows older ones",
         );
     }
-    let report = Report::new(found.iter().map(message_json).collect());
+    let report = Report::new(found.iter().map(message_json).collect()).missing(missing);
     Ok(report.text_columns(
         &found,
         &[
@@ -401,18 +432,25 @@ async fn by_unique_key(cx: &Context) -> Outcome {
         shows_no_body(cx)?;
         return push_to(cx, member, topic, id).await;
     }
-    let found = if cx.flag("showAll") {
-        cx.admin.copies_by_unique_id(topic, id).await?
+    let (found, missing) = if cx.flag("showAll") {
+        let lookup = MessageLookup {
+            topic,
+            key: id,
+            max: BROKERS_MOST as i32,
+            begin_ms: 0,
+            end_ms: i64::MAX,
+        };
+        look_up(cx, lookup, true).await?
     } else {
         let first = cx.admin.message_by_unique_id(topic, id).await?;
-        first.into_iter().collect()
+        (first.into_iter().collect(), Vec::new())
     };
-    if found.is_empty() {
+    if found.is_empty() && missing.is_empty() {
         return Err(Failure::NotFound(format!(
             "query message by key finished, but no message. (CODE: 208): topic {topic} holds no message with id {id}"
         )));
     }
-    with_tracks(cx, &found).await
+    Ok(with_tracks(cx, &found).await?.missing(missing))
 }
 
 async fn by_offset(cx: &Context) -> Outcome {

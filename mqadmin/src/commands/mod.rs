@@ -25,6 +25,7 @@ pub(crate) mod listing;
 pub(crate) mod members;
 pub(crate) mod message_files;
 pub(crate) mod message_queries;
+mod metadata_check;
 pub(crate) mod monitoring;
 pub(crate) mod name_servers;
 pub(crate) mod offline;
@@ -47,6 +48,7 @@ pub(crate) mod timers;
 pub(crate) mod topics;
 pub(crate) mod traces;
 pub(crate) mod transfer;
+mod user_gaps;
 mod users;
 pub(crate) mod wasm;
 
@@ -57,6 +59,7 @@ use crate::console;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::{Report, warn};
+use crate::text;
 
 /// Longest pause between two rounds, s.
 const MAX_INTERVAL_S: f64 = 86_400.0;
@@ -162,20 +165,28 @@ where
             "--{interval} is {seconds}, it must be from 0 to {MAX_INTERVAL_S} seconds"
         )));
     }
-    let times: Option<u64> = cx.optional_number("times")?;
+    let times = cx.rounds()?;
+    let mut incomplete = 0;
     let mut done = 0;
     loop {
-        let report = act().await?;
+        let report = act().await?.missing(cx.reach.take_unreached());
+        incomplete += u64::from(!report.not_done().is_empty());
         cx.show(&report)?;
         for missing in report.not_done() {
             warn(&format!("mqadmin: {missing}"));
         }
         done += 1;
         if times.is_some_and(|times| done >= times) {
-            return Ok(Report::shown());
+            return Ok(after_rounds(incomplete));
         }
         tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
     }
+}
+
+/// The result of a command that has shown its rounds, and what was missing in them.
+fn after_rounds(incomplete: u64) -> Report {
+    let rounds = text::count_as(incomplete, "round was", "rounds were");
+    Report::shown().missing((incomplete > 0).then(|| format!("{rounds} incomplete")))
 }
 
 #[cfg(test)]

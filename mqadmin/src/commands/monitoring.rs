@@ -36,18 +36,23 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 /// The problems of a group, each with its text.
 fn complaints(group: &GroupProgress, behind: i64) -> Vec<(&'static str, String)> {
     let mut found = Vec::new();
+    let waiting = text::count_as(group.diff, "message waits", "messages wait");
     if group.diff >= behind {
         found.push((
             "behind",
-            format!("group {} is {} messages behind", group.group, group.diff),
+            format!(
+                "group {} is {} behind",
+                group.group,
+                text::count(group.diff, "message")
+            ),
         ));
     }
     if group.clients.is_empty() && group.diff > 0 {
         found.push((
             "no consumer",
             format!(
-                "group {} has no member connected and {} messages wait",
-                group.group, group.diff
+                "group {} has no member connected and {waiting}",
+                group.group
             ),
         ));
     }
@@ -55,18 +60,19 @@ fn complaints(group: &GroupProgress, behind: i64) -> Vec<(&'static str, String)>
         found.push((
             "standing still",
             format!(
-                "group {} has {} members connected, {} messages wait and none is consumed",
+                "group {} has {} connected, {waiting} and none is consumed",
                 group.group,
-                group.clients.len(),
-                group.diff
+                text::count(group.clients.len(), "member")
             ),
         ));
     }
     found
 }
 
-async fn round(cx: &Context, behind: i64) -> Result<(), Failure> {
-    let (groups, missing) = all_groups(cx).await?;
+/// Returns whether all brokers have answered.
+async fn round(cx: &Context, behind: i64) -> Result<bool, Failure> {
+    let masters = cx.masters(None).await?;
+    let (groups, mut missing) = all_groups(cx).await?;
     let mut found: Vec<(String, &'static str, String)> = Vec::new();
     for group in &groups {
         let own = complaints(group, behind);
@@ -75,15 +81,10 @@ async fn round(cx: &Context, behind: i64) -> Result<(), Failure> {
                 .map(|(kind, text)| (group.group.clone(), kind, text)),
         );
     }
-    let masters: Vec<String> = cx
-        .places(None)
-        .await?
-        .into_iter()
-        .filter(|place| place.id == 0)
-        .map(|place| place.addr)
-        .collect();
     let mixed = cx
-        .all(&masters, |addr| cx.admin.mixed_subscriptions(addr))
+        .all(&masters, |master| {
+            cx.admin.mixed_subscriptions(&master.addr)
+        })
         .await;
     for answer in mixed.into_iter().filter_map(Result::<_, Error>::ok) {
         for (group, members) in answer.groups {
@@ -107,34 +108,38 @@ async fn round(cx: &Context, behind: i64) -> Result<(), Failure> {
     }
     let summary = json!({ "time": now, "kind": "round", "groups": groups.len() });
     let line = format!(
-        "{} [MONITOR] {} groups looked at",
+        "{} [MONITOR] {} looked at",
         text::time_or_na(now),
-        groups.len()
+        text::count(groups.len(), "group")
     );
     cx.show(&Report::new(summary).line(line))?;
-    for what in missing {
+    missing.extend(cx.reach.take_unreached());
+    for what in &missing {
         warn(&format!("mqadmin startMonitoring: {what}"));
     }
-    Ok(())
+    Ok(missing.is_empty())
 }
 
 async fn watch(cx: &Context) -> Outcome {
     let behind = cx.number_in("behind", 1..=i64::MAX)?;
     let interval = Duration::from_secs(cx.number_in("interval", 1..=MAX_INTERVAL_S)?);
-    let times: Option<u64> = cx.optional_number("times")?;
+    let times = cx.rounds()?;
     // The first round must succeed. Later ones may fail while servers cannot be reached.
-    round(cx, behind).await?;
+    let mut incomplete = u64::from(!round(cx, behind).await?);
     let mut done = 1;
     while times.is_none_or(|times| done < times) {
         tokio::time::sleep(interval).await;
         match round(cx, behind).await {
             Err(gone @ Failure::ReaderGone) => return Err(gone),
-            Err(failure) => warn(&format!("mqadmin startMonitoring: {}", failure.describe())),
-            Ok(()) => {}
+            Err(failure) => {
+                warn(&format!("mqadmin startMonitoring: {}", failure.describe()));
+                incomplete += 1;
+            }
+            Ok(is_complete) => incomplete += u64::from(!is_complete),
         }
         done += 1;
     }
-    Ok(Report::shown())
+    Ok(super::after_rounds(incomplete))
 }
 
 #[cfg(test)]

@@ -65,10 +65,14 @@ async fn put(cx: &Context) -> Outcome {
 }
 
 async fn delete(cx: &Context) -> Outcome {
-    cx.admin
-        .delete_kv(cx.text("namespace")?, cx.text("key")?)
-        .await?;
-    Ok(Report::done("delete kv config from namespace success."))
+    let namespace = cx.text("namespace")?;
+    let key = cx.text("key")?;
+    let is_unknown = matches!(cx.admin.get_kv(namespace, key).await, Ok(None));
+    let unknown = is_unknown.then(|| {
+        format!("namespace {namespace} had no key {key}; `mqadmin kvList` shows its keys")
+    });
+    cx.admin.delete_kv(namespace, key).await?;
+    Ok(Report::done("delete kv config from namespace success.").with_warnings(unknown))
 }
 
 async fn get_config(cx: &Context) -> Outcome {

@@ -164,21 +164,27 @@ fn verify(cx: &Context) -> Outcome {
         "findings": findings, "findingsTotal": report.findings.total + of_journal.len() as u64,
     });
     let length = u64::try_from(end - report.log_min.get()).unwrap_or(0);
+    let matching = |count| text::count_as(count, "entry that matches", "entries that match");
     let mut out = Report::new(json)
         .line(format!(
-            "log:    {} records in {} from {} to {end}; the last stop was {}",
-            report.log.records,
+            "log:    {} in {} from {} to {end}; the last stop was {}",
+            text::count(report.log.records, "record"),
             text::size(length),
             report.log_min.get(),
             if report.clean { "clean" } else { "not clean" }
         ))
         .line(format!(
-            "queues: {} with {} entries that match, {} to be made again at the next start, {} left over",
-            report.queues.queues, report.queues.matched, report.queues.behind, report.queues.superseded
+            "queues: {} with {}, {} to be made again at the next start, {} left over",
+            report.queues.queues,
+            matching(report.queues.matched),
+            report.queues.behind,
+            report.queues.superseded
         ))
         .line(format!(
-            "index:  {} files with {} entries that match, {} to be made again at the next start",
-            report.index.files, report.index.matched, report.index.behind
+            "index:  {} with {}, {} to be made again at the next start",
+            text::count(report.index.files, "file"),
+            matching(report.index.matched),
+            report.index.behind
         ));
     if is_sound {
         return Ok(out.painted(Colour::Green, "the store is sound"));
@@ -213,7 +219,7 @@ fn verify(cx: &Context) -> Outcome {
             "a broker can start with this store: its journal needs none of the damaged parts. They stay until retention deletes their files",
         );
     }
-    Ok(out.partly(format!("{damage_total} findings")))
+    Ok(out.partly(text::count(damage_total, "finding")))
 }
 
 fn record_json(record: &RecordRef<'_>) -> Value {
@@ -241,8 +247,8 @@ fn record_line(record: &RecordRef<'_>) -> String {
         record.queue_offset(),
         record.size(),
         text::time(record.store_timestamp()),
-        record.tags().unwrap_or("null"),
-        record.keys().unwrap_or("null"),
+        record.tags().unwrap_or_default(),
+        record.keys().unwrap_or_default(),
         super::shape::body_text(record.body())
     )
 }

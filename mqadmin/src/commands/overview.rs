@@ -1,18 +1,20 @@
 //! The cluster on one screen: `status`, and `top`, which repeats it.
 
+use minimq_protocol::header::MINIMQ_VERSION;
 use serde_json::json;
 
 use crate::columns::{Cell, Column, json_rows, same, shown};
 use crate::command::{CommandSpec, Kind, Outcome, default, long};
 use crate::context::Context;
 use crate::failure::{Failure, needs_account};
-use crate::queries::brokers::{first_rate, number};
+use crate::queries::brokers::{first_rate, number, version};
 use crate::queries::health::Health;
 use crate::queries::overview::{
     BrokerState, FilterServerState, broker_states, filter_server_states, name_server_states, size,
 };
 use crate::queries::progress::{GroupProgress, all_groups};
 use crate::queries::proxies::{ProxyState, proxy_states};
+use crate::reach::Needs;
 use crate::report::{Colour, Form, Report};
 use crate::text;
 
@@ -56,8 +58,10 @@ const BROKER_COLUMNS: &[Column<BrokerState>] = &[
     }),
     ("", "error", |one| same(one.state.reason())),
     ("#Version", "version", |one| {
-        same(one.figure("brokerVersionDesc"))
+        let both = one.figures.as_ref().map(version).unwrap_or_default();
+        shown(one.figure("brokerVersionDesc"), both)
     }),
+    ("", "minimqVersion", |one| same(one.figure(MINIMQ_VERSION))),
     ("", "uptime", |one| same(one.figure("runtime"))),
     ("#In/s", "inTps", |one| one.rate("putTps")),
     ("#Out/s", "outTps", |one| one.rate("getTransferedTps")),
@@ -86,10 +90,11 @@ const BROKER_SPARE: &[&str] = &["#Cluster", "#Behind", "#Version"];
 /// The groups that lag most.
 async fn busiest(cx: &Context) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
     let shown = cx.number_in("count", 1..=100_000usize)?;
+    cx.expect_all_sets(Needs::Master).await?;
     let (mut groups, missing) = match all_groups(cx).await {
         Ok(found) => found,
         // No master answers, which the table of brokers already shows.
-        Err(failure) if failure.status() == 2 || needs_account(&failure.describe()) => {
+        Err(failure) if failure.is_unanswered() || needs_account(&failure.describe()) => {
             (Vec::new(), Vec::new())
         }
         Err(failure) => return Err(failure),

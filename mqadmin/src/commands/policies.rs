@@ -6,6 +6,7 @@ use super::access::list;
 use super::internals::{chosen, parts};
 use super::users::{
     BROKER, FROM, MASTERS, MEMBERS, TO, change_everywhere, check_exists, copied, keep_listed,
+    source_and_target,
 };
 use crate::columns::{Cell, same, shown};
 use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional, required, word};
@@ -131,13 +132,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
-/// The value of an option that narrows a change. An empty one, as from a variable that is not set, must not widen it.
-fn narrowing<'c>(cx: &'c Context, option: &str) -> Result<Option<&'c str>, Failure> {
-    cx.verbatim(option).map(|_| cx.text(option)).transpose()
-}
-
 async fn merge(cx: &Context, what: &str) -> Outcome {
-    narrowing(cx, "sourceIp")?;
     let mut entry = PolicyEntryInfo::default();
     entry.actions = list(cx, "actions").unwrap_or_default();
     entry.source_ips = list(cx, "sourceIp").unwrap_or_default();
@@ -157,7 +152,7 @@ async fn merge(cx: &Context, what: &str) -> Outcome {
 async fn delete(cx: &Context) -> Outcome {
     let subject = cx.text("subject")?;
     let policy = cx.text("policyType")?;
-    let resource = narrowing(cx, "resources")?;
+    let resource = cx.optional("resources");
     if resource.is_none() && cx.was_given("policyType") {
         return Err(Failure::Usage(
             "--policyType needs -r: without it, the entries of both policies are deleted"
@@ -245,8 +240,7 @@ fn in_brackets(items: &[String]) -> Cell {
 }
 
 async fn copy(cx: &Context) -> Outcome {
-    let from = cx.broker_addr(cx.text("fromBroker")?).await?;
-    let to = cx.broker_addr(cx.text("toBroker")?).await?;
+    let (from, to) = source_and_target(cx).await?;
     let mut acls = cx.admin.acls(&from, None, None).await?;
     keep_listed(cx, "subjects", &mut acls, |acl| &acl.subject)?;
     let mut results = Vec::new();

@@ -90,7 +90,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 /// The range of a queue between two times. The whole queue if no times are given.
 pub(crate) async fn span(cx: &Context, queue: &MessageQueue) -> Result<Span, Failure> {
-    let (begin, end) = (cx.time("beginTimestamp")?, cx.time("endTimestamp")?);
+    let (begin, end) = cx.period("beginTimestamp", "endTimestamp")?;
     let (min, max) = (
         cx.admin.min_offset(queue).await?,
         cx.admin.max_offset(queue).await?,
@@ -150,8 +150,8 @@ async fn print(cx: &Context) -> Outcome {
     let (topic, tags) = (cx.text("topic")?, cx.text("subExpression")?);
     let (bodies, charset, most) = (cx.boolean("printBody")?, Charset::of(cx)?, limit(cx)?);
     // Check the times before any request is sent.
-    cx.time("beginTimestamp")?;
-    cx.time("endTimestamp")?;
+    cx.period("beginTimestamp", "endTimestamp")?;
+    cx.expect_sets_of(topic).await?;
     let route = cx.admin.topic_route(topic).await?;
     let (mut json, mut lines) = (Vec::new(), Vec::new());
     for queue in route.readable.iter() {

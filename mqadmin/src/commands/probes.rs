@@ -203,8 +203,7 @@ async fn round(cx: &Context) -> Outcome {
     let amount = cx.number_in("amount", 1..=MAX_COUNT)?;
     let as_log = cx.boolean("print-log")?;
     let room = cx.text("machine-room")?;
-    let mut places = cx.places(cx.optional("cluster")).await?;
-    places.retain(|place| place.id == 0);
+    let places = cx.masters(cx.optional("cluster")).await?;
     let producer = producer(cx).await?;
     let (mut rows, mut missing) = (Vec::new(), Vec::new());
     for place in &places {

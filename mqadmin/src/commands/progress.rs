@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::progress::{all_groups, owners};
 use crate::queries::ranking::Order;
+use crate::reach::Needs;
 use crate::report::Report;
 use crate::text;
 
@@ -52,6 +53,7 @@ async fn progress(cx: &Context) -> Outcome {
             "--sort sorts the list of all groups: leave out -g".to_owned(),
         ));
     }
+    cx.expect_sets_of(&name::retry_topic(group)).await?;
     let stats = cx.admin.consume_stats(group, None).await?;
     let owners = if shows_clients {
         owners(cx, group).await
@@ -134,6 +136,7 @@ struct QueueProgress<'a> {
 
 async fn progress_of_all(cx: &Context) -> Outcome {
     let order = Order::of(cx)?.unwrap_or(Order::Name);
+    cx.expect_all_sets(Needs::Master).await?;
     let (mut groups, missing) = all_groups(cx).await?;
     order.sort(&mut groups, |one| {
         (one.clients.len() as i64, one.tps, one.diff)

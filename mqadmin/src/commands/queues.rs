@@ -27,7 +27,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 async fn entries(cx: &Context) -> Outcome {
     let topic = cx.text("topic")?;
     let queue_id = cx.number("queue")?;
-    let (index, count) = (cx.number("index")?, cx.number("count")?);
+    let (index, count) = (cx.number("index")?, cx.number_in("count", 1..=i32::MAX)?);
     let addr = match cx.optional("broker") {
         Some(broker) => cx.broker_addr(broker).await?,
         None => {
@@ -47,7 +47,8 @@ async fn entries(cx: &Context) -> Outcome {
         let text = String::from_utf8_lossy(&subscription.to_json(Flavour::Standard)).into_owned();
         report = report.line("Subscription data: ").line(text).line(&*rule);
     }
-    if let Some(filter) = &found.filter_data {
+    // Brokers send this word for a group without an SQL filter.
+    if let Some(filter) = found.filter_data.as_deref().filter(|text| *text != "null") {
         report = report.line("Filter data: ").paragraph(filter).line(&*rule);
     }
     report = report.line("Queue data: ").line(format!(
@@ -63,10 +64,10 @@ async fn entries(cx: &Context) -> Outcome {
                 entry.physic_offset,
                 entry.physic_size,
                 entry.tags_code,
-                entry.extend_data_json.as_deref().unwrap_or("null"),
-                entry.bit_map.as_deref().unwrap_or("null"),
+                entry.extend_data_json.as_deref().unwrap_or_default(),
+                entry.bit_map.as_deref().unwrap_or_default(),
                 entry.eval,
-                entry.msg.as_deref().unwrap_or("null")
+                entry.msg.as_deref().unwrap_or_default()
             ));
     }
     Ok(report.line(rule))

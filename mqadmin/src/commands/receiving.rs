@@ -39,6 +39,11 @@ async fn set_mode(cx: &Context) -> Outcome {
     );
     let share = match &*mode {
         "POP" => Some(cx.number_in("popShareQueueNum", -1..=i32::MAX)?.max(0)),
+        "PULL" if cx.number::<i32>("popShareQueueNum")? != 0 => {
+            return Err(Failure::Usage(
+                "--popShareQueueNum has no effect without --mode POP".to_owned(),
+            ));
+        }
         "PULL" => None,
         _ => {
             return Err(Failure::Usage(format!(

@@ -63,7 +63,7 @@ async fn in_sync(cx: &Context) -> Outcome {
     let brokers: Vec<String> = match (cx.optional("brokerName"), cx.optional("clusterName")) {
         (Some(broker), _) => vec![broker.to_owned()],
         (None, Some(cluster)) => {
-            let places = cx.places(Some(cluster)).await?;
+            let places = cx.members(Some(cluster)).await?;
             places.into_iter().map(|place| place.broker).collect()
         }
         (None, None) => Vec::new(),
@@ -88,7 +88,7 @@ async fn in_sync(cx: &Context) -> Outcome {
 
 /// As the stock tool prints it.
 fn in_sync_set(report: Report, name: &str, set: &ReplicasInfo) -> Report {
-    let or_null = |value: Option<String>| value.unwrap_or_else(|| "null".to_owned());
+    let or_none = |value: Option<String>| value.unwrap_or_else(|| "none".to_owned());
     let replica = |one: &ReplicaIdentity| {
         format!(
             "ReplicaIdentity{{brokerName='{}', brokerId={}, brokerAddress='{}', alive={}}}",
@@ -106,11 +106,11 @@ fn in_sync_set(report: Report, name: &str, set: &ReplicasInfo) -> Report {
         .line(format!("#brokerName\t{name}"))
         .line(format!(
             "#MasterBrokerId\t{}",
-            or_null(set.master_broker_id.map(|id| id.to_string()))
+            or_none(set.master_broker_id.map(|id| id.to_string()))
         ))
         .line(format!(
             "#MasterAddr\t{}",
-            or_null(set.master_address.clone())
+            or_none(set.master_address.clone())
         ))
         .line(format!("#MasterEpoch\t{}", set.master_epoch))
         .line(format!("#SyncStateSetEpoch\t{}", set.sync_state_set_epoch))
@@ -123,7 +123,7 @@ async fn status(cx: &Context) -> Outcome {
     let brokers = match cx.optional("brokerAddr") {
         Some(broker) => vec![cx.broker_addr(broker).await?],
         None => {
-            let places = cx.places(cx.optional("clusterName")).await?;
+            let places = cx.members(cx.optional("clusterName")).await?;
             places.into_iter().map(|place| place.addr).collect()
         }
     };
@@ -145,7 +145,7 @@ async fn status(cx: &Context) -> Outcome {
             Err(error) if is_foreign(&error) => missing.push(format!(
                 "{addr} does not report its replication state: it is not a broker, or it runs RocketMQ 4.x; `mqadmin status` compares the logs of such brokers"
             )),
-            Err(error) => missing.push(Failure::describe_error_at(addr, &error)),
+            Err(error) => missing.push(cx.reach.describe(addr, &error.into())),
         }
     }
     Ok(report.with_json(Value::Object(json)).missing(missing))

@@ -74,8 +74,8 @@ async fn send(cx: &Context) -> Outcome {
     }
     if cx.dry_run {
         return Ok(Report::done(format!(
-            "would send {} bytes to {topic}",
-            body.len()
+            "would send {} to {topic}",
+            text::count(body.len(), "byte")
         )));
     }
     let producer = cx.client.producer(PRODUCER_GROUP).build().await?;
@@ -100,8 +100,8 @@ async fn send(cx: &Context) -> Outcome {
         let trace = SendTrace {
             group: PRODUCER_GROUP.to_owned(),
             topic: topic.to_owned(),
-            tags: cx.optional("tags").unwrap_or("null").to_owned(),
-            keys: cx.optional("key").unwrap_or("null").to_owned(),
+            tags: cx.optional("tags").unwrap_or_default().to_owned(),
+            keys: cx.optional("key").unwrap_or_default().to_owned(),
             client_host: String::new(),
             store_host: receipt.queue.broker_name.clone(),
             time: started,

@@ -44,7 +44,7 @@ pub(crate) fn describe(report: Report, message: &Delivery, body: String) -> Repo
     let rows = [
         ("OffsetID:", message.offset_id()),
         ("Topic:", record.topic().to_owned()),
-        ("Tags:", format!("[{}]", message.tag().unwrap_or("null"))),
+        ("Tags:", format!("[{}]", message.tag().unwrap_or_default())),
         ("Keys:", format!("[{}]", keys.join(" "))),
         ("Queue ID:", record.queue_id().to_string()),
         ("Queue Offset:", message.queue_offset().to_string()),
@@ -80,7 +80,7 @@ pub(crate) fn message_line(message: &Delivery, body: bool) -> String {
         message.queue().broker_name,
         message.record().queue_id(),
         message.queue_offset(),
-        message.tag().unwrap_or("null"),
+        message.tag().unwrap_or_default(),
         message.keys().collect::<Vec<_>>().join(" "),
         text::time(message.stored_ms()),
     )

@@ -12,6 +12,7 @@ use crate::command::{CommandSpec, Kind, Outcome, default, flag, long, optional, 
 use crate::context::Context;
 use crate::queries::ranking::Order;
 use crate::queries::statistics::{Rate, masters_of, rate};
+use crate::reach::Needs;
 use crate::report::Report;
 use crate::text;
 
@@ -144,6 +145,7 @@ async fn stats_all(cx: &Context) -> Outcome {
             topics
         }
     };
+    cx.expect_all_sets(Needs::Master).await?;
     let answers = cx.all(&topics, |topic| stats_of_topic(cx, topic)).await;
     let (mut rows, mut missing) = (Vec::new(), Vec::new());
     for (topic, answer) in topics.iter().zip(answers) {

@@ -66,6 +66,7 @@ const COLUMNS: &[Column<WaitingMessage>] = &[
 
 async fn list(cx: &Context) -> Outcome {
     let max = cx.number_in("max", 1..=MOST_LISTED)?;
+    cx.expect_sets_of(cx.text("topic")?).await?;
     let (mut messages, missing) =
         waiting(cx, cx.text("topic")?, cx.optional("key"), max + 1).await?;
     let has_more = messages.len() > max;
@@ -86,8 +87,9 @@ async fn recall(cx: &Context) -> Outcome {
     ) {
         (Some(handle), None, None) => (vec![Some(handle.to_owned())], Vec::new()),
         (None, Some(topic), Some(key)) => {
+            cx.expect_sets_of(topic).await?;
             let (messages, mut missing) = waiting(cx, topic, Some(key), MOST_RECALLED).await?;
-            // Name servers forget a broker that is away, so only the user can tell whether one is missing.
+            // Name servers forget a broker that has been away for long, so only the user can tell whether one is missing.
             let route = cx.admin.topic_route(topic).await?;
             let names = Vec::from_iter(route.each_broker().map(|(name, _)| name)).join(", ");
             let hint = &*asked.insert(format!(

@@ -194,9 +194,13 @@ fn changed(cx: &Context, base: TopicConfig, all: bool) -> Result<TopicConfig, Fa
     if wanted("order") {
         topic.order = cx.boolean("order")?;
     }
-    if wanted("unit") || wanted("hasUnitSub") {
-        topic.topic_sys_flag =
-            i32::from(cx.boolean("unit")?) | (i32::from(cx.boolean("hasUnitSub")?) << 1);
+    for (long, bit) in [("unit", 1), ("hasUnitSub", 2)] {
+        if wanted(long) {
+            topic.topic_sys_flag &= !bit;
+            if cx.boolean(long)? {
+                topic.topic_sys_flag |= bit;
+            }
+        }
     }
     Ok(topic)
 }
@@ -255,13 +259,18 @@ async fn update(cx: &Context) -> Outcome {
             Some(format!("{}:{}", broker.broker_name, topic.write_queue_nums))
         });
         let value = own.collect::<Vec<_>>().join(";");
-        // For one broker, its part of the configuration is changed. For a cluster, all of it is replaced.
-        let replaces = cx.optional("brokerAddr").is_none();
+        // The configuration is replaced only if the whole cluster was reached. Otherwise the other brokers keep their parts.
+        let replaces = cx.optional("brokerAddr").is_none()
+            && missing.is_empty()
+            && cx.reach.unreached_count() == 0;
         cx.admin.set_order_config(name, &value, replaces).await?;
         let scope = if replaces { "cluster" } else { "broker" };
         report = report.line(format!(
             "set {scope} orderConf. isOrder=true, orderConf=[{value}]"
         ));
+    }
+    if cx.was_given("order") && !whole.order && cx.admin.order_config(name).await?.is_some() {
+        report = report.partly(format!("the topic keeps its order configuration: `mqadmin updateOrderConf -t {name} -m delete` removes it"));
     }
     let last = done
         .last()
@@ -271,39 +280,64 @@ async fn update(cx: &Context) -> Outcome {
 
 async fn delete(cx: &Context) -> Outcome {
     let (cluster, topic) = (cx.text("clusterName")?, cx.text("topic")?);
-    let mut places = cx.places(Some(cluster)).await?;
-    places.retain(|place| place.id == 0);
-    let masters: Vec<String> = places.into_iter().map(|place| place.addr).collect();
-    let (done, missing) = cx
-        .each(&masters, |addr| {
-            cx.admin.delete_topic_at_broker(addr, topic)
-        })
+    let masters = cx.brokers().await?;
+    let is_unknown = matches!(
+        cx.admin.topic_route(topic).await,
+        Err(Error::TopicNotFound { .. })
+    );
+    let unknown = is_unknown.then(|| {
+        format!("no name server knew a topic {topic}; `mqadmin topicList` shows the topics")
+    });
+    let deletion = delete_in_cluster(cx, topic, cluster, &masters).await?;
+    let json = json!({ "topic": topic, "cluster": cluster, "brokers": deletion.brokers });
+    Ok(Report::new(json)
+        .lines(deletion.lines)
+        .with_warnings(unknown)
+        .missing(deletion.missing))
+}
+
+/// Where a topic was deleted, and where not.
+pub(super) struct Deletion<'m> {
+    brokers: Vec<&'m str>,
+    pub(super) lines: Vec<String>,
+    pub(super) missing: Vec<String>,
+}
+
+pub(super) async fn delete_in_cluster<'m>(
+    cx: &Context,
+    topic: &str,
+    cluster: &str,
+    masters: &'m [String],
+) -> Result<Deletion<'m>, Failure> {
+    let (done, mut missing) = cx
+        .each(masters, |addr| cx.admin.delete_topic_at_broker(addr, topic))
         .await?;
-    let addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
-    let report = Report::new(json!({ "topic": topic, "cluster": cluster, "brokers": addrs }));
-    if !missing.is_empty() {
-        // Keep it at the name servers, because the broker that still has the topic would register it again.
-        return Ok(report
-            .lines(
-                addrs
-                    .iter()
-                    .map(|addr| format!("delete topic [{topic}] from broker [{addr}] success.")),
-            )
-            .missing(missing));
+    let brokers: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
+    let line = |place: &str| format!("delete topic [{topic}] from {place} success.");
+    let mut lines = if missing.is_empty() && cx.reach.unreached_count() == 0 {
+        vec![line(&format!("cluster [{cluster}]"))]
+    } else {
+        brokers
+            .iter()
+            .map(|addr| line(&format!("broker [{addr}]")))
+            .collect()
+    };
+    // A master that still has the topic would register it again.
+    if missing.is_empty() {
+        let servers = cx.admin.name_servers();
+        (_, missing) = cx
+            .each(&servers, |server| {
+                cx.admin
+                    .delete_topic_at_name_server(server, topic, Some(cluster))
+            })
+            .await?;
+        lines.push(line("NameServer"));
     }
-    let servers = cx.admin.name_servers();
-    let (_, missing) = cx
-        .each(&servers, |server| {
-            cx.admin
-                .delete_topic_at_name_server(server, topic, Some(cluster))
-        })
-        .await?;
-    Ok(report
-        .line(format!(
-            "delete topic [{topic}] from cluster [{cluster}] success."
-        ))
-        .line(format!("delete topic [{topic}] from NameServer success."))
-        .missing(missing))
+    Ok(Deletion {
+        brokers,
+        lines,
+        missing,
+    })
 }
 
 async fn update_permission(cx: &Context) -> Outcome {
@@ -417,6 +451,7 @@ struct RouteRow {
 }
 
 async fn status(cx: &Context) -> Outcome {
+    cx.expect_sets_of(cx.text("topic")?).await?;
     let stats = cx.admin.topic_stats(cx.text("topic")?).await?;
     let queues: Vec<_> = stats.offset_table.into_iter().collect();
     Ok(Report::default().columns(
@@ -528,6 +563,9 @@ async fn list(cx: &Context) -> Outcome {
 async fn order(cx: &Context) -> Outcome {
     let topic = cx.text("topic")?;
     match cx.text("method")? {
+        "get" | "delete" if cx.was_given("orderConf") => Err(Failure::Usage(
+            "--orderConf has no effect without --method put".to_owned(),
+        )),
         "get" => {
             let conf = cx.admin.order_config(topic).await?.ok_or_else(|| {
                 Failure::NotFound(format!("topic {topic} has no order configuration"))

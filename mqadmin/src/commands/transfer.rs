@@ -15,6 +15,7 @@ use super::shape::{message_json, message_line};
 use crate::command::{CommandSpec, Kind, Opt, Outcome, default, long, optional, word};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::pairs;
 use crate::queries::selection::{BEGIN, END, SQL, Selection, TAGS, TEXT};
 use crate::report::{Form, Report, print, warn};
 use crate::{text, when};
@@ -24,6 +25,8 @@ const CHUNK: usize = 256;
 const TOLD: usize = 1000;
 /// Largest message read from a file as a whole, bytes.
 const MAX_BODY: u64 = 64 << 20;
+/// The number of delay levels that a broker has by default.
+const USUAL_LEVELS: i32 = 18;
 const TOPIC: Opt = word("TOPIC", "The topic");
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -48,8 +51,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             optional('c', "tags", "Tag of every message"),
             long(
                 "property",
-                Kind::Optional,
-                "Properties of every message, name=value, several with ,",
+                Kind::Many,
+                "A property of every message, name=value; may be repeated, or list several with ,",
             ),
             long(
                 "delay",
@@ -64,7 +67,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             long(
                 "at",
                 Kind::Optional,
-                "Delivers every message at this time: 13:00, \"2027-01-31 08:00\"",
+                "Delivers every message at this time: +2h, 13:00, tomorrow, \"2027-01-31 08:00\"",
             ),
             optional('b', "broker", "The broker's name, in file order"),
             optional('i', "qid", "The queue, with -b"),
@@ -123,8 +126,13 @@ enum Wait {
 
 impl Wait {
     fn of(cx: &Context) -> Result<Option<Self>, Failure> {
+        let at = cx
+            .optional("at")
+            .map(when::due)
+            .transpose()
+            .map_err(Failure::Usage)?;
         Ok(Some(
-            match (cx.optional("delay"), cx.optional("after"), cx.time("at")?) {
+            match (cx.optional("delay"), cx.optional("after"), at) {
                 (None, None, None) => return Ok(None),
                 (Some(_), None, None) => Self::Level(cx.number_in("delay", 1..=i32::MAX)?),
                 (None, Some(after), None) => {
@@ -149,24 +157,60 @@ impl Wait {
     }
 }
 
+fn properties(cx: &Context) -> Result<Vec<(&str, &str)>, Failure> {
+    let mut properties = Vec::new();
+    for pair in cx
+        .many("property")
+        .flat_map(|list| list.trim().split_terminator(','))
+    {
+        let Some((name, value)) = pair.split_once('=').filter(|(name, _)| !name.is_empty()) else {
+            return Err(Failure::Usage(format!(
+                "--property holds \"{pair}\", it must be name=value"
+            )));
+        };
+        if properties.iter().any(|(known, _)| *known == name) {
+            return Err(Failure::Usage(format!(
+                "the property {name} is given twice"
+            )));
+        }
+        properties.push((name, value));
+    }
+    Ok(properties)
+}
+
+/// A broker takes its highest level in place of one that it does not have, and says nothing. Only unusual levels are checked, because an
+/// account that sends may lack the right to read settings.
+async fn check_level(cx: &Context, level: i32) -> Result<(), Failure> {
+    if level <= USUAL_LEVELS {
+        return Ok(());
+    }
+    let places = cx.places(None).await?;
+    let configs = cx
+        .all(&places, |place| cx.admin.broker_config(&place.addr))
+        .await;
+    let levels = configs.iter().flatten().filter_map(|config| {
+        Some(
+            pairs(config)
+                .get("messageDelayLevel")?
+                .split_whitespace()
+                .count(),
+        )
+    });
+    match levels.max() {
+        Some(highest) if level as usize > highest => Err(Failure::Usage(format!(
+            "--delay is {level}, but the highest level is {highest}: for a length of time, use --after {level}s"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 impl<'g> Common<'g> {
     fn of(cx: &'g Context) -> Result<Self, Failure> {
-        let pairs = cx.optional("property").unwrap_or_default();
-        let pairs = pairs.split(',').filter(|pair| !pair.is_empty());
-        let properties: Result<Vec<_>, Failure> = pairs
-            .map(|pair| {
-                pair.split_once('=').ok_or_else(|| {
-                    Failure::Usage(format!(
-                        "--property holds \"{pair}\", it must be name=value"
-                    ))
-                })
-            })
-            .collect();
         Ok(Self {
             topic: cx.text("TOPIC")?,
             key: cx.optional("key"),
             tag: cx.optional("tags"),
-            properties: properties?,
+            properties: properties(cx)?,
             wait: Wait::of(cx)?,
         })
     }
@@ -219,6 +263,9 @@ impl<'g> Input<'g> {
                         "give messages as words or with --file, not both".to_owned(),
                     ));
                 }
+                if cx.was_given("each") {
+                    return Err(Failure::Usage("--each has no effect on messages that are given as words: to read a file, put --file before its name".to_owned()));
+                }
                 Source::Words(words.into_iter())
             }
             "line" => Source::Text(Lines::open(path)?),
@@ -264,6 +311,9 @@ impl<'g> Input<'g> {
 async fn send(cx: &Context) -> Outcome {
     let mut input = Input::of(cx)?;
     let topic = input.common.topic;
+    if let Some(Wait::Level(level)) = input.common.wait {
+        check_level(cx, level).await?;
+    }
     let queue_id: Option<i32> = cx.optional_number("qid")?;
     let queue = match (cx.optional("broker"), queue_id) {
         (Some(broker), id) => Some(MessageQueue::new(topic, broker, id.unwrap_or(0))),
@@ -282,7 +332,11 @@ async fn send(cx: &Context) -> Outcome {
         }
         return Ok(
             Report::new(json!({ "dryRun": true, "messages": count, "bytes": bytes })).line(
-                format!("would send {count} messages of {bytes} bytes to {topic}"),
+                format!(
+                    "would send {} of {} to {topic}",
+                    text::count(count, "message"),
+                    text::count(bytes, "byte")
+                ),
             ),
         );
     }
@@ -335,7 +389,8 @@ async fn send(cx: &Context) -> Outcome {
     producer.shutdown().await;
     if unconfirmed > 0 {
         warn(&format!(
-            "mqadmin send: warning: {unconfirmed} messages are on their master, but its disk or its slaves did not confirm them"
+            "mqadmin send: warning: the master has stored {} that its disk or its slaves did not confirm",
+            text::count(unconfirmed, "message")
         ));
     }
     match (wrong, failed.pop()) {
@@ -348,16 +403,25 @@ async fn send(cx: &Context) -> Outcome {
                 "topic": topic, "sent": sent, "failed": count, "ms": ms, "ids": ids,
             });
             let hint = (!handles.is_empty()).then(|| {
-                format!("They wait for their time: `mqadmin timerList -t {topic}` shows them.")
+                if sent == 1 {
+                    format!("It waits for its time: `mqadmin timerList -t {topic}` shows it.")
+                } else {
+                    format!("They wait for their time: `mqadmin timerList -t {topic}` shows them.")
+                }
             });
             if hint.is_some() {
                 json["recallHandles"] = json!(handles);
             }
-            let line = format!("{sent} messages sent to {topic} in {ms} ms");
+            let line = format!(
+                "{} sent to {topic} in {ms} ms",
+                text::count(sent, "message")
+            );
             let mut report = Report::new(json).line(line).lines(hint);
             if let Some(error) = last {
-                report =
-                    report.partly(format!("{count} messages were not sent, the last: {error}"));
+                report = report.partly(format!(
+                    "{} not sent, the last: {error}",
+                    text::count_as(count, "message was", "messages were")
+                ));
             }
             if let Some(failure) = wrong {
                 report = report.partly(format!("stopped there: {}", failure.describe()));
@@ -380,7 +444,15 @@ struct Output<'g> {
 impl<'g> Output<'g> {
     fn of(cx: &'g Context) -> Result<Self, Failure> {
         let each = match (cx.text("each")?, cx.form) {
-            ("text", Form::Json) => "json",
+            ("text" | "body", Form::Json)
+                if cx.was_given("each") && cx.optional("file").is_none_or(|path| path == "-") =>
+            {
+                return Err(Failure::Usage(
+                    "--each and --output json ask for different forms: give only one of them"
+                        .to_owned(),
+                ));
+            }
+            ("text", Form::Json) if !cx.was_given("each") => "json",
             (each @ ("text" | "body" | "json"), _) => each,
             (each, _) => {
                 return Err(Failure::Usage(format!(
@@ -446,8 +518,10 @@ impl<'g> Output<'g> {
             .map_err(|error| Failure::io("cannot write the last messages", error))?;
         let path = cx.text("file")?;
         Ok(
-            Report::new(json!({ "file": path, "messages": self.written }))
-                .line(format!("{} messages written to {path}", self.written)),
+            Report::new(json!({ "file": path, "messages": self.written })).line(format!(
+                "{} written to {path}",
+                text::count(self.written, "message")
+            )),
         )
     }
 }
@@ -470,6 +544,8 @@ async fn consume(cx: &Context) -> Outcome {
             "--idle is {idle}, it must be from 0 to 86400 seconds"
         )));
     }
+    let mut output = Output::of(cx)?;
+    cx.expect_sets_of(topic).await?;
     let route = cx.admin.topic_route(topic).await?;
     if let Some(path) = cx
         .optional("file")
@@ -479,7 +555,6 @@ async fn consume(cx: &Context) -> Outcome {
             "would write messages of {topic} to {path}"
         )));
     }
-    let mut output = Output::of(cx)?;
     let Some(group) = cx.optional("group") else {
         for queue in route.readable.iter() {
             if output.is_full() {

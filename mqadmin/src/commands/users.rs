@@ -167,6 +167,18 @@ pub(super) fn keep_listed<T>(
     }
 }
 
+/// The addresses of the two brokers of a copy.
+pub(super) async fn source_and_target(cx: &Context) -> Result<(String, String), Failure> {
+    let from = cx.broker_addr(cx.text("fromBroker")?).await?;
+    let to = cx.broker_addr(cx.text("toBroker")?).await?;
+    if from == to {
+        return Err(Failure::Usage(format!(
+            "-f and -t are both {from}, so a copy has no effect: give a slave by its address"
+        )));
+    }
+    Ok((from, to))
+}
+
 /// The report of a copy, from the result for each name.
 pub(super) fn copied(
     kind: &str,
@@ -273,8 +285,7 @@ fn table(users: &[(&str, UserInfo)]) -> Report {
 }
 
 async fn copy(cx: &Context) -> Outcome {
-    let from = cx.broker_addr(cx.text("fromBroker")?).await?;
-    let to = cx.broker_addr(cx.text("toBroker")?).await?;
+    let (from, to) = source_and_target(cx).await?;
     let mut users = cx.admin.users_with_passwords(&from).await?;
     keep_listed(cx, "usernames", &mut users, |user| &user.username)?;
     let existing = cx.admin.users(&to, None).await?.into_iter();

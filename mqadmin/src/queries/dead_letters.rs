@@ -14,7 +14,7 @@ use crate::command::{Kind, Opt, Outcome, long, optional};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
-use crate::screen;
+use crate::{screen, text};
 
 /// The most dead letters that are listed.
 pub(crate) const MOST_LISTED: usize = 100_000;
@@ -360,6 +360,7 @@ pub(crate) async fn handle(cx: &Context, handling: Handling) -> Outcome {
             "give either --all, or a selection with --begin, --end, --tag, -k or -i".to_owned(),
         ));
     }
+    cx.expect_sets_of(&name::dlq_topic(group)).await?;
     // Letters that fail again meanwhile are not among these, so a replay ends.
     let all = DeadLetters::of(cx, group).await?;
     let (bar, mut count, mut failures) = (all.bar(), 0, Vec::new());
@@ -374,8 +375,8 @@ pub(crate) async fn handle(cx: &Context, handling: Handling) -> Outcome {
     let is_planned = !cx.admin.planned().is_empty();
     if count == 0 && !is_planned && !selection.is_all() && all.missing.is_empty() {
         return Err(Failure::NotFound(format!(
-            "none of the {} dead letters of group {group} matches: `mqadmin deadLetterList -g` shows them",
-            all.count()
+            "group {group} has {}, and none matches: `mqadmin deadLetterList -g` shows them",
+            text::count(all.count(), "dead letter")
         )));
     }
     let left = all.count() - count;

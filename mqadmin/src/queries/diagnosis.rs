@@ -222,8 +222,11 @@ async fn unread_queues(cx: &Context, masters: &[&Place], found: &mut Vec<Finding
                 Severity::Error,
                 "queues without readers",
                 format!(
-                    "topic {} at {}: {} queues are written, {} are read",
-                    topic.topic_name, place.broker, topic.write_queue_nums, topic.read_queue_nums
+                    "topic {} at {}: {} written, {} read",
+                    topic.topic_name,
+                    place.broker,
+                    text::count_as(topic.write_queue_nums, "queue is", "queues are"),
+                    text::count_as(topic.read_queue_nums, "is", "are")
                 ),
                 "consumers get no messages of the other queues",
                 "raise readQueueNums with `mqadmin updateTopic --patch -r`",
@@ -421,8 +424,8 @@ async fn own_figures(cx: &Context, alive: &[&Place], found: &mut Vec<Finding>) {
                 Severity::Error,
                 "damaged records",
                 format!(
-                    "{} parts of the commit log at {}",
-                    damaged.records.len(),
+                    "{} of the commit log at {}",
+                    text::count(damaged.records.len(), "part"),
                     place.addr
                 ),
                 "they are never served: their messages are lost at this broker",

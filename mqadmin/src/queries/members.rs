@@ -26,7 +26,7 @@ pub(crate) async fn all_connections(
         .await;
     let (mut all, mut failed, mut found) = (ConsumerConnection::default(), None, false);
     let mut extras = ClientVersions::default();
-    for answer in answers {
+    for (addr, answer) in brokers.iter().zip(answers) {
         match answer {
             Ok(part) => {
                 found = true;
@@ -45,7 +45,12 @@ pub(crate) async fn all_connections(
                 all.message_model = all.message_model.or(part.message_model);
                 all.consume_from_where = all.consume_from_where.or(part.consume_from_where);
             }
-            Err(error) => failed = Some(error),
+            Err(error) => {
+                if error.code().is_none() {
+                    cx.reach.note_silent(addr);
+                }
+                failed = Some(error);
+            }
         }
     }
     all.connection_set

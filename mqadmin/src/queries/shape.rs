@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use crate::text;
+
 /// Most bytes of a binary body in a text. JSON has all of them.
 const BYTES_SHOWN: usize = 256;
 
@@ -18,8 +20,8 @@ pub(crate) fn body_text(body: &[u8]) -> Cow<'_, str> {
         || {
             let more = if body.len() > BYTES_SHOWN { "…" } else { "" };
             format!(
-                "({} bytes, binary) {}{more}",
-                body.len(),
+                "({}, binary) {}{more}",
+                text::count(body.len(), "byte"),
                 to_hex(&body[..body.len().min(BYTES_SHOWN)])
             )
             .into()

@@ -31,6 +31,11 @@ pub(crate) async fn rate(cx: &Context, masters: &[String], kind: &str, key: &str
     let answers = cx
         .all(masters, |addr| cx.admin.broker_stats(addr, kind, key))
         .await;
+    for (addr, answer) in masters.iter().zip(&answers) {
+        if answer.as_ref().is_err_and(|error| error.code().is_none()) {
+            cx.reach.note_silent(addr);
+        }
+    }
     answers
         .iter()
         .filter_map(|answer| answer.as_ref().ok())

@@ -6,8 +6,8 @@ use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{
     AddWritePermOfBrokerRequest, AddWritePermOfBrokerResponse, MASTER_EPOCH,
     QueryDataVersionRequest, QueryDataVersionResponse, REPLACED_MASTER, RegisterBrokerRequest,
-    RegisterBrokerResponse, TAKES_PARTS, UnRegisterBrokerRequest, WipeWritePermOfBrokerRequest,
-    WipeWritePermOfBrokerResponse,
+    RegisterBrokerResponse, TAKES_PARTS, UnRegisterBrokerRequest, WITH_ABSENT_SETS,
+    WipeWritePermOfBrokerRequest, WipeWritePermOfBrokerResponse,
 };
 use minimq_remoting::Connection;
 
@@ -146,7 +146,12 @@ impl State {
         } else {
             Flavour::Fastjson
         };
-        done(request).with_body(self.view.cluster_info().to_json(flavour))
+        let info = if request.ext.get(WITH_ABSENT_SETS).is_some() {
+            self.view.cluster_info_with_absent_sets()
+        } else {
+            self.view.cluster_info()
+        };
+        done(request).with_body(info.to_json(flavour))
     }
 
     pub(super) fn wipe_write_permission(&self, request: &Command, patience: Patience) -> Answered {

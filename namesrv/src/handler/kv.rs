@@ -8,6 +8,7 @@ use minimq_protocol::header::{
 use minimq_protocol::{Command, HeaderError};
 
 use super::{Answered, Refusal, State, done};
+use crate::kv_config::ORDER_TOPIC_CONFIG;
 
 /// In RocketMQ 3.x: returns the keys with a value. In 5.x this code means something else.
 pub(super) const GET_KV_CONFIG_BY_VALUE: i32 = 217;
@@ -27,6 +28,9 @@ impl State {
             } => Refusal::error("namespace or key is null"),
             error => error.into(),
         })?;
+        if header.namespace == ORDER_TOPIC_CONFIG {
+            check_order(header.value)?;
+        }
         self.kv
             .put(header.namespace, header.key, header.value)
             .map_err(not_stored)?;
@@ -94,6 +98,21 @@ impl State {
             header.namespace
         );
         Ok(done(request))
+    }
+}
+
+/// Producers get this value in the route of the topic, and cannot send if they cannot parse it.
+fn check_order(value: &str) -> Result<(), Refusal> {
+    let is_valid = |item: &str| {
+        item.split_once(':').is_some_and(|(broker, queues)| {
+            !broker.is_empty() && broker == broker.trim() && queues.parse::<u16>().is_ok()
+        })
+    };
+    match value.split_terminator(';').find(|item| !is_valid(item)) {
+        Some(item) => Err(Refusal::error(format!(
+            "the order configuration has \"{item:.64}\": expected BROKER:QUEUES, as in broker-a:4;broker-b:4"
+        ))),
+        None => Ok(()),
     }
 }
 

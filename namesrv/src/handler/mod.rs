@@ -132,6 +132,10 @@ impl State {
 
     /// Removes brokers that have been silent for too long. Waits for the registry's lock.
     pub(crate) fn scan(&self) {
+        let kept_ms = self.config.get().absent_broker_keep_time.into();
+        self.registry
+            .lock()
+            .forget_absent_sets(self.now_ms(), kept_ms);
         let changes = self.registry.lock().scan(self.now_ms());
         for change in &changes {
             if let Change::Expired { connection, .. } = change

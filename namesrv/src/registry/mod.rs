@@ -8,6 +8,7 @@
 //! Invariants: every address of a broker is alive; every broker has an address, every cluster a broker, every topic a
 //! queue; topics only refer to registered brokers; only masters add topics.
 
+mod absent;
 mod broker;
 mod change;
 mod permission;

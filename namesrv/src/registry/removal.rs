@@ -64,6 +64,11 @@ impl Registry {
         changes
     }
 
+    /// Forgets the sets that lost their last address at least `kept_ms` ago. Must be called every few seconds.
+    pub(crate) fn forget_absent_sets(&self, now_ms: i64, kept_ms: i64) {
+        self.view.absent.expire(now_ms, kept_ms);
+    }
+
     /// Deletes a topic, at all brokers or only at those of `cluster`. Does nothing if the topic does not exist.
     pub fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) -> Vec<Change> {
         let Some(route) = self.view.route(topic) else {
@@ -129,8 +134,11 @@ impl Registry {
         );
         self.change_directory(|directory| {
             directory.brokers.remove(name);
-            directory.clusters.retain(|_, names| {
-                names.remove(name);
+            directory.clusters.retain(|cluster, names| {
+                if names.remove(name) {
+                    let set = (cluster.clone(), name.clone());
+                    self.view.absent.add(set, self.rules.max_brokers);
+                }
                 !names.is_empty()
             });
         });

@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use dashmap::DashMap;
 use minimq_protocol::body::{ClusterInfo, TopicList};
 
+use super::absent::AbsentSets;
 use super::broker::Broker;
 use super::route::{Route, TopicQueue};
 
@@ -21,6 +22,7 @@ const HAS_UNIT_SUB: i32 = 2;
 pub struct View {
     pub(super) topics: DashMap<Box<str>, Arc<Route>>,
     pub(super) directory: ArcSwap<Directory>,
+    pub(super) absent: AbsentSets,
 }
 
 /// Brokers and clusters at one moment.
@@ -77,6 +79,13 @@ impl View {
                 })
                 .collect(),
         }
+    }
+
+    /// Answer 106, whose clusters also name the sets that have recently lost their last address.
+    pub(crate) fn cluster_info_with_absent_sets(&self) -> ClusterInfo {
+        let mut info = self.cluster_info();
+        self.absent.add_to(&mut info);
+        info
     }
 
     /// Answer 206: all topics, sorted.

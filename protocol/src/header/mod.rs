@@ -216,9 +216,30 @@ pub fn is_true(text: &[u8]) -> bool {
     text == b"1" || text.eq_ignore_ascii_case(b"true")
 }
 
+/// The fields that choose what an administrative request changes. A misspelt `true` would do something else than was asked for, and
+/// report success. Other fields are read as leniently as RocketMQ reads them, because clients depend on that.
+const STRICT_BOOLEANS: &[&str] = &[
+    "admin",
+    "cleanOffset",
+    "deadLetter",
+    "force",
+    "isForce",
+    "offline",
+    "removeOffset",
+    "replay",
+];
+
 impl<'a> FieldValue<'a> for bool {
-    fn read(_: &'static str, raw: Text<'a>) -> Result<Self, HeaderError> {
-        Ok(is_true(raw.as_bytes()))
+    fn read(field: &'static str, raw: Text<'a>) -> Result<Self, HeaderError> {
+        let text = raw.as_bytes();
+        if is_true(text) {
+            return Ok(true);
+        }
+        let is_false = text.eq_ignore_ascii_case(b"false") || text == b"0" || text.is_empty();
+        if !is_false && STRICT_BOOLEANS.contains(&field) {
+            return Err(HeaderError::malformed(field, raw.as_str(), "true or false"));
+        }
+        Ok(false)
     }
 
     fn write(&self, name: &FieldName, sink: &mut impl FieldSink) {

@@ -20,6 +20,14 @@ pub const REPLACED_MASTER: &str = "replacedMaster";
 /// filter server with its statistics. It is absent if all is well.
 pub const TROUBLE: &str = "trouble";
 
+/// The figure of a broker (28) that has its version of mini-MQ.
+#[doc(hidden)]
+pub const MINIMQ_VERSION: &str = "minimqVersion";
+
+/// With this field in request 106, the clusters of the answer also name the broker sets that have recently lost their last address.
+#[doc(hidden)]
+pub const WITH_ABSENT_SETS: &str = "withAbsentSets";
+
 header! {
     /// Code 100.
     pub struct PutKVConfigRequest<'a> {

@@ -116,6 +116,11 @@ pub(crate) fn update(broker: &Arc<Broker>, request: &Command) -> Handled {
     for (key, origin) in &update.overridden_at_start {
         tracing::warn!(key, "at the next start {origin} will override this change");
     }
+    if update.changed("listenPort") {
+        tracing::warn!(
+            "routes name the new listenPort at once, but the broker keeps the port of its start until it is restarted"
+        );
+    }
     apply(broker);
     if ["brokerIP1", "listenPort", "brokerPermission"]
         .into_iter()

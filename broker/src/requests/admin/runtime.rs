@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use minimq_protocol::body::KvTable;
-use minimq_protocol::header::TROUBLE;
+use minimq_protocol::header::{MINIMQ_VERSION, TROUBLE};
 use minimq_protocol::{Command, name, version};
 use minimq_store::io::Space;
 
@@ -51,6 +51,7 @@ impl Table {
         );
         self.put("brokerVersion", version::CURRENT);
         self.put("brokerVersionDesc", version::name(version::CURRENT));
+        self.put(MINIMQ_VERSION, env!("CARGO_PKG_VERSION"));
         let opens = broker
             .config
             .get()

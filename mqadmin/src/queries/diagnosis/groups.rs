@@ -54,7 +54,11 @@ pub(super) async fn examine(
                 finding(
                     Severity::Warning,
                     "group without consumers",
-                    format!("group {}: {} messages wait", group.group, group.diff),
+                    format!(
+                        "group {}: {}",
+                        group.group,
+                        text::count_as(group.diff, "message waits", "messages wait")
+                    ),
                     "no member is connected to any master",
                     "start a consumer, or delete the group with `mqadmin deleteSubGroup`",
                 )

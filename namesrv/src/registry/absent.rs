@@ -1,0 +1,71 @@
+//! The broker sets that have lost their last address. Routes forget them at once. Tools ask for them, because otherwise a command for
+//! a whole cluster would leave a stopped broker out and report success.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use minimq_protocol::body::ClusterInfo;
+use parking_lot::Mutex;
+
+/// The names of a cluster and of a set in it.
+type SetName = (Arc<str>, Arc<str>);
+
+/// Each set has the time of the first scan after it left, ms.
+#[derive(Debug, Default)]
+pub(super) struct AbsentSets(Mutex<BTreeMap<SetName, Option<i64>>>);
+
+impl AbsentSets {
+    /// Remembers a set, unless `limit` others are absent already.
+    pub(super) fn add(&self, set: SetName, limit: usize) {
+        let mut sets = self.0.lock();
+        sets.remove(&set);
+        if sets.len() < limit {
+            sets.insert(set, None);
+        }
+    }
+
+    /// Forgets the sets that left at least `kept_ms` ago.
+    pub(super) fn expire(&self, now_ms: i64, kept_ms: i64) {
+        self.0
+            .lock()
+            .retain(|_, since_ms| now_ms - *since_ms.get_or_insert(now_ms) < kept_ms);
+    }
+
+    /// Adds the names of the sets that have not come back to their clusters.
+    pub(super) fn add_to(&self, info: &mut ClusterInfo) {
+        for (cluster, name) in self.0.lock().keys() {
+            if !info.broker_addr_table.contains_key(&**name) {
+                let names = info
+                    .cluster_addr_table
+                    .entry(cluster.to_string())
+                    .or_default();
+                names.push(name.to_string());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limited_number_of_sets_is_remembered_for_a_limited_time() {
+        let absent = AbsentSets::default();
+        let names = || {
+            let mut info = ClusterInfo::default();
+            absent.add_to(&mut info);
+            info.cluster_addr_table.remove("C").unwrap_or_default()
+        };
+        for name in ["a", "b", "c"] {
+            absent.add(("C".into(), name.into()), 2);
+        }
+        absent.expire(1000, 100);
+        // It has come back, and leaves again.
+        absent.add(("C".into(), "b".into()), 2);
+        absent.expire(1099, 100);
+        assert_eq!(names(), ["a", "b"]);
+        absent.expire(1100, 100);
+        assert_eq!(names(), ["b"]);
+    }
+}

@@ -1,0 +1,161 @@
+//! A command for a cluster names each broker set that it did not reach, and ends with status 4.
+
+use minimq::{Cluster, Role};
+use minimq_testkit::ports;
+
+use super::support::{Lab, WAIT, commit, runtime};
+
+/// Commands that need the master of each set.
+const FOR_MASTERS: &[&str] = &[
+    "updateTopic -c DefaultCluster -t New",
+    "updateTopic -c DefaultCluster -t T --patch -o true",
+    "updateTopicPerm -c DefaultCluster -t T -p 6",
+    "deleteTopic -c DefaultCluster -t New",
+    "updateSubGroup -c DefaultCluster -g New",
+    "setConsumeMode -c DefaultCluster -t T -g New -m POP",
+    "getConsumerConfig -g New",
+    "deleteSubGroup -c DefaultCluster -g New",
+    "updateBrokerConfig -c DefaultCluster -k traceOn -v true",
+    "exportMetadata -c DefaultCluster -f FOLDER",
+    "exportConfigs -c DefaultCluster -f FOLDER",
+    "exportMetrics -c DefaultCluster -f FOLDER",
+    "importMetadata FOLDER/metadata.json -c DefaultCluster",
+    "cloneGroupOffset -s G -d H -t T",
+    "groupList",
+    "heldPulls -c DefaultCluster",
+    "filterVersions",
+    "timerList -t T",
+    "consumerProgress",
+    "statsAll",
+    "status",
+    "top --times 1",
+    "startMonitoring --times 1",
+    "clusterRT -a 1 --times 1",
+];
+
+/// Commands that a slave can serve too.
+const FOR_MEMBERS: &[&str] = &[
+    "brokerStatus -c DefaultCluster",
+    "getBrokerConfig -c DefaultCluster",
+    "cleanExpiredCQ",
+    "configCheck",
+    "haStatus",
+    "queryMsgByKey -t T -k key",
+    "resetOffsetByTime -g G -t T -s beginning",
+    "skipAccumulatedMessage -g G -t T",
+];
+
+/// Two sets with a topic `T`, of which the group `G` has an offset.
+fn two_sets(replicas: usize) -> Lab {
+    let builder = Cluster::builder()
+        .brokers(2)
+        .replicas(replicas)
+        .filter_servers(0);
+    let lab = Lab {
+        cluster: runtime().block_on(builder.start()).unwrap(),
+    };
+    lab.ok(&format!("clusterWait --brokers {}", 2 * replicas));
+    lab.topic("T", 1);
+    lab.topic("%RETRY%G", 1);
+    lab.ok("updateSubGroup -c DefaultCluster -g G");
+    lab.ok("updateOrderConf -t T -m put -v broker-a:1;broker-b:1");
+    lab.send("T", "one", "-k key -b broker-a");
+    WAIT.until("the index", || {
+        lab.line("queryMsgByKey -t T -k key").status == 0
+    });
+    commit(&lab, "G", "T", 0);
+    lab
+}
+
+fn stop_second_master(lab: &Lab) {
+    runtime()
+        .block_on(lab.cluster.stop_role(Role::Broker(1)))
+        .unwrap();
+    WAIT.until("the master to leave", || {
+        !lab.line("clusterList").out.contains(lab.broker(1))
+    });
+}
+
+fn assert_all_name_the_second_set(lab: &Lab, lines: &[&str]) {
+    let folder = tempfile::tempdir().unwrap();
+    let wrong: Vec<_> = lines
+        .iter()
+        .map(|line| {
+            (
+                line,
+                lab.line(&line.replace("FOLDER", folder.path().to_str().unwrap())),
+            )
+        })
+        .filter(|(_, run)| {
+            run.status != 4 || !run.err.contains("broker-b") || run.out.contains("from cluster")
+        })
+        .collect();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(lab.ok("updateOrderConf -t T -m get").contains("broker-b:1"));
+}
+
+#[test]
+fn a_set_without_a_master_is_named() {
+    let lab = two_sets(2);
+    stop_second_master(&lab);
+    assert_all_name_the_second_set(&lab, FOR_MASTERS);
+    assert_all_name_the_second_set(&lab, &["updateTopic -c DefaultCluster -t New --dry-run"]);
+    lab.ok("brokerStatus -c DefaultCluster");
+    lab.ok("updateTopic -b broker-a -t One");
+}
+
+#[test]
+fn a_set_whose_master_does_not_answer_is_named() {
+    let lab = two_sets(1);
+    let port = ports::free(1);
+    let run = lab.line(&format!(
+        "updateBrokerConfig -b broker-b -k listenPort -v {port}"
+    ));
+    assert!(
+        run.status == 0 && run.err.contains("old port until it is restarted"),
+        "{run:?}"
+    );
+    WAIT.until("the new port in the routes", || {
+        lab.line("clusterList").status == 4
+    });
+    assert_all_name_the_second_set(&lab, FOR_MASTERS);
+    assert_all_name_the_second_set(&lab, FOR_MEMBERS);
+    let (_, undo) = run.err.split_once("To undo this: mqadmin ").unwrap();
+    lab.ok(undo);
+    WAIT.until("the old port in the routes", || {
+        lab.line("clusterList").status == 0
+    });
+}
+
+#[test]
+fn a_set_that_has_left_is_named_until_it_is_back_or_forgotten() {
+    let lab = two_sets(1);
+    stop_second_master(&lab);
+    assert_all_name_the_second_set(&lab, FOR_MASTERS);
+    assert_all_name_the_second_set(&lab, FOR_MEMBERS);
+    assert_all_name_the_second_set(
+        &lab,
+        &[
+            "consume T",
+            "printMsg -t T",
+            "findMessages T",
+            "topicStatus -t T",
+            "consumerProgress -g G",
+            "deadLetterList",
+            "deadLetterReplay -g G --all",
+        ],
+    );
+    assert!(
+        lab.fails("getConsumerConfig -g Other", 5)
+            .contains("broker-b was not reached")
+    );
+
+    let is_complete = || lab.line("groupList").status == 0;
+    runtime()
+        .block_on(lab.cluster.start_role(Role::Broker(1)))
+        .unwrap();
+    WAIT.until("the set to be back", is_complete);
+    stop_second_master(&lab);
+    lab.ok("updateNamesrvConfig -k absentBrokerKeepTime -v 0");
+    WAIT.until("the set to be forgotten", is_complete);
+}
