@@ -133,6 +133,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         stats: stats.clone(),
         registration: registration.clone(),
         lacks_system_items: AtomicBool::new(false),
+        group_deleted_ms: Default::default(),
         inherited_end: AtomicI64::new(0),
     });
     let waiting = Arc::new(Waiting {

@@ -21,6 +21,8 @@ crate::config! {
         shutdown_s: u64 = 3, "grpcShutdownTimeSeconds", range(0..=600);
         /// Maximum number of connections at the proxy, and of producers and consumers behind them.
         max_connections: usize = 10_000, "grpcMaxConnections", range(1..=1_000_000);
+        /// Keeps the namespaces of SDK clients apart: topic or group `A` of namespace `N` is `N%A` at the brokers.
+        enable_namespaces: bool = false, "grpcEnableNamespaces";
         /// Maximum number of open calls on one connection to the proxy.
         max_streams: usize = 2_000, "grpcMaxConcurrentCallsPerConnection", range(1..=1_000_000);
         /// Maximum number of calls that wait for messages at the proxy.

@@ -29,9 +29,15 @@ pub enum RefusalKind {
     NoSlave,
     /// The master has made the change, but its disk or its slaves did not confirm it in time.
     Unconfirmed,
+    /// The topic no longer takes messages in the queue that a proxy has chosen. Ask the name servers and try again.
+    StaleRoute,
+    /// The topic's attribute `message.type` names another type.
+    WrongMessageType,
+    /// The bodies that a proxy has sent exceed this broker's `maxMessageSize`.
+    BodyTooLarge,
 }
 
-const NAMES: [(RefusalKind, &str); 7] = [
+const NAMES: [(RefusalKind, &str); 10] = [
     (RefusalKind::NotMaster, "notMaster"),
     (RefusalKind::Stopping, "stopping"),
     (RefusalKind::DiskFull, "diskFull"),
@@ -39,6 +45,9 @@ const NAMES: [(RefusalKind, &str); 7] = [
     (RefusalKind::StoreFailed, "storeFailed"),
     (RefusalKind::NoSlave, "noSlave"),
     (RefusalKind::Unconfirmed, "unconfirmed"),
+    (RefusalKind::StaleRoute, "staleRoute"),
+    (RefusalKind::WrongMessageType, "wrongMessageType"),
+    (RefusalKind::BodyTooLarge, "bodyTooLarge"),
 ];
 
 impl RefusalKind {

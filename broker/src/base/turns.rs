@@ -10,10 +10,11 @@ pub(crate) enum Peer {
     Consumers,
     FilterServers,
     Slaves,
+    OtherSets,
 }
 
 /// Turns for the work that waits for each kind of [`Peer`]. One that is silent holds up only the requests that need it.
-pub(crate) struct PeerTurns([Arc<Semaphore>; 3]);
+pub(crate) struct PeerTurns([Arc<Semaphore>; 4]);
 
 impl PeerTurns {
     /// With so many turns for each kind.

@@ -1,6 +1,7 @@
 //! Creates, changes and deletes consumer groups on request.
 
 use std::collections::HashSet;
+use std::sync::atomic::Ordering;
 
 use minimq_protocol::body::{FullGroup, RetryPolicy, SubscriptionGroupConfig, TopicConfig};
 use minimq_protocol::name;
@@ -68,6 +69,19 @@ impl Catalog {
         Ok((durability.until(writer.end()), changes_topic))
     }
 
+    /// Adds a group with the settings that another broker set has for it, unless it exists by now.
+    pub(crate) fn copy_group(&self, mut group: FullGroup, from: &str) -> Result<(), Refusal> {
+        check(&mut group).map_err(Refusal::error)?;
+        let name = group.group_name.clone();
+        check_new_name(&name).map_err(Refusal::error)?;
+        let mut writer = self.log.writer()?;
+        if !self.groups.contains(&name) {
+            self.add_group(&mut writer, group)?;
+            tracing::info!(group = name, from, "consumer group copied");
+        }
+        Ok(())
+    }
+
     /// The group's retry topic with as many queues as the group's setting says, if it exists and has fewer. Queues are never removed,
     /// because they may contain messages.
     fn with_more_queues(&self, group: &SubscriptionGroupConfig) -> Option<TopicConfig> {
@@ -91,6 +105,8 @@ impl Catalog {
         let durability = self.log.begin_change().synced();
         let mut writer = self.log.writer()?;
         let version = self.groups.version().next(self.clock.now_ms());
+        self.group_deleted_ms
+            .store(self.clock.now_ms(), Ordering::SeqCst);
         let was_there = self.groups.contains(group);
         let settings = was_there.then(|| Change::GroupDeleted(version, group.to_owned()));
 

@@ -41,6 +41,8 @@ pub(crate) struct Catalog {
     pub(crate) lacks_system_items: AtomicBool,
     /// Where the log of a master without a journal ended, if this broker has replaced one.
     pub(crate) inherited_end: AtomicI64,
+    /// When a request has last deleted a group, ms since 1970.
+    pub(crate) group_deleted_ms: AtomicI64,
 }
 
 impl Catalog {

@@ -40,6 +40,14 @@ impl Catalog {
         Some(made)
     }
 
+    /// Refuses a group that does not exist, without creating it.
+    pub(crate) fn check_group_exists(&self, group: &str) -> Result<(), Refusal> {
+        if self.groups.contains(group) {
+            return Ok(());
+        }
+        Err(self.group_missing(group))
+    }
+
     /// Refuses so many more groups if they would be over the limit.
     pub(super) fn check_room_for_groups(&self, added: usize) -> Result<(), Refusal> {
         let count = self.groups.len();
@@ -56,7 +64,7 @@ impl Catalog {
         }))
     }
 
-    fn add_group(
+    pub(super) fn add_group(
         &self,
         writer: &mut Writer<'_, StoreLog>,
         group: FullGroup,

@@ -37,6 +37,8 @@ minimq_common::config! {
         max_held_pulls: usize = 200_000, "maxHeldPulls", mutable, range(1..=10_000_000);
         /// Maximum number of topics.
         max_topics: usize = 200_000, "maxTopics", mutable, range(1..=10_000_000);
+        /// Refuses a classic client's message if its type is not the topic's `message.type`. Messages of SDKs are always checked.
+        check_message_type: bool = false, "enableTopicMessageTypeCheck", mutable;
         /// Maximum number of consumer groups.
         max_groups: usize = 200_000, "maxGroups", mutable, range(1..=10_000_000);
         /// Maximum number of stored offsets of consumer groups. A group has one for each queue.

@@ -3,6 +3,7 @@
 
 mod plan;
 mod properties;
+mod topic_rules;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -22,8 +22,8 @@ use crate::config::BrokerConfig;
 use crate::log::records::{delay_place, illegal_message};
 use crate::waiting::{due_of, refuse_timer};
 
-use super::Sends;
 use super::properties::rewrite;
+use super::{Sends, topic_rules};
 
 /// First version whose `maxReconsumeTimes` counts (V3_4_9).
 pub(crate) const RECONSUME_LIMIT_VERSION: i32 = 121;
@@ -96,6 +96,9 @@ impl Planner<'_> {
             version,
             sdk_peer,
         } = request;
+        if sdk_peer.is_some() || self.config.check_message_type {
+            self.check_topic_rules(&header, body, sdk_peer.is_some())?;
+        }
         let (topic, queue_id) = self.target(&header)?;
         let multi_tag = match topic.topic_filter_type {
             TopicFilterType::MultiTag => message_flag::MULTI_TAGS,
@@ -122,6 +125,28 @@ impl Planner<'_> {
             self.batch(plan, sdk_peer.is_some(), scratch)
         } else {
             self.single(plan, version, scratch)
+        }
+    }
+
+    fn check_topic_rules(
+        &self,
+        header: &SendMessageRequest<'_>,
+        body: &[u8],
+        is_of_sdk: bool,
+    ) -> Result<(), Refusal> {
+        if is_of_sdk {
+            let limit = usize::try_from(self.config.store.max_message_size).unwrap_or(0);
+            topic_rules::check_bodies(header.batch, body, limit)?;
+        }
+        let Some(topic) = self.sends.topics.entry(header.topic) else {
+            return Ok(());
+        };
+        if is_of_sdk {
+            topic_rules::check_queue(&topic, header.queue_id)?;
+        }
+        match topic.extras.message_type() {
+            Some(wanted) => topic_rules::check_type(wanted, header, body),
+            None => Ok(()),
         }
     }
 
@@ -377,14 +402,8 @@ impl Planner<'_> {
         let limit = usize::try_from(self.config.store.max_message_size).unwrap_or(0);
         let transactional =
             message_flag::transaction(plan.sys_flag) != message_flag::TRANSACTION_NONE;
-        // An SDK knows only a limit for its bodies. It cannot know what the proxy adds to each.
-        let is_too_large = if is_of_sdk {
-            let records = batch::records(plan.body).map_while(Result::ok);
-            plan.body.len() > limit
-                && records.map(|record| record.body.len()).sum::<usize>() > limit
-        } else {
-            plan.body.len() > limit
-        };
+        // Of an SDK, only the bodies count: see `topic_rules`.
+        let is_too_large = !is_of_sdk && plan.body.len() > limit;
         if is_too_large || transactional || found.delay_level > 0 {
             return Err(illegal());
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::body::{ClientVersions, HeartbeatData, SubscriptionData};
-use minimq_protocol::header::sdk_peer;
+use minimq_protocol::header::{EXISTING_GROUP, sdk_peer};
 use minimq_protocol::{Command, name, perm};
 use minimq_remoting::Connection;
 
@@ -99,6 +99,9 @@ fn register(
         let group = consumer.group_name.as_str();
         if group.is_empty() {
             continue;
+        }
+        if request.ext.contains(EXISTING_GROUP) {
+            broker.catalog.check_group_exists(group)?;
         }
         let settings = broker.catalog.group_or_create(group);
         // A slave has the retry topics of its master.

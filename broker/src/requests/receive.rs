@@ -8,8 +8,9 @@ use bytes::Bytes;
 use minimq_protocol::body::BatchAckRequest;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
-    AckMessageRequest, ChangeInvisibleTimeRequest, LAST_ERROR, LONGEST_INVISIBLE_MS, MOST_RECEIVED,
-    PopMessageRequest, PopMessageResponse, ReceiptHandle, STALE,
+    AckMessageRequest, ChangeInvisibleTimeRequest, EXISTING_GROUP, LAST_ERROR,
+    LONGEST_INVISIBLE_MS, MOST_RECEIVED, PopMessageRequest, PopMessageResponse, ReceiptHandle,
+    STALE,
 };
 use minimq_protocol::{Command, RequestId};
 use minimq_remoting::Responder;
@@ -59,6 +60,11 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) {
                     .catalog
                     .check_group_length(header.consumer_group)?;
                 cx.broker.catalog.check_topic_length(header.topic)?;
+                if request.ext.contains(EXISTING_GROUP) {
+                    cx.broker
+                        .catalog
+                        .check_group_exists(header.consumer_group)?;
+                }
                 let wanted = ReceiveRequest {
                     rights: cx.rights.clone(),
                     queue_id: (header.queue_id >= 0).then_some(header.queue_id),

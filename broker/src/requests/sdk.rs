@@ -2,26 +2,47 @@
 
 use std::sync::Arc;
 
-use minimq_protocol::header::{DescribeForSdkRequest, DescribeForSdkResponse};
+use minimq_protocol::header::{
+    DescribeForSdkRequest, DescribeForSdkResponse, GROUP_SETTINGS, LARGEST_BODY, SdkCaller,
+};
 use minimq_protocol::{Command, name};
+use tokio::runtime::Handle;
 
-use crate::base::Refusal;
+use crate::base::{Peer, Refusal};
 use crate::catalog::Wanted;
 use crate::clients::filter_for;
 use crate::consume::receive::pause_ms;
 use crate::services::Broker;
 
-use super::context::{PendingResponse, success};
+use super::context::{Handled, PendingResponse, RequestContext, success};
+use super::outgoing::copy_missing_group;
 
 /// The queues of a new topic, as many as stock producers ask for.
 const QUEUES: i32 = 4;
 /// The pauses of so many attempts are listed.
 const MOST_PAUSES: i32 = 64;
 
-pub(crate) fn describe(
-    broker: &Arc<Broker>,
-    request: &Command,
-) -> Result<PendingResponse, Refusal> {
+pub(crate) fn serve(cx: &mut RequestContext<'_, '_>, request: Command) {
+    let group = request.ext.get("consumerGroup");
+    if request.ext.contains(GROUP_SETTINGS) {
+        let handled = group_settings(cx.broker, &request, group.unwrap_or_default());
+        cx.reply(request.id(), handled);
+    } else if group.is_some_and(|group| !cx.broker.groups.contains(group)) {
+        cx.slow_with(Peer::OtherSets, request, describe);
+    } else {
+        cx.slow(request, describe);
+    }
+}
+
+/// For another broker, which lacks the group.
+fn group_settings(broker: &Broker, request: &Command, group: &str) -> Handled {
+    match broker.groups.entry(group) {
+        Some(settings) => Ok(success(request).with_body(settings.to_wire())),
+        None => Err(broker.catalog.group_missing(group)),
+    }
+}
+
+fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     let header: DescribeForSdkRequest<'_> = request.header()?;
     if let Some(expression) = header.exp {
         filter_for(expression, header.exp_type, false, &broker.config.get())?;
@@ -49,6 +70,12 @@ pub(crate) fn describe(
     };
     let pauses;
     if let Some(group) = header.consumer_group {
+        if !broker.groups.contains(group)
+            && let Ok(caller) = request.header::<SdkCaller<'_>>()
+        {
+            let copy = copy_missing_group(&broker.catalog, &broker.client, group, &caller);
+            Handle::current().block_on(copy)?;
+        }
         let made = broker.catalog.group_or_create(group).ok_or_else(|| {
             let missing = format!(
                 "group {group} does not exist: create it with `mqadmin updateSubGroup -g {group}`"
@@ -68,7 +95,10 @@ pub(crate) fn describe(
             .join(",");
         answer.pauses = Some(&pauses);
     }
-    let answer = success(request).with_header(&answer);
+    let largest_body = broker.config.get().store.max_message_size.to_string();
+    let answer = success(request)
+        .with_header(&answer)
+        .with_ext(LARGEST_BODY, &largest_body);
     Ok(match new {
         Some(_) => {
             PendingResponse::after(durability.until(broker.log.end()), answer).and_registered(true)

@@ -145,7 +145,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::ACK_MESSAGE => receive::acknowledge(cx, &command),
         request::BATCH_ACK_MESSAGE => receive::acknowledge_batch(cx, &command),
         request::CHANGE_MESSAGE_INVISIBLETIME => receive::change_invisible_time(cx, &command),
-        request::DESCRIBE_FOR_SDK => cx.slow(command, sdk::describe),
+        request::DESCRIBE_FOR_SDK => sdk::serve(cx, command),
         request::QUERY_ASSIGNMENT => assignment::query_assignment(cx, command),
         request::SET_MESSAGE_REQUEST_MODE => cx.slow(command, assignment::set_mode),
         request::GET_RECEIVED_QUEUES => cx.slow_as(command, received_queues::received_queues),

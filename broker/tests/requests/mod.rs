@@ -15,6 +15,7 @@ mod in_sync;
 mod journal;
 mod journal_failover;
 mod limits;
+mod message_types;
 mod newer_tools;
 mod numbering;
 mod other_clients;

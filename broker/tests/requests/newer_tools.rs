@@ -119,7 +119,7 @@ fn plain_topic(topic: &str) -> Command {
     })
 }
 
-fn topic_with(topic: &str, changes: &str) -> Command {
+pub(super) fn topic_with(topic: &str, changes: &str) -> Command {
     plain_topic(topic).with_ext("attributes", changes)
 }
 

@@ -13,6 +13,8 @@ body! {
         clients: i64 = "clients";
         /// Its open connections.
         connections: i64 = "connections";
+        /// Its clients that set a namespace, which it ignores.
+        ignored_namespaces: i64 = "ignoredNamespaces";
         /// Whether it has been asked to stop.
         is_stopping: bool = "stopping";
         /// Why it cannot serve new clients.

@@ -86,6 +86,9 @@ impl ConsumerRunningInfo {
     pub const CLIENT_VERSION: &'static str = "PROP_CLIENT_VERSION";
     /// Start time, ms.
     pub const CONSUMER_START_TIMESTAMP: &'static str = "PROP_CONSUMER_START_TIMESTAMP";
+    /// Marks a member in receive mode that reports another type than `CONSUME_POP`, at which the tools of RocketMQ 4.x fail.
+    #[doc(hidden)]
+    pub const RECEIVES: &'static str = "PROP_RECEIVES";
 }
 
 wire_enum! {

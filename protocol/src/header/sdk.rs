@@ -10,6 +10,15 @@ pub const SDK_PEER: &str = "sdkPeer";
 /// A heartbeat with this ext field registers nobody. The broker holds it for so many ms, and refuses it as soon as a right that it needs
 /// is withdrawn.
 pub const WATCH_RIGHTS: &str = "watchRightsMillis";
+/// A heartbeat or a receive with this ext field creates no group, and is refused with code 26 if its group is missing.
+#[doc(hidden)]
+pub const EXISTING_GROUP: &str = "existingGroup";
+/// Request 31040 with this ext field creates nothing. The body of its answer has the group's settings.
+#[doc(hidden)]
+pub const GROUP_SETTINGS: &str = "groupSettings";
+/// The ext field with the broker's `maxMessageSize`, in the answer to request 31040.
+#[doc(hidden)]
+pub const LARGEST_BODY: &str = "maxMessageSize";
 
 /// The address of the SDK client for which a proxy makes this request. `None`: the sender asks for itself.
 pub fn sdk_peer(request: &Command) -> Option<SocketAddr> {

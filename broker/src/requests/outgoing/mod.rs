@@ -2,11 +2,13 @@
 //! ask for them through traits, so the simulation can answer in their place.
 
 mod filter_servers;
+mod group_settings;
 mod notices;
 mod peers;
 mod producers;
 
 pub(crate) use filter_servers::ConnectedFilterServers;
+pub(crate) use group_settings::copy_missing_group;
 pub(crate) use notices::send_notices;
 pub(crate) use peers::RemotePeers;
 pub(crate) use producers::ConnectedProducers;

@@ -1,0 +1,106 @@
+//! The checks of a send that RocketMQ leaves to its proxy. Here the broker makes them, because what a proxy knows of a topic may
+//! be out of date.
+
+use minimq_protocol::body::TopicConfig;
+use minimq_protocol::code::response;
+use minimq_protocol::header::{SendMessageRequest, is_true};
+use minimq_protocol::properties::{Properties, name as property};
+use minimq_protocol::refusal::RefusalKind;
+use minimq_protocol::timer::WISHES;
+use minimq_protocol::{batch, name, perm};
+
+use crate::base::Refusal;
+
+/// Refuses a queue that the topic's route does not offer.
+pub(super) fn check_queue(topic: &TopicConfig, queue_id: i32) -> Result<(), Refusal> {
+    if perm::is_writable(topic.perm) && queue_id < topic.write_queue_nums {
+        return Ok(());
+    }
+    let topic = &topic.topic_name;
+    let why = format!(
+        "topic {topic} has no writable queue {queue_id}: see `mqadmin topicRoute -t {topic}`"
+    );
+    Err(Refusal::new(response::NO_PERMISSION, why).of_kind(RefusalKind::StaleRoute))
+}
+
+/// An SDK knows only a limit for its bodies. It cannot know what the proxy adds to each.
+pub(super) fn check_bodies(is_batch: bool, body: &[u8], limit: usize) -> Result<(), Refusal> {
+    let lengths = batch::records(body)
+        .map_while(Result::ok)
+        .map(|record| record.body.len());
+    if body.len() <= limit || is_batch && lengths.sum::<usize>() <= limit {
+        return Ok(());
+    }
+    let why = format!(
+        "the bodies of one send have at most {limit} bytes together (maxMessageSize of the broker)"
+    );
+    Err(Refusal::new(response::MESSAGE_ILLEGAL, why).of_kind(RefusalKind::BodyTooLarge))
+}
+
+/// Refuses a send unless each of its messages has the type of the attribute `message.type`.
+pub(super) fn check_type(
+    wanted: &str,
+    header: &SendMessageRequest<'_>,
+    body: &[u8],
+) -> Result<(), Refusal> {
+    let topic = header.topic;
+    // Consumers send their retries themselves, with the properties of the original.
+    let is_of_group = topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DLQ_PREFIX);
+    if is_of_group || ["MIXED", "UNSPECIFIED"].contains(&wanted) {
+        return Ok(());
+    }
+    let of_header = MessageType::of(Properties::new(header.properties.unwrap_or_default()));
+    let is_wrong = |found: &MessageType| found.name() != wanted;
+    let wrong = if header.batch {
+        batch::records(body)
+            .map_while(Result::ok)
+            .map(|record| MessageType::of(Properties::from_bytes(record.properties)).max(of_header))
+            .find(is_wrong)
+    } else {
+        Some(of_header).filter(is_wrong)
+    };
+    let Some(wrong) = wrong else {
+        return Ok(());
+    };
+    let why = format!(
+        "topic {topic} takes only messages of type {wanted}, not {}: use another topic, or `mqadmin updateTopic -a +message.type=MIXED`",
+        wrong.name()
+    );
+    Err(Refusal::new(response::MESSAGE_ILLEGAL, why).of_kind(RefusalKind::WrongMessageType))
+}
+
+/// A message with the marks of several types has the last of them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum MessageType {
+    Normal,
+    Priority,
+    Fifo,
+    Delay,
+    Transaction,
+}
+
+impl MessageType {
+    fn of(properties: Properties<'_>) -> Self {
+        let is_at_least =
+            |value: &str, least| value.parse::<i32>().is_ok_and(|number| number >= least);
+        let marks = properties.iter().map(|(name, value)| match name {
+            property::TRAN_MSG if is_true(value.as_bytes()) => Self::Transaction,
+            property::DELAY if is_at_least(value, 1) => Self::Delay,
+            _ if WISHES.contains(&name) => Self::Delay,
+            property::SHARDING_KEY => Self::Fifo,
+            "_SYS_MSG_PRIORITY_" if is_at_least(value, 0) => Self::Priority,
+            _ => Self::Normal,
+        });
+        marks.max().unwrap_or(Self::Normal)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Normal => "NORMAL",
+            Self::Priority => "PRIORITY",
+            Self::Fifo => "FIFO",
+            Self::Delay => "DELAY",
+            Self::Transaction => "TRANSACTION",
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Copies a group that this broker lacks from another set of its cluster. The broker asks for the settings itself: if a proxy
+//! passed them on, any consumer could invent a group.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use minimq_protocol::Command;
+use minimq_protocol::body::{ClusterInfo, FullGroup, SubscriptionGroupConfig};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{DescribeForSdkRequest, GROUP_SETTINGS, SdkCaller};
+use minimq_remoting::Client;
+
+use crate::base::{Refusal, name_servers_of};
+use crate::catalog::Catalog;
+
+const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
+const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that a tool gets to delete a group at all brokers. A copy made meanwhile would bring the group back.
+const DELETION_TIME: Duration = Duration::from_secs(2);
+
+/// Does nothing if no other set answers with the group. They check the caller's rights, so this broker needs no account.
+pub(crate) async fn copy_missing_group(
+    catalog: &Catalog,
+    client: &Client,
+    group: &str,
+    caller: &SdkCaller<'_>,
+) -> Result<(), Refusal> {
+    let begun_ms = catalog.clock.now_ms();
+    let sets = other_sets(catalog, client).await;
+    let mut found = find(client, &sets, group, caller).await;
+    let since_deletion_ms = begun_ms - catalog.group_deleted_ms.load(Ordering::SeqCst);
+    if found.is_some() && since_deletion_ms < DELETION_TIME.as_millis() as i64 {
+        tokio::time::sleep(DELETION_TIME).await;
+        found = find(client, &sets, group, caller).await;
+    }
+    found.map_or(Ok(()), |(address, settings)| {
+        catalog.copy_group(settings, address)
+    })
+}
+
+/// For each other set of this cluster, the address of its master, or else of a slave.
+async fn other_sets(catalog: &Catalog, client: &Client) -> Vec<String> {
+    let config = catalog.config.to_arc();
+    let servers = name_servers_of(&config);
+    let request = Command::request(request::GET_BROKER_CLUSTER_INFO);
+    let mut answers: FuturesUnordered<_> = servers
+        .iter()
+        .map(|server| client.call(server, request.clone(), NAME_SERVER_TIMEOUT))
+        .collect();
+    let own_name = &config.broker.broker_name;
+    while let Some(answer) = answers.next().await {
+        let info = answer
+            .ok()
+            .and_then(|answer| ClusterInfo::from_json(&answer.body).ok());
+        let mut sets = info.unwrap_or_default().broker_addr_table;
+        // A name server that does not know this set has just started.
+        if let Some(own) = sets.remove(own_name) {
+            return sets
+                .into_values()
+                .filter(|set| set.cluster == own.cluster)
+                .filter_map(|set| set.broker_addrs.into_values().next())
+                .collect();
+        }
+    }
+    Vec::new()
+}
+
+/// A broker that has the group, and its settings there.
+async fn find<'a>(
+    client: &Client,
+    addresses: &'a [String],
+    group: &str,
+    caller: &SdkCaller<'_>,
+) -> Option<(&'a str, FullGroup)> {
+    let about = DescribeForSdkRequest {
+        consumer_group: Some(group),
+        ..Default::default()
+    };
+    let request = Command::request_with(request::DESCRIBE_FOR_SDK, &about)
+        .with_header(caller)
+        .with_ext(GROUP_SETTINGS, "true");
+    let calls = addresses
+        .iter()
+        .map(|address| client.call(address, request.clone(), BROKER_TIMEOUT));
+    let answers = addresses.iter().zip(join_all(calls).await);
+    let found = answers.filter_map(|(address, answer)| {
+        let answer = answer
+            .ok()
+            .filter(|answer| answer.code == response::SUCCESS)?;
+        let settings = FullGroup::from_json(&answer.body).ok()?;
+        (settings.group_name == group).then_some((address.as_str(), settings))
+    });
+    // Settings that an operator has chosen go before those of a group that was created on first use.
+    let defaults = FullGroup::from(SubscriptionGroupConfig::new(group));
+    found.min_by_key(|(_, settings)| *settings == defaults)
+}
