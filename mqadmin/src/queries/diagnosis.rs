@@ -1,6 +1,7 @@
 //! Finds the problems of a cluster, and says why they matter and what to do.
 
 mod deployed;
+mod group_settings;
 mod groups;
 mod proxies;
 mod replicas;

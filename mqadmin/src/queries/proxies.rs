@@ -14,6 +14,7 @@ pub(crate) struct ProxyState {
     pub(crate) version: String,
     pub(crate) connections: i64,
     pub(crate) clients: i64,
+    pub(crate) ignored_namespaces: i64,
 }
 
 impl ProxyState {
@@ -34,6 +35,7 @@ impl ProxyState {
             version: report.version,
             connections: if known.is_away { 0 } else { report.connections },
             clients: if known.is_away { 0 } else { report.clients },
+            ignored_namespaces: report.ignored_namespaces,
         }
     }
 

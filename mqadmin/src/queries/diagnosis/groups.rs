@@ -10,7 +10,7 @@ use minimq_protocol::body::{
 };
 use minimq_protocol::name;
 
-use super::{Blocker, Finding, Severity, finding};
+use super::{Blocker, Finding, Severity, finding, group_settings};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
@@ -67,6 +67,7 @@ pub(super) async fn examine(
         }
     }
     receiving(cx, &groups, found).await;
+    group_settings::examine(cx, masters, &groups, found).await;
     duplicates(cx, masters, &groups, found).await;
     members(cx, &groups, stuck, found).await;
     Ok(missing)
@@ -185,6 +186,9 @@ async fn members(
 fn receives(member: &ConsumerRunningInfo) -> bool {
     let kind = member.properties.get(ConsumerRunningInfo::CONSUME_TYPE);
     kind.is_some_and(|kind| kind == ConsumeType::ConsumePop.as_str())
+        || member
+            .properties
+            .contains_key(ConsumerRunningInfo::RECEIVES)
 }
 
 async fn ask(cx: &Context, group: &GroupProgress) -> Result<Told, Error> {

@@ -22,6 +22,13 @@ pub(super) async fn examine(cx: &Context) -> Vec<Finding> {
                 why,
                 "start it again, or see that it reaches the name servers; one that was replaced is forgotten after 10 minutes",
             )),
+            Health::Well if proxy.ignored_namespaces > 0 => Some(finding(
+                Severity::Warning,
+                "namespaces ignored",
+                format!("{who}: set by {} of its clients", proxy.ignored_namespaces),
+                "clients of different namespaces share their topics and groups",
+                "set grpcEnableNamespaces=true at all proxies, which gives those clients new topics and groups; or remove their namespace",
+            )),
             state => unwell(who, state),
         }
     });
