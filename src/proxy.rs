@@ -76,11 +76,15 @@ mod role {
             let is_shared = ["grpc", "tls."]
                 .iter()
                 .any(|prefix| key.name.starts_with(prefix))
-                || ["namesrvAddr", "bindAddress", "maxMessageSize"].contains(&key.name);
+                || ["namesrvAddr", "bindAddress"].contains(&key.name);
             if let Some(value) = value.filter(|_| is_shared) {
                 shared.push((key.name, value));
             }
         });
+        shared.push((
+            "rocketMQClusterName",
+            broker.broker.broker_cluster_name.clone(),
+        ));
         if broker.server.use_tls {
             shared.push(("tls.enable", "true".to_owned()));
         }

@@ -38,6 +38,8 @@ pub(crate) struct Call {
     pub(crate) deadline: Instant,
     /// `None` in the requests that watch the place, which must not keep it.
     pub(crate) place: Option<Arc<Place>>,
+    /// The value of `x-mq-namespace`.
+    pub(crate) namespace: String,
     peer: Arc<str>,
     /// The value of `x-mq-date-time` and its signature.
     signed: Option<(String, String)>,
@@ -73,6 +75,7 @@ impl Call {
             deadline: Instant::now() + (time - link.state.timings.deadline_margin.min(time / 10)),
             responses: link.responses.clone(),
             place: Some(place),
+            namespace: header(headers, "x-mq-namespace").to_owned(),
             peer: link.peer_text.clone(),
             signed: credential.map(|(_, signature)| {
                 (
@@ -144,7 +147,7 @@ impl Call {
         }
         if result
             .as_ref()
-            .is_err_and(|refusal| refusal.is_transient() && refusal.code != code::TOPIC_NOT_FOUND)
+            .is_err_and(|refusal| refusal.is_transient() && !refusal.is_about_route())
         {
             self.state.routes.suspect(address);
         }
@@ -167,7 +170,7 @@ impl Call {
     ) -> Result<Command> {
         let mut route = self.route(topic).await?;
         if route.broker(broker).is_none() {
-            route = self.fresh_route(topic).await?;
+            route = self.fetch_route(topic, Duration::ZERO).await?;
         }
         loop {
             let Some(broker) = route.broker(broker) else {
@@ -196,7 +199,21 @@ impl Call {
     }
 
     pub(crate) async fn fresh_route(&self, topic: &str) -> Result<Arc<Route>> {
-        let fetched = timeout_at(self.deadline, self.state.routes.fetch(topic)).await;
+        self.fetch_route(topic, self.state.timings.shared_fetch)
+            .await
+    }
+
+    /// The present route, if it differs from this one. Silent name servers take only a part of the client's time.
+    pub(crate) async fn changed_route(&self, topic: &str, used: &Route) -> Option<Arc<Route>> {
+        let call = self.with_timeout(self.time_left().min(self.state.timings.route_refresh) / 2);
+        let route = Box::pin(call.fetch_route(topic, Duration::ZERO))
+            .await
+            .ok()?;
+        (*route != *used).then_some(route)
+    }
+
+    async fn fetch_route(&self, topic: &str, oldest: Duration) -> Result<Arc<Route>> {
+        let fetched = timeout_at(self.deadline, self.state.routes.fetch(topic, oldest)).await;
         fetched.unwrap_or_else(|_| {
             Err(Refusal::transient(
                 "no name server has answered the proxy in time",

@@ -18,8 +18,10 @@ minimq_common::config! {
         namesrv_addr: Option<String> = None, "namesrvAddr", important;
         /// Address to listen on.
         bind_address: String = "0.0.0.0".into(), "bindAddress", important;
-        /// Largest body of a message. Give it the value that the brokers have.
+        /// Largest body of a message. Unless this is set, the proxy follows the brokers.
         max_message_size: usize = 4_194_304, "maxMessageSize", important, range(1..=16_000_000);
+        /// The cluster in which topics are created on first use. Default: DefaultCluster, or else the first one that allows it.
+        cluster_name: Option<String> = None, "rocketMQClusterName";
         /// Only false. The brokers check the signature of each client.
         acl_enable: bool = false, "aclEnable";
         /// Port for metrics; 0 takes a free one.

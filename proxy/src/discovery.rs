@@ -3,7 +3,7 @@
 use crate::call::Call;
 use crate::membership::filter_of;
 use crate::routes;
-use crate::status::{Refusal, Result, code, group_of, ok, topic_of};
+use crate::status::{Refusal, Result, code, ok};
 use crate::wire::{
     Assignment, Broker, Endpoints, MessageQueue, QueryAssignmentRequest, QueryAssignmentResponse,
     QueryRouteRequest, QueryRouteResponse, Resource, message_type,
@@ -61,13 +61,21 @@ fn queue(
     }
 }
 
-pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<QueryRouteResponse> {
-    let topic = topic_of(&request.topic)?;
-    check(&request.topic, &request.endpoints)?;
-    let (route, description) = call.describe(topic, None).await?;
-    if let Some(only_type) = call.session.member.activity.lock().published.get_mut(topic) {
-        *only_type = description.only_type;
+/// An SDK keeps its answer for up to 30 s and refuses calls by it, so that answer must not be old already.
+async fn refresh(call: &Call, topic: &str) {
+    if let Some(known) = call.state.routes.known(topic) {
+        call.changed_route(topic, &known).await;
     }
+}
+
+pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<QueryRouteResponse> {
+    let topic = &*call.topic(&request.topic)?;
+    check(&request.topic, &request.endpoints)?;
+    refresh(call, topic).await;
+    let (route, description) = call.describe_again(topic).await?;
+    call.state
+        .refused_starts
+        .check(&call.session.member.identity, &request.topic)?;
     let types = description.only_type.map_or(
         message_type::ALL.map(|(number, _)| number).to_vec(),
         |only| vec![only],
@@ -93,9 +101,10 @@ pub(crate) async fn assignment(
     call: &Call,
     request: QueryAssignmentRequest,
 ) -> Result<QueryAssignmentResponse> {
-    let topic = topic_of(&request.topic)?;
-    let group = group_of(&request.group)?;
+    let topic = &*call.topic(&request.topic)?;
+    let group = &*call.group(&request.group)?;
     check(&request.topic, &request.endpoints)?;
+    refresh(call, topic).await;
     let (route, _) = call
         .describe(topic, Some((group, filter_of(&None))))
         .await?;

@@ -120,15 +120,21 @@ async fn answer(
         return Ok((code::OK, telemetry::open(link, headers, commands)?));
     }
     let call = Call::new(link, headers);
-    let limit = match method {
-        "SendMessage" => state.config.max_message_size + SEND_OVERHEAD,
+    let limit = || match method {
+        "SendMessage" => state.body_limit.get() + SEND_OVERHEAD,
         _ => LARGEST_REQUEST,
     };
     let time = state.timings.request_read;
-    let read = tokio::time::timeout(
-        time,
-        Requests::new(body, limit, encoding).only(&state.memory),
-    );
+    let mut requests = Requests::new(body, limit(), encoding);
+    let read = tokio::time::timeout(time, async {
+        if let ("SendMessage", Ok(call)) = (method, &call)
+            && requests.announces_too_much().await?
+        {
+            Box::pin(call.refresh_body_limit()).await;
+            requests.set_largest(limit());
+        }
+        requests.only(&state.memory).await
+    });
     let too_slow = |_| damaged(format!("it has not ended in {} s", time.as_secs_f64()));
     let (bytes, mut pending) = read.await.map_err(too_slow)??;
     let call = call?;

@@ -10,7 +10,9 @@
 //! | `requests`, `compression`, `responses`, `memory` | the messages of a call as bytes, and the limit on them |
 //! | `wire`, `status` | the protocol's messages and codes |
 //! | `call` | what every handler works with: the caller, its deadline, requests to brokers |
-//! | `routes` | the brokers of each topic |
+//! | `routes`, `body_limit` | the brokers of each topic, and the largest body that brokers take |
+//! | `names` | the names that a client's topics and groups have at brokers |
+//! | `refused_starts` | how the reason of a refused start reaches a Java application |
 //! | `session`, `membership` | one producer or consumer, and how brokers learn of it |
 //! | `place` | how long a client keeps its place, and the watch on its rights |
 //! | `discovery`, `send`, `receive`, `settle`, `telemetry` | the handlers |
@@ -22,6 +24,7 @@
 #![warn(clippy::match_bool, clippy::from_iter_instead_of_collect)]
 
 mod authority;
+mod body_limit;
 mod call;
 mod command_line;
 mod compression;
@@ -37,9 +40,11 @@ mod membership;
 mod memory;
 mod message;
 mod metrics;
+mod names;
 mod place;
 mod proxy_protocol;
 mod receive;
+mod refused_starts;
 mod reports;
 mod requests;
 mod responses;

@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use minimq_common::clock::Clock;
+use minimq_common::internal::Charge;
 use minimq_protocol::body::{
-    ClientVersions, ConsumeFromWhere, ConsumeType, ConsumerData, HeartbeatData, MessageModel,
-    ProducerData, SubscriptionData,
+    ClientVersions, ConsumeFromWhere, ConsumerData, HeartbeatData, MessageModel, ProducerData,
+    SubscriptionData,
 };
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
-    DescribeForSdkRequest, DescribeForSdkResponse, UnregisterClientRequest,
+    DescribeForSdkRequest, DescribeForSdkResponse, EXISTING_GROUP, LARGEST_BODY,
+    UnregisterClientRequest,
 };
 use minimq_protocol::subscription::{ALL, TYPE_SQL92, TYPE_TAG};
 use minimq_protocol::{Command, name};
@@ -19,7 +21,7 @@ use tokio::time::timeout;
 
 use crate::call::Call;
 use crate::routes::Route;
-use crate::session::Activity;
+use crate::session::{Activity, Published, Subscribed};
 use crate::status::{Refusal, Result, code, success};
 use crate::wire::{FILTER_SQL, FilterExpression, HeartbeatRequest, Outcome, message_type};
 
@@ -90,10 +92,58 @@ impl Call {
                 .await
             {
                 Err(failed) if failed.is_transient() => refusal = failed,
-                other => return other.map(|answer| Description::of(&answer)),
+                // Brokers copy a group only within their cluster, so a later one may have it.
+                Err(failed) if failed.code == code::CONSUMER_GROUP_NOT_FOUND => refusal = failed,
+                Err(failed) => return Err(failed),
+                Ok(answer) => {
+                    if let Some(Ok(limit)) = answer.ext.get(LARGEST_BODY).map(str::parse) {
+                        self.state.body_limit.note(address, limit);
+                    }
+                    return Ok(Description::of(&answer));
+                }
             }
         }
         Err(refusal)
+    }
+
+    /// Asks all masters for the largest body that they take now.
+    pub(crate) async fn refresh_body_limit(&self) {
+        if !self.state.body_limit.can_grow() {
+            return;
+        }
+        let call = self.with_timeout(self.time_left().min(self.state.timings.route_refresh) / 2);
+        if let Ok(Ok(masters)) = timeout(call.time_left(), self.state.routes.all_masters()).await {
+            let about = DescribeForSdkRequest::default();
+            join_all(
+                masters
+                    .into_iter()
+                    .map(|address| call.describe_at(vec![address], &about)),
+            )
+            .await;
+        }
+    }
+
+    /// For a heartbeat or a receive, which would create a missing group with the default settings. A broker that lacks the group is
+    /// asked to describe it first, for which it copies the settings from the other brokers.
+    pub(crate) async fn ask_with_group(
+        &self,
+        address: &Arc<str>,
+        group: &str,
+        request: Command,
+    ) -> Result<Command> {
+        match self
+            .ask(address, request.clone().with_ext(EXISTING_GROUP, "true"))
+            .await
+        {
+            Err(refusal) if refusal.code == code::CONSUMER_GROUP_NOT_FOUND => {}
+            other => return other,
+        }
+        let about = DescribeForSdkRequest {
+            consumer_group: Some(group),
+            ..Default::default()
+        };
+        Box::pin(self.describe_at(vec![address.clone()], &about)).await?;
+        self.ask(address, request).await
     }
 
     /// The route and description of a topic, which is created if necessary.
@@ -124,26 +174,31 @@ impl Call {
         }
     }
 
-    /// Creates a topic at all brokers that allow it. Adding brokers later would move its message groups to other queues.
+    /// Creates a topic at all brokers of one cluster that allow it. Adding brokers later would move its message groups to other queues.
     async fn create(&self, topic: &str) -> Result<Arc<Route>> {
         let mut about = DescribeForSdkRequest {
             topic: Some(topic),
             ..Default::default()
         };
         let template = self.fresh_route(name::AUTO_CREATE_TOPIC).await?;
+        let masters = self.state.routes.masters_for_new_topic(&template);
         let is_of_group = name::group_of_dlq_topic(topic)
             .or(name::group_of_retry_topic(topic))
             .is_some();
         let mut why = if is_of_group {
             "a broker creates it when its group needs it".to_owned()
         } else {
+            let cluster = self.state.config.cluster_name.as_ref();
+            let of_cluster = cluster
+                .map(|name| format!(" of cluster {name} (rocketMQClusterName)"))
+                .unwrap_or_default();
             format!(
-                "create it with `mqadmin updateTopic -t {topic}`, or set autoCreateTopicEnable=true at the brokers"
+                "create it with `mqadmin updateTopic -t {topic}`, or set autoCreateTopicEnable=true at the brokers{of_cluster}"
             )
         };
-        if is_of_group || template.masters().next().is_none() {
+        if is_of_group || masters.is_empty() {
             // Only a client with the permission learns that the topic is missing.
-            self.describe_at(self.state.routes.all_masters().await?, &about)
+            self.describe_at(self.state.routes.home_masters().await?, &about)
                 .await?;
         } else {
             about.creates = true;
@@ -151,8 +206,8 @@ impl Call {
             // A silent broker must leave time to fetch the route.
             let call = self.with_timeout(self.time_left() / 2);
             let answers = join_all(
-                template
-                    .masters()
+                masters
+                    .iter()
                     .map(|address| call.ask(address, request.clone())),
             )
             .await;
@@ -177,14 +232,29 @@ impl Call {
     }
 
     /// Notes that the client sends to a topic, and returns the only type of message that the topic takes.
-    pub(crate) async fn publishes(&self, topic: &str) -> Result<Option<i32>> {
-        if let Some(only_type) = self.session.member.activity.lock().published.get(topic) {
-            return Ok(*only_type);
+    pub(crate) async fn publishes(&self, topic: &str, own_name: &str) -> Result<Option<i32>> {
+        if let Some(known) = self.session.member.activity.lock().published.get(topic) {
+            return Ok(known.only_type);
         }
-        Box::pin(self.begins_to_publish(topic)).await
+        Box::pin(self.begins_to_publish(topic, own_name)).await
     }
 
-    async fn begins_to_publish(&self, topic: &str) -> Result<Option<i32>> {
+    /// As `describe`, and notes the topic's present type for the client's sends.
+    pub(crate) async fn describe_again(&self, topic: &str) -> Result<(Arc<Route>, Description)> {
+        let (route, description) = self.describe(topic, None).await?;
+        if let Some(known) = self.session.member.activity.lock().published.get_mut(topic) {
+            known.only_type = description.only_type;
+        }
+        Ok((route, description))
+    }
+
+    fn charge_subscription(&self, len: usize) -> Result<[Charge; 2]> {
+        self.state
+            .memory
+            .charge_subscription(&self.session.member.subscription_bytes, len)
+    }
+
+    async fn begins_to_publish(&self, topic: &str, own_name: &str) -> Result<Option<i32>> {
         let data = HeartbeatData {
             client_id: self.session.member.identity.client_id.clone(),
             consumer_data_set: Vec::new(),
@@ -192,17 +262,23 @@ impl Call {
                 group_name: topic.to_owned(),
             }],
         };
+        let charges = self.charge_subscription(topic.len())?;
         loop {
             let (route, Description { only_type, .. }) = self.describe(topic, None).await?;
             // The description needs only the permission to subscribe. A heartbeat with this topic needs that to publish.
             match self.heartbeat_at(route.masters(), &data).await {
                 Ok(()) => {
+                    let published = Published {
+                        only_type,
+                        own_name: own_name.to_owned(),
+                        _charges: charges,
+                    };
                     self.session
                         .member
                         .activity
                         .lock()
                         .published
-                        .insert(topic.to_owned(), only_type);
+                        .insert(topic.to_owned(), published);
                     self.session.member.topics_changed.notify_waiters();
                     return Ok(only_type);
                 }
@@ -220,8 +296,8 @@ impl Call {
         is_push: bool,
     ) -> Result<bool> {
         let activity = &self.session.member.activity;
-        let is_same = |known: &SubscriptionData| {
-            (&*known.expression_type, &*known.sub_string) == (kind, text)
+        let is_same = |known: &Subscribed| {
+            (&*known.data.expression_type, &*known.data.sub_string) == (kind, text)
         };
         if activity
             .lock()
@@ -232,7 +308,7 @@ impl Call {
             return Ok(false);
         }
         self.describe(topic, Some((group, (kind, text)))).await?;
-        let subscription = SubscriptionData {
+        let data = SubscriptionData {
             expression_type: kind.to_owned(),
             sub_string: text.to_owned(),
             sub_version: Clock::system().now_ms(),
@@ -240,6 +316,12 @@ impl Call {
             ..Default::default()
         };
         let mut activity = activity.lock();
+        // First, so that a client at its limit can change a filter.
+        activity.subscriptions.remove(topic);
+        let subscription = Subscribed {
+            data,
+            _charges: self.charge_subscription(topic.len() + text.len())?,
+        };
         activity.group = Some(group.to_owned());
         activity.is_push = is_push;
         activity
@@ -254,14 +336,10 @@ impl Call {
         let activity = member.activity.lock();
         let consumer = activity.group.clone().map(|group_name| ConsumerData {
             consume_from_where: Some(ConsumeFromWhere::ConsumeFromLastOffset),
-            consume_type: Some(if activity.is_push {
-                ConsumeType::ConsumePassively
-            } else {
-                ConsumeType::ConsumeActively
-            }),
+            consume_type: Some(activity.consume_type()),
             group_name,
             message_model: Some(MessageModel::Clustering),
-            subscription_data_set: activity.subscriptions.values().cloned().collect(),
+            subscription_data_set: activity.subscription_data().collect(),
             unit_mode: false,
         });
         HeartbeatData {
@@ -297,14 +375,23 @@ impl Call {
             .collect()
     }
 
-    /// Fails unless a broker has allowed the request and none has forbidden it.
+    /// Fails unless a broker has allowed the request and none has forbidden it. `group`: see `ask_with_group`.
     async fn ask_all(
         &self,
         masters: impl Iterator<Item = &Arc<str>>,
+        group: Option<&str>,
         request: Command,
     ) -> Result<()> {
         let call = self.with_short_timeout();
-        let answers = join_all(masters.map(|address| call.ask(address, request.clone()))).await;
+        let answers = match group {
+            Some(group) => {
+                join_all(
+                    masters.map(|address| call.ask_with_group(address, group, request.clone())),
+                )
+                .await
+            }
+            None => join_all(masters.map(|address| call.ask(address, request.clone()))).await,
+        };
         let is_allowed = answers.iter().any(Result::is_ok);
         let refusals = answers.into_iter().filter_map(Result::err);
         let mut counting =
@@ -319,7 +406,8 @@ impl Call {
     ) -> Result<()> {
         let request = Command::request(request::HEART_BEAT)
             .with_ext(ClientVersions::FIELD, &self.session.member.version);
-        self.ask_all(masters, request.with_body(data.to_wire()))
+        let group = data.consumer_data_set.first().map(|one| &*one.group_name);
+        self.ask_all(masters, group, request.with_body(data.to_wire()))
             .await
     }
 
@@ -349,7 +437,7 @@ pub(crate) async fn heartbeat(call: &Call, _: HeartbeatRequest) -> Result<Outcom
     if !is_admitted && data.consumer_data_set.is_empty() && data.producer_data_set.is_empty() {
         // No broker knows this client yet, but one has to check its account.
         let routes = &call.state.routes;
-        let masters = timeout(call.with_short_timeout().time_left(), routes.all_masters()).await;
+        let masters = timeout(call.with_short_timeout().time_left(), routes.home_masters()).await;
         let masters = masters.ok().and_then(Result::ok).unwrap_or_default();
         let one = masters
             .iter()
@@ -376,7 +464,7 @@ pub(crate) async fn leave(call: &Call, _: HeartbeatRequest) -> Result<Outcome> {
     };
     let request = Command::request_with(request::UNREGISTER_CLIENT, &header);
     // Without a broker's word, the caller may be anybody who knows the id. The client then leaves when its connection ends.
-    if let Err(refusal) = call.ask_all(masters.iter(), request).await {
+    if let Err(refusal) = call.ask_all(masters.iter(), None, request).await {
         return only_if_forbidden(Err(refusal)).map(|()| success());
     }
     for producer in &data.producer_data_set {

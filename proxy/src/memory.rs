@@ -14,12 +14,20 @@ pub(crate) const CALL_BYTES: usize = 8 << 10;
 const LEAST_RELEASED: usize = 1 << 20;
 /// A socket takes a body of this size at once, so it does not wait in an outbox that was empty.
 const SMALL_BODY: usize = 16 << 10;
+/// Roughly what a subscription or a producer's topic takes beside its texts.
+const SUBSCRIPTION_BYTES: usize = 256;
+/// The session has one copy of a subscription, and the watch on the client's rights has two.
+const SUBSCRIPTION_COPIES: usize = 3;
+/// The subscriptions of one client may take this fraction of the limit, so that it leaves room for the others.
+const CLIENT_SHARE: u64 = 4;
 
 pub(crate) struct Memory {
-    /// `grpcMaxPendingBytes`. It applies to each of the next three, so that one kind cannot shut out the others.
+    /// `grpcMaxPendingBytes`. It applies to each of the next four, so that one kind cannot shut out the others.
     pub(crate) limit: u64,
     pub(crate) requests: ByteCount,
     pub(crate) responses: ByteCount,
+    /// The topics and filters that sessions keep.
+    pub(crate) subscriptions: ByteCount,
     /// What brokers have not read yet. It stays when its call has timed out or was cancelled.
     pub(crate) to_brokers: SharedOutbox,
     /// Connections and calls, which are limited by their number.
@@ -32,6 +40,7 @@ impl Memory {
             limit,
             requests: ByteCount::default(),
             responses: ByteCount::default(),
+            subscriptions: ByteCount::default(),
             to_brokers: SharedOutbox::new(usize::try_from(limit).unwrap_or(usize::MAX)),
             overhead: ByteCount::default(),
         }
@@ -42,6 +51,26 @@ impl Memory {
             charge: self.requests.charge(0),
             limit: self.limit,
         }
+    }
+
+    /// Counts a subscription or a producer's topic whose texts have this length, for the proxy and for its client.
+    pub(crate) fn charge_subscription(
+        &self,
+        of_client: &ByteCount,
+        len: usize,
+    ) -> Result<[Charge; 2]> {
+        let bytes = SUBSCRIPTION_COPIES * (SUBSCRIPTION_BYTES + len);
+        let share = self.limit / CLIENT_SHARE;
+        let mut own = of_client.charge(0);
+        let mut total = self.subscriptions.charge(0);
+        if own.try_add(bytes, share) && total.try_add(bytes, self.limit) {
+            return Ok([own, total]);
+        }
+        let why = format!(
+            "too many topics and filters: the proxy keeps {} bytes of them, and {share} for one client (grpcMaxPendingBytes)",
+            self.limit
+        );
+        Err(Refusal::new(code::TOO_MANY_REQUESTS, why))
     }
 
     /// Refuses a large body while too much waits for brokers.
@@ -62,8 +91,10 @@ impl Memory {
         let mut peak = 0;
         loop {
             tokio::time::sleep(period).await;
-            let load =
-                self.requests.take_peak() + self.responses.take_peak() + self.overhead.take_peak();
+            let load = self.requests.take_peak()
+                + self.responses.take_peak()
+                + self.subscriptions.take_peak()
+                + self.overhead.take_peak();
             peak = load.max(peak);
             if load <= peak / 2 && peak - load >= LEAST_RELEASED {
                 let _ =

@@ -11,6 +11,7 @@ use minimq_protocol::{CompressionError, CompressionType, MessageView, hex, name,
 use sha1::{Digest as _, Sha1};
 
 use crate::memory::Pending;
+use crate::names::{added_namespace, own_name};
 use crate::requests::{damaged, fields};
 use crate::status::{Refusal, Result, code};
 use crate::wire::{
@@ -21,8 +22,13 @@ use crate::wire::{
 const BORN_HOST: &str = "__BORNHOST";
 const BORN_TIMESTAMP: &str = "BORN_TIMESTAMP";
 const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
+/// Lists the properties with an empty value, which the stored form cannot have.
+const EMPTY_PROPERTIES: &str = "__EMPTY_PROPERTIES";
+/// Between the names in that list. No name has a control character.
+const NAME_LIST_SEPARATOR: &str = "\t";
 /// The names that RocketMQ 5.5 reserves beside those of 4.x and of timers, and those that stand for a field of the protocol.
-const RESERVED: [&str; 18] = [
+const RESERVED: [&str; 19] = [
+    EMPTY_PROPERTIES,
     BORN_HOST,
     BORN_TIMESTAMP,
     TRACE_CONTEXT,
@@ -118,8 +124,16 @@ pub(crate) fn check(
         .as_ref()
         .map_or_else(|| Clock::system().now_ms(), Time::ms);
     let mut properties = PropertiesBuf::new();
+    let mut empty = Vec::new();
     for Property { key, value } in &message.user_properties {
-        properties.push(key, value);
+        if value.is_empty() {
+            empty.push(key.as_str());
+        } else {
+            properties.push(key, value);
+        }
+    }
+    if !empty.is_empty() {
+        properties.push(EMPTY_PROPERTIES, &empty.join(NAME_LIST_SEPARATOR));
     }
     let keys = system.keys.join(" ");
     let born = born_ms.to_string();
@@ -218,8 +232,8 @@ fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> 
     for Property { key, value } in user {
         let why = if is_reserved(key) {
             "has a reserved name: choose another one"
-        } else if !is_text(key) || value.is_empty() || value.contains(char::is_control) {
-            "needs a name and a value, both without control characters"
+        } else if !is_text(key) || value.contains(char::is_control) {
+            "needs a name, and must have no control character in its name or value"
         } else {
             continue;
         };
@@ -332,6 +346,7 @@ pub(crate) fn from_record(
     let mut is_transactional = false;
     let mut is_delayed = false;
     let mut origin = None;
+    let mut empty = Cow::default();
     for (name, value) in record.properties().iter_lossy() {
         match &*name {
             property::TAGS => system.tag = Some(value.into()),
@@ -353,6 +368,7 @@ pub(crate) fn from_record(
             }
             TRACE_CONTEXT => system.trace_context = Some(value.into()),
             BORN_HOST => system.born_host = value.into(),
+            EMPTY_PROPERTIES => empty = value,
             other if is_reserved(other) => {}
             _ => user_properties.push(Property {
                 key: name.into(),
@@ -360,6 +376,8 @@ pub(crate) fn from_record(
             }),
         }
     }
+    add_empty_properties(&empty, &mut user_properties);
+    let namespace = added_namespace(own_name(topic), record.topic());
     if system.message_id.is_empty() {
         system.message_id = record.message_id().to_string();
     }
@@ -374,7 +392,7 @@ pub(crate) fn from_record(
     system.dead_letter_queue = origin
         .filter(|_| record.topic().starts_with(name::DLQ_PREFIX))
         .map(|topic| DeadLetterQueue {
-            topic: topic.into(),
+            topic: name::without_namespace(&topic, namespace).into(),
             message_id: system.message_id.clone(),
         });
     Ok(Message {
@@ -383,4 +401,16 @@ pub(crate) fn from_record(
         system_properties: Some(system),
         body,
     })
+}
+
+/// A classic client may have written the list, or have set a value since.
+fn add_empty_properties(list: &str, properties: &mut Vec<Property>) {
+    for key in list.split(NAME_LIST_SEPARATOR).take(MOST_PROPERTIES) {
+        if is_text(key) && !is_reserved(key) && properties.iter().all(|known| known.key != key) {
+            properties.push(Property {
+                key: key.to_owned(),
+                value: String::new(),
+            });
+        }
+    }
 }

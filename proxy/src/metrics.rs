@@ -56,6 +56,16 @@ impl Monitored for State {
                 "Size of the responses that clients have not read yet",
                 self.memory.responses.get(),
             ),
+            (
+                "minimq_proxy_subscription_bytes",
+                "Size of the topics and filters that the proxy keeps for its clients",
+                self.memory.subscriptions.get(),
+            ),
+            (
+                "minimq_proxy_ignored_namespace_clients",
+                "Clients that set a namespace while grpcEnableNamespaces is off",
+                self.sessions.with_ignored_namespace(),
+            ),
         ] {
             series.one(name, help, value as i64)?;
         }

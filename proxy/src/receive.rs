@@ -27,7 +27,7 @@ use crate::message;
 use crate::responses::append;
 use crate::routes::Broker;
 use crate::settle::{RENEWED, Receipt};
-use crate::status::{Refusal, Result, code, group_of, ok, topic_of};
+use crate::status::{Refusal, Result, code, ok};
 use crate::wire::{MessageQueue, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time};
 
 /// The invisible time after which a broker first renews a message.
@@ -113,8 +113,8 @@ fn check(
     resource: Option<Resource>,
     pending: Pending,
 ) -> Result<ReceiveRequest> {
-    let topic = topic_of(&resource)?;
-    let group = group_of(&request.group)?;
+    let topic = call.topic(&resource)?.into_owned();
+    let group = &*call.group(&request.group)?;
     let invisible_ms = if request.auto_renew {
         RENEWED_MS
     } else {
@@ -148,7 +148,7 @@ fn check(
     })?;
     let header = PopMessageRequest {
         consumer_group: group,
-        topic,
+        topic: &topic,
         queue_id: -1,
         max_msg_nums: request.batch_size.min(MOST_RECEIVED),
         invisible_time: invisible_ms,
@@ -162,7 +162,7 @@ fn check(
     Ok(ReceiveRequest {
         pop: Command::request_with(request::POP_MESSAGE, &header),
         group: group.to_owned(),
-        topic: topic.to_owned(),
+        topic,
         resource,
         tags: tags.filter(|tags| !tags.takes_all()).map(|tags| tags.text),
         renews: request.auto_renew,
@@ -231,7 +231,18 @@ async fn wait_for_messages(
                 Err(failed) => refusal = Some(failed),
             }
         }
+        // The client may know a newer route, from another proxy.
+        let is_named_unknown = is_first_round && !named.is_empty() && route.broker(named).is_none();
         is_first_round = false;
+        if (is_named_unknown
+            || refusal
+                .as_ref()
+                .map_or(!has_answer, Refusal::is_about_route))
+            && let Some(changed) = call.changed_route(topic, &route).await
+        {
+            route = changed;
+            continue;
+        }
         route = match (has_answer, Instant::now() < until) {
             (true, true) => call.route(topic).await?,
             // A broker that refuses for good must not look like an empty one.
@@ -292,7 +303,7 @@ async fn fetch_batch(
     let answer = match receive
         .call
         .with_timeout(receive.call.state.timings.late_poll_answer)
-        .ask(&address, request)
+        .ask_with_group(&address, &receive.group, request)
         .await
     {
         Ok(answer) => answer,
@@ -370,8 +381,8 @@ impl ReceivedBatch {
             offset,
         };
         Receipt {
-            group: &self.receive.group,
-            topic: &self.receive.topic,
+            group: self.receive.group.as_str().into(),
+            topic: self.receive.topic.as_str().into(),
             handle,
         }
     }
@@ -448,14 +459,14 @@ impl ReceivedBatch {
             Err(error) => {
                 let why = format!("the proxy cannot unpack the body: {error}");
                 tracing::warn!(
-                    group = receipt.group,
-                    topic = receipt.topic,
+                    group = &*receipt.group,
+                    topic = &*receipt.topic,
                     id = record.unique_key(),
                     "a dead letter, since {why}"
                 );
                 // A group that reads its own dead letters would otherwise copy this one for ever.
                 self.send_oneway(
-                    if name::group_of_dlq_topic(receipt.topic) == Some(receipt.group) {
+                    if name::group_of_dlq_topic(&receipt.topic) == Some(&*receipt.group) {
                         receipt.acknowledgement()
                     } else {
                         receipt

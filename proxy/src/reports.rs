@@ -59,6 +59,7 @@ fn report(state: &State, address: SocketAddr) -> ProxyReport {
     report.version = env!("CARGO_PKG_VERSION").to_owned();
     report.connections = connections as i64;
     report.clients = clients as i64;
+    report.ignored_namespaces = state.sessions.with_ignored_namespace() as i64;
     report.is_stopping = state.draining.is_cancelled();
     // That brokers or name servers are missing is not the proxy's trouble, and the tools see it themselves.
     report.trouble = if connections.max(clients) >= most {

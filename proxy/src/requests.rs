@@ -34,6 +34,17 @@ impl Requests {
         }
     }
 
+    /// Whether the first frame announces a message that is too large. Nothing is consumed.
+    pub(crate) async fn announces_too_much(&mut self) -> Result<bool> {
+        self.has_more().await?;
+        let prefix = self.rest.first_chunk::<5>();
+        Ok(prefix.is_some_and(|[_, len @ ..]| u32::from_be_bytes(*len) as usize > self.largest))
+    }
+
+    pub(crate) fn set_largest(&mut self, largest: usize) {
+        self.largest = largest;
+    }
+
     /// The message of a call that has only one.
     pub(crate) async fn only(mut self, memory: &Memory) -> Result<(Bytes, Pending)> {
         match self.next(memory).await? {

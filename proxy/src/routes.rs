@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use minimq_protocol::body::{ClusterInfo, TopicRouteData};
 use minimq_protocol::code::{request, response};
@@ -17,11 +18,13 @@ use crate::timings::Timings;
 
 /// Protects the memory from a wrong answer.
 const MOST_QUEUES: i32 = 65_536;
+const DEFAULT_CLUSTER: &str = "DefaultCluster";
 
 /// One broker of a topic.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Broker {
     pub(crate) name: String,
+    cluster: String,
     master: Option<Arc<str>>,
     /// 0 without the permission.
     pub(crate) read_queues: i32,
@@ -37,7 +40,7 @@ impl Broker {
 }
 
 /// The brokers of a topic, by name. Those that are away stay for a while, so that message groups keep their queues.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub(crate) struct Route {
     pub(crate) brokers: Vec<Broker>,
 }
@@ -58,6 +61,9 @@ impl Route {
             };
             Broker {
                 name: queues.broker_name.clone(),
+                cluster: addresses
+                    .and_then(|one| one.cluster.clone())
+                    .unwrap_or_default(),
                 master: addresses
                     .and_then(|one| one.broker_addrs.get(&0))
                     .map(|address| Arc::from(&**address)),
@@ -86,7 +92,7 @@ impl Route {
 struct Topic {
     /// The last route, and when a fetch last began.
     known: Mutex<Option<(Arc<Route>, Instant)>>,
-    /// Locked during a fetch. When the last one ended, and why it failed.
+    /// Locked during a fetch. When the last one began. If it has failed: when it ended, and why.
     fetching: tokio::sync::Mutex<Option<(Instant, Option<Refusal>)>>,
 }
 
@@ -94,6 +100,8 @@ pub(crate) struct Routes {
     client: Client,
     timings: Timings,
     name_servers: Vec<String>,
+    /// `rocketMQClusterName`.
+    cluster_name: Option<String>,
     /// The name server that has answered last.
     chosen: AtomicUsize,
     topics: RwLock<HashMap<String, Arc<Topic>>>,
@@ -104,6 +112,7 @@ pub(crate) struct Routes {
 impl Routes {
     pub(crate) fn new(
         name_servers: Vec<String>,
+        cluster_name: Option<String>,
         tls: ClientTls,
         timings: Timings,
     ) -> std::result::Result<Self, TlsError> {
@@ -114,6 +123,7 @@ impl Routes {
             })?,
             chosen: AtomicUsize::new(fastrand::usize(..name_servers.len())),
             name_servers,
+            cluster_name,
             timings,
             topics: RwLock::default(),
             suspects: RwLock::default(),
@@ -136,11 +146,11 @@ impl Routes {
     pub(crate) fn fetch_later(self: &Arc<Self>, name: &str) {
         let routes = self.clone();
         let name = name.to_owned();
-        tokio::spawn(async move { routes.fetch(&name).await });
+        tokio::spawn(async move { routes.fetch(&name, routes.timings.shared_fetch).await });
     }
 
-    /// Asks the name servers. While none answers, the last route holds.
-    pub(crate) async fn fetch(&self, name: &str) -> Result<Arc<Route>> {
+    /// Asks the name servers, unless they were asked at most `oldest` before this call. While none answers, the last route holds.
+    pub(crate) async fn fetch(&self, name: &str, oldest: Duration) -> Result<Arc<Route>> {
         let topic = self
             .topics
             .write()
@@ -148,26 +158,30 @@ impl Routes {
             .or_default()
             .clone();
         let begun = Instant::now();
-        let mut ended = topic.fetching.lock().await;
+        let mut previous = topic.fetching.lock().await;
         let last = topic.known.lock().as_ref().map(|(route, _)| route.clone());
         if let Some(last) = last.clone().filter(|_| {
-            ended
+            previous
                 .as_ref()
-                .is_some_and(|(at, _)| at.elapsed() < self.timings.shared_fetch)
+                .is_some_and(|(at, _)| *at + oldest > begun)
         }) {
             return Ok(last);
         }
         // Calls that have waited for silent name servers together do not wait again, one after the other.
-        if let Some((at, Some(refusal))) = &*ended
+        if let Some((at, Some(refusal))) = &*previous
             && *at > begun
         {
             return last.ok_or_else(|| refusal.clone());
         }
+        let asked = Instant::now();
         let fetched = self
             .ask_for_route(name, last.as_deref())
             .await
             .map(Arc::new);
-        *ended = Some((Instant::now(), fetched.as_ref().err().cloned()));
+        *previous = Some(match &fetched {
+            Ok(_) => (asked, None),
+            Err(refusal) => (Instant::now(), Some(refusal.clone())),
+        });
         let route = fetched.or_else(|refusal| last.ok_or(refusal))?;
         *topic.known.lock() = (!route.brokers.is_empty()).then(|| (route.clone(), Instant::now()));
         Ok(route)
@@ -236,6 +250,39 @@ impl Routes {
         Ok(brokers
             .filter_map(|mut broker| broker.broker_addrs.remove(&0).map(Arc::from))
             .collect())
+    }
+
+    /// The masters to ask where no topic decides: those of the proxy's cluster, or all if that has none.
+    pub(crate) async fn home_masters(&self) -> Result<Vec<Arc<str>>> {
+        let home = self.cluster_name.as_deref().unwrap_or(DEFAULT_CLUSTER);
+        let brokers = self.cluster().await?.broker_addr_table.into_values();
+        let mut masters: Vec<_> = brokers
+            .filter_map(|mut broker| {
+                Some((
+                    broker.cluster.as_deref() == Some(home),
+                    broker.broker_addrs.remove(&0)?,
+                ))
+            })
+            .collect();
+        if masters.iter().any(|(is_home, _)| *is_home) {
+            masters.retain(|(is_home, _)| *is_home);
+        }
+        Ok(masters
+            .into_iter()
+            .map(|(_, address)| address.into())
+            .collect())
+    }
+
+    /// The masters of the template's route that get a new topic. They belong to one cluster, and all proxies choose alike.
+    pub(crate) fn masters_for_new_topic(&self, template: &Route) -> Vec<Arc<str>> {
+        let clusters = template.brokers.iter().map(|broker| &broker.cluster);
+        let first = clusters.min_by_key(|name| (*name != DEFAULT_CLUSTER, *name));
+        let chosen = self.cluster_name.as_ref().or(first);
+        let brokers = template
+            .brokers
+            .iter()
+            .filter(|broker| Some(&broker.cluster) == chosen);
+        brokers.filter_map(|broker| broker.master.clone()).collect()
     }
 
     async fn ask(&self, request: Command) -> Result<Command> {

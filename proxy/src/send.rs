@@ -18,9 +18,10 @@ use crate::call::Call;
 use crate::grpc::decode;
 use crate::memory::Pending;
 use crate::message::{self, Checked};
+use crate::names;
 use crate::requests::fields;
 use crate::routes::{Broker, Route};
-use crate::status::{Refusal, Result, Retry, code, ok, success, topic_of};
+use crate::status::{Refusal, Result, Retry, code, ok, success};
 use crate::wire::{
     COMMIT, EndTransactionRequest, Outcome, ROLLBACK, RecallMessageRequest, RecallMessageResponse,
     SOURCE_CHECK, SendMessageRequest, SendMessageResponse, SendResult, message_type,
@@ -65,7 +66,12 @@ pub(crate) async fn send(
     request: Bytes,
     pending: &mut Pending,
 ) -> Result<SendMessageResponse> {
-    let (topic, messages) = check(request, call.state.config.max_message_size, pending)
+    let CheckedSend {
+        topic,
+        own_name,
+        messages,
+    } = check_by_present_limit(call, request, pending)
+        .await
         .map_err(|refusal| with_known_code(call, refusal))?;
     // Now, because a send that is stored must not be refused.
     let results = messages
@@ -73,7 +79,10 @@ pub(crate) async fn send(
         .map(|message| message.id.len() + RESULT_BYTES);
     call.responses.check_room_for(results.sum())?;
     let first = &messages[0];
-    let only_type = call.publishes(&topic).await?;
+    let mut only_type = call.publishes(&topic, &own_name).await?;
+    if only_type.is_some_and(|kind| kind != first.kind) {
+        only_type = Box::pin(call.describe_again(&topic)).await?.1.only_type;
+    }
     if let Some((_, name)) = message_type::ALL
         .iter()
         .find(|(kind, _)| Some(*kind) == only_type && *kind != first.kind)
@@ -131,12 +140,41 @@ fn with_known_code(call: &Call, mut refusal: Refusal) -> Refusal {
     refusal
 }
 
-/// The topic and its messages. There is at least one.
+struct CheckedSend {
+    topic: String,
+    /// The topic as the client names it.
+    own_name: String,
+    /// There is at least one.
+    messages: Vec<Checked>,
+}
+
+/// Before a body is refused for its size, the brokers are asked whether their limit was raised.
+async fn check_by_present_limit(
+    call: &Call,
+    request: Bytes,
+    pending: &mut Pending,
+) -> Result<CheckedSend> {
+    let limit = &call.state.body_limit;
+    let known = limit.get();
+    let checked = check(call, request.clone(), known, pending);
+    if checked
+        .as_ref()
+        .is_err_and(|refusal| refusal.code == code::MESSAGE_BODY_TOO_LARGE)
+    {
+        Box::pin(call.refresh_body_limit()).await;
+        if limit.get() > known {
+            return check(call, request, limit.get(), pending);
+        }
+    }
+    checked
+}
+
 fn check(
+    call: &Call,
     request: Bytes,
     largest_body: usize,
     pending: &mut Pending,
-) -> Result<(String, Vec<Checked>)> {
+) -> Result<CheckedSend> {
     let wrong_count = || {
         Refusal::new(
             code::MESSAGE_CORRUPTED,
@@ -155,13 +193,15 @@ fn check(
         return Err(wrong_count());
     }
     let mut topic = String::new();
+    let mut own_name = String::new();
     let mut messages = Vec::<Checked>::new();
     let mut bytes = 0;
     for encoded in request.messages {
         let message = message::decode(encoded)?;
-        let named = topic_of(&message.topic)?;
+        let named = call.topic(&message.topic)?;
         if messages.is_empty() {
-            topic = named.to_owned();
+            topic = named.into_owned();
+            own_name = names::own_name(&message.topic).to_owned();
         } else if topic != named {
             return Err(Refusal::new(
                 code::MESSAGE_CORRUPTED,
@@ -185,7 +225,11 @@ fn check(
         }
         messages.push(message);
     }
-    Ok((topic, messages))
+    Ok(CheckedSend {
+        topic,
+        own_name,
+        messages,
+    })
 }
 
 /// Tries until a broker has the messages, or the client's time is over. Returns that broker's name and its answer.
@@ -238,6 +282,14 @@ async fn store(call: &Call, topic: &str, messages: &[Checked]) -> Result<(String
             }
             Ok((_, Err(refusal))) | Err(refusal) => refusal,
         };
+        // The topic may have other queues or permissions by now, or a broker that takes what the known ones refuse.
+        if (refusal.is_about_route() || refusal.retry == Retry::Elsewhere)
+            && let Some(changed) = call.changed_route(topic, &route).await
+        {
+            route = changed;
+            refusing.clear();
+            continue;
+        }
         route = call.retry_route(topic, refusal).await?;
     }
 }
@@ -332,7 +384,7 @@ pub(crate) async fn end_transaction(
     call: &Call,
     request: EndTransactionRequest,
 ) -> Result<Outcome> {
-    let topic = topic_of(&request.topic)?;
+    let topic = &*call.topic(&request.topic)?;
     let invalid = |why: &str| Refusal::new(code::INVALID_TRANSACTION_ID, why);
     let id = TransactionId::parse(&request.transaction_id);
     let id = id.ok_or_else(|| invalid("the transaction id is not one that a send has returned"))?;
@@ -365,7 +417,7 @@ pub(crate) async fn recall(
     call: &Call,
     request: RecallMessageRequest,
 ) -> Result<RecallMessageResponse> {
-    let topic = topic_of(&request.topic)?;
+    let topic = &*call.topic(&request.topic)?;
     let wrong = |_| {
         Refusal::new(
             code::BAD_REQUEST,

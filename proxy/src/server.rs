@@ -17,9 +17,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::body_limit::BodyLimit;
 use crate::config::ProxyConfig;
 use crate::memory::Memory;
 use crate::metrics::Counts;
+use crate::refused_starts::RefusedStarts;
 use crate::routes::Routes;
 use crate::session::Sessions;
 use crate::timings::Timings;
@@ -58,6 +60,8 @@ pub(crate) struct State {
     pub(crate) acceptor: Option<Arc<Acceptor>>,
     pub(crate) routes: Arc<Routes>,
     pub(crate) sessions: Sessions,
+    pub(crate) body_limit: BodyLimit,
+    pub(crate) refused_starts: RefusedStarts,
     /// The permits of `grpcMaxConnections` and `grpcMaxWaitingReceives`.
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) receives: Arc<Semaphore>,
@@ -91,6 +95,7 @@ impl Proxy {
         let state = Arc::new(State {
             routes: Arc::new(Routes::new(
                 keys.name_servers()?,
+                keys.cluster_name.clone(),
                 keys.client_tls(),
                 timings,
             )?),
@@ -99,6 +104,8 @@ impl Proxy {
             connections: Arc::new(Semaphore::new(keys.grpc.max_connections)),
             receives: Arc::new(Semaphore::new(keys.grpc.max_waiting)),
             memory: Memory::new(keys.grpc.max_pending_bytes.0),
+            body_limit: BodyLimit::new(config),
+            refused_starts: RefusedStarts::new(timings.start_refusal),
             counts: Counts::default(),
             failure_logged: Mutex::default(),
             limit_logged: Mutex::default(),

@@ -2,10 +2,12 @@
 //! other client: it lists it, renews its messages while it lives, and releases them when that connection ends.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use http::HeaderMap;
+use minimq_common::clock::Clock;
+use minimq_common::internal::{ByteCount, Charge};
 use minimq_protocol::body::{ConsumeType, ConsumerRunningInfo, SubscriptionData};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::{Command, Language};
@@ -25,19 +27,47 @@ pub(crate) struct Identity {
     pub(crate) access_key: Option<String>,
 }
 
+/// A topic that a client sends to.
+pub(crate) struct Published {
+    /// The type of message that the topic is limited to.
+    pub(crate) only_type: Option<i32>,
+    /// The topic as the client names it, which may be without its namespace.
+    pub(crate) own_name: String,
+    pub(crate) _charges: [Charge; 2],
+}
+
+/// A topic that a client receives.
+pub(crate) struct Subscribed {
+    pub(crate) data: SubscriptionData,
+    pub(crate) _charges: [Charge; 2],
+}
+
 /// What a client does. Only calls that a broker has allowed change it.
 #[derive(Default)]
 pub(crate) struct Activity {
-    /// The topics that it sends to, each with the type of message that the topic is limited to.
-    pub(crate) published: BTreeMap<String, Option<i32>>,
+    pub(crate) published: BTreeMap<String, Published>,
     pub(crate) sends_transactions: bool,
     pub(crate) group: Option<String>,
     pub(crate) is_push: bool,
-    pub(crate) subscriptions: BTreeMap<String, SubscriptionData>,
+    pub(crate) subscriptions: BTreeMap<String, Subscribed>,
     /// Its open stream of Telemetry.
     pub(crate) stream: Option<telemetry::Sender>,
     /// How often it has said that it ends. Its waiting calls then end too.
     pub(crate) terminations: u64,
+}
+
+impl Activity {
+    pub(crate) fn consume_type(&self) -> ConsumeType {
+        if self.is_push {
+            ConsumeType::ConsumePassively
+        } else {
+            ConsumeType::ConsumeActively
+        }
+    }
+
+    pub(crate) fn subscription_data(&self) -> impl Iterator<Item = SubscriptionData> {
+        self.subscriptions.values().map(|one| one.data.clone())
+    }
 }
 
 /// The client as brokers know it.
@@ -46,6 +76,10 @@ pub(crate) struct Member {
     pub(crate) identity: Identity,
     pub(crate) language: Language,
     pub(crate) version: String,
+    /// When this proxy first heard of it.
+    started_ms: i64,
+    pub(crate) has_ignored_namespace: AtomicBool,
+    pub(crate) subscription_bytes: ByteCount,
     pub(crate) activity: Mutex<Activity>,
     /// Wakes all waiters when its topics may have changed.
     pub(crate) topics_changed: Notify,
@@ -111,6 +145,9 @@ impl Sessions {
                 .chars()
                 .take(32)
                 .collect(),
+            started_ms: Clock::system().now_ms(),
+            has_ignored_namespace: AtomicBool::new(false),
+            subscription_bytes: ByteCount::default(),
             activity: Mutex::default(),
             topics_changed: Notify::new(),
         });
@@ -133,6 +170,14 @@ impl Sessions {
         Ok(session)
     }
 
+    /// The number of clients whose namespace is ignored.
+    pub(crate) fn with_ignored_namespace(&self) -> usize {
+        let members = self.members().into_iter();
+        members
+            .filter(|member| member.has_ignored_namespace.load(Ordering::Relaxed))
+            .count()
+    }
+
     pub(crate) fn members(&self) -> Vec<Arc<Member>> {
         // A session that ends takes the lock, so none is dropped under it.
         let all: Vec<_> = self.all.lock().values().cloned().collect();
@@ -153,6 +198,29 @@ fn language_of(name: &str) -> Language {
     }
 }
 
+impl Member {
+    /// RocketMQ's `consumerStatus` fails without the type or the start time.
+    fn running_info(&self) -> ConsumerRunningInfo {
+        let activity = self.activity.lock();
+        let consume_type = activity.consume_type();
+        let started = self.started_ms.to_string();
+        let properties = [
+            (ConsumerRunningInfo::CONSUME_TYPE, consume_type.as_str()),
+            (ConsumerRunningInfo::RECEIVES, "true"),
+            (ConsumerRunningInfo::CLIENT_VERSION, &self.version),
+            (ConsumerRunningInfo::CONSUMER_START_TIMESTAMP, &started),
+        ];
+        ConsumerRunningInfo {
+            properties: properties
+                .into_iter()
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect(),
+            subscription_set: activity.subscription_data().collect(),
+            ..Default::default()
+        }
+    }
+}
+
 impl ServerRequests for Member {
     fn request(&self, request: Command, answers: &mut Answers<'_>) {
         match request.code {
@@ -162,27 +230,7 @@ impl ServerRequests for Member {
                 }
             }
             request::GET_CONSUMER_RUNNING_INFO => {
-                let properties = [
-                    (
-                        ConsumerRunningInfo::CONSUME_TYPE,
-                        ConsumeType::ConsumePop.as_str(),
-                    ),
-                    (ConsumerRunningInfo::CLIENT_VERSION, &self.version),
-                ];
-                let info = ConsumerRunningInfo {
-                    properties: properties
-                        .into_iter()
-                        .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                        .collect(),
-                    subscription_set: self
-                        .activity
-                        .lock()
-                        .subscriptions
-                        .values()
-                        .cloned()
-                        .collect(),
-                    ..Default::default()
-                };
+                let info = self.running_info();
                 answers.answer(
                     request.id(),
                     Command::response_to(&request, response::SUCCESS).with_body(info.to_wire()),

@@ -1,5 +1,7 @@
 //! What a consumer says about a message: AckMessage, ChangeInvisibleDuration and ForwardMessageToDeadLetterQueue.
 
+use std::borrow::Cow;
+
 use futures_util::future::join_all;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
@@ -9,7 +11,7 @@ use minimq_protocol::{Command, Language};
 
 use crate::call::Call;
 use crate::memory::Pending;
-use crate::status::{Refusal, Result, code, code_of, group_of, ok, success, topic_of};
+use crate::status::{Refusal, Result, code, code_of, ok, success};
 use crate::wire::{
     AckMessageRequest, AckMessageResponse, AckResult, ChangeInvisibleDurationRequest,
     ChangeInvisibleDurationResponse, ForwardMessageToDeadLetterQueueRequest, Outcome, Resource,
@@ -24,13 +26,14 @@ const ACKNOWLEDGEMENT_BYTES: usize = 2 << 10;
 
 /// One delivery of a message to a group.
 pub(crate) struct Receipt<'a> {
-    pub(crate) group: &'a str,
-    pub(crate) topic: &'a str,
+    pub(crate) group: Cow<'a, str>,
+    pub(crate) topic: Cow<'a, str>,
     pub(crate) handle: ReceiptHandle<'a>,
 }
 
 impl<'a> Receipt<'a> {
     fn new(
+        call: &Call,
         group: &'a Option<Resource>,
         topic: &'a Option<Resource>,
         handle: &'a str,
@@ -42,8 +45,8 @@ impl<'a> Receipt<'a> {
             )
         };
         Ok(Self {
-            topic: topic_of(topic)?,
-            group: group_of(group)?,
+            topic: call.topic(topic)?,
+            group: call.group(group)?,
             handle: ReceiptHandle::parse(handle).ok_or_else(damaged)?,
         })
     }
@@ -51,8 +54,8 @@ impl<'a> Receipt<'a> {
     fn request(&self, code: i32) -> Command {
         let handle = self.handle.to_string();
         let header = header::AckMessageRequest {
-            consumer_group: self.group,
-            topic: self.topic,
+            consumer_group: &self.group,
+            topic: &self.topic,
             queue_id: self.handle.queue_id,
             offset: self.handle.offset,
             extra_info: &handle,
@@ -84,7 +87,7 @@ impl<'a> Receipt<'a> {
     async fn ask(&self, call: &Call, request: Command) -> Result<()> {
         let invalid = |why: &str| Refusal::new(code::INVALID_RECEIPT_HANDLE, why);
         match call
-            .ask_master(self.topic, self.handle.broker_name, request)
+            .ask_master(&self.topic, self.handle.broker_name, request)
             .await
         {
             Ok(answer) if answer.ext.contains(STALE) => Err(invalid(answer.remark())),
@@ -131,7 +134,7 @@ pub(crate) async fn acknowledge(
     let group = &group;
     let topic = &topic;
     let entries = join_all(entries.into_iter().map(|entry| async move {
-        let result = match Receipt::new(group, topic, &entry.receipt_handle) {
+        let result = match Receipt::new(call, group, topic, &entry.receipt_handle) {
             Ok(receipt) => receipt.ask(call, receipt.acknowledgement()).await,
             Err(refusal) => Err(refusal),
         };
@@ -159,7 +162,12 @@ pub(crate) async fn change(
     request: ChangeInvisibleDurationRequest,
 ) -> ChangeInvisibleDurationResponse {
     let changed = async {
-        let receipt = Receipt::new(&request.group, &request.topic, &request.receipt_handle)?;
+        let receipt = Receipt::new(
+            call,
+            &request.group,
+            &request.topic,
+            &request.receipt_handle,
+        )?;
         let ms = request.invisible_duration.as_ref().map_or(0, Time::ms);
         let suspends = request.suspend == Some(true);
         let has_failed = request.receipt_handle.ends_with(RENEWED) && !suspends;
@@ -190,7 +198,12 @@ pub(crate) async fn forward(
     request: ForwardMessageToDeadLetterQueueRequest,
 ) -> Result<Outcome> {
     let forwarded = async {
-        let receipt = Receipt::new(&request.group, &request.topic, &request.receipt_handle)?;
+        let receipt = Receipt::new(
+            call,
+            &request.group,
+            &request.topic,
+            &request.receipt_handle,
+        )?;
         let command = receipt
             .change(0, false, Some("reject"))
             .with_ext(LAST_ERROR, "the consumer has given up on it");

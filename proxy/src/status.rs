@@ -1,12 +1,12 @@
 //! The protocol's result codes, and what a broker's refusal means in them.
 
+use minimq_protocol::Command;
 use minimq_protocol::code::response;
 use minimq_protocol::header::POLLING_FULL;
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::{Command, name};
 use minimq_remoting::{CallError, SendError};
 
-use crate::wire::{Outcome, Resource, Status};
+use crate::wire::{Outcome, Status};
 
 /// The codes that the proxy uses.
 #[allow(missing_docs, reason = "the protocol defines them")]
@@ -101,10 +101,20 @@ impl Refusal {
         matches!(self.retry, Retry::Soon | Retry::Unsure)
     }
 
+    /// The message, as far as a client gets it.
+    pub(crate) fn reason(&self) -> &str {
+        &self.message[..self.message.floor_char_boundary(LONGEST_REASON)]
+    }
+
+    /// Whether a change of the topic may be the cause, and no fault of the broker.
+    pub(crate) fn is_about_route(&self) -> bool {
+        matches!(self.code, code::TOPIC_NOT_FOUND | code::FORBIDDEN)
+    }
+
     pub(crate) fn status(&self) -> Option<Status> {
         Some(Status {
             code: self.code,
-            message: self.message[..self.message.floor_char_boundary(LONGEST_REASON)].to_owned(),
+            message: self.reason().to_owned(),
         })
     }
 }
@@ -164,14 +174,23 @@ pub(crate) fn succeeded(answer: Command) -> Result<Command> {
         ),
         (_, remark) => remark.to_owned(),
     };
-    let is_changing = matches!(
-        RefusalKind::of(&answer),
-        Some(RefusalKind::NotMaster | RefusalKind::Stopping | RefusalKind::TooFewInSync)
-    );
+    let (code, retry) = match RefusalKind::of(&answer) {
+        Some(
+            RefusalKind::NotMaster
+            | RefusalKind::Stopping
+            | RefusalKind::TooFewInSync
+            | RefusalKind::StaleRoute,
+        ) => (code, Retry::Soon),
+        Some(RefusalKind::WrongMessageType) => {
+            (code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, Retry::Elsewhere)
+        }
+        Some(RefusalKind::BodyTooLarge) => (code::MESSAGE_BODY_TOO_LARGE, Retry::Elsewhere),
+        _ => (code, retry),
+    };
     Err(Refusal {
         code,
         message,
-        retry: if is_changing { Retry::Soon } else { retry },
+        retry,
         remoting: Some(answer.code),
     })
 }
@@ -189,29 +208,4 @@ pub(crate) fn code_of(status: &Option<Status>) -> i32 {
 
 pub(crate) fn success() -> Outcome {
     Outcome { status: ok() }
-}
-
-/// The name of a topic that clients may use. Namespaces do not count, as in RocketMQ.
-pub(crate) fn topic_of(resource: &Option<Resource>) -> Result<&str> {
-    let topic = resource.as_ref().map_or("", |topic| &topic.name);
-    let why = match name::validate_topic(topic) {
-        Ok(()) if name::is_system_topic(topic) => name::system_topic_remark(topic),
-        Ok(()) => return Ok(topic),
-        Err(error) => error.to_string(),
-    };
-    Err(Refusal::new(code::ILLEGAL_TOPIC, why))
-}
-
-/// The name of a group that clients may use.
-pub(crate) fn group_of(resource: &Option<Resource>) -> Result<&str> {
-    let group = resource.as_ref().map_or("", |group| &group.name);
-    if name::check_group(group).is_ok() && !name::is_system_group(group) {
-        return Ok(group);
-    }
-    let why = format!(
-        "a group has 1 to {} characters of %|a-zA-Z0-9_- and does not begin with {}",
-        name::MAX_GROUP_LEN,
-        name::SYSTEM_GROUP_PREFIX
-    );
-    Err(Refusal::new(code::ILLEGAL_CONSUMER_GROUP, why))
 }

@@ -1,6 +1,7 @@
 //! The stream between a client and the proxy: the client's settings and their answers, and the check-backs of transactions. All
 //! other calls work without it, because several SDKs reopen a broken stream late or never.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,13 +22,14 @@ use crate::link::Link;
 use crate::membership::{Description, filter_of};
 use crate::memory::Pending;
 use crate::message;
+use crate::names::{added_namespace, own_name};
 use crate::place::Place;
 use crate::requests::Requests;
 use crate::responses::Responses;
 use crate::send::TransactionId;
 use crate::server::State;
 use crate::session::Member;
-use crate::status::{Refusal, Result, code, group_of, ok, topic_of};
+use crate::status::{Refusal, Result, code, ok};
 use crate::wire::{
     CustomizedBackoff, ExponentialBackoff, Metric, Publishing, RecoverTransaction, Resource,
     RetryPolicy, Settings, Subscription, TelemetryCommand, Time, client_type,
@@ -218,6 +220,9 @@ async fn answer_commands(
                     why = refusal.message,
                     "settings refused"
                 );
+                if is_first {
+                    note_refused_start(call, &settings, &refusal).await;
+                }
                 let command = TelemetryCommand {
                     status: refusal.status(),
                     ..Default::default()
@@ -233,6 +238,9 @@ async fn answer_commands(
                 }
             }
         };
+        call.state
+            .refused_starts
+            .forget(&call.session.member.identity);
         if let Some(place) = &call.place {
             place.admit(call);
         }
@@ -245,6 +253,17 @@ async fn answer_commands(
                 call.state.timings.settings_repeats,
             ));
         }
+    }
+}
+
+async fn note_refused_start(call: &Call, settings: &Settings, refusal: &Refusal) {
+    let member = &call.session.member;
+    let call = call.with_timeout(call.state.timings.settings_attempt);
+    // Until a broker has checked the account, the caller may be anybody who knows the client's id.
+    if member.language == Language::Java && describe(&call, None, None).await.is_ok() {
+        call.state
+            .refused_starts
+            .note(&member.identity, settings, refusal);
     }
 }
 
@@ -315,7 +334,7 @@ async fn describe(
         None => Vec::new(),
     };
     if masters.is_empty() {
-        masters = call.state.routes.all_masters().await?;
+        masters = call.state.routes.home_masters().await?;
     }
     call.describe_at(
         masters,
@@ -330,9 +349,10 @@ async fn describe(
 async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<RetryPolicy> {
     describe(call, None, None).await?;
     for topic in &publishing.topics {
-        unless_missing(call.publishes(topic_of(&Some(topic.clone()))?).await)?;
+        let topic = Some(topic.clone());
+        unless_missing(call.publishes(&call.topic(&topic)?, own_name(&topic)).await)?;
     }
-    publishing.max_body_size = call.state.config.max_message_size as i32;
+    publishing.max_body_size = call.state.body_limit.get() as i32;
     publishing.validate_message_type = true;
     Ok(exponential(3, 10, 1000))
 }
@@ -342,29 +362,26 @@ async fn answer_consumer(
     subscription: &mut Subscription,
     is_push: bool,
 ) -> Result<RetryPolicy> {
-    let group = group_of(&subscription.group)?;
-    let mut topics = Vec::new();
-    for entry in &subscription.subscriptions {
-        let topic = topic_of(&entry.topic)?;
+    let group = &*call.group(&subscription.group)?;
+    let entries = &subscription.subscriptions;
+    let topics = entries
+        .iter()
+        .map(|entry| call.topic(&entry.topic))
+        .collect::<Result<Vec<_>>>()?;
+    // First, because the new subscriptions may need the memory of the old ones.
+    unsubscribe_others(call, group, &topics).await?;
+    for (topic, entry) in topics.iter().zip(entries) {
         unless_missing(
             call.subscribes(group, topic, filter_of(&entry.expression), is_push)
                 .await,
         )?;
-        topics.push(topic);
     }
     let Description {
         in_order,
         attempts,
         pauses_ms,
         ..
-    } = describe(call, topics.first().copied(), Some(group)).await?;
-    let topics: HashSet<&str> = topics.into_iter().collect();
-    call.session
-        .member
-        .activity
-        .lock()
-        .subscriptions
-        .retain(|topic, _| topics.contains(&**topic));
+    } = describe(call, topics.first().map(Cow::as_ref), Some(group)).await?;
     call.send_heartbeat().await?;
     subscription.fifo = Some(in_order);
     subscription.receive_batch_size = Some(MOST_RECEIVED);
@@ -392,6 +409,26 @@ async fn answer_consumer(
     )
 }
 
+async fn unsubscribe_others(call: &Call, group: &str, topics: &[Cow<'_, str>]) -> Result<()> {
+    let kept: HashSet<&str> = topics.iter().map(Cow::as_ref).collect();
+    let activity = &call.session.member.activity;
+    let dropped = activity
+        .lock()
+        .subscriptions
+        .keys()
+        .find(|topic| !kept.contains(topic.as_str()))
+        .cloned();
+    if let Some(dropped) = dropped {
+        // A broker checks that the caller may speak for this client.
+        describe(call, Some(&dropped), Some(group)).await?;
+        activity
+            .lock()
+            .subscriptions
+            .retain(|topic, _| kept.contains(topic.as_str()));
+    }
+    Ok(())
+}
+
 fn exponential(max_attempts: i32, initial_ms: i64, max_ms: i64) -> RetryPolicy {
     let backoff = ExponentialBackoff {
         initial: Some(Time::of_ms(initial_ms)),
@@ -417,11 +454,15 @@ pub(crate) fn check_transaction(state: &State, asked: &Member, request: &Command
     let topic = record.topic();
     let stream_of = |member: &Member| {
         let activity = member.activity.lock();
-        let stream = activity
-            .stream
-            .clone()
-            .filter(|_| activity.published.contains_key(topic))?;
-        Some((activity.sends_transactions, stream))
+        let own_name = &activity.published.get(topic)?.own_name;
+        let resource = Resource {
+            namespace: added_namespace(own_name, topic).to_owned(),
+            name: own_name.clone(),
+        };
+        Some((
+            activity.sends_transactions,
+            (activity.stream.clone()?, resource),
+        ))
     };
     let own = stream_of(asked);
     let best = match &own {
@@ -441,8 +482,10 @@ pub(crate) fn check_transaction(state: &State, asked: &Member, request: &Command
         broker: header.bname.unwrap_or_default(),
     };
     let is_passed = best
-        .zip(message::from_record(&record, &Resource::named(topic)).ok())
-        .is_some_and(|((_, stream), message)| {
+        .and_then(|(_, (stream, resource))| {
+            Some((stream, message::from_record(&record, &Some(resource)).ok()?))
+        })
+        .is_some_and(|(stream, message)| {
             let recover = RecoverTransaction {
                 message: Some(message),
                 transaction_id: id.to_string(),

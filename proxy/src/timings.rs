@@ -61,6 +61,8 @@ pub struct Timings {
     pub rights_watch: Duration,
     /// The pause between two such requests, and between two looks whether a refused connection has to make room.
     pub rights_pause: Duration,
+    /// A refusal of a client's first settings also answers its requests for routes for this long.
+    pub start_refusal: Duration,
     /// The time for one attempt to answer a client's settings.
     pub settings_attempt: Duration,
     /// The pause before the next attempt.
@@ -103,6 +105,7 @@ impl Timings {
             warning_interval: seconds(60),
             rights_watch: seconds(30),
             rights_pause: millis(500),
+            start_refusal: seconds(10),
             settings_attempt: seconds(5),
             settings_pause: millis(500),
             settings_repeats: [200, 800, 2000].map(millis),

@@ -19,7 +19,7 @@ accounts:
   - { accessKey: the-admin, secretKey: admin-secret, admin: true }
 ";
 
-async fn guarded(folder: &tempfile::TempDir) -> (Lab, [Sdk; 3]) {
+pub(super) async fn guarded(folder: &tempfile::TempDir) -> (Lab, [Sdk; 3]) {
     let file = folder.path().join("plain_acl.yml");
     std::fs::write(&file, ACCOUNTS).unwrap();
     let (lab, nobody) = start(

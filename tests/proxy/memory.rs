@@ -246,3 +246,55 @@ async fn a_refusal_that_repeats_is_logged_once_with_a_count() {
         "{log}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subscriptions_count_for_each_client_and_for_all_until_they_end() {
+    const KEPT: &str = "minimq_proxy_subscription_bytes";
+    let scene = Scene::with_limit(MIB).await;
+    let filter = |tag: &str| {
+        Some(FilterExpression {
+            kind: 1,
+            expression: tag.repeat(30_000),
+        })
+    };
+    let request = |topic, tag| ReceiveMessageRequest {
+        filter_expression: filter(tag),
+        ..receive_request("G", topic)
+    };
+    let is_refused = async |sdk: &Sdk, topic| {
+        is(
+            &sdk.try_receive(&request(topic, "a")).await.0,
+            TOO_MANY_REQUESTS,
+            "topics and filters",
+        );
+    };
+    let connection = Sdk::connect(&scene.proxy.address, "greedy").await;
+    for topic in ["A", "B"] {
+        connection.gets_nothing(&request(topic, "a")).await;
+    }
+    is_refused(&connection, "C").await;
+    // At its limit, a client can still change a filter, or exchange topics.
+    connection.gets_nothing(&request("A", "b")).await;
+    let mut settings = consumer_settings("G", "C");
+    settings.subscription.as_mut().unwrap().subscriptions[0].expression = filter("a");
+    is_ok(&connection.telemetry(settings).await.1.status);
+
+    let mut clients = vec![connection.clone()];
+    for number in 0..10 {
+        let other = connection.with("x-mq-client-id", &number.to_string());
+        other.gets_nothing(&request("A", "a")).await;
+        clients.push(other);
+    }
+    is_refused(&scene.sdk, "A").await;
+    for client in clients {
+        is_ok(
+            &client
+                .outcome("NotifyClientTermination", &HeartbeatRequest::default())
+                .await,
+        );
+    }
+    scene.shows(KEPT, |bytes| bytes == 0).await;
+    scene.sdk.send(message("B", "x")).await;
+    scene.shows(KEPT, |bytes| bytes > 0).await;
+    scene.sdk.gets_nothing(&request("A", "a")).await;
+}

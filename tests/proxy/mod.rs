@@ -2,9 +2,12 @@
 #![cfg(feature = "proxy")]
 
 mod access;
+mod changes;
 mod failures;
 mod limits;
 mod memory;
+mod missing_groups;
+mod namespaces;
 mod network;
 mod options;
 mod programs;
@@ -12,6 +15,7 @@ mod receiving;
 mod rights;
 mod sdk;
 mod sending;
+mod starts;
 mod timeouts;
 
 use minimq::{Cluster, ClusterBuilder};

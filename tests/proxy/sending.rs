@@ -305,7 +305,7 @@ async fn a_wrong_message_is_refused_with_its_own_code_and_the_limits_themselves_
             ILLEGAL_MESSAGE_PROPERTY_KEY,
         ),
         (
-            vec![having(vec![property("p", "")])],
+            vec![having(vec![property("", "v")])],
             ILLEGAL_MESSAGE_PROPERTY_KEY,
         ),
         (
@@ -574,4 +574,27 @@ async fn every_check_back_goes_to_a_producer_that_can_answer_it() {
         );
     }
     sdk.receive(&receive_request("G", "T"), 7).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_property_values_arrive_also_in_batches_and_dead_letters() {
+    let (_lab, sdk) = start(cluster()).await;
+    let properties = vec![
+        property("blank", " "),
+        property("trace state", ""),
+        property("b", ""),
+    ];
+    let sent = || Message {
+        user_properties: properties.clone(),
+        ..message("T", "x")
+    };
+    sdk.send(sent()).await;
+    is_ok(&sdk.try_send(&[sent(), sent()]).await.status);
+    for got in sdk.receive(&receive_request("G", "T"), 3).await {
+        assert_eq!(got.user_properties, properties);
+        is_ok(&sdk.forward("G", &got).await);
+    }
+    for dead in sdk.receive(&receive_request("H", "%DLQ%G"), 3).await {
+        assert!(dead.user_properties.ends_with(&properties[1..]), "{dead:?}");
+    }
 }

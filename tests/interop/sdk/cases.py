@@ -247,6 +247,42 @@ def refused(what: str, action: Callable[[], object], reason: str = "40100") -> N
         raise AssertionError(f"{what} is not refused")
 
 
+def refused_start(c: Case) -> None:
+    c.prepare()
+    # The push consumer for Python only logs why its settings were refused.
+    for kind in ["simple"] if c.driver.sdk == "python" else ["simple", "push"]:
+        refused("a bad filter", partial(first_poll, c, kind, sql="colour >"), "40010")
+        refused("a long group", partial(first_poll, c, kind, group="g" * 121), "at most 120")
+
+
+def first_poll(c: Case, kind: str, **options: object) -> None:
+    c.client(kind, **options).poll()
+
+
+def namespaces(c: Case) -> None:
+    for namespace in ("trial", "live"):
+        c.cluster.topic(f"{namespace}%{c.name}", "MIXED")
+        producer = c.client("producer", namespace=namespace)
+        producer.send(namespace)
+    for kind, namespace in (("simple", "trial"), ("push", "live")):
+        consumer = c.client(kind, namespace=namespace)
+        message = consumer.consume(1)[0]
+        equal((message["topic"], message["body"]), (c.name, namespace))
+        assert message["id"] in c.cluster.admin("printMsg", "-t", f"{namespace}%{c.name}")
+    producer.send("checked", transaction=True)
+    equal(producer.consume(1)[0]["topic"], c.name)
+    equal(bodies(consumer.consume(1)), ["checked"])
+
+
+def stock_consumer_status(processes: Processes, cluster: Cluster, drivers: dict[str, Driver]) -> None:
+    stock = StockAdmin(processes, cluster, "any-user", "any-secret")
+    for sdk, driver in drivers.items():
+        c = Case(cluster, driver, drivers["java"], f"status-{sdk}")
+        c.prepare().send("hello")
+        c.client("simple" if sdk == "node" else "push").consume(1)
+        until("consumerStatus", partial(stock.run, f"consumerStatus -g {c.name}", "Rebalance OK", scope=""), tolerate=True)
+
+
 def access_control(c: Case) -> None:
     """The cluster has the accounts of accounts.yml."""
     user = {"key": "SdkUser", "secret": "sdk-user-secret"}
@@ -260,9 +296,7 @@ def access_control(c: Case) -> None:
     refused("a wrong secret", lambda: c.client("producer", key="SdkUser", secret="wrong-secret").send("no"), no_route)
     refused("no account, from an address of the white list", lambda: c.client("producer").send("no"), no_route)
     refused("a send without permission", lambda: producer.send("no", topic="ReadOnly"))
-    # The Java SDK only logs why its settings were refused.
-    no_settings = "the service has FAILED" if c.driver.sdk == "java" else "40100"
-    refused("a group without permission", lambda: c.client("simple", group="Forbidden", **user).poll(), no_settings)
+    refused("a group without permission", lambda: c.client("simple", group="Forbidden", **user).poll())
 
 
 def users(processes: Processes, drivers: dict[str, Driver]) -> None:
@@ -304,7 +338,7 @@ def users(processes: Processes, drivers: dict[str, Driver]) -> None:
 
 PORTABLE = [push_holds, recall, simple_redelivery, simple_change, push_retry, push_fifo, push, timed, check_back, transaction]
 PORTABLE += [normal, fifo, tags, sql, to_classic, from_classic]
-OURS_ONLY = [connections, first_use, deployed_filter]
+OURS_ONLY = [refused_start, namespaces, connections, first_use, deployed_filter]
 
 
 class Traffic:

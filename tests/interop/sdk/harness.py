@@ -3,7 +3,7 @@
 A driver is a small program on one SDK. It reads requests, one JSON object a line, and runs them side by side. Each has a number `request`,
 a `call`, and the name of a `client`. The response is a line with that number and `result` or `error`.
 
-    producer, simple, push   start a client: endpoint, topic; group, tags or sql; key and secret
+    producer, simple, push   start a client: endpoint, topic; group, tags or sql; key and secret; namespace
     send                     topic, body; tag, keys, properties, message_group, due (ms), transaction. Returns `id` and `handle`
     commit, rollback, recall the handle of a send
     receive                  seconds of invisibility. Returns messages, each with a `handle` for `ack` and for `change` (seconds)
@@ -163,7 +163,7 @@ class Ours(Cluster):
         self.start_proxy()
 
     def start_proxy(self) -> None:
-        keys = settings(f"grpcServerPort={self.endpoint.split(':')[1]}")
+        keys = settings(f"grpcServerPort={self.endpoint.split(':')[1]}", "grpcEnableNamespaces=true")
         self.proxy = self.processes.serve(f"{self.name}-proxy{next(numbers)}", BIN / "mqproxy", "-n", self.namesrv, *keys)
 
 
@@ -171,7 +171,7 @@ class StockAdmin:
     """The stock mqadmin of 5.5.0, with an account in its conf/tools.yml."""
 
     def __init__(self, processes: Processes, cluster: Cluster, key: str, secret: str) -> None:
-        home = processes.folder / "stock-admin"
+        home = processes.folder / f"stock-admin{next(numbers)}"
         (home / "conf").mkdir(parents=True)
         (home / "conf/tools.yml").write_text(f"accessKey: {key}\nsecretKey: {secret}\n")
         built = HERE.parent / "java/target/5.5.0"
@@ -179,9 +179,9 @@ class StockAdmin:
         self.process = processes.start(home.name, "java", *jvm, "minimq.interop.MqadminLines", pipes=True)
         self.namesrv = cluster.namesrv
 
-    def run(self, line: str, wanted: str = "success") -> str:
-        """Runs a command for the whole cluster. The tool has no exit status, so its output must match `wanted`."""
-        print(f"{line} -c DefaultCluster -n {self.namesrv}", file=self.process.stdin, flush=True)
+    def run(self, line: str, wanted: str = "success", scope: str = "-c DefaultCluster") -> str:
+        """Runs a command, by default for the whole cluster. The tool has no exit status, so its output must match `wanted`."""
+        print(f"{line} {scope} -n {self.namesrv}", file=self.process.stdin, flush=True)
         printed = "".join(itertools.takewhile(lambda one: one != "END\n", self.process.stdout or []))
         if not re.search(wanted, printed):
             raise CallFailed(f"{line}: {printed}")

@@ -37,6 +37,7 @@ def plan(processes: Processes) -> Checks:
         chosen = cases.PORTABLE + cases.OURS_ONLY
         guarded = Ours(processes, "acl", "aclEnable=true", f"aclFile={shutil.copy(HERE / 'accounts.yml', processes.folder)}")
         checks["failover"] = partial(cases.failover, processes, drivers)
+        checks["stock_consumer_status"] = partial(cases.stock_consumer_status, processes, cluster, drivers)
         checks["users"] = partial(cases.users, processes, drivers)
         for sdk, driver in drivers.items():
             checks[f"{sdk} access_control"] = partial(cases.access_control, Case(guarded, driver, java, f"Allowed-{sdk}"))

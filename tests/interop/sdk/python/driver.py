@@ -73,7 +73,7 @@ def fields(message: rocketmq.Message, handle: str) -> Json:
 
 
 def start(r: Json) -> None:
-    configuration = rocketmq.ClientConfiguration(r["endpoint"], rocketmq.Credentials(r.get("key"), r.get("secret")))
+    configuration = rocketmq.ClientConfiguration(r["endpoint"], rocketmq.Credentials(r.get("key"), r.get("secret")), r.get("namespace", ""))
     expression = rocketmq.FilterExpression(r["sql"], FilterType.SQL) if "sql" in r else rocketmq.FilterExpression(r.get("tags", "*"))
     if r["call"] == "producer":
         client = rocketmq.Producer(configuration, [r["topic"]], Callbacks(r["client"]))

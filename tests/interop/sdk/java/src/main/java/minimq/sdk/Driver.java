@@ -81,6 +81,7 @@ public final class Driver {
 
     private static ClientConfiguration configuration(JSONObject r) {
         var builder = ClientConfiguration.newBuilder().setEndpoints(r.getString("endpoint"));
+        if (r.containsKey("namespace")) builder.setNamespace(r.getString("namespace"));
         if (r.containsKey("key")) builder.setCredentialProvider(new StaticSessionCredentialsProvider(r.getString("key"), r.getString("secret")));
         return builder.build();
     }
