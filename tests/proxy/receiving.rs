@@ -266,6 +266,8 @@ async fn what_a_cancelled_call_has_taken_is_given_back_and_does_not_count() {
             .status,
     );
     stream.requests.send_reset(h2::Reason::CANCEL);
+    // Its unread bytes could fill the window of the whole connection.
+    drop(stream);
     assert!(
         sdk.receive(&receive_request("G", "T"), 20)
             .await
