@@ -4,11 +4,13 @@ use std::collections::HashSet;
 use std::sync::{Arc, Weak};
 
 use minimq_protocol::name;
+use minimq_protocol::properties::Properties;
 use minimq_store::{DispatchListener, Dispatched};
 use tokio::runtime::Handle;
 
 use crate::base::{Mutex, rank};
 use crate::consume::pull::{Held, SqlArrival};
+use crate::consume::receive::origin_in;
 use crate::services::Broker;
 
 /// What one batch of new messages concerns: pulls to answer, and messages whose properties SQL filters still have to check.
@@ -18,6 +20,8 @@ struct Ready {
     arrivals: Vec<SqlArrival>,
     /// Topics for which groups may wait to receive.
     topics: HashSet<Box<str>>,
+    /// Retry topics, each with the first topic of a new message.
+    retries: HashSet<(Box<str>, Box<str>)>,
 }
 
 /// The store calls this listener for every message that becomes readable. It answers the pulls that wait for the message.
@@ -68,9 +72,13 @@ impl DispatchListener for ArrivalListener {
             return;
         };
         if broker.receives.workers.is_waiting() && message.topic != name::JOURNAL_TOPIC {
-            let topics = &mut self.ready.lock().topics;
-            if !topics.contains(message.topic) {
-                topics.insert(message.topic.into());
+            let mut ready = self.ready.lock();
+            if let Some(origin) =
+                origin_in(message.topic, Properties::from_bytes(message.properties))
+            {
+                ready.retries.insert((message.topic.into(), origin.into()));
+            } else if !ready.topics.contains(message.topic) {
+                ready.topics.insert(message.topic.into());
             }
         }
         if broker.held.is_empty() {
@@ -96,14 +104,17 @@ impl DispatchListener for ArrivalListener {
     fn batch_end(&self) {
         let ready = std::mem::take(&mut *self.ready.lock());
         let is_for_pulls = !ready.pulls.is_empty() || !ready.arrivals.is_empty();
-        let broker = (is_for_pulls || !ready.topics.is_empty()).then(|| self.broker.upgrade());
+        let is_for_receives = !ready.topics.is_empty() || !ready.retries.is_empty();
+        let broker = (is_for_pulls || is_for_receives).then(|| self.broker.upgrade());
         let Some(broker) = broker.flatten() else {
             return;
         };
-        ready
-            .topics
-            .iter()
-            .for_each(|topic| broker.receives.workers.arrived(topic));
+        for topic in &ready.topics {
+            broker.receives.workers.arrived(topic, None);
+        }
+        for (topic, origin) in &ready.retries {
+            broker.receives.workers.arrived(topic, Some(origin));
+        }
         if !is_for_pulls {
             return;
         }

@@ -1,12 +1,11 @@
 //! What every handler works with: who calls, how long it waits, and requests to brokers in its name.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use http::HeaderMap;
 use minimq_protocol::code::request;
-use minimq_protocol::header::{POLLING_TIMEOUT, SdkCaller};
+use minimq_protocol::header::{POLLING_TIMEOUT, SDK_CLIENT, SdkCaller};
 use minimq_protocol::{Command, version};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -33,7 +32,6 @@ pub(crate) fn header<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
 pub(crate) struct Call {
     pub(crate) state: Arc<State>,
     pub(crate) session: Arc<Session>,
-    pub(crate) has_renewed: Arc<AtomicBool>,
     pub(crate) responses: Arc<Responses>,
     pub(crate) deadline: Instant,
     /// `None` in the requests that watch the place, which must not keep it.
@@ -63,15 +61,10 @@ impl Call {
             .map_or(link.state.timings.longest_call, |time| {
                 time.min(link.state.timings.longest_call)
             });
-        let ClientBinding {
-            session,
-            has_renewed,
-            place,
-        } = link.bind(identity, headers)?;
+        let ClientBinding { session, place } = link.bind(identity, headers)?;
         Ok(Self {
             state: link.state.clone(),
             session,
-            has_renewed,
             deadline: Instant::now() + (time - link.state.timings.deadline_margin.min(time / 10)),
             responses: link.responses.clone(),
             place: Some(place),
@@ -114,6 +107,12 @@ impl Call {
             date: self.signed.as_ref().map(|(date, _)| &**date),
             signature: self.signed.as_ref().map(|(_, signature)| &**signature),
         });
+        if !matches!(
+            request.code,
+            request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE
+        ) {
+            request.ext.push(SDK_CLIENT, &member.identity.client_id);
+        }
         request.language = member.language;
         request.version = version::V5_0_0;
         request
@@ -154,7 +153,7 @@ impl Call {
         result
     }
 
-    /// Sends a request without an answer, if the broker is connected. Otherwise it has released this client's messages anyway.
+    /// Sends a request without an answer, if the broker is connected. Otherwise it takes back what was not passed on.
     pub(crate) fn send_oneway(&self, address: &str, request: Command) {
         if let Some(connection) = self.session.brokers.connection(address) {
             let _ = connection.oneway(self.with_caller(request));

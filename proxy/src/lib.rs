@@ -14,6 +14,7 @@
 //! | `names` | the names that a client's topics and groups have at brokers |
 //! | `refused_starts` | how the reason of a refused start reaches a Java application |
 //! | `session`, `membership` | one producer or consumer, and how brokers learn of it |
+//! | `presence` | what brokers are told about a client whose calls go to several proxies |
 //! | `place` | how long a client keeps its place, and the watch on its rights |
 //! | `discovery`, `send`, `receive`, `settle`, `telemetry` | the handlers |
 //! | `message` | between a message of the protocol and a stored record |
@@ -42,6 +43,7 @@ mod message;
 mod metrics;
 mod names;
 mod place;
+mod presence;
 mod proxy_protocol;
 mod receive;
 mod refused_starts;

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -48,15 +48,12 @@ pub(crate) struct Link {
 /// One client on one connection.
 pub(crate) struct ClientBinding {
     pub(crate) session: Arc<Session>,
-    /// Whether messages that brokers renew have gone out on this connection.
-    pub(crate) has_renewed: Arc<AtomicBool>,
     pub(crate) place: Arc<Place>,
 }
 
 /// What a connection knows of a client. It goes with the client's place.
 struct Bound {
     session: Arc<Session>,
-    has_renewed: Arc<AtomicBool>,
     place: Weak<Place>,
     /// Keeps the place between calls. A place that ends takes the lock of the bindings, so this is never dropped under it.
     kept: Option<Arc<Place>>,
@@ -115,9 +112,8 @@ pub(crate) async fn serve(
     }
     let bindings = std::mem::take(&mut *link.bindings.lock());
     for binding in bindings.into_values() {
-        // A response may have been lost with the connection, and the brokers would renew its messages for hours.
-        if binding.has_renewed.load(Ordering::Relaxed) {
-            binding.session.brokers.close_all();
+        if binding.kept.is_some() {
+            link.state.sessions.linger(&link.state, binding.session);
         }
     }
 }
@@ -267,18 +263,15 @@ impl Link {
             bound.is_used = true;
             return Ok(ClientBinding {
                 session: bound.session.clone(),
-                has_renewed: bound.has_renewed.clone(),
                 place,
             });
         }
         let binding = ClientBinding {
             session: self.state.sessions.open(&self.state, &identity, headers)?,
-            has_renewed: Arc::default(),
             place: Place::new(self, identity.clone()),
         };
         let bound = Bound {
             session: binding.session.clone(),
-            has_renewed: binding.has_renewed.clone(),
             place: Arc::downgrade(&binding.place),
             kept: None,
             is_used: true,

@@ -431,7 +431,8 @@ fn only_if_forbidden(result: Result<()>) -> Result<()> {
     })
 }
 
-pub(crate) async fn heartbeat(call: &Call, _: HeartbeatRequest) -> Result<Outcome> {
+pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Result<Outcome> {
+    call.spread_heartbeat(&heartbeat).await;
     let data = call.heartbeat_data();
     let is_admitted = call.place.as_ref().is_some_and(|place| place.is_admitted());
     if !is_admitted && data.consumer_data_set.is_empty() && data.producer_data_set.is_empty() {
@@ -448,7 +449,8 @@ pub(crate) async fn heartbeat(call: &Call, _: HeartbeatRequest) -> Result<Outcom
 }
 
 /// NotifyClientTermination.
-pub(crate) async fn leave(call: &Call, _: HeartbeatRequest) -> Result<Outcome> {
+pub(crate) async fn leave(call: &Call, termination: HeartbeatRequest) -> Result<Outcome> {
+    call.spread_termination(&termination).await;
     let masters = call.masters().await;
     let data = call.heartbeat_data();
     if masters.is_empty() {
@@ -463,7 +465,7 @@ pub(crate) async fn leave(call: &Call, _: HeartbeatRequest) -> Result<Outcome> {
             .map(|consumer| &*consumer.group_name),
     };
     let request = Command::request_with(request::UNREGISTER_CLIENT, &header);
-    // Without a broker's word, the caller may be anybody who knows the id. The client then leaves when its connection ends.
+    // Without a broker's word, the caller may be anybody who knows the id. The client then leaves when its session ends.
     if let Err(refusal) = call.ask_all(masters.iter(), None, request).await {
         return only_if_forbidden(Err(refusal)).map(|()| success());
     }

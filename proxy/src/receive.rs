@@ -1,12 +1,11 @@
 //! ReceiveMessage. The proxy asks brokers in short polls, so that it soon notices a new master, or a client that has gone.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     LAST_ERROR, LONGEST_INVISIBLE_MS, MOST_RECEIVED, POLLING_TIMEOUT, PopMessageRequest,
     PopMessageResponse, ReceiptHandle,
@@ -15,6 +14,7 @@ use minimq_protocol::message::split_records;
 use minimq_protocol::properties::name as property;
 use minimq_protocol::subscription::{TYPE_TAG, TagExpression};
 use minimq_protocol::{Command, Language, MessageView, name};
+use prost::Message as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
@@ -26,6 +26,7 @@ use crate::memory::Pending;
 use crate::message;
 use crate::responses::append;
 use crate::routes::Broker;
+use crate::session::USUAL_FRAME_LIMIT;
 use crate::settle::{RENEWED, Receipt};
 use crate::status::{Refusal, Result, code, ok};
 use crate::wire::{MessageQueue, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time};
@@ -92,8 +93,10 @@ pub(crate) async fn receive(
     match batch.transpose()?.flatten() {
         Some(mut batch) => {
             call.responses.check_room()?;
-            call.has_renewed.fetch_or(receive.renews, Ordering::Relaxed);
             let mut parts = batch.encode().into_iter();
+            if batch.encoded.is_empty() {
+                return Err(no_message());
+            }
             let frames = std::iter::from_fn(move || {
                 let part = parts.next();
                 if part.is_none() {
@@ -103,8 +106,12 @@ pub(crate) async fn receive(
             });
             Ok(stream::iter(frames).boxed())
         }
-        None => Err(Refusal::new(code::MESSAGE_NOT_FOUND, "no new message")),
+        None => Err(no_message()),
     }
+}
+
+fn no_message() -> Refusal {
+    Refusal::new(code::MESSAGE_NOT_FOUND, "no new message")
 }
 
 fn check(
@@ -228,6 +235,10 @@ async fn wait_for_messages(
             {
                 Ok(Some(batch)) => return Ok(Some(batch)),
                 Ok(None) => has_answer = true,
+                // The client has told some proxy that it ends.
+                Err(failed) if failed.remoting == Some(response::CONSUMER_NOT_ONLINE) => {
+                    return Ok(None);
+                }
                 Err(failed) => refusal = Some(failed),
             }
         }
@@ -335,6 +346,9 @@ async fn fetch_batch(
         tags.as_ref().is_none_or(matches)
             || record.properties().get(property::RETRY_TOPIC) == Some(record.topic())
     };
+    let Some(first) = records.first().map(place_of) else {
+        return Ok(None);
+    };
     let (records, others): (Vec<_>, Vec<_>) = records.into_iter().partition(is_wanted);
     let batch = ReceivedBatch {
         receive,
@@ -343,7 +357,9 @@ async fn fetch_batch(
         pop_time: header.pop_time,
         checksum: header.revive_qid,
         records,
+        first,
         encoded: Vec::new(),
+        is_oversized: false,
     };
     for record in others {
         batch.send_oneway(batch.receipt(place_of(&record)).acknowledgement());
@@ -368,6 +384,10 @@ struct ReceivedBatch {
     records: Vec<MessageView>,
     /// The messages that have moved from `records` into the response.
     encoded: Vec<Place>,
+    /// The broker knows its answer by this message.
+    first: Place,
+    /// The response has a single message, which is too large for some clients.
+    is_oversized: bool,
 }
 
 impl ReceivedBatch {
@@ -398,6 +418,7 @@ impl ReceivedBatch {
 
     fn mark_delivered(&mut self) {
         self.encoded.clear();
+        self.send_oneway(self.receipt(self.first).passed_on());
     }
 
     /// The parts of the response. A body may be unpacked to many times its size, so messages that find no room are given back.
@@ -416,13 +437,27 @@ impl ReceivedBatch {
             if is_full {
                 self.give_back(place_of(&record));
             } else if let Some(message) = self.convert(&record) {
-                append(&message, &mut part);
-                self.encoded.push(place_of(&record));
+                // A client that refuses a message drops the whole response, so one that it may refuse goes alone.
+                let is_oversized = message.encoded_len() > USUAL_FRAME_LIMIT;
+                if is_oversized && !self.encoded.is_empty() {
+                    self.give_back(place_of(&record));
+                } else {
+                    append(&message, &mut part);
+                    self.encoded.push(place_of(&record));
+                    self.is_oversized = is_oversized;
+                }
+                is_full = is_oversized;
             }
             if part.len() >= PART_BYTES {
                 len += part.len();
-                parts.push(call.responses.counted(std::mem::take(&mut part)));
-                is_full = len >= FULL_RESPONSE || !call.responses.has_room();
+                // HTTP/2 takes a part of any size at once, and the proxy would not notice that the client stops reading within it.
+                let whole = call.responses.counted(std::mem::take(&mut part));
+                parts.extend(
+                    whole
+                        .chunks(2 * PART_BYTES)
+                        .map(|piece| whole.slice_ref(piece)),
+                );
+                is_full |= len >= FULL_RESPONSE || !call.responses.has_room();
             }
         }
         // The push consumer for Python fails without this frame. The SDK for Rust takes it for the due time of each message.
@@ -439,49 +474,70 @@ impl ReceivedBatch {
         parts
     }
 
-    /// `None` if the body cannot be unpacked. The message then becomes a dead letter.
+    /// `None` if the client cannot get the message, which then becomes a dead letter.
     fn convert(&self, record: &MessageView) -> Option<ReceiveMessageResponse> {
-        let receipt = self.receipt(place_of(record));
-        match message::from_record(record, &self.receive.resource) {
-            Ok(mut message) => {
-                let system = message.system_properties.get_or_insert_default();
-                system.receipt_handle = Some(format!(
-                    "{}{}",
-                    receipt.handle,
-                    if self.receive.renews { RENEWED } else { "" }
-                ));
-                system.invisible_duration = Some(Time::of_ms(self.receive.invisible_ms));
-                Some(ReceiveMessageResponse {
-                    message: Some(message),
-                    ..Default::default()
-                })
-            }
-            Err(error) => {
-                let why = format!("the proxy cannot unpack the body: {error}");
-                tracing::warn!(
-                    group = &*receipt.group,
-                    topic = &*receipt.topic,
-                    id = record.unique_key(),
-                    "a dead letter, since {why}"
-                );
-                // A group that reads its own dead letters would otherwise copy this one for ever.
-                self.send_oneway(
-                    if name::group_of_dlq_topic(&receipt.topic) == Some(&*receipt.group) {
-                        receipt.acknowledgement()
-                    } else {
-                        receipt
-                            .change(0, false, Some("reject"))
-                            .with_ext(LAST_ERROR, &why)
-                    },
-                );
-                None
-            }
+        let mut message = message::from_record(record, &self.receive.resource)
+            .inspect_err(|error| {
+                self.reject(
+                    record,
+                    &format!("the proxy cannot unpack the body: {error}"),
+                )
+            })
+            .ok()?;
+        let system = message.system_properties.get_or_insert_default();
+        system.receipt_handle = Some(format!(
+            "{}{}",
+            self.receipt(place_of(record)).handle,
+            if self.receive.renews { RENEWED } else { "" }
+        ));
+        system.invisible_duration = Some(Time::of_ms(self.receive.invisible_ms));
+        let response = ReceiveMessageResponse {
+            message: Some(message),
+            ..Default::default()
+        };
+        let len = response.encoded_len();
+        if !self.receive.call.session.member.can_take(len) {
+            let why = format!(
+                "the message has {len} bytes, and the consumer's SDK takes {USUAL_FRAME_LIMIT}: send smaller messages, or consume with the SDK for Java, Go, Python or C++"
+            );
+            self.reject(record, &why);
+            return None;
         }
+        Some(response)
+    }
+
+    fn reject(&self, record: &MessageView, why: &str) {
+        let receipt = self.receipt(place_of(record));
+        tracing::warn!(
+            group = &*receipt.group,
+            topic = &*receipt.topic,
+            id = record.unique_key(),
+            "a dead letter, since {why}"
+        );
+        // A group that reads its own dead letters would otherwise copy this one for ever.
+        self.send_oneway(
+            if name::group_of_dlq_topic(&receipt.topic) == Some(&*receipt.group) {
+                receipt.acknowledgement()
+            } else {
+                receipt
+                    .change(0, false, Some("reject"))
+                    .with_ext(LAST_ERROR, why)
+            },
+        );
     }
 }
 
 impl Drop for ReceivedBatch {
     fn drop(&mut self) {
+        // Without losing an attempt, a message that the client refuses would come again at once, and for ever.
+        if self.is_oversized
+            && !self.receive.call.state.stopping.is_cancelled()
+            && let Some(place) = self.encoded.pop()
+        {
+            let why = "the consumer has not read the message, which has more than 4 MiB: raise the limit of its gRPC channel";
+            let failure = self.receipt(place).change(-1, false, Some("retry"));
+            self.send_oneway(failure.with_ext(LAST_ERROR, why));
+        }
         // An SDK hands messages to its program only when the whole response has come.
         for place in self
             .records

@@ -152,6 +152,7 @@ impl Proxy {
                 .clone()
                 .run_until_cancelled_owned(state.routes.clone().maintain()),
         );
+        tasks.spawn(Sessions::expire(state.clone()));
         let watched = state.clone();
         tasks.spawn(stopping.clone().run_until_cancelled_owned(async move {
             watched

@@ -1,5 +1,5 @@
-//! One producer or consumer of an SDK. It has its own connection to each broker that it uses. So a broker sees it as it sees any
-//! other client: it lists it, renews its messages while it lives, and releases them when that connection ends.
+//! One producer or consumer of an SDK. It has its own connection to each broker that it uses, so a broker lists it as any other
+//! client. A session outlasts the client's connections, because a balancer may open one for each call.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -14,6 +14,7 @@ use minimq_protocol::{Command, Language};
 use minimq_remoting::{Answers, Client, ClientConfig, ClientTls, ServerRequests};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
 
 use crate::call::header;
 use crate::server::State;
@@ -68,6 +69,10 @@ impl Activity {
     pub(crate) fn subscription_data(&self) -> impl Iterator<Item = SubscriptionData> {
         self.subscriptions.values().map(|one| one.data.clone())
     }
+
+    fn has_ended(&self) -> bool {
+        self.terminations > 0 && self.group.is_none() && self.published.is_empty()
+    }
 }
 
 /// The client as brokers know it.
@@ -83,6 +88,20 @@ pub(crate) struct Member {
     pub(crate) activity: Mutex<Activity>,
     /// Wakes all waiters when its topics may have changed.
     pub(crate) topics_changed: Notify,
+}
+
+/// What gRPC libraries take in one message of a response, unless they are told otherwise.
+pub(crate) const USUAL_FRAME_LIMIT: usize = 4 << 20;
+
+impl Member {
+    /// Whether its SDK reads a message of this encoded length. Otherwise the whole call would fail.
+    pub(crate) fn can_take(&self, len: usize) -> bool {
+        len <= USUAL_FRAME_LIMIT
+            || !matches!(
+                self.language,
+                Language::Dotnet | Language::NodeJs | Language::Rust
+            )
+    }
 }
 
 pub(crate) struct Session {
@@ -106,9 +125,11 @@ impl Drop for Session {
     }
 }
 
-/// All sessions. Each lives as long as a connection or a call has it.
+/// All sessions. Each lives as long as a connection or a call has it, or it lingers.
 pub(crate) struct Sessions {
     all: Mutex<HashMap<Identity, Weak<Session>>>,
+    /// Each with the end of its last connection. A session that ends locks `all`, so this is never locked under that.
+    lingering: Mutex<HashMap<Identity, (Arc<Session>, Instant)>>,
     tls: ClientTls,
 }
 
@@ -116,7 +137,46 @@ impl Sessions {
     pub(crate) fn new(tls: ClientTls) -> Self {
         Self {
             all: Mutex::default(),
+            lingering: Mutex::default(),
             tls,
+        }
+    }
+
+    /// Keeps the session of a connection that has ended, unless its client has said that it ends.
+    pub(crate) fn linger(&self, state: &State, session: Arc<Session>) {
+        let identity = session.member.identity.clone();
+        let has_ended = session.member.activity.lock().has_ended();
+        let mut lingering = self.lingering.lock();
+        if has_ended || state.stopping.is_cancelled() {
+            lingering.remove(&identity);
+        } else {
+            lingering.insert(identity, (session, Instant::now()));
+        }
+    }
+
+    /// Ends the sessions that have lingered long enough, and all of them when the proxy stops.
+    pub(crate) async fn expire(state: Arc<State>) {
+        let time = state.timings.linger;
+        let lingering = &state.sessions.lingering;
+        while state
+            .stopping
+            .run_until_cancelled(sleep(time / 8))
+            .await
+            .is_some()
+        {
+            lingering
+                .lock()
+                .retain(|_, (_, since)| since.elapsed() < time);
+        }
+        lingering.lock().clear();
+    }
+
+    /// Sessions that only linger must not keep a new client out.
+    fn make_room_for(&self, identity: &Identity, most: usize) {
+        let all = self.all.lock();
+        if all.len() >= most && !all.contains_key(identity) {
+            drop(all);
+            self.lingering.lock().clear();
         }
     }
 
@@ -126,8 +186,9 @@ impl Sessions {
         identity: &Identity,
         headers: &HeaderMap,
     ) -> Result<Arc<Session>> {
-        let mut all = self.all.lock();
         let most = state.config.grpc.max_connections;
+        self.make_room_for(identity, most);
+        let mut all = self.all.lock();
         if let Some(session) = all.get(identity).and_then(Weak::upgrade) {
             return Ok(session);
         }

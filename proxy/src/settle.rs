@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use futures_util::future::join_all;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    self, ChangeInvisibleTimeRequest, LAST_ERROR, LONGEST_INVISIBLE_MS, ReceiptHandle, STALE,
+    self, ChangeInvisibleTimeRequest, LAST_ERROR, LONGEST_INVISIBLE_MS, ReceiptHandle,
+    SDK_PASSED_ON, STALE,
 };
 use minimq_protocol::{Command, Language};
 
@@ -65,6 +66,12 @@ impl<'a> Receipt<'a> {
 
     pub(crate) fn acknowledgement(&self) -> Command {
         self.request(request::ACK_MESSAGE)
+    }
+
+    /// Says that the client has got the answer that began with this message. It has no invisible time, so an older broker refuses it.
+    pub(crate) fn passed_on(&self) -> Command {
+        self.request(request::CHANGE_MESSAGE_INVISIBLETIME)
+            .with_ext(SDK_PASSED_ON, "true")
     }
 
     pub(crate) fn change(
@@ -170,12 +177,21 @@ pub(crate) async fn change(
         )?;
         let ms = request.invisible_duration.as_ref().map_or(0, Time::ms);
         let suspends = request.suspend == Some(true);
-        let has_failed = request.receipt_handle.ends_with(RENEWED) && !suspends;
-        let command = match (has_failed, call.session.member.language) {
+        let is_push = request.receipt_handle.ends_with(RENEWED) && !suspends;
+        let command = match (is_push, call.session.member.language) {
             // That SDK takes the seconds of a pause for ms, so the broker chooses the pause.
             (true, Language::NodeJs) => receipt.change(-1, false, Some("retry")),
-            // After its last attempt, the message becomes a dead letter at once.
-            (true, _) => receipt.change(ms.clamp(0, LONGEST_INVISIBLE_MS), false, Some("retry")),
+            // These make the call only for a failure. After its last attempt, the message becomes a dead letter at once.
+            (
+                true,
+                Language::Java
+                | Language::Python
+                | Language::Cpp
+                | Language::Dotnet
+                | Language::Rust,
+            ) => receipt.change(ms.clamp(0, LONGEST_INVISIBLE_MS), false, Some("retry")),
+            // In Go, a handler also makes it to get more time. The message has failed only if that time ends.
+            (true, _) => receipt.change(ms.clamp(0, LONGEST_INVISIBLE_MS), false, None),
             _ if (0..=LONGEST_INVISIBLE_MS).contains(&ms) => receipt.change(ms, suspends, None),
             _ => {
                 return Err(Refusal::new(

@@ -47,6 +47,8 @@ pub struct Timings {
     pub handshake: Duration,
     /// A connection is closed after this long without a call, and a client is forgotten. Both can take up to twice as long.
     pub idle: Duration,
+    /// A client is remembered for this long after the end of a connection. The SDKs send a heartbeat at least every 30 s.
+    pub linger: Duration,
     /// A silent connection gets a ping after this time, and has as long again to answer.
     pub ping: Duration,
     /// The time for open calls when an unused or surplus connection is to close. The SDKs give a call 3 s.
@@ -98,6 +100,7 @@ impl Timings {
             accept_pause: millis(200),
             handshake: seconds(10),
             idle: seconds(120),
+            linger: seconds(40),
             ping: seconds(30),
             drain: seconds(3),
             response_read: seconds(60),

@@ -2,6 +2,7 @@
 #![cfg(feature = "proxy")]
 
 mod access;
+mod attempts;
 mod changes;
 mod failures;
 mod limits;

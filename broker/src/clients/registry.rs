@@ -44,6 +44,24 @@ pub struct Member {
     pub(crate) topics: Arc<[String]>,
 }
 
+impl Member {
+    fn is_behind_proxy(&self) -> bool {
+        self.address != self.connection.peer()
+    }
+
+    /// A client of several proxies is a member through each of them. This keeps its newest entry.
+    pub(crate) fn each_once(mut members: Vec<Self>) -> Vec<Self> {
+        members.sort_by(|a, b| (&a.client_id, b.seen_ms).cmp(&(&b.client_id, a.seen_ms)));
+        members.dedup_by(|a, b| {
+            a.client_id == b.client_id
+                && a.is_behind_proxy()
+                && b.is_behind_proxy()
+                && a.rights.is_same_account(&b.rights)
+        });
+        members
+    }
+}
+
 #[derive(Debug, Default)]
 struct ConsumerGroup {
     consume_type: Option<ConsumeType>,
@@ -160,6 +178,7 @@ impl ClientRegistry {
         group.model = data.message_model;
         group.from_where = data.consume_from_where;
         changed.duplicate_id = !group.members.contains_key(&id)
+            && !member.is_behind_proxy()
             && group.members.values().any(|other| {
                 other.client_id == member.client_id && other.address.ip() != member.address.ip()
             });
@@ -304,7 +323,7 @@ impl ClientRegistry {
             model: group.model,
             from_where: group.from_where,
             subscriptions: group.subscriptions.clone(),
-            members: group.members.values().cloned().collect(),
+            members: Member::each_once(group.members.values().cloned().collect()),
         })
     }
 

@@ -18,10 +18,12 @@ use minimq_protocol::subscription::is_tag_type;
 
 use crate::base::Refusal;
 use crate::clients::{Member, property_filter_off};
+use crate::consume::receive::Consumer;
 use crate::filter::filter_of;
 use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
+use super::sdk_client::sdk_identity;
 
 /// Code 35.
 pub(crate) fn unregister(cx: &mut RequestContext<'_, '_>, request: &Command) {
@@ -41,7 +43,12 @@ fn unregister_from(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
             .groups
             .get(group)
             .is_none_or(|g| g.notify_consumer_ids_changed_enable);
-        broker.receives.workers.member_left(group, connection.id());
+        let workers = &broker.receives.workers;
+        let consumer = match sdk_identity(request) {
+            Some(identity) => Consumer::BehindProxy(workers.sdk_clients.open(identity)),
+            None => Consumer::Connected(Arc::new(connection.clone())),
+        };
+        workers.member_left(group, &consumer);
         if broker.clients.unregister_consumer(group, connection) {
             consumer_group_left(broker, group);
             if notify {
@@ -139,7 +146,7 @@ fn visible_producers(mut members: Vec<Member>, rights: &Rights) -> Option<Vec<Me
     if !rights.allows([Level::Inspect.on_cluster()]) {
         members.retain(|member| member.rights.is_same_account(rights));
     }
-    (!members.is_empty()).then_some(members)
+    (!members.is_empty()).then(|| Member::each_once(members))
 }
 
 /// Code 204.

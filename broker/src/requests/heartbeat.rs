@@ -16,9 +16,11 @@ use crate::services::Broker;
 use crate::state::Change;
 
 use super::context::{PendingResponse, RequestContext, success};
+use super::sdk_client::note_sign_of_life;
 
 /// Code 34.
 pub(crate) fn heartbeat(cx: &mut RequestContext<'_, '_>, request: &Command) {
+    note_sign_of_life(cx.broker, request);
     let done = register(cx.broker, cx.connection(), request, &cx.rights);
     cx.reply_when_done(request.id(), done);
 }

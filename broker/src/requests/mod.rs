@@ -22,6 +22,7 @@ pub(crate) mod replication;
 mod reset;
 mod retries;
 mod sdk;
+mod sdk_client;
 mod send;
 mod server;
 pub(crate) mod statistics;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use minimq_protocol::Command;
 use minimq_protocol::body::BatchAckRequest;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
@@ -12,7 +13,6 @@ use minimq_protocol::header::{
     LONGEST_INVISIBLE_MS, MOST_RECEIVED, PopMessageRequest, PopMessageResponse, ReceiptHandle,
     STALE,
 };
-use minimq_protocol::{Command, RequestId};
 use minimq_remoting::Responder;
 use tokio::time::Instant;
 
@@ -23,7 +23,8 @@ use crate::consume::receive::{
 };
 use crate::services::Broker;
 
-use super::context::{PendingResponse, RequestContext, admit};
+use super::context::{PendingResponse, RequestContext, admit, success};
+use super::sdk_client::{note_sign_of_life, sdk_identity};
 
 const LONGEST_POLL_MS: i64 = 600_000;
 
@@ -94,6 +95,8 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) {
                         .attempt_id
                         .filter(|id| (1..=128).contains(&id.len()))
                         .map(str::to_owned),
+                    sdk_client: sdk_identity(request)
+                        .map(|identity| cx.broker.receives.workers.sdk_clients.open(identity)),
                 };
                 let admission = cx
                     .broker
@@ -221,10 +224,12 @@ fn handle_of(broker: &Broker, header: &AckMessageRequest<'_>) -> Result<Handle, 
 /// Gives jobs, and answers when their changes are durable. That includes an earlier acknowledgement of the same message.
 fn settle(
     cx: &mut RequestContext<'_, '_>,
-    id: RequestId,
+    request: &Command,
     jobs: impl FnOnce(&Arc<Broker>) -> Result<(Vec<Outcome>, Admission), Refusal>,
     answer: impl FnOnce(Command, Settled) -> Result<Command, Refusal> + Send + 'static,
 ) {
+    note_sign_of_life(cx.broker, request);
+    let id = request.id();
     let broker = cx.broker.clone();
     let durability = cx.broker.log.begin_change().allow_without_slave();
     let (outcomes, admission) = match jobs(&broker) {
@@ -284,11 +289,9 @@ pub(crate) fn acknowledge(cx: &mut RequestContext<'_, '_>, request: &Command) {
         );
         Ok((vec![outcome], Admission::default()))
     };
-    settle(cx, request.id(), jobs, |answer, settled| {
-        match settled.unknown {
-            0 => Ok(with_stale(answer, settled)),
-            _ => Err(Refusal::new(response::NO_MESSAGE, NOT_IN_FLIGHT)),
-        }
+    settle(cx, request, jobs, |answer, settled| match settled.unknown {
+        0 => Ok(with_stale(answer, settled)),
+        _ => Err(Refusal::new(response::NO_MESSAGE, NOT_IN_FLIGHT)),
     });
 }
 
@@ -337,9 +340,21 @@ pub(crate) fn acknowledge_batch(cx: &mut RequestContext<'_, '_>, request: &Comma
             }
         }
     };
-    settle(cx, request.id(), jobs, |answer, settled| {
+    settle(cx, request, jobs, |answer, settled| {
         Ok(with_stale(answer, settled))
     });
+}
+
+/// Code 200053, by which a proxy says that its client has got an answer.
+pub(crate) fn passed_on(cx: &mut RequestContext<'_, '_>, request: &Command) {
+    let header = request.header::<AckMessageRequest<'_>>();
+    let handled = header.map_err(Refusal::from).and_then(|header| {
+        let first = handle_of(cx.broker, &header)?;
+        let names = (header.consumer_group, header.topic);
+        cx.broker.receives.workers.passed_on(names, first);
+        Ok(success(request))
+    });
+    cx.reply(request.id(), handled);
 }
 
 /// Code 200053.
@@ -389,7 +404,7 @@ pub(crate) fn change_invisible_time(cx: &mut RequestContext<'_, '_>, request: &C
                 .settle((header.consumer_group, header.topic), handles, settlement);
         Ok((vec![outcome], admission))
     };
-    settle(cx, request.id(), jobs, move |answer, settled| {
+    settle(cx, request, jobs, move |answer, settled| {
         let why = match settled {
             Settled { stale: 1.., .. } => CAME_AGAIN,
             Settled { unknown: 1.., .. } => NOT_IN_FLIGHT,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::command::UsualSend;
-use minimq_protocol::header::WATCH_RIGHTS;
+use minimq_protocol::header::{SDK_PASSED_ON, WATCH_RIGHTS};
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 
 use crate::base::Peer;
@@ -144,6 +144,9 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::POP_MESSAGE => receive::receive(cx, &command),
         request::ACK_MESSAGE => receive::acknowledge(cx, &command),
         request::BATCH_ACK_MESSAGE => receive::acknowledge_batch(cx, &command),
+        request::CHANGE_MESSAGE_INVISIBLETIME if command.ext.contains(SDK_PASSED_ON) => {
+            receive::passed_on(cx, &command)
+        }
         request::CHANGE_MESSAGE_INVISIBLETIME => receive::change_invisible_time(cx, &command),
         request::DESCRIBE_FOR_SDK => sdk::serve(cx, command),
         request::QUERY_ASSIGNMENT => assignment::query_assignment(cx, command),

@@ -183,6 +183,7 @@ impl Client {
             renews: false,
             retries: None,
             attempt_id: None,
+            sdk_client: None,
         };
         let acknowledged_before = self.model.get().acknowledged.clone();
         let (answer, answered) = oneshot::channel();

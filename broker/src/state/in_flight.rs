@@ -235,3 +235,30 @@ pub(crate) fn step_changes(
         })
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::in_flight_queue::{QUEUES_COUNTED, Run};
+    use super::*;
+
+    /// Each waiting request asks for the sums twice a second, and a group has such a request for each of its topics.
+    #[test]
+    fn the_sums_of_a_group_with_many_topics_take_no_look_at_its_queues() {
+        let received = Received::default();
+        let offsets = OffsetTable::default();
+        let run = Run {
+            len: 1,
+            ..Run::default()
+        };
+        for topic in 0..200 {
+            for group in ["G", "H"] {
+                let steps = (0..8).map(|id| (id, Step::Take(0, run))).collect();
+                received.apply(&offsets, (group.into(), format!("T{topic}").into()), steps);
+            }
+        }
+        received.forget(Some("G"), Some("T0"));
+        assert!(QUEUES_COUNTED.take() > 0);
+        assert_eq!(received.pending("G"), (199 * 8, 399 * 8));
+        assert_eq!(QUEUES_COUNTED.get(), 0);
+    }
+}

@@ -76,6 +76,12 @@ pub(crate) struct Queue {
     untried: i64,
 }
 
+#[cfg(test)]
+thread_local! {
+    /// How often this thread has asked a queue for its number of pending messages.
+    pub(super) static QUEUES_COUNTED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 impl Queue {
     pub(crate) fn cursor(&self) -> i64 {
         self.cursor
@@ -89,6 +95,8 @@ impl Queue {
     }
 
     pub(crate) fn pending(&self) -> i64 {
+        #[cfg(test)]
+        QUEUES_COUNTED.set(QUEUES_COUNTED.get() + 1);
         self.pending
     }
 

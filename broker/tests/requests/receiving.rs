@@ -1,6 +1,7 @@
 //! Receiving and acknowledging single messages, on a clock that the test moves.
 
 mod dead_letters;
+mod proxies;
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{BatchAck, BatchAckRequest, ConsumeProgress, ReceivedQueues};

@@ -19,6 +19,15 @@ pub const GROUP_SETTINGS: &str = "groupSettings";
 /// The ext field with the broker's `maxMessageSize`, in the answer to request 31040.
 #[doc(hidden)]
 pub const LARGEST_BODY: &str = "maxMessageSize";
+/// The id of the SDK client. With it, a broker renews the client's messages for as long as it calls through any proxy.
+#[doc(hidden)]
+pub const SDK_CLIENT: &str = "sdkClient";
+/// Code 200053 with this ext field changes nothing. It says that the client has got the answer that began with this message.
+#[doc(hidden)]
+pub const SDK_PASSED_ON: &str = "sdkPassedOn";
+/// A heartbeat with this ext field is of a client that has no Telemetry stream at this proxy, so that it cannot be asked anything.
+#[doc(hidden)]
+pub const SDK_WITHOUT_STREAM: &str = "sdkWithoutStream";
 
 /// The address of the SDK client for which a proxy makes this request. `None`: the sender asks for itself.
 pub fn sdk_peer(request: &Command) -> Option<SocketAddr> {

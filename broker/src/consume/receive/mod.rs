@@ -5,11 +5,18 @@
 //! |---|---|
 //! | `worker` | one task for each group and topic, which does their jobs in turn |
 //! | `take`, `settle` | its two kinds of work: handing out, and acknowledging or putting off |
+//! | `directory` | finds workers by group or topic |
+//! | `holders`, `sdk_clients` | the consumers whose messages are renewed, and whether they live |
+//! | `lost_answers` | takes back what has not reached its consumer |
 //! | `room` | how many messages may be in flight |
 //! | `retries` | how they also get what waits in the group's retry topic |
 
+mod directory;
+mod holders;
+mod lost_answers;
 mod retries;
 mod room;
+mod sdk_clients;
 mod settle;
 mod take;
 mod worker;
@@ -34,6 +41,9 @@ use crate::log::Log;
 use crate::state::{Deployed, GroupTable, OffsetTable, TopicTable};
 use crate::statistics::Stats;
 
+pub(crate) use holders::Consumer;
+pub(crate) use retries::origin_in;
+pub(crate) use sdk_clients::SdkIdentity;
 pub(crate) use settle::{Handle, Outcome, Settled, Settlement, pause_ms};
 pub(crate) use take::{ReceiveRequest, ReceivedBatch};
 pub(crate) use worker::Workers;

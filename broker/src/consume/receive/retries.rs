@@ -6,7 +6,7 @@
 
 use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::message::MessageView;
-use minimq_protocol::properties::name as property;
+use minimq_protocol::properties::{Properties, name as property};
 use minimq_protocol::{name, perm};
 use sha2::{Digest, Sha256};
 
@@ -34,9 +34,14 @@ pub(super) fn parked_ms(topic: &str) -> i64 {
 
 /// The topic to which a message of a retry topic was first sent. `None`: it does not say, and any request of the group gets it.
 pub(super) fn origin_of(message: &MessageView) -> Option<&str> {
-    let group = name::group_of_retry_topic(message.topic())?;
-    let origin = message.properties().get(property::RETRY_TOPIC)?;
-    let is_of_group = origin == message.topic() || name::group_of_dlq_topic(origin) == Some(group);
+    origin_in(message.topic(), message.properties())
+}
+
+/// As [`origin_of`], by the topic and the properties of the message.
+pub(crate) fn origin_in<'p>(topic: &str, properties: Properties<'p>) -> Option<&'p str> {
+    let group = name::group_of_retry_topic(topic)?;
+    let origin = properties.get(property::RETRY_TOPIC)?;
+    let is_of_group = origin == topic || name::group_of_dlq_topic(origin) == Some(group);
     (!is_of_group).then_some(origin)
 }
 
@@ -79,7 +84,7 @@ impl Receives {
             steps.into_iter(),
             writer.most_queues(),
         ))?;
-        self.workers.arrived(topic);
+        self.workers.arrived(topic, None);
         Ok(writer.end())
     }
 

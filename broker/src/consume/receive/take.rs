@@ -21,8 +21,10 @@ use crate::filter::stored_bits::Wanted;
 use crate::state::{MAX_QUEUES, Queue, Queues, Run, Step, Steps};
 
 use super::ConsumerConnection;
+use super::holders::Consumer;
 use super::retries::{FIRST_RETRY_QUEUE, is_retry_queue, origin_of, parked_ms};
-use super::worker::{GroupWorker, holder_of};
+use super::sdk_clients::SdkClient;
+use super::worker::GroupWorker;
 
 /// An answer is full with so many bytes.
 const MOST_BYTES: usize = 1 << 20;
@@ -32,8 +34,6 @@ const SLICE: Duration = Duration::from_millis(20);
 const LOOK_AHEAD: i64 = 10_000;
 /// How long a renewal hides a message, and how long after its delivery that ends.
 const RENEWAL_MS: (i64, i64) = (20_000, 3 * 3_600_000);
-/// How many requests with an id are remembered.
-const ATTEMPTS: usize = 1024;
 /// Stock clients take this property for the receipt handle. A forwarded message may have an old one.
 const HANDLE_PROPERTY: &str = "POP_CK";
 
@@ -50,6 +50,8 @@ pub(crate) struct ReceiveRequest {
     pub(crate) renews: bool,
     pub(crate) retries: Option<i32>,
     pub(crate) attempt_id: Option<String>,
+    /// The client for which a proxy asks.
+    pub(crate) sdk_client: Option<Arc<SdkClient>>,
 }
 
 /// What it gets.
@@ -127,7 +129,7 @@ impl GroupWorker {
     pub(super) async fn take(
         &mut self,
         request: &ReceiveRequest,
-        connection: &dyn ConsumerConnection,
+        connection: &Arc<dyn ConsumerConnection>,
         looks_for_new_queues: bool,
     ) -> Result<ReceivedBatch, Refusal> {
         let receives = self.receives.clone();
@@ -220,7 +222,7 @@ impl GroupWorker {
         } = search;
         batch.pop_ms = receives.clock.now_ms();
         let holder = if request.renews {
-            holder_of(connection.id())
+            Consumer::of(request, connection).number()
         } else {
             0
         };
@@ -272,11 +274,11 @@ impl GroupWorker {
                 .or_else(|| (room <= 0).then(|| receives.no_room(&self.group, &config)))
                 .map_or(Ok(batch), Err);
         }
-        self.note(request, &batch);
+        self.count(&batch);
         Ok(batch)
     }
 
-    fn note(&mut self, request: &ReceiveRequest, batch: &ReceivedBatch) {
+    fn count(&mut self, batch: &ReceivedBatch) {
         let Some(&(id, _)) = batch.places.first() else {
             return;
         };
@@ -287,11 +289,6 @@ impl GroupWorker {
             batch.records.len(),
             bytes,
         );
-        if let Some(id) = &request.attempt_id {
-            self.attempts.truncate(ATTEMPTS - 1);
-            self.attempts
-                .push_front((id.clone(), batch.pop_ms, batch.places.clone()));
-        }
     }
 
     fn note_order(&self, is_in_order: bool) {

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use minimq_common::acl::internal::{Level, Right, Rights};
+use minimq_common::acl::internal::{Level, Right};
 use minimq_protocol::body::FullGroup;
+use minimq_protocol::code::response;
 use minimq_protocol::header::{POLLING_FULL, POLLING_TIMEOUT};
 use minimq_protocol::name;
 use minimq_protocol::refusal::RefusalKind;
@@ -15,20 +16,20 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::base::{HashMap, Mutex, Refusal, rank};
-use crate::state::{Queue, Step, Steps, step_changes};
+use crate::state::{Queue, Steps, step_changes};
 use crate::statistics::GetCache;
 
+use super::directory::Directory;
+use super::holders::{Consumer, Departure, Holder};
+use super::lost_answers::RecentAnswers;
 use super::retries::{FIRST_RETRY_QUEUE, is_retry_queue, parked_ms};
+use super::sdk_clients::SdkClients;
 use super::settle::{Handle, Outcome, Settlement, Settling};
 use super::take::{ReceiveRequest, ReceivedBatch};
 use super::{ConsumerConnection, Receives};
 
 /// How often a worker looks for what nobody tells it: closed connections, new queues, a change of the role or of the clock.
 const TICK: Duration = Duration::from_millis(500);
-/// A consumer that sends nothing for this long no longer lives.
-const SILENCE_MS: i64 = 60_000;
-/// Its messages then come again after this time.
-const RELEASE_MS: i64 = 1_000;
 /// A request whose time is over may look for this long behind messages that do not match.
 const GRACE: Duration = Duration::from_secs(1);
 /// Finding the requests whose time is over takes a look at all. For each so many, a millisecond passes between two such looks.
@@ -37,8 +38,10 @@ const WAITERS_PER_MS: usize = 256;
 pub(crate) enum Job {
     Receive(Waiter),
     Settle(Settling),
-    /// The member with this connection has left the group.
-    Leave(u64),
+    /// A proxy has passed on the answer that began with this message.
+    PassedOn(Handle),
+    /// The consumer with this number has left the group.
+    Leave(u32),
     /// Accounts have changed.
     CheckRights,
 }
@@ -56,6 +59,10 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
+    fn consumer(&self) -> Consumer {
+        Consumer::of(&self.request, &self.connection)
+    }
+
     fn answer(self, outcome: Result<&ReceivedBatch, Refusal>) {
         (self.reply)(outcome);
     }
@@ -76,6 +83,11 @@ struct Mailbox {
 }
 
 impl Mailbox {
+    fn post(&self, job: Job) {
+        self.jobs.lock().push(job);
+        self.wake.notify_one();
+    }
+
     fn take_settlings(&self) -> Vec<Settling> {
         let mut jobs = self.jobs.lock();
         let mut settlings = Vec::new();
@@ -89,13 +101,11 @@ impl Mailbox {
     }
 }
 
-/// By topic and group.
-type Mailboxes = HashMap<Arc<str>, HashMap<Arc<str>, Arc<Mailbox>>>;
-
 /// The workers of a broker.
 #[derive(Default)]
 pub(crate) struct Workers {
-    mailboxes: Mutex<Mailboxes, { rank::TABLE }>,
+    mailboxes: Mutex<Directory<Mailbox>, { rank::TABLE }>,
+    pub(crate) sdk_clients: SdkClients,
     waiters: Arc<AtomicUsize>,
     /// Pending messages that retention has deleted.
     pub(crate) lost: AtomicU64,
@@ -108,34 +118,29 @@ impl Workers {
         self.waiters.load(Ordering::SeqCst) > 0
     }
 
-    /// A topic has new messages.
-    pub(crate) fn arrived(&self, topic: &str) {
+    /// A topic has new messages. `origin` is the first topic of retries that name one.
+    pub(crate) fn arrived(&self, topic: &str, origin: Option<&str>) {
         let mailboxes = self.mailboxes.lock();
-        let own = mailboxes.get(topic).into_iter().flat_map(HashMap::values);
-        own.for_each(|mailbox| mailbox.wake.notify_one());
-        if let Some(group) = name::group_of_retry_topic(topic) {
-            let of_group = mailboxes.values().filter_map(|groups| groups.get(group));
-            of_group.for_each(|mailbox| mailbox.wake.notify_one());
-        }
+        mailboxes.each_concerned(topic, origin, |mailbox| mailbox.wake.notify_one());
     }
 
     /// Refuses the waiting requests whose right was withdrawn, and stops renewing the messages of their consumers.
     pub(crate) fn check_rights(&self) {
-        for mailbox in self.mailboxes.lock().values().flat_map(HashMap::values) {
-            mailbox.jobs.lock().push(Job::CheckRights);
-            mailbox.wake.notify_one();
+        for mailbox in self.mailboxes.lock().all() {
+            mailbox.post(Job::CheckRights);
         }
     }
 
-    pub(crate) fn member_left(&self, group: &str, connection: u64) {
-        for mailbox in self
-            .mailboxes
-            .lock()
-            .values()
-            .filter_map(|groups| groups.get(group))
-        {
-            mailbox.jobs.lock().push(Job::Leave(connection));
-            mailbox.wake.notify_one();
+    pub(crate) fn member_left(&self, group: &str, consumer: &Consumer) {
+        for mailbox in self.mailboxes.lock().of_group(group) {
+            mailbox.post(Job::Leave(consumer.number()));
+        }
+    }
+
+    /// A proxy has passed on the answer that began with this message.
+    pub(crate) fn passed_on(&self, (group, topic): (&str, &str), first: Handle) {
+        if let Some(mailbox) = self.mailboxes.lock().get(group, topic) {
+            mailbox.post(Job::PassedOn(first));
         }
     }
 }
@@ -179,17 +184,13 @@ impl Receives {
 
     fn submit(self: &Arc<Self>, group: &str, topic: &str, job: Job) {
         let mut mailboxes = self.workers.mailboxes.lock();
-        if let Some(mailbox) = mailboxes.get(topic).and_then(|groups| groups.get(group)) {
-            mailbox.jobs.lock().push(job);
-            return mailbox.wake.notify_one();
+        if let Some(mailbox) = mailboxes.get(group, topic) {
+            return mailbox.post(job);
         }
         let (group, topic, mailbox): (Arc<str>, Arc<str>, Arc<Mailbox>) =
             (group.into(), topic.into(), Arc::default());
         mailbox.jobs.lock().push(job);
-        mailboxes
-            .entry(topic.clone())
-            .or_default()
-            .insert(group.clone(), mailbox.clone());
+        mailboxes.insert(&group, &topic, &mailbox);
         drop(mailboxes);
         let worker = GroupWorker {
             receives: self.clone(),
@@ -201,28 +202,12 @@ impl Receives {
             waiters: VecDeque::new(),
             next_timeout: Instant::now(),
             holders: HashMap::default(),
-            attempts: VecDeque::new(),
+            answers: RecentAnswers::default(),
             gets: GetCache::default(),
         };
         tokio::spawn(worker.run());
     }
 }
-
-/// A consumer whose messages the broker renews.
-pub(super) struct Holder {
-    connection: Arc<dyn ConsumerConnection>,
-    rights: Rights,
-    received_bytes: u64,
-    seen_ms: i64,
-}
-
-/// The number by which runs name the consumer on a connection.
-pub(super) fn holder_of(connection: u64) -> u32 {
-    (connection % u64::from(u32::MAX)) as u32 + 1
-}
-
-/// The id of a request, the time in its handles, and its messages by queue id and offset.
-pub(super) type Attempt = (String, i64, Vec<(i32, i64)>);
 
 pub(super) struct GroupWorker {
     pub(super) receives: Arc<Receives>,
@@ -236,8 +221,7 @@ pub(super) struct GroupWorker {
     /// The time of no waiter is over before this.
     next_timeout: Instant,
     pub(super) holders: HashMap<u32, Holder>,
-    /// The last requests that had an id.
-    pub(super) attempts: VecDeque<Attempt>,
+    pub(super) answers: RecentAnswers,
     pub(super) gets: GetCache,
 }
 
@@ -249,18 +233,8 @@ impl Drop for GroupWorker {
 }
 
 impl GroupWorker {
-    fn leave(&self, mailboxes: &mut Mailboxes) {
-        if let Some(groups) = mailboxes.get_mut(&self.topic) {
-            if groups
-                .get(&self.group)
-                .is_some_and(|mailbox| Arc::ptr_eq(mailbox, &self.mailbox))
-            {
-                groups.remove(&self.group);
-            }
-            if groups.is_empty() {
-                mailboxes.remove(&self.topic);
-            }
-        }
+    fn leave(&self, mailboxes: &mut Directory<Mailbox>) {
+        mailboxes.remove(&self.group, &self.topic, &self.mailbox);
     }
 
     /// The topic and queue id in the store of a queue of this worker.
@@ -282,7 +256,7 @@ impl GroupWorker {
     }
 
     /// Calls `visit` with each queue of this worker from which the group receives.
-    fn each_queue(&self, mut visit: impl FnMut(i32, &Queue)) {
+    pub(super) fn each_queue(&self, mut visit: impl FnMut(i32, &Queue)) {
         let receives = &self.receives;
         let group = &*self.group;
         let retries =
@@ -381,15 +355,19 @@ impl GroupWorker {
                     Job::Receive(waiter) => self.admit(waiter),
                     Job::Settle(settling) => settlements.push(settling),
                     Job::CheckRights => self.check_rights(),
-                    Job::Leave(connection) => {
-                        self.dismiss(|waiter| waiter.connection.id() == connection);
-                        self.release(holder_of(connection));
+                    Job::PassedOn(first) => self.answers.passed_on(first),
+                    Job::Leave(consumer) => {
+                        // What it has said about its messages before it left still counts.
+                        self.settle(std::mem::take(&mut settlements));
+                        self.let_go(consumer);
                     }
                 }
             }
             self.settle(settlements);
             if looked.elapsed() >= TICK {
                 looked = Instant::now();
+                self.waiters.retain(|waiter| !waiter.connection.is_closed());
+                self.take_back_from_lost_proxies();
                 self.release_the_dead();
             }
             // Before the search, so that what becomes due during it is not missed.
@@ -414,7 +392,9 @@ impl GroupWorker {
                     return self.leave(&mut mailboxes);
                 }
             }
-            is_idle = self.waiters.is_empty() && self.holders.is_empty();
+            is_idle = self.waiters.is_empty()
+                && self.holders.is_empty()
+                && !self.answers.waits_for_proxy();
             if has_more && !self.waiters.is_empty() {
                 tokio::task::yield_now().await;
                 continue;
@@ -446,7 +426,7 @@ impl GroupWorker {
             return waiter.answer(Err(Refusal::new(POLLING_FULL, why)));
         }
         if let Some(id) = &waiter.request.attempt_id {
-            self.take_back(id);
+            self.take_back_repeated(id);
         }
         self.next_timeout = self.next_timeout.min(waiter.until);
         self.waiters.push_back(waiter);
@@ -473,7 +453,7 @@ impl GroupWorker {
             let durability = self.receives.log.begin_change().allow_without_slave();
             let connection = &waiter.connection;
             match self
-                .take(&waiter.request, &**connection, empty.is_empty())
+                .take(&waiter.request, connection, empty.is_empty())
                 .await
             {
                 Ok(batch) if batch.records.is_empty() => {
@@ -483,16 +463,13 @@ impl GroupWorker {
                     at += 1;
                 }
                 Ok(batch) => {
+                    self.answers.add(&waiter.request, connection, &batch);
                     if waiter.request.renews {
-                        let received_bytes = connection.received_bytes();
-                        let seen_ms = batch.pop_ms;
-                        let holder = Holder {
-                            connection: connection.clone(),
-                            rights: waiter.request.rights.clone(),
-                            received_bytes,
-                            seen_ms,
-                        };
-                        self.holders.insert(holder_of(connection.id()), holder);
+                        self.hold(
+                            waiter.consumer(),
+                            waiter.request.rights.clone(),
+                            batch.pop_ms,
+                        );
                     }
                     let log = self.receives.log.clone();
                     // Without order, a failover that loses the record only delivers the messages again early.
@@ -511,15 +488,31 @@ impl GroupWorker {
         has_more
     }
 
-    fn dismiss(&mut self, is_meant: impl Fn(&Waiter) -> bool) {
+    fn remove_waiters(&mut self, is_meant: impl Fn(&Waiter) -> bool) -> VecDeque<Waiter> {
         if !self.waiters.iter().any(&is_meant) {
-            return;
+            return VecDeque::new();
         }
-        let (meant, others): (VecDeque<_>, _) = std::mem::take(&mut self.waiters)
+        let (meant, others) = std::mem::take(&mut self.waiters)
             .into_iter()
             .partition(is_meant);
         self.waiters = others;
-        for waiter in meant {
+        meant
+    }
+
+    fn let_go(&mut self, consumer: u32) {
+        for waiter in self.remove_waiters(|waiter| waiter.consumer().number() == consumer) {
+            // The client may have told another proxy. After a timeout, this one would ask again.
+            let code = match waiter.request.sdk_client {
+                Some(_) => response::CONSUMER_NOT_ONLINE,
+                None => POLLING_TIMEOUT,
+            };
+            waiter.answer(Err(Refusal::new(code, "the consumer has left its group")));
+        }
+        self.release(consumer, Departure::Left);
+    }
+
+    fn dismiss(&mut self, is_meant: impl Fn(&Waiter) -> bool) {
+        for waiter in self.remove_waiters(is_meant) {
             waiter.answer(Err(if self.receives.stopping.is_cancelled() {
                 Refusal::unavailable(RefusalKind::Stopping, "The broker is stopping")
             } else {
@@ -546,71 +539,8 @@ impl GroupWorker {
             .filter(|(_, holder)| !holder.rights.allows(self.needed_rights()))
             .map(|(id, _)| *id)
             .collect();
-        refused.into_iter().for_each(|id| self.release(id));
-    }
-
-    fn release_the_dead(&mut self) {
-        self.waiters.retain(|waiter| !waiter.connection.is_closed());
-        let now_ms = self.receives.clock.now_ms();
-        let mut dead = Vec::new();
-        for (id, holder) in &mut self.holders {
-            let received_bytes = holder.connection.received_bytes();
-            if std::mem::replace(&mut holder.received_bytes, received_bytes) != received_bytes {
-                holder.seen_ms = now_ms;
-            }
-            dead.extend(
-                (holder.connection.is_closed() || now_ms - holder.seen_ms > SILENCE_MS)
-                    .then_some(*id),
-            );
+        for holder in refused {
+            self.release(holder, Departure::Left);
         }
-        dead.into_iter().for_each(|id| self.release(id));
-    }
-
-    /// Lets the messages of a consumer come again soon. If that cannot be written, they come when their last renewal ends.
-    fn release(&mut self, holder: u32) {
-        if self.holders.remove(&holder).is_none() {
-            return;
-        }
-        let due_ms = self.receives.clock.now_ms() + RELEASE_MS;
-        let mut steps = Steps::default();
-        let version = self.version();
-        self.each_queue(|id, queue| {
-            for (start, run) in queue.runs().filter(|(_, run)| run.holder == holder) {
-                let step = Step::Delay {
-                    offsets: start..start + i64::from(run.len),
-                    due_ms,
-                    attempts: run.attempts,
-                    holder: 0,
-                };
-                steps.push(id, step);
-            }
-        });
-        let _ = self.write(steps, || self.version() == version);
-    }
-
-    /// A request is repeated, so its answer was lost. Its messages are due at once, and that delivery does not count.
-    fn take_back(&mut self, attempt_id: &str) {
-        let at = self.attempts.iter().position(|(id, ..)| id == attempt_id);
-        let Some((_, pop_ms, messages)) = at.and_then(|at| self.attempts.remove(at)) else {
-            return;
-        };
-        let version = self.version();
-        let mut steps = Steps::default();
-        for (id, offset) in messages {
-            let run = self.queue(id, |queue| queue.pending_at(offset));
-            if let Some(run) = run.flatten().filter(|run| run.taken_ms == pop_ms) {
-                let attempts = run.attempts.saturating_sub(1);
-                steps.push(
-                    id,
-                    Step::Delay {
-                        offsets: offset..offset + 1,
-                        due_ms: pop_ms,
-                        attempts,
-                        holder: 0,
-                    },
-                );
-            }
-        }
-        let _ = self.write(steps, || self.version() == version);
     }
 }

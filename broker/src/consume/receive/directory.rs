@@ -1,0 +1,113 @@
+//! Finds the workers that an event concerns, without a look at the others.
+
+use std::sync::Arc;
+
+use minimq_protocol::name;
+
+use crate::base::HashMap;
+
+type Index<T> = HashMap<Arc<str>, HashMap<Arc<str>, Arc<T>>>;
+
+/// One entry for each group and topic.
+#[derive(Default)]
+pub(super) struct Directory<T> {
+    by_topic: Index<T>,
+    by_group: Index<T>,
+}
+
+impl<T> Directory<T> {
+    pub(super) fn get(&self, group: &str, topic: &str) -> Option<&Arc<T>> {
+        self.by_group.get(group)?.get(topic)
+    }
+
+    pub(super) fn insert(&mut self, group: &Arc<str>, topic: &Arc<str>, entry: &Arc<T>) {
+        for (index, outer, inner) in [
+            (&mut self.by_group, group, topic),
+            (&mut self.by_topic, topic, group),
+        ] {
+            index
+                .entry(outer.clone())
+                .or_default()
+                .insert(inner.clone(), entry.clone());
+        }
+    }
+
+    /// Removes an entry, unless a newer one has replaced it.
+    pub(super) fn remove(&mut self, group: &str, topic: &str, entry: &Arc<T>) {
+        if !self
+            .get(group, topic)
+            .is_some_and(|known| Arc::ptr_eq(known, entry))
+        {
+            return;
+        }
+        for (index, outer, inner) in [
+            (&mut self.by_group, group, topic),
+            (&mut self.by_topic, topic, group),
+        ] {
+            if let Some(entries) = index.get_mut(outer) {
+                entries.remove(inner);
+                if entries.is_empty() {
+                    index.remove(outer);
+                }
+            }
+        }
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<T>> {
+        self.by_group.values().flat_map(HashMap::values)
+    }
+
+    pub(super) fn of_group(&self, group: &str) -> impl Iterator<Item = &Arc<T>> {
+        self.by_group
+            .get(group)
+            .into_iter()
+            .flat_map(HashMap::values)
+    }
+
+    /// Visits those that can hand out a message of this topic. `origin` is the first topic of a retry that names one.
+    pub(super) fn each_concerned(
+        &self,
+        topic: &str,
+        origin: Option<&str>,
+        mut visit: impl FnMut(&Arc<T>),
+    ) {
+        if let Some(groups) = self.by_topic.get(topic) {
+            groups.values().for_each(&mut visit);
+        }
+        match (name::group_of_retry_topic(topic), origin) {
+            (Some(group), Some(origin)) => self.get(group, origin).into_iter().for_each(visit),
+            (Some(group), None) => self.of_group(group).for_each(visit),
+            (None, _) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retry_concerns_one_worker_however_many_there_are() {
+        let mut directory = Directory::<()>::default();
+        let entry = Arc::new(());
+        let names = || (0..300).map(|at| (format!("G{}", at % 3), format!("T{}", at / 3)));
+        for (group, topic) in names() {
+            directory.insert(&group.into(), &topic.into(), &entry);
+        }
+        directory.remove("G1", "T7", &Arc::new(()));
+        for (topic, origin, expected) in [
+            ("%RETRY%G1", Some("T7"), 1),
+            ("%RETRY%G1", None, 100),
+            ("%RETRY%Other", None, 0),
+            ("T7", None, 3),
+        ] {
+            let mut visits = 0;
+            directory.each_concerned(topic, origin, |_| visits += 1);
+            assert_eq!(visits, expected, "{topic} {origin:?}");
+        }
+        for (group, topic) in names() {
+            directory.remove(&group, &topic, &entry);
+        }
+        assert!(directory.by_group.is_empty() && directory.by_topic.is_empty());
+    }
+}
