@@ -154,6 +154,12 @@ impl Delivery {
         self.property(name::SHARDING_KEY)
     }
 
+    /// The [priority](crate::Message::priority), if it has one.
+    pub fn priority(&self) -> Option<i32> {
+        self.property(name::PRIORITY)
+            .and_then(minimq_protocol::properties::priority_of)
+    }
+
     /// The number of failed deliveries.
     pub fn attempts(&self) -> i32 {
         self.view

@@ -5,7 +5,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use minimq_protocol::name as names;
-use minimq_protocol::properties::{MAX_PROPERTIES_LEN, PropertiesBuf, check_user_property, name};
+use minimq_protocol::properties::{
+    MAX_PROPERTIES_LEN, PropertiesBuf, check_user_property, name, priority_of,
+};
 use minimq_protocol::timer::WISHES;
 
 use crate::error::{Error, Result};
@@ -112,6 +114,26 @@ impl Message {
             .any(|(name, _)| WISHES.contains(&name.as_str()))
     }
 
+    /// Sets the priority, which chooses the queue: the one with this id, or the topic's last one. Groups that receive from a topic
+    /// with `message.type=PRIORITY` get higher priorities first.
+    ///
+    /// The send is refused if the message is also delayed, in a message group, in a transaction or in an explicit batch.
+    pub fn priority(self, priority: u16) -> Self {
+        self.property(name::PRIORITY, priority.to_string())
+    }
+
+    pub(crate) fn has_priority(&self) -> bool {
+        self.user
+            .iter()
+            .any(|(name, value)| name == name::PRIORITY && priority_of(value).is_some())
+    }
+
+    fn excludes_priority(&self) -> bool {
+        self.is_delayed()
+            || self.reserved(name::TRAN_MSG).is_some()
+            || self.user.iter().any(|(name, _)| name == name::SHARDING_KEY)
+    }
+
     /// A number for the application.
     pub fn flag(mut self, flag: i32) -> Self {
         self.flag = flag;
@@ -144,9 +166,9 @@ impl Message {
         self.delay_level > 0 || self.is_timed() || self.has_own_time()
     }
 
-    /// Delayed messages and those for retry topics cannot be part of a batch.
+    /// Delayed messages, those with a priority and those for retry topics cannot be part of a batch.
     pub(crate) fn may_be_batched(&self) -> bool {
-        !self.is_delayed() && !self.topic.starts_with(names::RETRY_PREFIX)
+        !self.is_delayed() && !self.has_priority() && !self.topic.starts_with(names::RETRY_PREFIX)
     }
 
     pub(crate) fn waits(&self) -> bool {
@@ -193,6 +215,12 @@ impl Message {
         if self.is_timed() && (self.delay_level > 0 || self.has_own_time()) {
             return refuse(
                 "it has a time, and also a delay level or a timer's property: choose one".into(),
+            );
+        }
+        if self.has_priority() && self.excludes_priority() {
+            return refuse(
+                "it has a priority, and also a delay, a message group or a transaction: choose one"
+                    .into(),
             );
         }
         if self.body.len() > max_size {

@@ -107,6 +107,8 @@ pub mod name {
     pub const TIMER_ROLL_TIMES: &str = "TIMER_ROLL_TIMES";
     /// Messages with the same one are consumed in order.
     pub const SHARDING_KEY: &str = "__SHARDINGKEY";
+    /// The priority of a message: see [`priority_of`](super::priority_of).
+    pub const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
 
     /// Names that user properties cannot have. As in Java, the list does not contain [`TRAN_PREPARED_QUEUE_OFFSET`],
     /// [`TRANSACTION_CHECK_TIMES`], [`CHECK_IMMUNITY_TIME_IN_SECONDS`] and [`INNER_MULTI_DISPATCH`].
@@ -143,6 +145,12 @@ pub mod name {
         MSG_TYPE,
         INNER_MULTI_QUEUE_OFFSET,
     ];
+}
+
+/// Reads the value of [`name::PRIORITY`]. As in RocketMQ, anything but a number from 0 to `i32::MAX` is no priority.
+#[must_use]
+pub fn priority_of(value: &str) -> Option<i32> {
+    value.parse().ok().filter(|priority| *priority >= 0)
 }
 
 /// The properties text of a message, read in place.

@@ -76,10 +76,9 @@ pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<Que
     call.state
         .refused_starts
         .check(&call.session.member.identity, &request.topic)?;
-    let types = description.only_type.map_or(
-        message_type::ALL.map(|(number, _)| number).to_vec(),
-        |only| vec![only],
-    );
+    let types = description
+        .only_type
+        .map_or(message_type::MIXED.to_vec(), |only| vec![only]);
     let queues = route.brokers.iter().flat_map(|broker| {
         let count = broker
             .read_queues

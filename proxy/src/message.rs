@@ -5,7 +5,7 @@ use std::io::Read;
 
 use bytes::Bytes;
 use minimq_common::clock::Clock;
-use minimq_protocol::properties::{PropertiesBuf, name as property};
+use minimq_protocol::properties::{PropertiesBuf, name as property, priority_of};
 use minimq_protocol::sys_flag::message as flag;
 use minimq_protocol::{CompressionError, CompressionType, MessageView, hex, name, timer};
 use sha1::{Digest as _, Sha1};
@@ -45,7 +45,7 @@ const RESERVED: [&str; 19] = [
     "DLQ_ORIGIN_MESSAGE_ID",
     "__CRC32#",
     "ORIGIN_GROUP",
-    "_SYS_MSG_PRIORITY_",
+    property::PRIORITY,
     "__LITE_TOPIC",
 ];
 
@@ -141,6 +141,10 @@ pub(crate) fn check(
         .delivery_timestamp
         .as_ref()
         .map(|due| due.ms().to_string());
+    let priority = system
+        .priority
+        .filter(|_| kind == message_type::PRIORITY)
+        .map(|priority| priority.to_string());
     let is_half = kind == message_type::TRANSACTION;
     let immunity = system
         .transaction_recovery
@@ -152,6 +156,7 @@ pub(crate) fn check(
         (property::UNIQ_KEY, Some(&system.message_id)),
         (property::SHARDING_KEY, system.message_group.as_deref()),
         (property::TIMER_DELIVER_MS, due.as_deref()),
+        (property::PRIORITY, priority.as_deref()),
         (TRACE_CONTEXT, system.trace_context.as_deref()),
         (BORN_HOST, Some(&system.born_host)),
         (BORN_TIMESTAMP, Some(&born)),
@@ -294,17 +299,27 @@ fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> 
 
 fn kind_of(system: &SystemProperties) -> Result<i32> {
     require(
-        system.message_type <= message_type::TRANSACTION
-            && given(&system.lite_topic).is_none()
-            && system.priority.is_none(),
+        matches!(
+            system.message_type,
+            0..=message_type::TRANSACTION | message_type::PRIORITY
+        ) && given(&system.lite_topic).is_none(),
         code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
-        "mini-MQ has no lite topics and no priorities",
+        "mini-MQ has no lite topics",
     )?;
-    Ok(kind(
+    let kind = kind(
         system.message_type == message_type::TRANSACTION,
         system.delivery_timestamp.is_some(),
         given(&system.message_group).is_some(),
-    ))
+    );
+    if system.priority.is_none_or(|priority| priority < 0) {
+        return Ok(kind);
+    }
+    require(
+        kind == message_type::NORMAL,
+        code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
+        "a message with a priority can have no delivery time, message group or transaction",
+    )?;
+    Ok(message_type::PRIORITY)
 }
 
 fn kind(is_transactional: bool, is_timed: bool, has_group: bool) -> i32 {
@@ -359,6 +374,7 @@ pub(crate) fn from_record(
             }
             property::UNIQ_KEY => system.message_id = value.into(),
             property::SHARDING_KEY => system.message_group = Some(value.into()),
+            property::PRIORITY => system.priority = priority_of(&value),
             property::TRAN_MSG => is_transactional = value == "true",
             property::DELAY => is_delayed = value != "0",
             property::RETRY_TOPIC => origin = Some(value),
@@ -384,11 +400,15 @@ pub(crate) fn from_record(
     if system.born_host.is_empty() {
         system.born_host = record.born_host().ip().to_string();
     }
-    system.message_type = kind(
-        is_transactional,
-        is_delayed || system.delivery_timestamp.is_some(),
-        system.message_group.is_some(),
-    );
+    system.message_type = if system.priority.is_some() {
+        message_type::PRIORITY
+    } else {
+        kind(
+            is_transactional,
+            is_delayed || system.delivery_timestamp.is_some(),
+            system.message_group.is_some(),
+        )
+    };
     system.dead_letter_queue = origin
         .filter(|_| record.topic().starts_with(name::DLQ_PREFIX))
         .map(|topic| DeadLetterQueue {

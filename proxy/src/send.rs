@@ -80,8 +80,16 @@ pub(crate) async fn send(
     call.responses.check_room_for(results.sum())?;
     let first = &messages[0];
     let mut only_type = call.publishes(&topic, &own_name).await?;
-    if only_type.is_some_and(|kind| kind != first.kind) {
+    if only_type.map_or(first.kind == message_type::PRIORITY, |kind| {
+        kind != first.kind
+    }) {
         only_type = Box::pin(call.describe_again(&topic)).await?.1.only_type;
+    }
+    if first.kind == message_type::PRIORITY && only_type != Some(first.kind) {
+        let why = format!(
+            "topic {topic} has no priorities: use another topic, or `mqadmin updateTopic -a +message.type=PRIORITY`"
+        );
+        return Err(Refusal::new(code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, why));
     }
     if let Some((_, name)) = message_type::ALL
         .iter()
@@ -213,7 +221,7 @@ fn check(
         if messages.first().is_some_and(|first| {
             first.group != message.group || first.kind.max(message.kind) > message_type::FIFO
         }) {
-            let why = "the messages of one send must have the same message group, and be neither timed nor transactional";
+            let why = "the messages of one send must have the same message group, no priority, and be neither timed nor transactional";
             return Err(Refusal::new(code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, why));
         }
         bytes += message.body.len();

@@ -50,12 +50,16 @@ pub mod message_type {
     pub const FIFO: i32 = 2;
     pub const DELAY: i32 = 3;
     pub const TRANSACTION: i32 = 4;
+    pub const PRIORITY: i32 = 6;
+    /// What a topic without a type takes. It would not deliver by priority.
+    pub const MIXED: [i32; 4] = [NORMAL, FIFO, DELAY, TRANSACTION];
     /// With their names in the topic attribute `message.type`.
-    pub const ALL: [(i32, &str); 4] = [
+    pub const ALL: [(i32, &str); 5] = [
         (NORMAL, "NORMAL"),
         (FIFO, "FIFO"),
         (DELAY, "DELAY"),
         (TRANSACTION, "TRANSACTION"),
+        (PRIORITY, "PRIORITY"),
     ];
 }
 

@@ -66,7 +66,7 @@ fn a_group_takes_order_and_a_retry_policy_and_a_patch_keeps_them() {
         ("-p soon", 1, "--groupRetryPolicy"),
         (r#"-p {"type":"CUSTOMIZED","next":[1]}"#, 1, "is understood"),
         (r#"-p {"type":"RANDOM"}"#, 3, "RANDOM"),
-        ("--attributes +priority.factor=50", 3, "priority.factor"),
+        ("--attributes +priority.factor=101", 3, "priority.factor"),
     ] {
         let err = lab.fails(&format!("{update} {options}"), status);
         assert!(err.contains(words), "{options}: {err}");

@@ -189,6 +189,7 @@ async fn a_large_message_that_a_client_refuses_does_not_come_for_ever() {
             .status,
     );
     stream.requests.send_reset(h2::Reason::CANCEL);
+    drop(stream);
     assert_eq!(sdk.receive(&request, 1).await[0].body.len(), 5);
     dead_letters(&lab, "G", 1);
 }

@@ -11,6 +11,7 @@ mod missing_groups;
 mod namespaces;
 mod network;
 mod options;
+mod priorities;
 mod programs;
 mod receiving;
 mod rights;

@@ -8,7 +8,7 @@ use minimq_protocol::name;
 
 use crate::base::Refusal;
 use crate::log::PendingChange;
-use crate::state::{Change, Item, MAX_QUEUES};
+use crate::state::{Change, MAX_QUEUES, group_attributes};
 
 use super::Catalog;
 use super::new_groups::check_new_name;
@@ -23,11 +23,17 @@ impl Catalog {
         mut groups: Vec<FullGroup>,
     ) -> Result<(PendingChange, bool), Refusal> {
         let durability = self.log.begin_change().synced();
-        groups
-            .iter_mut()
-            .try_for_each(check)
-            .map_err(Refusal::error)?;
+        groups.iter().try_for_each(check).map_err(Refusal::error)?;
         let mut writer = self.log.writer()?;
+        for group in &mut groups {
+            let before = self
+                .groups
+                .entry(&group.group_name)
+                .and_then(|known| known.extras.attributes);
+            let changes = group.extras.attributes.take().unwrap_or_default();
+            group.extras.attributes =
+                group_attributes::changed(before, &changes).map_err(Refusal::error)?;
+        }
         let names: HashSet<&str> = groups.iter().map(|group| &*group.group_name).collect();
         let added: Vec<&str> = names
             .iter()
@@ -125,7 +131,7 @@ impl Catalog {
     }
 }
 
-fn check(group: &mut FullGroup) -> Result<(), String> {
+fn check(group: &FullGroup) -> Result<(), String> {
     if group.group_name.is_empty() {
         return Err("the body is not a consumer group: groupName is missing".to_owned());
     }
@@ -146,9 +152,6 @@ fn check(group: &mut FullGroup) -> Result<(), String> {
         if value < 0 {
             return Err(format!("{field} is {value}, it must be at least 0"));
         }
-    }
-    if let Some(why) = SubscriptionGroupConfig::remove_unsupported(&mut group.extras).pop() {
-        return Err(why);
     }
     let len = group.to_wire().len();
     if len > MAX_GROUP_LEN {

@@ -47,6 +47,8 @@ minimq_common::config! {
         max_in_flight_per_group: i64 = 1_000_000, "maxInFlightPerGroup", mutable, range(1..=100_000_000);
         /// Maximum number of messages in flight of all groups together. The default is at least `maxInFlightPerGroup`.
         max_in_flight: i64 = 10_000_000, "maxInFlight", mutable, range(1..=1_000_000_000), derived(|c| c.max_in_flight_per_group.max(10_000_000));
+        /// In topics of type `PRIORITY`, a higher number is a higher priority. With `false`, priority 0 is delivered first.
+        priority_order_asc: bool = true, "priorityOrderAsc", mutable;
         /// Maximum number of queue locks. An ordered group in pull mode holds one lock for each queue.
         max_queue_locks: usize = 500_000, "maxQueueLocks", mutable, range(1..=100_000_000);
         /// Maximum memory for large pending requests, bytes. These requests wait for messages, for their turn, or for another client.

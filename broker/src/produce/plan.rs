@@ -258,8 +258,25 @@ impl Planner<'_> {
             self.dead_letter(&mut plan, group, version)?;
         }
         let cluster = (property::CLUSTER, self.sends.identity.cluster.as_str());
-        let text = plan.header.properties.unwrap_or_default().as_bytes();
-        let found = rewrite(text, &[cluster], scratch)?;
+        let mut text = plan.header.properties.unwrap_or_default().as_bytes();
+        let mut found = rewrite(text, &[cluster], scratch)?;
+        let mut without_priority = Vec::new();
+        // A retry or a dead letter keeps its priority, and has the queues of its group.
+        if let Some(priority) = found.priority
+            && ![name::RETRY_PREFIX, name::DLQ_PREFIX]
+                .iter()
+                .any(|prefix| plan.topic.starts_with(prefix))
+        {
+            if found.is_half || found.delay_level > 0 || found.is_timed || found.ordered {
+                // As in RocketMQ, the other kind wins.
+                rewrite(text, &[(property::PRIORITY, "")], &mut without_priority)?;
+                text = &without_priority;
+                found.text = rewrite(text, &[cluster], scratch)?.text;
+            } else if let Some(topic) = &self.last_topic {
+                plan.queue_id = priority.min(topic.write_queue_nums - 1).max(0);
+                plan.answered_queue_id = plan.queue_id;
+            }
+        }
         plan.waits = found.waits;
         plan.ordered = found.ordered;
         // A request that a consumer sends to its retry topic is not that consumer's.
@@ -267,7 +284,7 @@ impl Planner<'_> {
         plan.properties = found.text;
         if !found.is_half && found.delay_level <= 0 {
             if found.is_timed {
-                self.timed(&mut plan, scratch)?;
+                self.timed(&mut plan, Properties::from_bytes(text), scratch)?;
             }
             return Ok(plan);
         }
@@ -322,8 +339,12 @@ impl Planner<'_> {
     }
 
     /// Lets a message wait if it asks for a later time.
-    fn timed(&self, plan: &mut Plan<'_>, scratch: &mut Vec<u8>) -> Result<(), Refusal> {
-        let properties = Properties::new(plan.header.properties.unwrap_or_default());
+    fn timed(
+        &self,
+        plan: &mut Plan<'_>,
+        properties: Properties<'_>,
+        scratch: &mut Vec<u8>,
+    ) -> Result<(), Refusal> {
         // A consumer that fails on a timed message sends it on with all its properties.
         let has_waited = || {
             plan.topic.starts_with(name::RETRY_PREFIX)

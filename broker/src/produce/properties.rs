@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use minimq_protocol::header::is_true;
-use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, name};
+use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, name, priority_of};
 use minimq_protocol::timer::{WISHES, Wish as TimerProperty};
 
 use crate::base::Refusal;
@@ -27,6 +27,7 @@ pub(crate) struct Rewritten {
     pub(crate) asks: bool,
     /// It asks for a time.
     pub(crate) is_timed: bool,
+    pub(crate) priority: Option<i32>,
 }
 
 /// Appends the stored form of `text` to `buffer`. Pieces that are no property, or have no value, are left out, as in
@@ -44,6 +45,7 @@ pub(crate) fn rewrite(
     let mut start = 0;
     let mut asks = false;
     let mut is_timed = false;
+    let mut priority = None;
     for end in memchr::memchr_iter(PAIR_SEPARATOR, text).chain([text.len()]) {
         let piece = text.get(start..end).unwrap_or_default();
         start = end + 1;
@@ -70,6 +72,8 @@ pub(crate) fn rewrite(
             ordered = true;
         } else if name == name::REPLY_TO_CLIENT.as_bytes() {
             asks = true;
+        } else if name == name::PRIORITY.as_bytes() {
+            priority = str::from_utf8(value).ok().and_then(priority_of);
         } else if WISHES.iter().any(|asked| asked.as_bytes() == name) {
             is_timed = true;
         }
@@ -100,6 +104,7 @@ pub(crate) fn rewrite(
         ordered,
         asks,
         is_timed,
+        priority,
     })
 }
 

@@ -88,7 +88,7 @@ impl MessageType {
             property::DELAY if is_at_least(value, 1) => Self::Delay,
             _ if WISHES.contains(&name) => Self::Delay,
             property::SHARDING_KEY => Self::Fifo,
-            "_SYS_MSG_PRIORITY_" if is_at_least(value, 0) => Self::Priority,
+            property::PRIORITY if is_at_least(value, 0) => Self::Priority,
             _ => Self::Normal,
         });
         marks.max().unwrap_or(Self::Normal)

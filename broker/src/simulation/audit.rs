@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name;
+use minimq_protocol::properties::{name as property, priority_of};
 use minimq_store::PhysicalOffset;
 use minimq_store::commit_log::scanner::LogScanner;
 
@@ -205,6 +206,15 @@ fn check_content(record: &RecordRef<'_>, model: &mut Model) {
         message.sent,
         Outcome::Refused,
         "message {number} was refused, and is stored"
+    );
+    assert_eq!(
+        record
+            .properties()
+            .get(property::PRIORITY)
+            .and_then(priority_of),
+        message.priority,
+        "the priority of message {number} in {}",
+        record.topic()
     );
     if message.stored_in.is_none() && message.delay_ms > 0 {
         message.due_ms = record.store_timestamp() + message.delay_ms;

@@ -26,7 +26,7 @@ use crate::consume::receive::{
 };
 use crate::consume::retries::{Attempts, SendBack};
 use crate::filter::PullFilter;
-use crate::state::Attached;
+use crate::state::{Attached, MAX_QUEUES};
 use crate::statistics::GetCache;
 
 use super::model::{
@@ -199,6 +199,9 @@ impl Client {
             Box::new(reply),
         );
         let (records, pop_ms) = answered.await.expect("the group's worker has panicked")?;
+        if topic == TOPICS[0] && group != ORDERED {
+            check_priorities(&records);
+        }
         let mut handled = Vec::new();
         for record in records {
             let record = MessageView::parse(record).unwrap();
@@ -241,7 +244,10 @@ impl Client {
 
     /// A message of a message group never comes after a later one.
     fn check_order(&self, record: &MessageView) {
-        let key = record.properties().get(property::SHARDING_KEY).unwrap();
+        let key = record
+            .properties()
+            .get(property::SHARDING_KEY)
+            .unwrap_or_default();
         let lane = (record.topic().to_owned(), record.queue_id(), key.to_owned());
         let at = record.physical_offset();
         let last = self.model.get().last_in_order.insert(lane, at);
@@ -284,6 +290,18 @@ impl Client {
             .get(topic)
             .map_or(0, |topic| topic.read_queue_nums)
     }
+}
+
+/// Higher queues come first, whether their messages are new or come again.
+fn check_priorities(records: &[Bytes]) {
+    let ids = records
+        .iter()
+        .map(|record| MessageView::parse(record.clone()).unwrap().queue_id());
+    let own: Vec<_> = ids.filter(|id| *id < MAX_QUEUES).collect();
+    assert!(
+        own.iter().rev().is_sorted(),
+        "an answer has the priorities {own:?}"
+    );
 }
 
 fn pull(mut client: Client) -> Request {

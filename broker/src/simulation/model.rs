@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::message::MessageView;
 
-/// One is never deleted.
+/// The first is never deleted, and is of type PRIORITY.
 pub(super) const TOPICS: [&str; 2] = ["Kept", "Deleted"];
 
 pub(super) const PULLING: &str = "Pulling";
@@ -47,6 +47,7 @@ pub(super) struct Message {
     pub(super) sent: Outcome,
     /// Of a transaction: what its producer has decided.
     pub(super) commits: Option<bool>,
+    pub(super) priority: Option<i32>,
     pub(super) recall: Option<Outcome>,
     /// For how long it waits after it was first stored, by its level.
     pub(super) delay_ms: i64,

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use minimq_common::acl::internal::Rights;
-use minimq_protocol::body::{FilterAttachment, SubscriptionGroupConfig, TopicConfig};
+use minimq_protocol::body::{
+    FilterAttachment, FullTopic, SubscriptionGroupConfig, TopicConfig, attribute_changes,
+};
 use minimq_protocol::header::{
     FilterVersionRequest, HandleDeadLettersRequest, UpdateConsumerOffsetRequest, ranges_text,
 };
@@ -63,9 +65,11 @@ impl Client {
             write_queue_nums: write,
             ..TopicConfig::new(name)
         };
-        self.unchanged_if_refused("a topic", || {
-            self.broker.catalog.set_topics(vec![topic.into()])
-        })
+        let mut topic = FullTopic::from(topic);
+        if name == TOPICS[0] {
+            topic.extras.attributes = attribute_changes("+message.type=PRIORITY").ok();
+        }
+        self.unchanged_if_refused("a topic", || self.broker.catalog.set_topics(vec![topic]))
     }
 
     fn set_group(&self, group: SubscriptionGroupConfig) -> Result<PendingChange, Refusal> {

@@ -21,6 +21,7 @@ use super::{Client, Request, Shared, Work};
 pub(super) const WORK: &[(Work, usize)] = &[
     (send, 2),
     (send_with_level, 2),
+    (send_with_priority, 2),
     (send_timer, 2),
     (recall, 1),
     (send_in_transaction, 2),
@@ -41,12 +42,16 @@ impl Client {
         added: &[(&str, &str)],
     ) -> Option<(usize, AppendResult)> {
         let topic = TOPICS[self.rng.usize(..TOPICS.len())];
+        let priority = message.priority;
         let is_half = message.commits.is_some();
         let number = self.model.get().messages.len();
         self.model.get().messages.push(Message { topic, ..message });
         let mut properties = PropertiesBuf::new();
         properties.push(property::UNIQ_KEY, &id_of(number));
-        properties.push(property::SHARDING_KEY, &self.rng.u8(..3).to_string());
+        match priority {
+            Some(priority) => properties.push(property::PRIORITY, &priority.to_string()),
+            None => properties.push(property::SHARDING_KEY, &self.rng.u8(..3).to_string()),
+        };
         for (name, value) in added {
             properties.push(name, value);
         }
@@ -111,6 +116,14 @@ impl Client {
                 &mut scratch,
             )
             .ok()?;
+        if let Some(priority) = self.model.get().messages[number].priority {
+            let last = self.broker.topics.get(&plan.topic)?.write_queue_nums - 1;
+            assert_eq!(
+                plan.queue_id,
+                priority.min(last),
+                "the queue of message {number}"
+            );
+        }
         if let Some(due_ms) = plan.due_ms {
             let properties = Properties::new(plan.header.properties?);
             let handle = RecallHandle::text(
@@ -196,6 +209,16 @@ fn send_with_level(mut client: Client) -> Request {
         client
             .send(message, &[(property::DELAY, &level.to_string())])
             .await;
+    })
+}
+
+fn send_with_priority(mut client: Client) -> Request {
+    Box::pin(async move {
+        let message = Message {
+            priority: Some(client.rng.i32(0..6)),
+            ..Message::default()
+        };
+        client.send(message, &[]).await;
     })
 }
 

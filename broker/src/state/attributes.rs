@@ -12,6 +12,7 @@ const KNOWN: [(&str, &[&str], bool); 4] = [
             "FIFO",
             "DELAY",
             "TRANSACTION",
+            "PRIORITY",
             "MIXED",
             "UNSPECIFIED",
         ],
@@ -74,9 +75,17 @@ pub(crate) fn changed(
 }
 
 pub(crate) fn remove_unsupported(extras: &mut TopicExtras) -> Vec<String> {
-    let mut attributes = extras.attributes.take().unwrap_or_default();
+    remove_refused(&mut extras.attributes, check)
+}
+
+/// Removes the attributes that `check` refuses, and returns its reasons.
+pub(super) fn remove_refused(
+    attributes: &mut Option<Attributes>,
+    check: fn(&str, &str) -> Result<(), String>,
+) -> Vec<String> {
+    let mut kept = attributes.take().unwrap_or_default();
     let mut reasons = Vec::new();
-    attributes.retain(|key, value| check(key, value).map_err(|why| reasons.push(why)).is_ok());
-    extras.attributes = Some(attributes).filter(|all| !all.is_empty());
+    kept.retain(|key, value| check(key, value).map_err(|why| reasons.push(why)).is_ok());
+    *attributes = Some(kept).filter(|all| !all.is_empty());
     reasons
 }

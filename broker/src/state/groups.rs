@@ -31,15 +31,7 @@ impl Item for SubscriptionGroupConfig {
     }
 
     fn remove_unsupported(extras: &mut GroupExtras) -> Vec<String> {
-        // RocketMQ has attributes of groups only for priorities and lite topics.
-        let keys = extras.attributes.take().unwrap_or_default().into_keys();
-        let why = |key: String| {
-            format!(
-                "the attribute {} is not supported: groups have no attributes here",
-                key.trim_start_matches(['+', '-'])
-            )
-        };
-        keys.map(why).collect()
+        super::group_attributes::remove_unsupported(extras)
     }
 }
 

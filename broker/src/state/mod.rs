@@ -6,6 +6,7 @@ mod delay;
 mod deployed;
 mod ended;
 mod finished_timers;
+pub(crate) mod group_attributes;
 mod groups;
 mod in_flight;
 mod in_flight_queue;

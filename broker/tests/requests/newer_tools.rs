@@ -247,7 +247,6 @@ async fn what_the_broker_cannot_honour_is_refused_by_name_and_changes_nothing() 
             "COMPACTION",
         ),
         ("+message.type=LITE", "LITE"),
-        ("+message.type=PRIORITY", "PRIORITY"),
         ("+reserve.time=1000", "reserve.time=1000"),
         ("+colour=red", "colour"),
         ("message.type=FIFO", "must be +key=value or -key"),
@@ -269,7 +268,7 @@ async fn what_the_broker_cannot_honour_is_refused_by_name_and_changes_nothing() 
     for (field, value, words) in [
         (
             "attributes",
-            json!({ "+priority.factor": "50" }),
+            json!({ "+priority.factor": "101" }),
             "priority.factor",
         ),
         ("groupRetryPolicy", json!({ "type": "RANDOM" }), "RANDOM"),
@@ -387,7 +386,7 @@ async fn attributes_and_group_settings_survive_a_crash_a_failover_and_an_edited_
             (
                 "subscriptionGroup.json",
                 r#""groupSysFlag":1"#,
-                r#","attributes":{"priority.factor":"1"}"#,
+                r#","attributes":{"lite.bind.topic":"A"}"#,
             ),
         ] {
             let text = std::fs::read_to_string(config.join(file)).unwrap();

@@ -1,6 +1,7 @@
 //! Receiving and acknowledging single messages, on a clock that the test moves.
 
 mod dead_letters;
+mod priorities;
 mod proxies;
 
 use minimq_protocol::Command;

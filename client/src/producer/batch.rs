@@ -110,6 +110,9 @@ impl Outgoing {
             if message.is_delayed() {
                 return Err(refuse("a batch cannot contain delayed messages".to_owned()));
             }
+            if message.has_priority() {
+                return Err(refuse("a batch has one queue, so its messages cannot have priorities: send them one by one".to_owned()));
+            }
             message.topic.clone_from(&topic);
             message.check(producer.settings.max_message_size)?;
             let key = producer.core.unique_keys.next(now);

@@ -69,6 +69,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
                 Kind::Optional,
                 "Delivers every message at this time: +2h, 13:00, tomorrow, \"2027-01-31 08:00\"",
             ),
+            long(
+                "priority",
+                Kind::Optional,
+                "Priority of every message, from 0; it chooses the queue",
+            ),
             optional('b', "broker", "The broker's name, in file order"),
             optional('i', "qid", "The queue, with -b"),
         ],
@@ -116,6 +121,7 @@ struct Common<'g> {
     tag: Option<&'g str>,
     properties: Vec<(&'g str, &'g str)>,
     wait: Option<Wait>,
+    priority: Option<u16>,
 }
 
 enum Wait {
@@ -204,6 +210,20 @@ async fn check_level(cx: &Context, level: i32) -> Result<(), Failure> {
     }
 }
 
+fn priority_of(cx: &Context) -> Result<Option<u16>, Failure> {
+    if cx.optional("priority").is_none() {
+        return Ok(None);
+    }
+    for other in ["delay", "after", "at", "qid"] {
+        if cx.optional(other).is_some() {
+            return Err(Failure::Usage(format!(
+                "give only one of --priority and --{other}"
+            )));
+        }
+    }
+    cx.number_in("priority", 0..=u16::MAX).map(Some)
+}
+
 impl<'g> Common<'g> {
     fn of(cx: &'g Context) -> Result<Self, Failure> {
         Ok(Self {
@@ -212,6 +232,7 @@ impl<'g> Common<'g> {
             tag: cx.optional("tags"),
             properties: properties(cx)?,
             wait: Wait::of(cx)?,
+            priority: priority_of(cx)?,
         })
     }
 
@@ -224,6 +245,9 @@ impl<'g> Common<'g> {
         }
         for (name, value) in &self.properties {
             message = message.property(*name, *value);
+        }
+        if let Some(priority) = self.priority {
+            message = message.priority(priority);
         }
         match self.wait {
             Some(Wait::Level(level)) => message.delay_level(level),

@@ -8,12 +8,14 @@
 //! | `directory` | finds workers by group or topic |
 //! | `holders`, `sdk_clients` | the consumers whose messages are renewed, and whether they live |
 //! | `lost_answers` | takes back what has not reached its consumer |
+//! | `priorities` | the order of the queues in a topic of type PRIORITY |
 //! | `room` | how many messages may be in flight |
 //! | `retries` | how they also get what waits in the group's retry topic |
 
 mod directory;
 mod holders;
 mod lost_answers;
+mod priorities;
 mod retries;
 mod room;
 mod sdk_clients;

@@ -18,6 +18,7 @@ use crate::base::{Refusal, may_block};
 use crate::consume::filters::NoVerdict;
 use crate::filter::PullFilter;
 use crate::filter::stored_bits::Wanted;
+use crate::state::group_attributes::priority_factor;
 use crate::state::{MAX_QUEUES, Queue, Queues, Run, Step, Steps};
 
 use super::ConsumerConnection;
@@ -184,12 +185,20 @@ impl GroupWorker {
             keys: HashSet::new(),
             begun: Instant::now(),
         };
-        // By chance, so that no queue starves, and neither do new messages or those that come again.
-        let first = fastrand::usize(..ids.len());
+        let is_by_priority = topic.extras.message_type() == Some("PRIORITY")
+            && !is_in_order
+            && fastrand::u8(..100) < priority_factor(&settings.extras);
+        if is_by_priority {
+            self.sort_by_priority(&mut ids, count);
+        } else {
+            // By chance, so that no queue starves, and neither do new messages or those that come again.
+            let first = fastrand::usize(..ids.len());
+            ids.rotate_left(first);
+        }
         let mut outage = None;
-        ids.rotate_left(first);
         'queues: for id in ids {
-            if search.wanted() == 0 {
+            // Lower priorities must not pass a queue whose search has only paused.
+            if search.wanted() == 0 || is_by_priority && search.batch.has_more {
                 break;
             }
             self.correct_cursor(id)?;
@@ -426,7 +435,7 @@ impl GroupWorker {
     }
 
     /// Messages from an offset on, and the offset after those that were looked at or are gone.
-    fn read(
+    pub(super) fn read(
         &self,
         queue_id: i32,
         offset: i64,
@@ -494,7 +503,7 @@ impl GroupWorker {
     }
 
     /// The due time that parks a message of this queue. `None`: it is for this worker.
-    fn parking(&self, id: i32, message: &MessageView) -> Option<i64> {
+    pub(super) fn parking(&self, id: i32, message: &MessageView) -> Option<i64> {
         let origin = is_retry_queue(id).then(|| origin_of(message))??;
         (*origin != *self.topic).then(|| parked_ms(origin))
     }
@@ -622,6 +631,7 @@ impl GroupWorker {
                 Verdict::Parked(due_ms) => search.steps.push(id, run.due_at(offsets, due_ms)),
             }
         }
+        search.batch.has_more |= offsets.start < next && next < offsets.end;
         Ok(())
     }
 

@@ -1,0 +1,64 @@
+//! In a topic of type PRIORITY, each queue is one priority. A message that comes again stays in its queue, and so keeps its priority.
+
+use std::cmp::Reverse;
+
+use minimq_protocol::properties::{name as property, priority_of};
+
+use crate::filter::PullFilter;
+
+use super::retries::is_retry_queue;
+use super::worker::GroupWorker;
+
+/// A queue of the retry topic mixes priorities. So many of its next messages decide when it has its turn.
+const LOOK_AHEAD: usize = 32;
+
+impl GroupWorker {
+    /// Puts the most urgent queue first. The topic has `count` queues.
+    pub(super) fn sort_by_priority(&self, ids: &mut [i32], count: i32) {
+        let ascends = self.receives.config.get().priority_order_asc;
+        let urgency = |priority: i32| {
+            let queue_id = priority.min(count - 1);
+            if ascends {
+                queue_id
+            } else {
+                count - 1 - queue_id
+            }
+        };
+        ids.sort_by_cached_key(|&id| {
+            let highest = if is_retry_queue(id) {
+                self.next_priorities(id)
+                    .into_iter()
+                    .map(urgency)
+                    .max()
+                    .unwrap_or(0)
+            } else {
+                urgency(id)
+            };
+            // Among equals, retries have waited longer.
+            Reverse((highest, is_retry_queue(id)))
+        });
+    }
+
+    /// The priorities of the next new and the next due messages in a queue of the retry topic.
+    fn next_priorities(&self, id: i32) -> Vec<i32> {
+        let now_ms = self.receives.clock.now_ms();
+        let ranges = self.queue(id, |queue| {
+            let parked = queue.due_within(self.parked_ms..self.parked_ms + 1);
+            let due = parked.chain(queue.due_within(0..now_ms.max(0)));
+            let offsets = due.flat_map(|(start, run)| start..start + i64::from(run.len));
+            let single = offsets.take(LOOK_AHEAD).map(|offset| (offset, 1));
+            single
+                .chain([(queue.cursor(), LOOK_AHEAD)])
+                .collect::<Vec<_>>()
+        });
+        // The search reports a queue that cannot be read.
+        ranges
+            .into_iter()
+            .flatten()
+            .filter_map(|(offset, count)| self.read(id, offset, count, &PullFilter::All).ok())
+            .flat_map(|(messages, _)| messages)
+            .filter(|message| self.parking(id, message).is_none())
+            .filter_map(|message| priority_of(message.properties().get(property::PRIORITY)?))
+            .collect()
+    }
+}

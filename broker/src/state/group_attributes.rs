@@ -1,0 +1,56 @@
+//! The attributes that a consumer group may have, and how a request changes them.
+
+use minimq_protocol::body::{Attributes, GroupExtras};
+
+const PRIORITY_FACTOR: &str = "priority.factor";
+
+/// The percentage of a group's requests that get the highest priorities first.
+pub(crate) fn priority_factor(extras: &GroupExtras) -> u8 {
+    let value = extras
+        .attributes
+        .as_ref()
+        .and_then(|all| all.get(PRIORITY_FACTOR));
+    value.and_then(|value| value.parse().ok()).unwrap_or(100)
+}
+
+fn check(key: &str, value: &str) -> Result<(), String> {
+    match (key, value.parse::<u8>()) {
+        (PRIORITY_FACTOR, Ok(0..=100)) => Ok(()),
+        (PRIORITY_FACTOR, _) => Err(format!(
+            "the attribute {key} is {value}, it must be from 0 to 100"
+        )),
+        _ => Err(format!(
+            "the attribute {key} is not supported: a group may have {PRIORITY_FACTOR}"
+        )),
+    }
+}
+
+/// The attributes after these changes. Those that are not named stay. A key without a sign is set, because tools write back the
+/// settings that they have read.
+pub(crate) fn changed(
+    before: Option<Attributes>,
+    changes: &Attributes,
+) -> Result<Option<Attributes>, String> {
+    let mut attributes = before.unwrap_or_default();
+    for (signed, value) in changes {
+        if let Some(key) = signed.strip_prefix('-') {
+            if changes.contains_key(&format!("+{key}")) {
+                return Err(format!("the attribute {key} is named twice"));
+            }
+            if attributes.remove(key).is_none() {
+                return Err(format!(
+                    "the attribute {key} cannot be removed: the group does not have it"
+                ));
+            }
+        } else {
+            let key = signed.strip_prefix('+').unwrap_or(signed);
+            check(key, value)?;
+            attributes.insert(key.to_owned(), value.clone());
+        }
+    }
+    Ok(Some(attributes).filter(|all| !all.is_empty()))
+}
+
+pub(super) fn remove_unsupported(extras: &mut GroupExtras) -> Vec<String> {
+    super::attributes::remove_refused(&mut extras.attributes, check)
+}
