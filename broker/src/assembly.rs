@@ -164,6 +164,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         catalog: catalog.clone(),
         waiting: waiting.clone(),
         producers,
+        unasked: Default::default(),
         stopping: stopping.clone(),
     });
     let sends = Arc::new(Sends {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http::HeaderMap;
 use minimq_protocol::code::request;
-use minimq_protocol::header::{POLLING_TIMEOUT, SDK_CLIENT, SdkCaller};
+use minimq_protocol::header::{POLLING_TIMEOUT, SDK_CLIENT, SDK_WITHOUT_STREAM, SdkCaller};
 use minimq_protocol::{Command, version};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -112,6 +112,9 @@ impl Call {
             request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE
         ) {
             request.ext.push(SDK_CLIENT, &member.identity.client_id);
+        }
+        if request.code == request::HEART_BEAT && member.activity.lock().stream.is_none() {
+            request.ext.push(SDK_WITHOUT_STREAM, "true");
         }
         request.language = member.language;
         request.version = version::V5_0_0;

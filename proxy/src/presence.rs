@@ -1,12 +1,14 @@
 //! Behind a balancer, a proxy sees only some calls of a client, and may not know its topics. The brokers that renew the client's
-//! messages still have to hear that it lives, and that it leaves.
+//! messages still have to hear that it lives, and that it leaves. Those with its transactions have to know where its stream is.
+
+use std::convert::Infallible;
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
 use minimq_protocol::body::HeartbeatData;
 use minimq_protocol::code::request;
 use minimq_protocol::header::UnregisterClientRequest;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::call::Call;
 use crate::wire::{HeartbeatRequest, client_type};
@@ -49,6 +51,24 @@ impl Call {
         };
         self.tell_other_masters(Command::request(request::HEART_BEAT).with_body(data.to_wire()))
             .await;
+    }
+
+    /// Tells the brokers of a producer whether it can be asked about transactions here.
+    pub(crate) fn announce_stream(&self) {
+        if !self.session.member.activity.lock().published.is_empty() {
+            let call = self
+                .without_place()
+                .with_timeout(self.state.timings.settings_attempt);
+            tokio::spawn(async move { call.send_heartbeat().await });
+        }
+    }
+
+    /// The producer's own heartbeats may all go to other proxies.
+    pub(crate) async fn keep_announcing_stream(&self) -> Infallible {
+        loop {
+            sleep(self.state.timings.ping).await;
+            self.announce_stream();
+        }
     }
 
     /// Completes the termination of a consumer.

@@ -41,6 +41,9 @@ const BACKLOG: usize = 1024;
 /// Roughly what an item of a list in the settings takes while they are answered. It may have had 2 bytes in the request.
 const ITEM_BYTES: usize = 256;
 
+/// The topic and the transaction id of a check-back have fewer bytes.
+const CHECK_OVERHEAD: usize = 1024;
+
 /// The proxy's side of a stream.
 #[derive(Clone)]
 pub(crate) struct Sender {
@@ -126,16 +129,18 @@ pub(crate) fn open(link: &Arc<Link>, headers: &HeaderMap, commands: Requests) ->
 }
 
 /// Takes a stream from its client when it ends.
-struct OpenStream<'s>(&'s Member, &'s Sender);
+struct OpenStream<'s>(&'s Call, &'s Sender);
 
 impl Drop for OpenStream<'_> {
     fn drop(&mut self) {
-        let Self(member, sender) = self;
-        member
+        let Self(call, sender) = self;
+        call.session
+            .member
             .activity
             .lock()
             .stream
             .take_if(|stream| stream.frames.same_channel(&sender.frames));
+        call.announce_stream();
     }
 }
 
@@ -149,11 +154,12 @@ async fn serve(
         return Ok(());
     };
     let call = Call::new(link, headers).map_err(unreadable)?;
-    let _open = OpenStream(&call.session.member, sender);
+    let _open = OpenStream(&call, sender);
     let withdrawn = OptionFuture::from(call.place.as_deref().map(Place::withdrawn));
     tokio::select! {
         biased;
         ended = answer_commands(&call, first, commands, sender) => ended,
+        never = call.keep_announcing_stream() => match never {},
         Some(refusal) = withdrawn => {
             sender.try_send(&TelemetryCommand {
                 status: refusal.status(),
@@ -245,6 +251,7 @@ async fn answer_commands(
             place.admit(call);
         }
         call.session.member.activity.lock().stream = Some(sender.clone());
+        call.announce_stream();
         sender.send(&command, is_first, pause).await;
         if std::mem::take(&mut is_first) && call.session.member.language == Language::NodeJs {
             tokio::spawn(repeat(
@@ -452,9 +459,26 @@ pub(crate) fn check_transaction(state: &State, asked: &Member, request: &Command
         return;
     };
     let topic = record.topic();
+    let id = TransactionId {
+        log_offset: header.commit_log_offset,
+        queue_offset: header.tran_state_table_offset,
+        broker: header.bname.unwrap_or_default(),
+    };
+    let Ok(mut message) = message::from_record(&record, &None) else {
+        return tracing::warn!(
+            topic,
+            id = header.msg_id,
+            "the message of a transaction cannot be unpacked for its check"
+        );
+    };
+    let len = message.encoded_len() + CHECK_OVERHEAD;
     let stream_of = |member: &Member| {
         let activity = member.activity.lock();
-        let own_name = &activity.published.get(topic)?.own_name;
+        let own_name = &activity
+            .published
+            .get(topic)
+            .filter(|_| member.can_take(len))?
+            .own_name;
         let resource = Resource {
             namespace: added_namespace(own_name, topic).to_owned(),
             name: own_name.clone(),
@@ -476,25 +500,17 @@ pub(crate) fn check_transaction(state: &State, asked: &Member, request: &Command
             .chain(own)
             .max_by_key(|(sends, _)| *sends),
     };
-    let id = TransactionId {
-        log_offset: header.commit_log_offset,
-        queue_offset: header.tran_state_table_offset,
-        broker: header.bname.unwrap_or_default(),
-    };
-    let is_passed = best
-        .and_then(|(_, (stream, resource))| {
-            Some((stream, message::from_record(&record, &Some(resource)).ok()?))
+    let is_passed = best.is_some_and(|(_, (stream, resource))| {
+        message.topic = Some(resource);
+        let recover = RecoverTransaction {
+            message: Some(message),
+            transaction_id: id.to_string(),
+        };
+        stream.try_send(&TelemetryCommand {
+            recover_transaction: Some(recover),
+            ..Default::default()
         })
-        .is_some_and(|(stream, message)| {
-            let recover = RecoverTransaction {
-                message: Some(message),
-                transaction_id: id.to_string(),
-            };
-            stream.try_send(&TelemetryCommand {
-                recover_transaction: Some(recover),
-                ..Default::default()
-            })
-        });
+    });
     if !is_passed {
         tracing::warn!(
             topic,

@@ -598,3 +598,55 @@ async fn empty_property_values_arrive_also_in_batches_and_dead_letters() {
         assert!(dead.user_properties.ends_with(&properties[1..]), "{dead:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_waits_for_a_producer_with_a_stream_and_the_diagnosis_names_its_group() {
+    let builder = cluster()
+        .set("transactionCheckInterval", "200")
+        .set("transactionTimeOut", "200");
+    let (lab, sdk) = start(builder.set("transactionCheckMax", "1000")).await;
+    let is_named = || {
+        lab.line("clusterDiagnose")
+            .out
+            .contains("producer group T at broker-a")
+    };
+    sdk.send(half("T", "open")).await;
+    super::WAIT.until("the finding", is_named);
+
+    let (mut stream, mut command) = sdk.telemetry(producer_settings(&["T"])).await;
+    while command.recover_transaction.is_none() {
+        command = stream.next().await.unwrap();
+    }
+    let open = command.recover_transaction.unwrap().message.unwrap();
+    assert!(
+        open.user_properties
+            .contains(&property("TRANSACTION_CHECK_TIMES", "1")),
+        "{open:?}"
+    );
+    super::WAIT.until("the end of the finding", || !is_named());
+    drop(stream);
+    super::WAIT.until("the finding after the end of the stream", is_named);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_back_that_is_too_large_for_an_sdk_does_not_break_its_stream() {
+    let builder = cluster()
+        .set("transactionCheckInterval", "1000")
+        .set("transactionTimeOut", "0");
+    let (_lab, sdk) = start(builder).await;
+    let limited = sdk.with("x-mq-language", "DOTNET");
+    let (mut stream, _) = limited.telemetry(producer_settings(&["T"])).await;
+    let large = Message {
+        body: vec![7; 4 << 20].into(),
+        ..half("T", "x")
+    };
+    limited.send(large).await;
+    limited.send(half("T", "small")).await;
+    let asked = stream
+        .next::<TelemetryCommand>()
+        .await
+        .unwrap()
+        .recover_transaction
+        .unwrap();
+    assert_eq!(asked.message.unwrap().body.len(), 5);
+}

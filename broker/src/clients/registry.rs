@@ -40,6 +40,8 @@ pub struct Member {
     pub seen_ms: i64,
     /// The rights of the account that has signed that heartbeat.
     pub(crate) rights: Rights,
+    /// False for an SDK client to which its proxy has no stream.
+    pub(crate) takes_questions: bool,
     /// The topics that it subscribes in this group.
     pub(crate) topics: Arc<[String]>,
 }

@@ -49,6 +49,9 @@ minimq_common::config! {
         max_in_flight: i64 = 10_000_000, "maxInFlight", mutable, range(1..=1_000_000_000), derived(|c| c.max_in_flight_per_group.max(10_000_000));
         /// In topics of type `PRIORITY`, a higher number is a higher priority. With `false`, priority 0 is delivered first.
         priority_order_asc: bool = true, "priorityOrderAsc", mutable;
+        /// Age up to which an open transaction uses no check while no producer can be asked, ms. After that, every check counts to
+        /// `transactionCheckMax`.
+        transaction_wait_ms: i64 = 43_200_000, "transactionWaitForProducerMillis", mutable, range(0..=31_536_000_000);
         /// Maximum number of queue locks. An ordered group in pull mode holds one lock for each queue.
         max_queue_locks: usize = 500_000, "maxQueueLocks", mutable, range(1..=100_000_000);
         /// Maximum memory for large pending requests, bytes. These requests wait for messages, for their turn, or for another client.

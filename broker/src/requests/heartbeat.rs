@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::body::{ClientVersions, HeartbeatData, SubscriptionData};
-use minimq_protocol::header::{EXISTING_GROUP, sdk_peer};
+use minimq_protocol::header::{EXISTING_GROUP, SDK_WITHOUT_STREAM, sdk_peer};
 use minimq_protocol::{Command, name, perm};
 use minimq_remoting::Connection;
 
@@ -94,6 +94,7 @@ fn register(
         library_version: library_version(request).map(Arc::from),
         seen_ms: broker.clock.now_ms(),
         rights: rights.clone(),
+        takes_questions: !request.ext.contains(SDK_WITHOUT_STREAM),
         topics: Arc::default(),
     };
     let is_slave = broker.config.get().is_slave();

@@ -316,6 +316,11 @@ pub(super) fn answer_checks(client: Client) -> Request {
 pub(super) struct SimulatedProducers(pub(super) Shared<Model>);
 
 impl Producers for SimulatedProducers {
+    /// They are away for a third of the time.
+    fn can_be_asked(&self, _: &MessageView) -> bool {
+        self.0.get().ticks % 300 >= 100
+    }
+
     fn ask(&self, half: &MessageView, _: &PropertiesBuf, copy: &AppendResult) {
         self.0.get().questions.push(Question {
             number: number_of(half).unwrap(),

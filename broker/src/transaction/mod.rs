@@ -12,6 +12,7 @@ mod end;
 mod half;
 mod resume;
 mod round;
+mod unasked;
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use minimq_protocol::properties::PropertiesBuf;
 use minimq_store::{AppendResult, Store};
 use tokio_util::sync::CancellationToken;
 
-use crate::base::Identity;
+use crate::base::{Identity, Mutex};
 use crate::catalog::Catalog;
 use crate::config::BrokerConfig;
 use crate::log::Log;
@@ -49,11 +50,15 @@ pub(crate) struct Transactions {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) producers: Arc<dyn Producers>,
+    pub(crate) unasked: Mutex<unasked::Unasked>,
     pub(crate) stopping: CancellationToken,
 }
 
 /// The producers that are asked about their transactions.
 pub(crate) trait Producers: Send + Sync {
+    /// Whether a question about this half message would reach a producer.
+    fn can_be_asked(&self, half: &MessageView) -> bool;
+
     /// Asks one producer of the message's group about the copy of a half message that was just stored, with these properties. If no
     /// producer can be reached, the next round asks again.
     fn ask(&self, half: &MessageView, properties: &PropertiesBuf, copy: &AppendResult);

@@ -4,7 +4,8 @@
 //! is stored in the offset table under the group `CID_RMQ_SYS_TRANS`.
 //!
 //! Differences from 4.9.8: before a producer is asked, all op messages are read, including those that arrived during
-//! the round. A message with its own immunity time uses no check while it waits. The end of a half message also
+//! the round. A message with its own immunity time uses no check while it waits, and up to a certain age neither does one
+//! whose producers are away. The end of a half message also
 //! ends its copies. A half message outlives retention: if it keeps a file that is to be deleted, a round of its own stores it
 //! again without a check.
 
@@ -32,6 +33,7 @@ use crate::waiting::{Work, fits, is_topic_deleted};
 
 use super::decide::{Decision, Half, Rules};
 use super::half::{BATCH, QUEUE};
+use super::unasked::Unasked;
 use super::{Transactions, half};
 
 /// Time limit for a round. The next one continues.
@@ -59,6 +61,7 @@ struct Round {
     /// Half messages whose producers are still to be asked, with the properties and the place of their copies.
     questions: Vec<(MessageView, PropertiesBuf, AppendResult)>,
     asked: usize,
+    unasked: Unasked,
     discarded: usize,
     failure: Option<Refusal>,
 }
@@ -96,6 +99,7 @@ impl Transactions {
         let transactions = self.clone();
         let Some(mut round) = in_thread(move || transactions.begin_round(moves_below)).await?
         else {
+            *self.unasked.lock() = Unasked::default();
             return Ok(());
         };
         let mut has_more = true;
@@ -153,6 +157,7 @@ impl Transactions {
             durability,
             questions: Vec::new(),
             asked: 0,
+            unasked: Unasked::default(),
             discarded: 0,
             failure: None,
         };
@@ -192,7 +197,19 @@ impl Round {
                 .waiting
                 .waits
                 .report(Work::MovingHalves, self.failure.as_ref());
+            return;
         }
+        for (group, transactions) in self.unasked.counts() {
+            tracing::warn!(
+                group,
+                transactions,
+                "transactions are not decided, and no producer of their group can be asked: start one"
+            );
+        }
+        self.transactions
+            .unasked
+            .lock()
+            .update(self.unasked, self.half);
     }
 
     /// Reads messages of a queue. Returns where to continue; `None` if there are no more messages.
@@ -296,7 +313,13 @@ impl Round {
             Decision::End => Step::End,
             Decision::Discard => self.discard(message, &half),
             Decision::Wait => self.wait(message),
-            Decision::Ask => self.ask(message, half.checks + 1),
+            Decision::Ask if self.transactions.producers.can_be_asked(message) => {
+                self.ask(message, half.checks + 1)
+            }
+            Decision::Ask => {
+                let is_overdue = rules.now_ms - half.born_ms >= self.config.transaction_wait_ms;
+                self.wait_for_producer(message, half.checks + i64::from(is_overdue))
+            }
         }
     }
 
@@ -380,6 +403,21 @@ impl Round {
         let added = [(property::TRAN_PREPARED_QUEUE_OFFSET, &*original)];
         match self.copy(message, name::TRANS_HALF_TOPIC, &added) {
             Ok(_) => Step::Next,
+            Err(error) => self.failed(error, "a half message could not be kept waiting"),
+        }
+    }
+
+    fn wait_for_producer(&mut self, message: &MessageView, checks: i64) -> Step {
+        let added = [(property::TRANSACTION_CHECK_TIMES, &*checks.to_string())];
+        match self.copy(message, name::TRANS_HALF_TOPIC, &added) {
+            Ok((_, stored)) => {
+                let group = message
+                    .properties()
+                    .get(property::PGROUP)
+                    .unwrap_or_default();
+                self.unasked.add(group, stored.queue_offset.get());
+                Step::Next
+            }
             Err(error) => self.failed(error, "a half message could not be kept waiting"),
         }
     }

@@ -310,6 +310,7 @@ async fn an_undecided_message_is_checked_and_the_answer_ends_its_newest_copy() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_undecided_message_is_discarded_and_can_be_resumed() {
     let broker = start(&QUICK).await;
+    broker.register_producer(GROUP, "producer-1").await;
     half(&broker, &[]).await;
     let aside = arrived(&broker, name::TRANS_CHECK_MAX_TIME_TOPIC, 0).await;
     assert_eq!(aside.body(), b"half body");
@@ -456,5 +457,25 @@ async fn the_end_of_a_lost_half_message_does_not_hit_the_one_in_its_place() {
     commit.ext.set("msgId", "U2");
     assert_eq!(broker.call(commit).await.code, 0);
     assert_eq!(arrived(&broker, TX, 0).await.body(), b"other");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn checks_that_reach_nobody_count_only_from_a_certain_age() {
+    let broker = start(&QUICK).await;
+    half(&broker, &[]).await;
+    arrived(&broker, name::TRANS_HALF_TOPIC, 5).await;
+    assert_eq!(max(&broker, name::TRANS_CHECK_MAX_TIME_TOPIC), 0);
+    let figure = "unaskedTransactions.TXG";
+    assert_eq!(broker.figures().await[figure], "1");
+
+    let broker = broker
+        .restart_as(&["transactionWaitForProducerMillis=100"])
+        .await;
+    arrived(&broker, name::TRANS_CHECK_MAX_TIME_TOPIC, 0).await;
+    until_async("the end of the report", async || {
+        !broker.figures().await.contains_key(figure)
+    })
+    .await;
     broker.stop().await;
 }

@@ -5,6 +5,7 @@ mod group_settings;
 mod groups;
 mod proxies;
 mod replicas;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -316,6 +317,7 @@ async fn brokers<'p>(
         }
         let config = config.map(|text| pairs(&text)).unwrap_or_default();
         disk(&who, &figures, &config, found);
+        transactions::examine(&place.broker, &figures, found);
         told.push(replicas::Told {
             place,
             figures,

@@ -19,6 +19,9 @@ pub const REPLACED_MASTER: &str = "replacedMaster";
 /// Why a mini-MQ server cannot do its job: a figure of a broker (28), and an ext field in the answers of a name server to 319 and of a
 /// filter server with its statistics. It is absent if all is well.
 pub const TROUBLE: &str = "trouble";
+/// Followed by a producer group, a figure of a broker (28): the open transactions about which no producer could be asked.
+#[doc(hidden)]
+pub const UNASKED_TRANSACTIONS: &str = "unaskedTransactions.";
 
 /// The figure of a broker (28) that has its version of mini-MQ.
 #[doc(hidden)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use minimq_protocol::body::KvTable;
-use minimq_protocol::header::{MINIMQ_VERSION, TROUBLE};
+use minimq_protocol::header::{MINIMQ_VERSION, TROUBLE, UNASKED_TRANSACTIONS};
 use minimq_protocol::{Command, name, version};
 use minimq_store::io::Space;
 
@@ -60,6 +60,9 @@ impl Table {
         self.put("startAcceptSendRequestTimeStamp", opens);
         // The tools of RocketMQ 5.x show this key.
         self.put("brokerActive", !broker.config.get().is_slave());
+        for (group, count) in broker.transactions.unasked.lock().counts() {
+            self.put(format!("{UNASKED_TRANSACTIONS}{group}"), count);
+        }
         if let Some(trouble) = broker.trouble() {
             self.put(TROUBLE, trouble.reason);
         }

@@ -13,7 +13,7 @@ use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_store::AppendResult;
 
 use crate::base::Identity;
-use crate::clients::ClientRegistry;
+use crate::clients::{ClientRegistry, Member};
 use crate::transaction::{Asker, Producers, real_queue};
 
 /// Connections tried for one question.
@@ -26,11 +26,29 @@ pub(crate) struct ConnectedProducers {
     pub(crate) asker: Arc<Asker>,
 }
 
+impl ConnectedProducers {
+    fn reachable(&self, group: &str, topic: &str) -> Vec<Member> {
+        let mut members = self.clients.producers_of(group).unwrap_or_default();
+        // Any account can join a producer group.
+        members.retain(|member| {
+            member.takes_questions
+                && !member.connection.is_closed()
+                && member.rights.allows([Level::Send.on_topic(topic)])
+        });
+        members
+    }
+}
+
 impl Producers for ConnectedProducers {
+    fn can_be_asked(&self, half: &MessageView) -> bool {
+        let properties = half.properties();
+        let group = properties.get(property::PGROUP).unwrap_or_default();
+        real_queue(properties).is_some_and(|(topic, _)| !self.reachable(group, topic).is_empty())
+    }
+
     fn ask(&self, message: &MessageView, properties: &PropertiesBuf, stored: &AppendResult) {
         let own = properties.properties();
         let group = own.get(property::PGROUP).unwrap_or_default();
-        let mut members = self.clients.producers_of(group).unwrap_or_default();
         let Some((topic, queue_id)) = real_queue(own) else {
             tracing::error!(
                 at = message.physical_offset(),
@@ -38,8 +56,7 @@ impl Producers for ConnectedProducers {
             );
             return;
         };
-        // Any account can join a producer group.
-        members.retain(|member| member.rights.allows([Level::Send.on_topic(topic)]));
+        let members = self.reachable(group, topic);
         let mut fields = message.fields();
         fields.topic = topic;
         fields.queue_id = queue_id;
