@@ -65,7 +65,7 @@ async fn a_replayed_dead_letter_keeps_its_priority_in_either_order() {
         let scene = Scene::with_priorities(&[key], &["2"]).await;
         scene.done(scene.one_by_one(1).await[0].reject()).await;
         assert_eq!(scene.dead_letters().await.len(), 1);
-        scene.replay("0").await;
+        scene.replay("0..1").await;
         scene.retries_arrive(1).await;
         scene.send_priorities(&["1", "3", "0"]).await;
         assert_eq!(texts(&scene.one_by_one(4).await), expected);
