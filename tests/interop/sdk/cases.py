@@ -77,6 +77,13 @@ def fifo(c: Case) -> None:
         equal(bodies([message for message in messages if message["message_group"] == group]), numbers)
 
 
+def priorities(c: Case) -> None:
+    producer = c.prepare("PRIORITY", queues=4)
+    for priority in (2, 9, 1):
+        producer.send(str(priority), priority=priority)
+    equal(bodies(c.client("simple").consume(3)), ["9", "2", "1"])
+
+
 def timed(c: Case) -> None:
     producer, consumer = c.prepare("DELAY"), c.client("simple")
     due = (now() // 1000 + 5) * 1000
@@ -338,7 +345,7 @@ def users(processes: Processes, drivers: dict[str, Driver]) -> None:
 
 PORTABLE = [push_holds, recall, simple_redelivery, simple_change, push_retry, push_fifo, push, timed, check_back, transaction]
 PORTABLE += [normal, fifo, tags, sql, to_classic, from_classic]
-OURS_ONLY = [refused_start, namespaces, connections, first_use, deployed_filter]
+OURS_ONLY = [refused_start, namespaces, connections, first_use, deployed_filter, priorities]
 
 
 class Traffic:

@@ -4,7 +4,7 @@ A driver is a small program on one SDK. It reads requests, one JSON object a lin
 a `call`, and the name of a `client`. The response is a line with that number and `result` or `error`.
 
     producer, simple, push   start a client: endpoint, topic; group, tags or sql; key and secret; namespace
-    send                     topic, body; tag, keys, properties, message_group, due (ms), transaction. Returns `id` and `handle`
+    send                     topic, body; tag, keys, properties, message_group, priority, due (ms), transaction. Returns `id` and `handle`
     commit, rollback, recall the handle of a send
     receive                  seconds of invisibility. Returns messages, each with a `handle` for `ack` and for `change` (seconds)
     next                     returns a message that the SDK has given to the listener or the transaction checker, or none after a second

@@ -9,7 +9,7 @@ import definitions from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definit
 /**
  * @typedef {Record<'call' | 'client' | 'endpoint' | 'topic' | 'group' | 'secret' | 'body' | 'handle', string>
  *   & Partial<Record<'key' | 'namespace' | 'tags' | 'sql' | 'tag' | 'message_group', string>>
- *   & { seconds: number, success: boolean, keys?: string[], properties?: Record<string, string>, due?: number, transaction?: boolean }} Request
+ *   & { seconds: number, success: boolean, keys?: string[], properties?: Record<string, string>, due?: number, priority?: number, transaction?: boolean }} Request
  */
 
 const { FilterType, TransactionResolution } = definitions;
@@ -83,6 +83,7 @@ async function run(r) {
         keys: r.keys,
         properties: r.properties && new Map(Object.entries(r.properties)),
         messageGroup: r.message_group,
+        priority: r.priority,
         deliveryTimestamp: r.due ? new Date(r.due) : undefined,
       }, transaction);
       return { id: receipt.messageId, handle: transaction ? keep(transaction) : receipt.recallHandle };

@@ -97,6 +97,8 @@ def send(producer: rocketmq.Producer, r: Json) -> Json:
         message.add_property(name, value)
     if "message_group" in r:
         message.message_group = r["message_group"]
+    if "priority" in r:
+        message.priority = r["priority"]
     if "due" in r:
         message.delivery_timestamp = r["due"] // 1000  # The SDK sends seconds, and receives milliseconds.
     transaction = producer.begin_transaction() if r.get("transaction") else None

@@ -98,6 +98,7 @@ public final class Driver {
         if (r.containsKey("keys")) message.setKeys(r.getObject("keys", String[].class));
         if (r.containsKey("properties")) r.getJSONObject("properties").forEach((key, value) -> message.addProperty(key, (String) value));
         if (r.containsKey("message_group")) message.setMessageGroup(r.getString("message_group"));
+        if (r.containsKey("priority")) message.setPriority(r.getIntValue("priority"));
         if (r.containsKey("due")) message.setDeliveryTimestamp(r.getLong("due"));
         var transaction = r.getBooleanValue("transaction") ? producer.beginTransaction() : null;
         var receipt = transaction == null ? producer.send(message.build()) : producer.send(message.build(), transaction);
