@@ -77,7 +77,10 @@ impl Catalog {
 
     /// Adds a group with the settings that another broker set has for it, unless it exists by now.
     pub(crate) fn copy_group(&self, mut group: FullGroup, from: &str) -> Result<(), Refusal> {
-        check(&mut group).map_err(Refusal::error)?;
+        check(&group).map_err(Refusal::error)?;
+        let attributes = group.extras.attributes.take().unwrap_or_default();
+        group.extras.attributes =
+            group_attributes::changed(None, &attributes).map_err(Refusal::error)?;
         let name = group.group_name.clone();
         check_new_name(&name).map_err(Refusal::error)?;
         let mut writer = self.log.writer()?;
