@@ -197,10 +197,9 @@ impl Report {
         format!("{}\n", escape_lines(&json))
     }
 
-    /// The text without colours.
     #[cfg(feature = "console")]
-    pub(crate) fn plain_text(&self) -> String {
-        self.to_text(false)
+    pub(crate) fn json(&self) -> &Value {
+        &self.json
     }
 
     fn to_text(&self, coloured: bool) -> String {

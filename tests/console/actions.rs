@@ -6,7 +6,8 @@ use minimq_client::Message;
 use minimq_client::admin::MessageLookup;
 use minimq_testkit::wait::until_async;
 
-use super::scene::{HOSTILE, Scene};
+use super::pages::link;
+use super::scene::{Console, HOSTILE, Scene};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_is_created_once_and_gets_a_message() {
@@ -22,7 +23,7 @@ async fn a_topic_is_created_once_and_gets_a_message() {
         asked.contains("mqadmin updateTopic --topic=Fresh"),
         "{asked}"
     );
-    assert!(done.body.contains("success"), "{done:?}");
+    done.says("Done. Topic Fresh was created on 2 brokers.");
     let topic = console.until("/topics?q=Fresh", "/topic?name=Fresh").await;
     assert!(
         topic.contains("<div>6</div>"),
@@ -55,7 +56,8 @@ async fn a_topic_is_created_once_and_gets_a_message() {
         asked.contains("billing"),
         "the groups that will receive it are named: {asked}"
     );
-    assert!(done.body.contains("SEND_OK"), "{done:?}");
+    done.says("Done. The message was sent to topic Orders. Broker broker-");
+    assert!(link(&done.body, "/message?").contains("&offset="));
     let found = console
         .until("/messages?topic=Orders&key=by-hand", "/message?")
         .await;
@@ -69,14 +71,14 @@ async fn a_group_is_reset_after_showing_the_number_of_skipped_messages() {
     let both = [("group", "shipping"), ("topic", "Orders")];
     let (asked, done) = console.act("/skip-messages", &both).await;
     assert!(asked.contains("<b>41 messages</b>"), "{asked}");
-    assert_eq!(done.status, 200, "{done:?}");
-    let behind = |count: &str| format!("<dt>messages behind</dt><dd>{count}</dd>");
+    done.says("Group shipping now continues after the last message in 32 queues of topic Orders.");
+    let behind = |count: &str| format!("<dt>Lag</dt><dd>{count}</dd>");
     console.until("/group?name=shipping", &behind("0")).await;
 
     let fields = [both[0], both[1], ("time", "beginning")];
     let (asked, done) = console.act("/reset-group", &fields).await;
     assert!(asked.contains("<b>41 messages</b> again"), "{asked}");
-    assert_eq!(done.status, 200, "{done:?}");
+    done.says("Group shipping was reset to beginning in 32 queues of topic Orders.");
     console.until("/group?name=shipping", &behind("41")).await;
     let wrong = [both[0], both[1], ("time", "someday")];
     let wrong = console.post("/reset-group", &wrong).await;
@@ -98,7 +100,7 @@ async fn a_dead_letter_reaches_its_group_again() {
     let fields = [("topic", "%DLQ%audit"), ("id", id)];
     let (asked, done) = console.act("/send-again", &fields).await;
     assert!(asked.contains("/group?name=audit"), "{asked}");
-    assert!(done.body.contains("group audit gets"), "{done:?}");
+    done.says("The dead letter was sent to group audit again.");
     // The group rejects it again: it is a new dead letter, and the old one no longer counts.
     let list = console.until("/dead-letters?group=audit", "offset=1").await;
     assert!(list.contains("<b>1 dead letter</b>"), "{list}");
@@ -172,14 +174,59 @@ async fn a_timed_message_is_found_and_recalled() {
     let (asked, done) = console
         .act("/recall", &[("handle", receipt.recall_handle().unwrap())])
         .await;
-    assert!(
-        asked.contains("never be delivered") && done.body.contains("is recalled"),
-        "{asked} {done:?}"
-    );
+    assert!(asked.contains("never be delivered"), "{asked}");
+    done.says(&format!("Message {} was recalled", receipt.id));
     assert!(
         !console
             .until("/timers?topic=Orders", "kept")
             .await
             .contains("unwanted")
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dry_run_says_that_nothing_was_changed() {
+    let scene = Scene::start().await;
+    let console = Console::start(scene.cluster.name_server(), &["--dry-run"]);
+    let topic = ("topic", "Orders");
+    let (_, done) = console
+        .act("/delete-topic", &[topic, ("cluster", "DefaultCluster")])
+        .await;
+    done.says("Nothing was changed.");
+    done.says("DELETE_TOPIC_IN_BROKER topic=Orders");
+    let (_, done) = console.act("/send-message", &[topic, ("body", "x")]).await;
+    done.says("Nothing was changed.");
+    console.says("/topic?name=Orders", "Messages 41 ").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_destructive_buttons_are_marked() {
+    let scene = Scene::start().await;
+    for (target, expected) in [
+        ("/topic?name=Orders", &["Delete"][..]),
+        (
+            "/group?name=shipping",
+            &["Delete", "Reset", "Set offset", "Skip all", "Skip one"],
+        ),
+        ("/dead-letters?group=audit", &["Discard", "Discard all"]),
+        (
+            "/delete-topic?topic=Orders&cluster=DefaultCluster",
+            &["Delete the topic"],
+        ),
+        (
+            "/discard-dead-letters?group=audit&end=now",
+            &["Discard dead letters"],
+        ),
+        ("/replay-dead-letters?group=audit&end=now", &[]),
+        ("/send-message?topic=Orders&body=x", &[]),
+    ] {
+        let page = scene.console.page(target).await;
+        let marked = page.split(" danger\"").skip(1);
+        let mut labels: Vec<&str> = marked
+            .filter_map(|rest| rest.split(['>', '<']).nth(1))
+            .collect();
+        labels.sort_unstable();
+        labels.dedup();
+        assert_eq!(labels, expected, "{target}");
+    }
 }

@@ -10,12 +10,13 @@ use serde_json::{Value, json};
 
 use minimq_client::Message;
 use minimq_testkit::Program;
+use minimq_testkit::wait::Within;
 
 use super::finding::traced;
 use super::pages::{away, link};
-use super::scene::{Console, HOSTILE, Scene, ask, crowd, form};
+use super::scene::{Console, HOSTILE, LONG_PATIENCE, Scene, ask, crowd, form};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT: Within = Within(LONG_PATIENCE);
 /// What the driver says when the page is replaced during a command.
 const INTERRUPTIONS: [&str; 2] = ["no such execution context", "by navigation"];
 /// Keys in the notation of the WebDriver protocol.
@@ -109,7 +110,7 @@ impl Browser {
                 && INTERRUPTIONS
                     .iter()
                     .any(|words| answer.body.contains(words));
-            if !is_interrupted || path == "/actions" || begin.elapsed() > PATIENCE {
+            if !is_interrupted || path == "/actions" || begin.elapsed() > LONG_PATIENCE {
                 break answer;
             }
         };
@@ -150,11 +151,11 @@ impl Browser {
 
     /// Types into the field that gets the focus by itself. That happens when the page is drawn, which may be after it has its text.
     async fn fill(&self, text: &str) {
-        let begin = Instant::now();
         let has_focus = "return document.activeElement.matches('input, textarea')";
-        while self.script(has_focus).await != json!(true) {
-            assert!(begin.elapsed() < PATIENCE, "no field has the focus");
-        }
+        WAIT.until_async("a field has the focus", async || {
+            self.script(has_focus).await == json!(true)
+        })
+        .await;
         self.keys(text).await;
     }
 
@@ -206,27 +207,21 @@ impl Browser {
 
     /// Waits until the page shows this text: a click may return before the next page is there.
     pub(super) async fn sees(&self, text: &str) {
-        let begin = Instant::now();
-        loop {
-            let shown = self.text().await;
-            if shown.contains(text) {
-                return;
-            }
-            assert!(begin.elapsed() < PATIENCE, "no {text}: {shown}");
-        }
+        let found = WAIT.attempt_async(async || self.text().await.contains(text));
+        assert!(found.await.is_some(), "no {text}: {}", self.text().await);
     }
 
     /// Loads a page until it shows this text.
     pub(super) async fn until(&self, target: &str, text: &str) {
-        let begin = Instant::now();
-        loop {
+        let found = WAIT.attempt_async(async || {
             self.go(target).await;
-            let shown = self.text().await;
-            if shown.contains(text) {
-                return;
-            }
-            assert!(begin.elapsed() < PATIENCE, "{target} lacks {text}: {shown}");
-        }
+            self.text().await.contains(text)
+        });
+        assert!(
+            found.await.is_some(),
+            "{target} lacks {text}: {}",
+            self.text().await
+        );
     }
 
     /// Checks the page: no foreign script has run, the browser has logged no error, nothing is wider than the window, and no list is
@@ -253,8 +248,9 @@ impl Browser {
         let rows = self.script(rows).await.as_u64().unwrap();
         assert!(rows <= MOST_ROWS, "{name} has {rows} rows");
         if let Ok(folder) = std::env::var("MINIMQ_SCREENSHOTS") {
-            let picture = self.call("GET", "/screenshot", &Value::Null).await;
-            let picture = STANDARD.decode(picture.as_str().unwrap()).unwrap();
+            let whole = json!({ "cmd": "Page.captureScreenshot", "params": { "captureBeyondViewport": true } });
+            let picture = self.post("/goog/cdp/execute", whole).await;
+            let picture = STANDARD.decode(picture["data"].as_str().unwrap()).unwrap();
             std::fs::write(format!("{folder}/{name}.png"), picture).unwrap();
         }
     }
@@ -275,10 +271,9 @@ impl Browser {
                 let name = format!("{name}-{kind}");
                 self.go(target).await;
                 // While the diagnosis runs, the page reloads itself.
-                let is_running = "return document.querySelector('meta[http-equiv]') != null";
-                while self.script(is_running).await == json!(true) {
-                    self.go(target).await;
-                }
+                let is_still = "return document.readyState == 'complete' && !document.querySelector('meta[http-equiv]')";
+                WAIT.until_async(&name, async || self.script(is_still).await == json!(true))
+                    .await;
                 self.look(&name).await;
                 if walks {
                     self.walk(&name).await;
@@ -336,6 +331,18 @@ async fn every_page_is_complete_in_all_widths_and_colours() {
         ),
     ];
     browser.look_at(&pages).await;
+
+    browser.go("/topic?name=Orders").await;
+    let differ = "
+        const [edit, remove] = ['edit', 'delete'].map(name => document.querySelector(`a[href^='/${name}']`));
+        return [getComputedStyle(edit).color != getComputedStyle(remove).color,
+            getComputedStyle(edit, '::before').content != getComputedStyle(remove, '::before').content];
+    ";
+    assert_eq!(
+        browser.script(differ).await,
+        json!([true, true]),
+        "a destructive button has a colour and a sign of its own"
+    );
     browser.close().await;
 }
 
@@ -344,11 +351,12 @@ async fn every_page_is_complete_in_all_widths_and_colours() {
 async fn every_page_is_complete_with_a_thousand_topics_and_groups() {
     let cluster = crowd().await;
     let console = Console::for_crowd(cluster.name_server());
+    // The browser starts afterwards, so that it does not compete with the diagnosis for the processor.
+    console
+        .diagnosed("group without consumers, 1,000 times")
+        .await;
     console.until("/", "<svg").await;
     let browser = Browser::open(&console.address).await;
-    browser
-        .until("/diagnosis", "group without consumers, 1,000 times")
-        .await;
     let message = console.page("/messages?topic=Everything").await;
     let message = link(&message, "/message?topic=Everything");
     let pages = [
@@ -397,7 +405,7 @@ async fn every_action_is_done_with_the_keyboard_alone() {
     browser.sees("will be sent to topic Typed").await;
     browser.look("send-message").await;
     browser.press("button.main").await;
-    browser.sees("SEND_OK").await;
+    browser.sees("The message was sent to topic Typed.").await;
     browser.look("sent").await;
     browser.until("/messages?topic=Typed", HOSTILE).await;
 
@@ -551,7 +559,7 @@ async fn the_pages_of_messages_and_settings_draw_markup_as_text() {
 async fn the_line_of_a_plot_is_drawn_where_its_scale_says() {
     let scene = Scene::start().await;
     let browser = Browser::open(&scene.console.address).await;
-    browser.until("/group?name=shipping", "at most 41").await;
+    browser.until("/group?name=shipping", "peak 41").await;
     let read_off = "
         const middle = element => { const box = element.getBoundingClientRect(); return (box.top + box.bottom) / 2; };
         const [top, , zero] = document.querySelectorAll('.axis span');

@@ -87,7 +87,7 @@ async fn a_long_search_shows_its_progress_stops_at_its_limit_and_goes_on() {
     assert!(page.contains("Searched 30 of 50 messages"), "{page}");
     assert!(page.contains("stopped at its limit"), "{page}");
     let page = finish(&link(&page, "/messages?topic=Orders&amp;text=")).await;
-    assert!(page.contains("<div>&lt;3&gt;</div>"), "{page}");
+    assert!(page.contains("<code>&lt;3&gt;</code>"), "{page}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -202,4 +202,24 @@ async fn the_trace_names_the_producer_and_the_consumer() {
     let message = console.page(&link(&trace, "/message?")).await;
     let usual = console.page(&link(&message, "/trace?")).await;
     assert!(usual.contains("traceTopicEnable=true"), "{usual}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_and_dead_letters_have_the_same_search_form() {
+    let scene = Scene::start().await;
+    for target in [
+        "/messages?topic=Orders&since",
+        "/dead-letters?group=audit&begin",
+    ] {
+        let labels = "Stored since Stored before Tag Key Message id";
+        scene.console.says(&format!("{target}=-1h"), labels).await;
+        let wrong = scene
+            .console
+            .ask(&format!("GET {target}=someday"), &[], "")
+            .await;
+        assert_eq!(wrong.status, 400, "{wrong:?}");
+        for markup in ["<form class=\"search\"", "value=\"someday\""] {
+            assert!(wrong.body.contains(markup), "{wrong:?}");
+        }
+    }
 }

@@ -125,8 +125,7 @@ async fn with_access_control_the_console_requires_and_uses_the_account() {
     let token = token(&asked.body);
     let whole = form(&[&fields[..], &[("token", &token)]].concat());
     let done = with.ask("POST /create-topic", &signed, &whole).await;
-    assert_eq!(done.status, 200, "{done:?}");
-    assert!(done.body.contains("success"), "{done:?}");
+    done.says("Topic Guarded was created on 1 broker.");
     for page in ["messages", "tail", "edit-topic"] {
         let request = format!("GET /{page}?topic=Guarded");
         minimq_testkit::wait::until_async(page, async || {

@@ -5,6 +5,7 @@ mod browser;
 mod filters;
 mod finding;
 mod guards;
+mod overview;
 mod pages;
 mod remedies;
 pub(crate) mod scene;

@@ -15,10 +15,16 @@ use minimq_testkit::{Keys, Program};
 
 use super::scene::{Console, HOSTILE, PATIENCE, Scene, ask, crowd, form};
 
-/// The address of the first link that begins like this.
+/// The address of the first link that begins like this, other than the link that refreshes the page.
 pub(crate) fn link(page: &str, beginning: &str) -> String {
-    let (_, rest) = page.split_once(&format!("href=\"{beginning}")).expect(page);
-    let rest = rest.split('"').next().unwrap();
+    let start = format!("href=\"{beginning}");
+    let mut rests = page
+        .split(&start)
+        .skip(1)
+        .filter_map(|rest| rest.split('"').next());
+    let rest = rests
+        .find(|rest| !rest.ends_with("refresh=on"))
+        .expect(page);
     format!("{beginning}{rest}").replace("&amp;", "&")
 }
 
@@ -38,11 +44,7 @@ async fn the_pages_show_the_cluster_and_lead_to_each_other() {
     // Groups that are behind come first, with the line of the last hour.
     let behind = console.until("/", "/group?name=shipping").await;
     let group = console.page(&link(&behind, "/group?name=shipping")).await;
-    for text in [
-        "No member is connected",
-        "Messages behind, at most 41",
-        "/skip-messages?",
-    ] {
+    for text in ["No member is connected", "Lag, peak 41", "/skip-messages?"] {
         assert!(group.contains(text), "{text}: {group}");
     }
     let billing = console.page("/group?name=billing").await;
@@ -75,6 +77,11 @@ async fn the_pages_show_the_cluster_and_lead_to_each_other() {
     assert!(diagnosis.contains("Remedy: "), "{diagnosis}");
     let missing = console.ask("GET /nothing", &[], "").await;
     assert_eq!(missing.status, 404);
+    let missing = console.ask("GET /topic?name=None", &[], "").await.body;
+    assert!(
+        missing.contains(">No name server knows topic None.<"),
+        "{missing}"
+    );
 
     // A page can refresh automatically.
     let always = link(&groups, "/groups?refresh=");
@@ -184,6 +191,7 @@ pub(crate) async fn away(cluster: &Cluster, topic: &str) -> (String, minimq_remo
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreachable_broker_is_named_and_foreign_text_is_escaped() {
     let scene = Scene::start().await;
+    scene.console.until("/group?name=shipping", "<svg").await;
     let (addr, _connection) = away(&scene.cluster, HOSTILE).await;
     let console = &scene.console;
     let cluster = console.until("/", "AWAY").await;
@@ -209,12 +217,12 @@ async fn an_unreachable_broker_is_named_and_foreign_text_is_escaped() {
         assert!(!answer.body.contains("<img"), "{request}: {answer:?}");
         assert!(answer.head.contains("default-src 'none'"), "{answer:?}");
     }
-    // The figures of the other brokers are shown, with a notice that the plots are old.
+    // The figures of the other brokers are shown, and the plots get a gap.
     let groups = console.page("/groups").await;
     assert!(groups.contains("data-name=\"Members\"><div>1<"), "{groups}");
     assert_eq!(groups.matches(&addr).count(), 1, "{groups}");
     let group = "/group?name=shipping";
-    console.until(group, "not every master answers").await;
+    console.until(group, "lag unknown").await;
     let topics = console.page("/topics").await;
     assert!(topics.contains("&lt;script&gt;"), "{topics}");
     assert!(topics.contains("Orders"), "{topics}");
@@ -267,7 +275,7 @@ async fn minimq_serves_the_console_unless_disabled() {
     assert!(page.body.contains("broker-a"), "{page:?}");
     let (_without, told) = minimq(folder.path(), &["--no-console"]);
     assert!(
-        told.contains("brokers") && !told.contains("console"),
+        told.contains("brokers") && !told.contains(" console "),
         "{told}"
     );
 }
@@ -315,7 +323,7 @@ async fn a_thousand_topics_and_groups_are_divided_into_pages() {
     );
     let message = console.page("/messages?topic=Everything").await;
     let message = link(&message, "/message?topic=Everything");
-    console.until("/diagnosis", "1,000 times").await;
+    console.diagnosed("1,000 times").await;
     for (path, field, last) in [
         ("/topic?name=Everything", "groups", "group-0999"),
         (&message, "groups", "group-0999"),

@@ -5,11 +5,10 @@ use minimq_client::{
     Client, Filter, Message, MessageQueue, OrderedOutcome, PushConsumer, StartFrom,
 };
 use minimq_protocol::body::TopicConfig;
-use minimq_testkit::wait::Within;
 use serde_json::json;
 
 use super::browser::Browser;
-use super::scene::{Console, HOSTILE, PATIENCE, form};
+use super::scene::{Console, HOSTILE, form};
 use crate::mqadmin::service::bury;
 
 const LETTERS: &str = "/dead-letters?group=billing";
@@ -87,17 +86,9 @@ impl Trouble {
         }
     }
 
-    /// Waits until the diagnosis has the link that skips the message. The console keeps a result for a minute.
+    /// Waits until the diagnosis has the link that skips the message.
     async fn diagnosed(&self) {
-        let found = Within(PATIENCE).until_async("the blocked queue", async || {
-            let page = self.console.page("/diagnosis").await;
-            let has_link = page.contains("/skip-message?group=billing");
-            if !has_link && page.contains("Diagnose again") {
-                self.console.page("/diagnosis?again=1").await;
-            }
-            has_link
-        });
-        found.await;
+        self.console.diagnosed("/skip-message?group=billing").await;
     }
 }
 
@@ -115,7 +106,7 @@ async fn handled_letters_leave_the_list_and_the_numbers() {
         .act("/replay-dead-letters", &[group, ("key", "order-7")])
         .await;
     assert!(asked.contains("<b>1</b> of the 60 dead letters"), "{asked}");
-    assert!(done.body.contains("again: 1, left: 59"), "{done:?}");
+    done.says("You sent 1 dead letter to group billing again. The group has 59 dead letters left.");
     console
         .act("/discard-dead-letters", &[group, ("tag", HOSTILE)])
         .await;
@@ -140,7 +131,7 @@ async fn handled_letters_leave_the_list_and_the_numbers() {
         console
             .page("/dead-letters")
             .await
-            .contains("There are no dead letters")
+            .contains("No dead letter found")
     );
 }
 
@@ -155,10 +146,17 @@ async fn a_group_is_moved_in_one_queue() {
         ("queue", "0"),
     ];
     let with = |more: &[(&'static str, &'static str)]| [&queue[..], more].concat();
+    let wrong = console
+        .post("/skip-message", &with(&[("offset", "x")]))
+        .await;
+    assert!(
+        wrong.body.contains("&quot;Offset of the message&quot; is"),
+        "{wrong:?}"
+    );
     let second = with(&[("offset", "1")]);
     let (asked, done) = console.act("/dead-letter-message", &second).await;
     assert!(asked.contains("which becomes a dead letter"), "{asked}");
-    assert!(done.body.contains("Moved to the dead letters"), "{done:?}");
+    done.says("The message at offset 1 was moved to the dead letters.");
     console.until(LETTERS, "61 dead letters").await;
     console
         .until("/group?name=billing", "queue=0&amp;from=3")
@@ -166,13 +164,14 @@ async fn a_group_is_moved_in_one_queue() {
     let late = console.post("/skip-message", &second).await;
     assert!(late.body.contains("nothing was changed"), "{late:?}");
 
-    let (asked, _) = console
+    let (asked, done) = console
         .act("/set-offset", &with(&[("from", "3"), ("to", "1")]))
         .await;
     assert!(asked.contains("<b>2 messages</b> again"), "{asked}");
+    done.says("Group billing now continues at offset 1 in queue 0 of topic Orders on broker-a.");
     trouble.diagnosed().await;
     let (_, done) = console.act("/skip-message", &second).await;
-    assert!(done.body.contains("Skipped: message"), "{done:?}");
+    done.says("The message at offset 1 was skipped.");
     console
         .until("/group?name=billing", "queue=0&amp;from=3")
         .await;
@@ -243,11 +242,15 @@ async fn the_pages_draw_markup_as_text_and_work_with_the_keyboard() {
     browser.press("td a[href^='/discard']").await;
     browser.sees("1 of the 61 dead letters").await;
     browser.press("button.main").await;
-    browser.sees("discarded: 1, left: 60").await;
+    browser
+        .sees("You discarded 1 dead letter of group billing. The group has 60")
+        .await;
     browser.go(LETTERS).await;
     browser.press("a.button[href^='/replay']").await;
     browser.sees("60 of the 60 dead letters").await;
     browser.press("button.main").await;
-    browser.sees("again: 60, left: 0").await;
+    browser
+        .sees("You sent 60 dead letters to group billing again. The group has 0")
+        .await;
     browser.close().await;
 }

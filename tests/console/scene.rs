@@ -13,6 +13,8 @@ use tokio::net::TcpStream;
 
 /// How long a condition may take to come true.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// The same for work that takes long on a busy machine: a step of a browser, or the diagnosis of a thousand groups.
+pub(crate) const LONG_PATIENCE: Duration = Duration::from_secs(300);
 /// Text that would run a script if a page did not escape it.
 pub(crate) const HOSTILE: &str = "\"'></title></textarea><script>document.title='taken'</script><img src=x onerror=\"document.title='taken'\">";
 
@@ -31,6 +33,31 @@ pub(crate) struct Answer {
     pub(crate) body: String,
 }
 
+impl Answer {
+    /// Checks that the page has this sentence, and no output of a command.
+    #[track_caller]
+    pub(crate) fn says(&self, sentence: &str) {
+        let text = text_of(&self.body);
+        assert_eq!(self.status, 200, "{text}");
+        assert!(
+            text.contains(sentence) && !self.body.contains("<pre"),
+            "{text}"
+        );
+    }
+}
+
+/// The text of a page as a reader sees it, with one blank between blocks.
+pub(crate) fn text_of(page: &str) -> String {
+    let mut text = String::new();
+    for (tag, after) in page.split('<').filter_map(|piece| piece.split_once('>')) {
+        if !["/a", "/b", "/code"].contains(&tag) {
+            text.push(' ');
+        }
+        text.push_str(after);
+    }
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
 /// `mqadmin`, without the environment variables of the test.
 pub(crate) fn tool(name_server: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mqadmin"));
@@ -44,13 +71,26 @@ pub(crate) fn tool(name_server: &str) -> Command {
 impl Console {
     /// A console for the [`crowd`]. It has one thread, which decodes the progress of a thousand groups for each sample. Without
     /// optimisation that takes seconds on a busy machine, and the usual 3 s of another request would pass with its answer unread.
+    /// With a sample every second, that thread would have little time left for pages.
     pub(crate) fn for_crowd(name_server: &str) -> Self {
-        Self::start(name_server, &["--timeout", "60"])
+        Self::sampling_every(10, name_server, &["--timeout", "60"])
     }
 
     pub(crate) fn start(name_server: &str, options: &[&str]) -> Self {
+        Self::sampling_every(1, name_server, options)
+    }
+
+    pub(crate) fn sampling_every(seconds: u32, name_server: &str, options: &[&str]) -> Self {
         let mut command = tool(name_server);
-        command.args(["console", "--port", "0", "--interval", "1", "-o", "json"]);
+        command.args([
+            "console",
+            "--port",
+            "0",
+            "--interval",
+            &seconds.to_string(),
+            "-o",
+            "json",
+        ]);
         command.args(options);
         let mut process = Program::spawn(command);
         let line = process.line("address");
@@ -91,7 +131,31 @@ impl Console {
         (asked.body, self.post(path, &all).await)
     }
 
-    /// Waits until a page has this text.
+    /// Waits until a reader sees this text on a page.
+    pub(crate) async fn says(&self, target: &str, text: &str) {
+        let mut shown = String::new();
+        let found = Within(PATIENCE).attempt_async(async || {
+            shown = text_of(&self.page(target).await);
+            shown.contains(text)
+        });
+        assert!(found.await.is_some(), "{target} lacks {text}: {shown}");
+    }
+
+    /// Waits until a diagnosis has this text. The console keeps a result for a minute, so one that lacks the text, or that has
+    /// failed, is repeated.
+    pub(crate) async fn diagnosed(&self, text: &str) {
+        let mut page = String::new();
+        let found = Within(LONG_PATIENCE).attempt_async(async || {
+            page = self.ask("GET /diagnosis", &[], "").await.body;
+            if !page.contains(text) && !page.contains("The diagnosis is running") {
+                self.ask("GET /diagnosis?again=1", &[], "").await;
+            }
+            page.contains(text)
+        });
+        assert!(found.await.is_some(), "no diagnosis has {text}: {page}");
+    }
+
+    /// Waits until the markup of a page has this text.
     pub(crate) async fn until(&self, target: &str, text: &str) -> String {
         let mut page = String::new();
         let found = Within(PATIENCE).attempt_async(async || {
@@ -147,7 +211,7 @@ pub(crate) async fn ask(
     // The connection may stay open, because child processes of the server inherit it. So the length tells where the answer ends.
     let mut answer = Vec::new();
     let (head, body) = loop {
-        let read = tokio::time::timeout(PATIENCE, stream.read_buf(&mut answer)).await;
+        let read = tokio::time::timeout(LONG_PATIENCE, stream.read_buf(&mut answer)).await;
         let read = read.unwrap_or_else(|_| panic!("{request} is not answered"));
         let text = String::from_utf8_lossy(&answer);
         if let Some((head, body)) = text.split_once("\r\n\r\n") {

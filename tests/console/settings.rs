@@ -30,7 +30,7 @@ async fn an_edit_of_a_topic_keeps_its_other_settings_and_its_brokers() {
     );
     let solo = ("topic", "Solo");
     for (field, reason) in [
-        (("perm", ""), "nothing would change"),
+        (("perm", ""), "Nothing would change"),
         (("perm", "7"), "one of the choices"),
         (("readQueueNums", "0"), "from 1 to"),
     ] {
@@ -44,7 +44,7 @@ async fn an_edit_of_a_topic_keeps_its_other_settings_and_its_brokers() {
         .act("/edit-topic", &[solo, CLUSTER, ("writeQueueNums", "5")])
         .await;
     assert!(asked.contains("will not read all queues"), "{asked}");
-    assert_eq!(done.status, 200, "{done:?}");
+    done.says("Topic Solo was changed on 1 broker.");
     let [a, b] = scene.cluster.brokers() else {
         panic!()
     };
@@ -75,7 +75,8 @@ async fn an_edit_of_a_group_keeps_what_each_broker_has() {
     let form = scene.console.page("/edit-group?group=shipping").await;
     assert!(form.contains("(now 3 or 4)"), "{form}");
     let fields = [("group", "shipping"), CLUSTER, ("consumeEnable", "false")];
-    scene.console.act("/edit-group", &fields).await;
+    let (_, done) = scene.console.act("/edit-group", &fields).await;
+    done.says("Group shipping was changed on 2 brokers.");
     let expected = before.replace("\"consumeEnable\": true", "\"consumeEnable\": false");
     assert_ne!(before, expected);
     assert_eq!(
@@ -97,12 +98,14 @@ async fn topics_and_groups_are_deleted_after_showing_what_is_lost() {
         "{audit}"
     );
     let fields = [("group", "shipping"), CLUSTER, ("removeOffset", "true")];
-    let (asked, _) = console.act("/delete-group", &fields).await;
+    let (asked, done) = console.act("/delete-group", &fields).await;
     assert!(asked.contains("offsets will be deleted"), "{asked}");
-    let (asked, _) = console
+    done.says("Group shipping was deleted from 2 brokers.");
+    let (asked, done) = console
         .act("/delete-topic", &[("topic", "Orders"), CLUSTER])
         .await;
     assert!(asked.contains("<b>41 messages</b>"), "{asked}");
+    done.says("Topic Orders was deleted from 2 brokers.");
     for (target, status) in [
         ("/edit-group?group=shipping", 404),
         ("/delete-topic?topic=Orders", 404),

@@ -101,6 +101,14 @@ impl Waiting {
         })
     }
 
+    /// How many messages wait in all delay levels.
+    pub(crate) fn waiting_in_levels(&self) -> i64 {
+        WaitQueue::levels(&self.store)
+            .map(|(_, queue)| queue.waiting(self.log.tables()))
+            .map(|offsets| (offsets.end - offsets.start).max(0))
+            .sum()
+    }
+
     /// The first waiting timers, of one block and one log file, if that file is to be deleted.
     fn oldest_timers(&self, queue: &WaitQueue<'_>) -> Result<Vec<Timer>, Refusal> {
         let Some(below) = self.moves_below() else {

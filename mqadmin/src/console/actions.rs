@@ -14,7 +14,7 @@ use minimq_protocol::timer::RecallHandle;
 use super::page::{Fields, Page, address, count, group_link, number, topic_link};
 use super::server::Site;
 use super::settings::{self, Change};
-use super::{dead_letters, one_queue};
+use super::{dead_letters, one_queue, results};
 use crate::failure::Failure;
 use crate::run::outcome_of;
 use crate::text::{self, quoted};
@@ -66,7 +66,7 @@ const OFFSET: Field = field("offset", "Offset of the message", "", &["offset"]);
 const fn only(label: &'static str, option: &'static [&'static str; 1]) -> Field {
     Field {
         is_required: false,
-        ..field(option[0], label, "May be left out", option)
+        ..field(option[0], label, "Optional", option)
     }
 }
 
@@ -76,7 +76,7 @@ const DEAD_LETTERS: &[Field] = &[
     only("Stored before", &["end"]),
     only("Tag", &["tag"]),
     only("Key", &["key"]),
-    only("Id", &["id"]),
+    only("Message id", &["id"]),
 ];
 
 /// A change that the console offers.
@@ -98,9 +98,35 @@ pub(super) enum Kind {
     SendAgain,
     Replay,
     Discard,
-    OneQueue,
+    SkipOne,
+    DeadLetterOne,
+    SetOffset,
     Recall,
     Settings(Change),
+}
+
+impl Kind {
+    /// Whether it deletes something, or can make a group miss messages.
+    fn is_destructive(self) -> bool {
+        match self {
+            Self::CreateTopic | Self::Send | Self::SendAgain | Self::Replay => false,
+            Self::Reset
+            | Self::Skip
+            | Self::Discard
+            | Self::SkipOne
+            | Self::DeadLetterOne
+            | Self::SetOffset
+            | Self::Recall => true,
+            Self::Settings(change) => !change.is_edit(),
+        }
+    }
+}
+
+/// A button that opens the action at this address. The action's kind decides how the button looks.
+pub(super) fn button(label: &str, target: &str) -> Markup {
+    let path = target.split('?').next().unwrap_or(target);
+    let is_destructive = find(path).is_ok_and(|action| action.kind.is_destructive());
+    html! { a.button.danger[is_destructive] href=(target) { (label) } }
 }
 
 const ACTIONS: &[Action] = &[
@@ -137,11 +163,11 @@ const ACTIONS: &[Action] = &[
             field("body", "Body", "", &["body"]),
             Field {
                 is_required: false,
-                ..field("tag", "Tag", "May be left out", &["tags"])
+                ..field("tag", "Tag", "Optional", &["tags"])
             },
             Field {
                 is_required: false,
-                ..field("key", "Key", "May be left out", &["key"])
+                ..field("key", "Key", "Optional", &["key"])
             },
         ],
         kind: Kind::Send,
@@ -198,14 +224,14 @@ const ACTIONS: &[Action] = &[
         title: "Skip one message",
         command: &["skipMessage"],
         fields: &[GROUP, TOPIC, BROKER, QUEUE, OFFSET],
-        kind: Kind::OneQueue,
+        kind: Kind::SkipOne,
     },
     Action {
         path: "/dead-letter-message",
         title: "Move a message to the dead letters",
         command: &["skipMessage", "--dead-letter"],
         fields: &[GROUP, TOPIC, BROKER, QUEUE, OFFSET],
-        kind: Kind::OneQueue,
+        kind: Kind::DeadLetterOne,
     },
     Action {
         path: "/set-offset",
@@ -219,7 +245,7 @@ const ACTIONS: &[Action] = &[
             field("from", "Offset now", "", &["from"]),
             field("to", "Continue at offset", "", &["to"]),
         ],
-        kind: Kind::OneQueue,
+        kind: Kind::SetOffset,
     },
     Action {
         path: "/recall",
@@ -236,7 +262,7 @@ const ACTIONS: &[Action] = &[
 pub(super) struct Tokens(RefCell<VecDeque<String>>);
 
 impl Tokens {
-    fn make(&self) -> Result<String, Failure> {
+    pub(super) fn make(&self) -> Result<String, Failure> {
         let mut random = [0; 16];
         std::fs::File::open("/dev/urandom")
             .and_then(|mut file| file.read_exact(&mut random))
@@ -248,6 +274,14 @@ impl Tokens {
             tokens.pop_front();
         }
         Ok(token)
+    }
+
+    /// Uses a token up, or refuses its form.
+    pub(super) fn redeem(&self, token: &str) -> Result<(), Failure> {
+        if self.take(token) {
+            return Ok(());
+        }
+        Err(Failure::Usage("this form was sent before, or has expired. Nothing was done now. Go back and reload its page".to_owned()))
     }
 
     fn take(&self, token: &str) -> bool {
@@ -298,22 +332,18 @@ impl Action {
         let first = self.fields.iter().find(|field| !is_given(field));
         Ok(html! {
             form.form method="post" action=(self.path) {
-                @if !clusters.is_empty() { datalist #clusters { @for cluster in &clusters { option value=(cluster) {} } } }
                 @for field in self.fields {
-                    @let value = match field.name {
-                        _ if is_given(field) => fields.verbatim(field.name),
-                        "cluster" => clusters.first().map_or("", String::as_str),
-                        _ => field.initial,
-                    };
+                    @let value = if is_given(field) { fields.verbatim(field.name) } else { field.initial };
                     // The first empty field gets the focus.
                     @let is_first = first.is_some_and(|first| first.name == field.name);
                     label {
                         (field.label)
                         @if field.name == "body" {
                             textarea name=(field.name) rows="4" required autofocus[is_first] { (value) }
+                        } @else if field.name == "cluster" {
+                            select name=(field.name) required { @for cluster in &clusters { option selected[cluster == value] { (cluster) } } }
                         } @else {
-                            input name=(field.name) value=(value) required[field.is_required] autofocus[is_first]
-                                list=[(field.name == "cluster").then_some("clusters")];
+                            input name=(field.name) value=(value) required[field.is_required] autofocus[is_first];
                         }
                         @if !field.hint.is_empty() { small { (field.hint) } }
                     }
@@ -335,14 +365,14 @@ impl Action {
             .collect::<Vec<_>>()
             .join(" ");
         Ok(html! {
-            (consequence)
+            section.card { (consequence) }
             form.actions method="post" action=(self.path) {
                 input type="hidden" name="token" value=(token);
                 @for field in self.fields {
                     input type="hidden" name=(field.name) value=(fields.verbatim(field.name));
                 }
-                button.main { (self.title) }
-                a href=(self.back(fields)) { "Cancel" }
+                button.main.danger[self.kind.is_destructive()] { (self.title.replace(" a ", " the ")) }
+                a.button href=(self.back(fields)) { "Cancel" }
             }
             p.dim { "The same command in a shell:" }
             pre tabindex="0" { "mqadmin " (line) }
@@ -351,11 +381,22 @@ impl Action {
 
     /// The error, and the form with its values, so that they can be corrected.
     async fn failed(&self, site: &Site, fields: &Fields, failure: &Failure) -> Page {
-        let mut page = Page::failed(failure);
         let form = self.form(site, fields).await.unwrap_or_default();
-        page.tab = self.tab();
-        page.body = html! { (page.body) (form) };
-        page
+        let labelled = self.with_label(failure);
+        Page::failed_form(self.tab(), labelled.as_ref().unwrap_or(failure), form)
+    }
+
+    /// A command's complaint about an option, reworded to name the field of the form.
+    fn with_label(&self, failure: &Failure) -> Option<Failure> {
+        let Failure::Usage(text) = failure else {
+            return None;
+        };
+        let (option, rest) = text.strip_prefix("--")?.split_once(' ')?;
+        let field = self
+            .fields
+            .iter()
+            .find(|field| field.options.contains(&option))?;
+        Some(Failure::Usage(format!("\"{}\" {rest}", field.label)))
     }
 
     fn tab(&self) -> &'static str {
@@ -363,7 +404,7 @@ impl Action {
             Kind::Settings(change) => change.tab(),
             Kind::CreateTopic | Kind::Send | Kind::Recall => "/topics",
             Kind::Reset | Kind::Skip => "/groups",
-            Kind::OneQueue => "/groups",
+            Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => "/groups",
             Kind::SendAgain | Kind::Replay | Kind::Discard => "/dead-letters",
         }
     }
@@ -376,7 +417,9 @@ impl Action {
             Kind::CreateTopic => "/topics".to_owned(),
             Kind::Send => address("/topic", &[("name", topic)]),
             Kind::Reset | Kind::Skip => address("/group", &[("name", group)]),
-            Kind::OneQueue => address("/group", &[("name", group)]),
+            Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
+                address("/group", &[("name", group)])
+            }
             Kind::Replay | Kind::Discard => dead_letters::address_of(group),
             Kind::SendAgain => address("/messages", &[("topic", topic)]),
             Kind::Recall => match fields.get("handle").parse::<RecallHandle>() {
@@ -395,7 +438,9 @@ async fn consequence(action: &Action, site: &Site, fields: &Fields) -> Result<Ma
         Kind::Settings(change) => change.consequence(action, site, fields).await,
         Kind::Replay => dead_letters::consequence(site, fields, true).await,
         Kind::Discard => dead_letters::consequence(site, fields, false).await,
-        Kind::OneQueue => one_queue::consequence(site, &action.words(fields)).await,
+        Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
+            one_queue::consequence(site, &action.words(fields)).await
+        }
         Kind::CreateTopic => {
             name::check_topic(topic).map_err(|error| Failure::Usage(error.to_string()))?;
             if !fields
@@ -414,7 +459,7 @@ async fn consequence(action: &Action, site: &Site, fields: &Fields) -> Result<Ma
                 )));
             }
             Ok(html! {
-                p { "Topic " b { (topic) } " will be created with " (fields.get("queues")) " queues at each master of cluster " b { (fields.get("cluster")) } "." }
+                p { "Topic " b { (topic) } " will be created with " (count(fields.number("queues").unwrap_or_default(), "queue")) " at each master of cluster " b { (fields.get("cluster")) } "." }
             })
         }
         Kind::Send => {
@@ -436,7 +481,7 @@ async fn consequence(action: &Action, site: &Site, fields: &Fields) -> Result<Ma
             let behind = moves(site, group, topic, -1).await?.skipped;
             Ok(html! {
                 p { "Group " (group_link(group)) " will continue after the last message of topic " (topic_link(topic)) "." }
-                p { "It will never receive the " b { (count(behind, "message")) } " that it has not consumed." }
+                p { "The group will never receive the " b { (count(behind, "message")) } " that it has not consumed." }
             })
         }
         Kind::Reset => {
@@ -444,7 +489,7 @@ async fn consequence(action: &Action, site: &Site, fields: &Fields) -> Result<Ma
             let moves = moves(site, group, topic, time).await?;
             Ok(html! {
                 p { "Group " (group_link(group)) " will continue in topic " (topic_link(topic)) " with the messages stored since " b { (fields.get("time")) } "." }
-                p { "It will receive " b { (count(moves.again, "message")) } " again, and skip " b { (count(moves.skipped, "message")) } "." }
+                p { "The group will receive " b { (count(moves.again, "message")) } " again, and skip " b { (count(moves.skipped, "message")) } "." }
             })
         }
         Kind::Recall => {
@@ -528,17 +573,15 @@ pub(super) async fn act(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<
     if token.is_empty() {
         return ask(site, path, fields).await;
     }
-    if !site.tokens.take(token) {
-        return Err(Failure::Usage(
-            "this form was sent before, or has expired. Nothing was done now. Open it again from the page of the topic or group".to_owned(),
-        ));
-    }
+    site.tokens.redeem(token)?;
     // In a task of its own: it finishes even if the browser disconnects.
     let (watched, words) = (site.clone(), action.words(fields));
     let done = tokio::task::spawn_local(async move {
         let (spec, cx) = super::command(&watched.cx, &words)?;
         let _turn = watched.turn.lock().await;
-        outcome_of(spec, &cx).await
+        let outcome = outcome_of(spec, &cx).await;
+        watched.diagnoses.outdate();
+        outcome
     });
     let done = done
         .await
@@ -548,11 +591,10 @@ pub(super) async fn act(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<
         Err(failure) => return Ok(action.failed(site, fields, &failure).await),
     };
     let body = html! {
-        p role="status" { b { "Done." } }
-        pre tabindex="0" { (report.plain_text().trim_end()) }
-        p { a href=(action.back(fields)) { "Back" } }
+        @if site.cx.dry_run { (results::planned(&report)) } @else { (results::done(action.kind, fields, &report)) }
+        div.actions { a.button href=(action.back(fields)) { "Back" } }
     };
-    Ok(Page::new(action.tab(), action.title, body).notices(report.not_done().to_vec()))
+    Ok(Page::new(action.tab(), action.title, body))
 }
 
 #[cfg(test)]

@@ -5,10 +5,12 @@ use jiff::Timestamp;
 use maud::{Markup, html};
 use minimq_protocol::name;
 
+use super::actions::button;
 use super::page::{
-    Column, Fields, Page, ROWS, address, count, group_link, is_found, number, part, search, table,
+    Column, Fields, Page, ROWS, address, count, empty, group_link, is_found, number, part, table,
     time, topic_link,
 };
+use super::search_form::{message_inputs, name_search, search_form};
 use super::server::Site;
 use crate::failure::Failure;
 use crate::queries::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
@@ -45,9 +47,9 @@ async fn groups(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         ]
     });
     let body = html! {
-        p { "Messages that a group has failed to consume too often. They count until you send them again or discard them." }
-        (search(PATH, fields, "Group", html! {}))
-        @if shown.is_empty() { p { "There are no dead letters." } } @else {
+        p { "Messages that a group has failed to consume too often. They are listed until you send them again or discard them." }
+        (name_search(PATH, fields, "Group name", html! {}))
+        @if shown.is_empty() { (empty("No dead letter found.")) } @else {
             (table(&[Column::Text("Group"), Column::Number("Dead letters")], rows))
         }
         (pages)
@@ -77,14 +79,25 @@ fn row(group: &str, letter: &Letter) -> Vec<Markup> {
             }
         },
         html! {
-            a href=(address("/replay-dead-letters", &only)) { "Send again" } " · "
-            a href=(address("/discard-dead-letters", &only)) { "Discard" }
+            (button("Send again", &address("/replay-dead-letters", &only)))
+            (button("Discard", &address("/discard-dead-letters", &only)))
         },
     ]
 }
 
 async fn letters(site: &Site, group: &str, fields: &Fields) -> Result<Page, Failure> {
-    let (cx, selection) = (&site.cx, selection(fields)?);
+    let cx = &site.cx;
+    let form = search_form(
+        PATH,
+        fields,
+        &["group"],
+        &message_inputs("begin", "end"),
+        html! {},
+    );
+    let selection = match selection(fields) {
+        Ok(selection) => selection,
+        Err(failure) => return Ok(Page::failed_form(PATH, &failure, form)),
+    };
     // The buttons leave out letters that arrive after this page was made.
     let now = format!("{:.3}", Timestamp::now());
     let all = DeadLetters::of(cx, group).await?;
@@ -122,22 +135,15 @@ async fn letters(site: &Site, group: &str, fields: &Fields) -> Result<Page, Fail
         Column::Text("Keys"),
         Column::Number("Attempts"),
         Column::Text("Error"),
-        Column::Whole("Action"),
+        Column::Whole("Actions"),
     ];
-    let labels = ["Stored since", "Stored before", "Tag", "Key", "Id"];
     let body = html! {
         p { "Group " (group_link(group)) " has " b { (count(all.count(), "dead letter")) } ". The oldest come first." }
-        form.bar role="search" action=(PATH) {
-            input type="hidden" name="group" value=(group);
-            @for (label, (name, value)) in labels.iter().zip(chosen) {
-                label { (label) " " input name=(name) value=(value) size="10" placeholder=[label.starts_with("Stored").then_some("-2h")]; }
-            }
-            button { "Search" }
-        }
-        @if shown.is_empty() { p { "No dead letter found." } } @else {
+        (form)
+        @if shown.is_empty() { (empty("No dead letter found.")) } @else {
             div.actions {
-                a.button href=(link("/replay-dead-letters", until)) { "Send " (which) " again" }
-                a.button href=(link("/discard-dead-letters", until)) { "Discard " (which) }
+                (button(&format!("Send {which} again"), &link("/replay-dead-letters", until)))
+                (button(&format!("Discard {which}"), &link("/discard-dead-letters", until)))
             }
             (table(&columns, shown.iter().map(|letter| row(group, letter))))
         }
@@ -149,7 +155,7 @@ async fn letters(site: &Site, group: &str, fields: &Fields) -> Result<Page, Fail
             }
         }
         @if all.has_topic() {
-            p.dim { "Handled ones stay in " a href=(address("/messages", &[("topic", &name::dlq_topic(group))])) { "the topic" } " until they expire." }
+            p.dim { "Dead letters that you have sent again or discarded stay in " a href=(address("/messages", &[("topic", &name::dlq_topic(group))])) { "the dead-letter topic" } " until they expire." }
         }
     };
     Ok(Page::new(PATH, format!("Dead letters of {group}"), body).notices(all.missing))
@@ -176,8 +182,8 @@ pub(super) async fn consequence(
     Ok(html! {
         p {
             b { (number(selected)) } " of the " (count(all.count(), "dead letter")) " of group " (group_link(group))
-            @if replays { " will be delivered to it once more. They will no longer count, unless they become dead letters again." }
-            @else { " will be discarded. They will no longer count, and the group will not receive them." }
+            @if replays { " will be delivered to the group once more. A message that keeps failing becomes a dead letter again." }
+            @else { " will be discarded. The group will not receive a discarded message." }
         }
     })
 }

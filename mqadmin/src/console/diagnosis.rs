@@ -1,6 +1,6 @@
 //! The diagnosis page. A diagnosis may take many seconds, so it runs in the background and the page shows its last result.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,7 +8,10 @@ use maud::{Markup, html};
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
-use super::page::{Fields, Page, address, badge, count, group_link, number, part};
+use super::page::{
+    Fields, Page, address, age, badge, banner, count, empty, group_link, number, part,
+};
+use super::prose::sentence;
 use super::server::Site;
 use crate::failure::Failure;
 use crate::queries::diagnosis::{Diagnosis, Finding, Severity, look};
@@ -18,22 +21,69 @@ use crate::text;
 const MAX_WAIT: Duration = Duration::from_secs(1);
 /// A result older than this is replaced by a new diagnosis.
 const MAX_AGE_MS: i64 = 60_000;
+/// A diagnosis that has failed is repeated after this time.
+const RETRY_MS: i64 = 10_000;
 /// Most findings of each kind, on the page that shows all kinds.
 const FIRST: usize = 5;
+
+/// The end of a diagnosis, ms since 1970, and its result.
+type Ended = (i64, Result<Diagnosis, Failure>);
 
 /// The last diagnosis, and whether one is running.
 #[derive(Default)]
 pub(super) struct Diagnoses {
     is_running: Cell<bool>,
-    /// End of the last diagnosis, ms since 1970, and its result.
-    last: RefCell<Option<(i64, Result<Diagnosis, Failure>)>>,
+    /// Whether the cluster is known to have changed since the last diagnosis began.
+    is_outdated: Cell<bool>,
+    last: RefCell<Option<Ended>>,
     ended: Notify,
+}
+
+impl Diagnoses {
+    pub(super) fn outdate(&self) {
+        self.is_outdated.set(true);
+    }
+
+    fn is_old(&self) -> bool {
+        match &*self.last.borrow() {
+            Some((ended_ms, Ok(_))) => {
+                self.is_outdated.get() || text::now_ms() - ended_ms > MAX_AGE_MS
+            }
+            Some((ended_ms, Err(_))) => text::now_ms() - ended_ms > RETRY_MS,
+            None => true,
+        }
+    }
+
+    /// The last result, unless it is too old to judge the cluster by. It may be older than `MAX_AGE_MS`, so that a page that
+    /// refreshes itself keeps its findings while the next diagnosis runs.
+    pub(super) fn recent(&self) -> Option<Ref<'_, Ended>> {
+        let oldest_ms = text::now_ms() - 2 * MAX_AGE_MS;
+        Ref::filter_map(self.last.borrow(), |last| {
+            last.as_ref().filter(|(ended_ms, _)| *ended_ms >= oldest_ms)
+        })
+        .ok()
+    }
+
+    /// Gives a running diagnosis a moment to end.
+    async fn wait(&self) {
+        if self.is_running.get() {
+            let _ = tokio::time::timeout(MAX_WAIT, self.ended.notified()).await;
+        }
+    }
+}
+
+pub(super) async fn renew_if_old(site: &Rc<Site>) {
+    if site.diagnoses.is_old() {
+        begin(site);
+        site.diagnoses.wait().await;
+    }
 }
 
 fn begin(site: &Rc<Site>) {
     if site.diagnoses.is_running.replace(true) {
         return;
     }
+    site.diagnoses.is_outdated.set(false);
     let site = site.clone();
     spawn_local(async move {
         let found = async {
@@ -45,18 +95,6 @@ fn begin(site: &Rc<Site>) {
         site.diagnoses.is_running.set(false);
         site.diagnoses.ended.notify_waiters();
     });
-}
-
-/// Escapes a text and shows spans between backticks as code. An unpaired backtick stays as it is.
-fn with_code(text: &str) -> Markup {
-    let pieces: Vec<&str> = text.split('`').collect();
-    html! {
-        @for (at, piece) in pieces.iter().enumerate() {
-            @if at % 2 == 0 { (piece) }
-            @else if at + 1 == pieces.len() { "`" (piece) }
-            @else { code { (piece) } }
-        }
-    }
 }
 
 /// The text of a finding, with a link to its group.
@@ -71,7 +109,7 @@ fn what(one: &Finding) -> Markup {
 /// Some of the `count` findings of one kind. Findings with the same reason are grouped, so that it appears once.
 fn section(count: usize, shown: &[&Finding]) -> Markup {
     let causes = shown.chunk_by(|a, b| (&a.reason, &a.remedy) == (&b.reason, &b.remedy));
-    html! {
+    let content = html! {
         @if let Some(first) = shown.first() {
             h2 {
                 @match first.severity {
@@ -85,14 +123,15 @@ fn section(count: usize, shown: &[&Finding]) -> Markup {
         @for alike in causes {
             ul.found { @for one in alike { li { (what(one)) } } }
             @if let Some(one) = alike.first() {
-                p { b { "Why: " } (with_code(&one.reason)) }
-                p { b { "Remedy: " } (with_code(&one.remedy)) }
+                p { b { "Why: " } (sentence(&one.reason)) }
+                p { b { "Remedy: " } (sentence(&one.remedy)) }
                 @if let (Some(group), Some(blocker)) = (&one.group, &one.blocker) {
-                    p { (super::one_queue::skip_links(group, &blocker.queue, blocker.offset)) }
+                    div.actions { (super::one_queue::skip_links(group, &blocker.queue, blocker.offset)) }
                 }
             }
         }
-    }
+    };
+    html! { section.card { (content) } }
 }
 
 /// The first findings of each kind, or all findings of the selected kind.
@@ -107,19 +146,19 @@ fn findings(found: &Diagnosis, fields: &Fields) -> Markup {
     if !wanted.is_empty() {
         let (shown, others) = part(&all, fields, "/diagnosis", &["kind"]);
         return html! {
-            (section(all.len(), shown))
+            @if all.is_empty() { (empty("The last diagnosis has no finding of this kind.")) } @else { (section(all.len(), shown)) }
             (others)
-            p { a href="/diagnosis" { "All kinds" } }
+            p { a href="/diagnosis" { "Show all findings" } }
         };
     }
     html! {
-        @if all.is_empty() {
-            p { (badge("good", "No problems")) " found with " (count(found.brokers as i64, "broker")) ", their groups and filters." }
+        @if all.is_empty() && found.missing.is_empty() {
+            (banner("good", "No problems were found.", html! { p { "The diagnosis checked " (count(found.brokers as i64, "broker")) ", and all groups and filters." } }))
         }
         @for kind in all.chunk_by(|a, b| order(a) == order(b)) {
             (section(kind.len(), kind.get(..FIRST).unwrap_or(kind)))
             @if let Some(one) = kind.get(FIRST) {
-                p { a href=(address("/diagnosis", &[("kind", one.kind)])) { "All " (number(kind.len() as i64)) } }
+                p { a href=(address("/diagnosis", &[("kind", one.kind)])) { "Show all " (number(kind.len() as i64)) } }
             }
         }
     }
@@ -127,26 +166,20 @@ fn findings(found: &Diagnosis, fields: &Fields) -> Markup {
 
 pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failure> {
     let diagnoses = &site.diagnoses;
-    let is_old = match &*diagnoses.last.borrow() {
-        Some((ended, _)) => text::now_ms() - ended > MAX_AGE_MS,
-        None => true,
-    };
-    let ended = diagnoses.ended.notified();
     // Links to further findings stay with the result that they belong to.
-    if is_old && fields.get("kind").is_empty() || !fields.get("again").is_empty() {
+    if diagnoses.is_old() && fields.get("kind").is_empty() || !fields.get("again").is_empty() {
         begin(site);
     }
-    if diagnoses.is_running.get() {
-        let _ = tokio::time::timeout(MAX_WAIT, ended).await;
-    }
+    diagnoses.wait().await;
     let mut page = Page::new("/diagnosis", "Diagnosis", html! {});
     let last = diagnoses.last.borrow();
     page.body = match &*last {
         _ if diagnoses.is_running.get() => {
             let refresh = ("refresh", fields.get("refresh"));
-            page.next = Some((2, address("/diagnosis", &[refresh])));
+            let kind = ("kind", fields.get("kind"));
+            page.next = Some((2, address("/diagnosis", &[kind, refresh])));
             html! {
-                p role="status" { "The diagnosis is running. It takes ten seconds if it has to check whether consumers make progress." }
+                (banner("", "The diagnosis is running.", html! { p { "Checking whether consumers make progress can take ten seconds." } }))
                 p { a href="/diagnosis" { "Show the result" } }
             }
         }
@@ -160,26 +193,9 @@ pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failu
             page.notices = found.missing.clone();
             html! {
                 (findings(found, fields))
-                p { "As of " (text::time_or_na(*ended)) ". " a href="/diagnosis?again=1" { "Diagnose again" } }
+                div.actions { a.button href="/diagnosis?again=1" { "Diagnose again" } span.dim { "This diagnosis ran " (age(*ended)) "." } }
             }
         }
     };
     Ok(page)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn spans_in_backticks_become_escaped_code() {
-        for (text, expected) in [
-            ("", ""),
-            ("`a` or `b`", "<code>a</code> or <code>b</code>"),
-            ("<i> `<b> &`", "&lt;i&gt; <code>&lt;b&gt; &amp;</code>"),
-            ("`a` and `<b>", "<code>a</code> and `&lt;b&gt;"),
-        ] {
-            assert_eq!(with_code(text).into_string(), expected);
-        }
-    }
 }

@@ -8,8 +8,8 @@ use minimq_client::admin::ClusterFilters;
 use minimq_protocol::body::{FilterNote, FilterServerStats, FilterStats};
 
 use super::page::{
-    Column, Fields, Page, address, badge, count, facts, group_link, number, part, part_below,
-    table, time, topic_link,
+    Column, Fields, Page, address, badge, count, empty, facts, group_link, number, part,
+    part_below, table, time, topic_link,
 };
 use super::server::Site;
 use crate::context::Context;
@@ -75,12 +75,12 @@ fn deployed(all: &ClusterFilters, fields: &Fields) -> Markup {
     html! {
         h2 id=(PARTS[0]) { "Attached to groups" }
         @if attached.is_empty() {
-            p { "No group has a deployed filter. " code { "mqadmin filterAttach" } " gives it one." }
+            p.empty { "No group has a deployed filter. " code { "mqadmin filterAttach" } " attaches a filter to a group." }
         } @else { (table(&ATTACHMENT, attached.iter().map(attachment_row))) }
         (more_attached)
         h2 id=(PARTS[1]) { "Versions" }
         @if versions.is_empty() {
-            p { "No filter is deployed. " code { "mqadmin filterDeploy" } " stores one." }
+            p.empty { "No filter is deployed. " code { "mqadmin filterDeploy" } " deploys a module." }
         } @else { (table(&version_columns, version_rows)) }
         (more_versions)
     }
@@ -93,7 +93,7 @@ fn notes(heading: &str, notes: &[FilterNote]) -> Markup {
         .map(|note| vec![time(note.timestamp), html! { bdi { (note.text) } }]);
     html! {
         h2 { (heading) }
-        @if notes.is_empty() { p { "None." } } @else { (table(&[Column::Whole("Time"), Column::Text("Text")], rows)) }
+        @if notes.is_empty() { (empty("None.")) } @else { (table(&[Column::Whole("Time"), Column::Text("Text")], rows)) }
     }
 }
 
@@ -203,7 +203,7 @@ pub(super) async fn filters(site: &Site, fields: &Fields) -> Result<Page, Failur
         h2 { "Running" }
         p { "Deployed filters, and those that consumers upload, run in " (count(servers.len() as i64, "filter server")) "." }
         @if all.is_empty() {
-            p { "No consumer has uploaded a filter, and no deployed one has run in the last minute." }
+            p.empty { "No consumer has uploaded a filter, and no deployed one has run in the last minute." }
         } @else { (table(&columns, rows)) }
         (others)
     };

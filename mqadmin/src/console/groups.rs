@@ -1,8 +1,7 @@
 //! The pages of consumer groups: the list, and one group with its lag, members and queues.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use minimq_client::Error;
@@ -12,22 +11,24 @@ use minimq_protocol::body::{
 use minimq_protocol::name;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::actions::button;
 use super::page::{
-    Column, Fields, Page, address, badge, count, group_link, is_found, number, part, part_below,
-    search, sorting, table, time, topic_link,
+    Column, Fields, MAX_WAIT, Page, address, badge, count, empty, group_link, is_found, number,
+    part, part_below, sorting, table, tile, time, topic_link, total,
 };
 use super::plot::{plot, spark};
-use super::samples::Progress;
+use super::reading::{self, Progress, members};
+use super::samples::Series;
+use super::search_form::name_search;
 use super::server::Site;
-use super::{dead_letters, one_queue, samples};
+use super::{dead_letters, one_queue};
+use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::dead_letters::DeadLetters;
 use crate::queries::members::all_connections;
 use crate::queries::progress::owners;
 use crate::queries::ranking::Order;
 
-/// How long a page waits for optional figures.
-const MAX_WAIT: Duration = Duration::from_secs(4);
 /// The query fields of a group's page: the group, and the shown part of each list.
 const FIELDS: [&str; 6] = [
     "received",
@@ -38,23 +39,19 @@ const FIELDS: [&str; 6] = [
     "queues",
 ];
 
-/// Number of a group's members. Skips masters that do not answer: the page reports them together with the groups' progress.
-async fn members(site: &Site, masters: &[String], group: &str) -> usize {
-    let admin = &site.cx.admin;
-    let mut ids = BTreeSet::new();
-    for master in masters {
-        if let Ok(found) = admin.consumer_connections(group, Some(master)).await {
-            let members = found.connection_set.into_iter();
-            ids.extend(members.map(|member| member.client_id));
-        }
+/// The number of a group's members in a table. It stands out if messages wait for a group that has none.
+pub(super) fn members_cell(members: Option<usize>, progress: &Progress) -> Markup {
+    match members {
+        Some(0) if progress.behind > 0 => badge("warn", "none"),
+        Some(members) => html! { (number(members as i64)) },
+        None => html! { "unknown" },
     }
-    ids.len()
 }
 
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
-    let masters = samples::masters(cx).await?;
-    let (groups, mut missing) = samples::groups(cx, &masters, None).await?;
+    let masters = reading::masters(cx).await?;
+    let (groups, mut missing) = reading::groups(cx, &masters, None).await?;
     let mut groups: Vec<(String, Progress)> = groups
         .into_iter()
         .filter(|(group, _)| is_found(group, fields))
@@ -65,10 +62,10 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let mut sizes = BTreeMap::new();
     if order == Order::Size {
         let counted = cx.all(&groups, |(group, _)| {
-            timeout_at(end, members(site, &masters, group))
+            timeout_at(end, members(cx, &masters, group))
         });
         for ((group, _), size) in groups.iter().zip(counted.await) {
-            sizes.extend(size.map(|size| (group.clone(), size as i64)));
+            sizes.extend(size.ok().flatten().map(|size| (group.clone(), size as i64)));
         }
         if sizes.len() < groups.len() {
             missing.push(
@@ -88,24 +85,19 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let end = Instant::now() + MAX_WAIT;
     let online = cx
         .all(shown, |(group, _)| {
-            timeout_at(end, members(site, &masters, group))
+            timeout_at(end, members(cx, &masters, group))
         })
         .await;
     let samples = site.samples.borrow();
     let mut rows = Vec::new();
     for ((group, progress), online) in shown.iter().zip(online) {
-        let members = match online {
-            Ok(0) if progress.behind > 0 => badge("warn", "none"),
-            Ok(members) => html! { (number(members as i64)) },
-            Err(_) => html! { "unknown" },
-        };
         rows.push(vec![
             group_link(group),
-            members,
+            members_cell(online.ok().flatten(), progress),
             html! { (number(progress.topics as i64)) },
             html! { (format!("{:.1}", progress.rate)) },
             html! { (number(progress.behind)) },
-            spark(&samples.times, samples.groups.of(group)),
+            spark(&samples.times, samples.groups.of(group), number),
         ]);
     }
     let columns = [
@@ -113,13 +105,13 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         Column::Number("Members"),
         Column::Number("Topics"),
         Column::Number("Consumed/s"),
-        Column::Number("Behind"),
-        Column::Text("Last hour"),
+        Column::Number("Lag"),
+        Column::Text("Lag over time"),
     ];
     let body = html! {
-        (search("/groups", fields, "Name", html! {}))
+        (name_search("/groups", fields, "Group name", html! {}))
         div.actions { span { (count(groups.len() as i64, "group")) } (orders) }
-        @if !rows.is_empty() { (table(&columns, rows)) }
+        @if rows.is_empty() { (empty("No group found.")) } @else { (table(&columns, rows)) }
         (pages)
     };
     Ok(Page::new("/groups", "Consumer groups", body).notices(missing))
@@ -151,7 +143,7 @@ fn members_table(found: &FullConsumerConnection, fields: &Fields) -> Markup {
     ];
     html! {
         h2 #members { "Members" }
-        @if found.connection_set.is_empty() { p { "No member is connected." } } @else {
+        @if found.connection_set.is_empty() { (empty("No member is connected.")) } @else {
             (table(&columns, members))
             (other_members)
             h2 #subscriptions { "Subscriptions" }
@@ -167,7 +159,7 @@ fn received_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Markup
     let rows = shown.iter().map(|one| {
         vec![
             topic_link(&one.queue.topic),
-            html! { (one.queue.broker_name) " " (one.queue.queue_id) },
+            html! { (one.queue.broker_name) " / " (one.queue.queue_id) },
             html! { (number(one.waiting)) },
             html! { (number(one.in_flight)) },
             html! { (number(one.oldest_offset)) },
@@ -187,9 +179,9 @@ fn received_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Markup
         Column::Number("In flight"),
         Column::Number("Oldest offset"),
         Column::Whole("Oldest stored"),
-        Column::Whole("Change"),
+        Column::Whole("Actions"),
     ];
-    html! { @if !all.is_empty() { h2 #received { "Queues from which it receives single messages" } (table(&columns, rows)) (others) } }
+    html! { @if !all.is_empty() { h2 #received { "Queues from which the group receives single messages" } (table(&columns, rows)) (others) } }
 }
 
 /// One topic of a group, with links to the actions.
@@ -201,16 +193,34 @@ fn topic_row(group: &str, topic: &str, behind: i64) -> Vec<Markup> {
         html! {
             // The retry topic has no actions: it only contains failed messages that will be delivered again.
             @if !topic.starts_with(name::RETRY_PREFIX) {
-                a href=(address("/reset-group", &both)) { "Reset" } " · "
-                a href=(address("/skip-messages", &both)) { "Skip" }
+                (button("Reset", &address("/reset-group", &both)))
+                (button("Skip all", &address("/skip-messages", &both)))
             }
         },
     ]
 }
 
-/// Whether the error only means that the group has no members, or has consumed nothing yet.
+/// Whether the error only means that the group has no members.
 fn has_nothing(error: &Error) -> bool {
     matches!(error, Error::Refused { .. } | Error::GroupNotFound { .. })
+}
+
+/// A group's progress, and the errors of brokers that did not report it. Every broker set is asked: a group can have offsets and a lag
+/// where it has no retry topic.
+async fn progress_of(cx: &Context, group: &str) -> Result<(ConsumeStats, Vec<String>), Failure> {
+    let mut places = cx.places(None).await?;
+    // A master comes before its slaves.
+    places.dedup_by(|a, b| a.broker == b.broker);
+    let addrs: Vec<String> = places.into_iter().map(|place| place.addr).collect();
+    let (parts, missing) = cx
+        .each(&addrs, |addr| cx.admin.consume_stats_at(addr, group, None))
+        .await?;
+    let mut all = ConsumeStats::default();
+    for (_, part) in parts {
+        all.consume_tps += part.consume_tps;
+        all.offset_table.extend(part.offset_table);
+    }
+    Ok((all, missing))
 }
 
 pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
@@ -221,11 +231,8 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         Err(Failure::Client(error)) if has_nothing(&error) => FullConsumerConnection::default(),
         Err(failure) => return Err(failure),
     };
-    let (progress, notice) = match cx.admin.consume_stats(group, None).await {
-        Ok(stats) => (stats, None),
-        Err(error) if has_nothing(&error) => (ConsumeStats::default(), Some(error.to_string())),
-        Err(error) => return Err(error.into()),
-    };
+    let (progress, missing) = progress_of(cx, group).await?;
+    let is_complete = missing.is_empty() && site.absent_masters().await.is_empty();
     // A member that does not answer must not delay the page.
     let clients = match members.connection_set.is_empty() {
         true => Ok(BTreeMap::new()),
@@ -237,9 +244,9 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     });
     let clients = clients.unwrap_or_default();
     let (dead, uncounted) = match DeadLetters::of(cx, group).await {
-        Ok(letters) => (Some(letters.count()), letters.missing),
-        Err(Failure::Client(Error::GroupNotFound { .. })) => (Some(0), Vec::new()),
-        Err(failure) => (None, vec![failure.describe()]),
+        Ok(letters) => (letters.count(), letters.missing),
+        Err(Failure::Client(Error::GroupNotFound { .. })) => (0, Vec::new()),
+        Err(failure) => (0, vec![failure.describe()]),
     };
 
     let received = cx.admin.received_queues(group).await.unwrap_or_default();
@@ -256,7 +263,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         let sum = topics.entry(&queue.topic).or_default();
         *sum = sum.saturating_add(behind(offsets));
     }
-    let total = topics.values().copied().fold(0, i64::saturating_add);
+    let lag = topics.values().copied().fold(0, i64::saturating_add);
     let mut topics: Vec<(&str, i64)> = topics.into_iter().collect();
     topics.sort_by_key(|(_, behind)| Reverse(*behind));
     let (topics, other_topics) = part_here("topics", &topics, fields);
@@ -265,7 +272,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let rows = queues.iter().map(|(queue, offsets)| {
         vec![
             topic_link(&queue.topic),
-            html! { (queue.broker_name) " " (queue.queue_id) },
+            html! { (queue.broker_name) " / " (queue.queue_id) },
             html! { (number(offsets.consumer_offset)) },
             html! { (number(behind(offsets))) },
             time(offsets.last_timestamp),
@@ -277,32 +284,27 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         Column::Text("Topic"),
         Column::Text("Queue"),
         Column::Number("Next offset"),
-        Column::Number("Behind"),
+        Column::Number("Lag"),
         Column::Whole("Consumed up to"),
         Column::Text("Member"),
-        Column::Whole("Change"),
+        Column::Whole("Actions"),
     ];
     let samples = site.samples.borrow();
-    let zero = samples.times.iter().map(|_| 0.0).collect();
-    let line = [("last", "", samples.groups.of(group).unwrap_or(&zero))];
+    let unread = Series::new();
+    let line = [("lag", "", samples.groups.of(group).unwrap_or(&unread))];
+    let dead_total = total(dead, is_complete && uncounted.is_empty());
     let body = html! {
         dl.figures {
-            div { dt { "messages behind" } dd { (number(total)) } }
-            div { dt { "members" } dd { (members.connection_set.len()) } }
-            div { dt { "consumed per second" } dd { (format!("{:.1}", progress.consume_tps)) } }
-            div { dt { "dead letters" } dd {
-                @match dead {
-                    Some(0) => "0",
-                    Some(dead) => a href=(dead_letters::address_of(group)) { (number(dead)) },
-                    None => "unknown",
-                }
-            } }
+            (tile("Lag", total(lag, is_complete), None))
+            (tile("Members", html! { (members.connection_set.len()) }, None))
+            (tile("Consumed per second", html! { (format!("{:.1}", progress.consume_tps)) }, None))
+            (tile("Dead letters", html! { @if dead > 0 { a href=(dead_letters::address_of(group)) { (dead_total) } } @else { (dead_total) } }, None))
         }
         div.actions { (super::settings::buttons("group", group)) }
-        (plot("Messages behind", &samples.times, &line))
-        @if !topics.is_empty() {
-            h2 #topics { "Topics" }
-            (table(&[Column::Text("Topic"), Column::Number("Behind"), Column::Text("Change")],
+        (plot("Lag", &samples.times, &line))
+        h2 #topics { "Topics" }
+        @if topics.is_empty() { (empty("No broker has reported an offset or a subscription of this group.")) } @else {
+            (table(&[Column::Text("Topic"), Column::Number("Lag"), Column::Whole("Actions")],
                 topics.iter().map(|(topic, behind)| topic_row(group, topic, *behind))))
             (other_topics)
         }
@@ -314,9 +316,8 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
             (other_queues)
         }
     };
-    Ok(Page::new("/groups", group, body)
-        .notices(notice)
+    Ok(Page::new("/groups", format!("Group {group}"), body)
+        .notices(missing)
         .notices(unknown)
-        .notices(uncounted)
-        .notices(samples.outdated_notice()))
+        .notices(uncounted))
 }

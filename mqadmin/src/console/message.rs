@@ -10,9 +10,10 @@ use minimq_protocol::properties::name as property;
 use minimq_protocol::timer::stored_due_ms;
 
 use super::page::{
-    Column, Fields, Page, address, badge, count, facts, group_link, number, part_below, table,
-    topic_link,
+    Column, Fields, Page, address, badge, count, empty, facts, group_link, number, part_below,
+    table, topic_link,
 };
+use super::prose::sentence;
 use super::server::Site;
 use crate::failure::Failure;
 use crate::queries::body::View;
@@ -137,7 +138,7 @@ fn state(track: &MessageTrack, failed: Option<Failed>) -> Markup {
     };
     html! {
         (badge(kind, word))
-        @if let Some(error) = &track.error { br; (error) }
+        @if let Some(error) = &track.error { br; (sentence(error)) }
     }
 }
 
@@ -183,7 +184,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         ),
         (
             "Queue",
-            html! { (message.queue().broker_name) " " (record.queue_id()) ", offset " (number(message.queue_offset())) },
+            html! { @if !message.queue().broker_name.is_empty() { (message.queue().broker_name) " / " } (record.queue_id()) ", offset " (number(message.queue_offset())) },
         ),
         ("Tag", html! { (message.tag().unwrap_or_default()) }),
         (
@@ -208,19 +209,20 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     });
     let content = html! {
         @if let Some(again) = &again { div.actions { a.button href=(again) { "Send to its group again" } } }
+        (body(&message, fields))
+        h2 { "Details" }
         (facts(facts_of))
         @if let Some((target, due_ms)) = timer {
             p { "This is the record of a timed message for " (text::time(due_ms)) ". "
                 a href=(address("/timers", &[("topic", target), ("key", &message.id())])) { "See whether it still waits" } }
         } @else if dead.is_none() && unknown.is_none() {
             h2 #groups { "State in each group" }
-            @if tracks.is_empty() { p { "No group consumes the topic." } } @else {
+            @if tracks.is_empty() { (empty("No group consumes the topic.")) } @else {
                 (table(&[Column::Text("Group"), Column::Text("State")],
                     tracks.iter().map(|(failed, track)| vec![group_link(&track.group), state(track, *failed)])))
                 (other_groups)
             }
         }
-        (body(&message, fields))
         h2 { "Properties" }
         (facts(message.properties().iter().map(|(name, value)| (name, html! { (value) }))))
     };

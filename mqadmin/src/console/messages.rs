@@ -7,8 +7,9 @@ use minimq_client::Delivery;
 use minimq_client::admin::{Expression, MessageLookup};
 use minimq_protocol::name;
 
-use super::page::{Column, Fields, Page, address, group_link, number, table, topic_link};
+use super::page::{Column, Fields, Page, address, empty, group_link, number, table, topic_link};
 use super::search::{LIMIT, selection, through_queues, with_selection};
+use super::search_form::{input, message_inputs, search_form};
 use super::server::Site;
 use crate::failure::Failure;
 use crate::queries::messages::BROKERS_MOST;
@@ -55,6 +56,15 @@ fn link(message: &Delivery) -> String {
     )
 }
 
+fn preview(body: &str) -> String {
+    let mut letters = body.chars();
+    let mut preview: String = letters.by_ref().take(PREVIEW).collect();
+    if letters.next().is_some() {
+        preview.push('…');
+    }
+    preview
+}
+
 impl Line {
     pub(super) fn of(message: &Delivery) -> Self {
         let body = body_text(message.body());
@@ -68,7 +78,7 @@ impl Line {
             link: link(message),
             tag: message.tag().unwrap_or_default().to_owned(),
             keys: message.keys().collect::<Vec<_>>().join(" "),
-            body: body.chars().take(PREVIEW).collect(),
+            body: preview(&body),
         }
     }
 
@@ -76,11 +86,11 @@ impl Line {
         let (Reverse(stored_ms), broker, queue, Reverse(offset)) = &self.place;
         vec![
             html! { a href=(self.link) { (text::time(*stored_ms)) } },
-            html! { (broker) " " (queue) },
+            html! { @if !broker.is_empty() { (broker) " / " } (queue) },
             html! { (number(*offset)) },
             html! { (self.tag) },
             html! { (self.keys) },
-            html! { (self.body) },
+            html! { code { (self.body) } },
         ]
     }
 }
@@ -188,34 +198,22 @@ async fn by_name(site: &Site, topic: &str, fields: &Fields) -> Result<Listed, Fa
 
 fn form(fields: &Fields, by_name: bool) -> Markup {
     let limit = LIMIT.to_string();
-    let inputs = [
-        ("text", "Text in the body", ""),
-        ("tag", "Tag", "TagA || TagB"),
-        ("sql", "SQL expression", "price > 10"),
-        ("key", "Key", ""),
-        ("since", "Stored since", "-2h"),
-        ("before", "Stored before", "2026-12-23 13:00"),
-        ("id", "Id", ""),
-        ("limit", "Search at most", &limit),
-    ];
-    let queue = ["broker", "queue"].map(|name| (name, fields.get(name)));
+    let mut inputs = message_inputs("since", "before").to_vec();
+    inputs.extend([
+        input("text", "Text in the body", ""),
+        input("sql", "SQL expression", "price > 10"),
+        input("limit", "Search at most", &limit),
+    ]);
     let is_of_one_queue = !by_name && !fields.get("broker").is_empty();
-    html! {
-        form role="search" action="/messages" {
-            input type="hidden" name="topic" value=(fields.get("topic"));
-            @if is_of_one_queue { @for (name, value) in queue { input type="hidden" name=(name) value=(value); } }
-            div.fields {
-                @for (name, label, example) in inputs {
-                    label { (label) input name=(name) value=(fields.verbatim(name)) placeholder=(example); }
-                }
-            }
-            div.actions {
-                button.main { "Search" }
-                @if !by_name { a.button href=(with_selection("/tail", fields, &[])) { "Live tail" } }
-                @if is_of_one_queue { span.dim { "Queue " (queue[0].1) " " (queue[1].1) } }
-            }
-        }
+    let mut kept = vec!["topic"];
+    if is_of_one_queue {
+        kept.extend(["broker", "queue"]);
     }
+    let more = html! {
+        @if !by_name { a.button href=(with_selection("/tail", fields, &[])) { "Live tail" } }
+        @if is_of_one_queue { span.dim { "Only queue " (fields.get("queue")) " of " (fields.get("broker")) } }
+    };
+    search_form("/messages", fields, &kept, &inputs, more)
 }
 
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
@@ -228,10 +226,11 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let found = match found {
         Ok(found) => found,
         Err(failure) => {
-            // The form keeps what was typed, so that it can be corrected.
-            let mut page = Page::failed(&failure);
-            page.body = html! { (page.body) (form(fields, has_name)) };
-            return Ok(page);
+            return Ok(Page::failed_form(
+                "/topics",
+                &failure,
+                form(fields, has_name),
+            ));
         }
     };
     let dead = name::group_of_dlq_topic(topic);
@@ -243,7 +242,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         p { @match dead { Some(group) => { "Group " (group_link(group)) } None => { "Topic " (topic_link(topic)) } } }
         (form(fields, has_name))
         (found.state)
-        @if !found.lines.is_empty() { (table_of(&found.lines)) } @else if found.next_step.is_none() { p { "No message found." } }
+        @if !found.lines.is_empty() { (table_of(&found.lines)) } @else if found.next_step.is_none() { (empty("No message found.")) }
         @if let Some((text, older)) = &found.older { nav.pages aria-label="Parts of the list" { a rel="next" href=(older) { (text) } } }
     };
     let tab = if dead.is_some() {

@@ -2,7 +2,6 @@
 //! pages. They use the functions of the other commands, and run those commands to change something.
 
 mod actions;
-mod cluster;
 mod dead_letters;
 mod diagnosis;
 mod filters;
@@ -11,11 +10,17 @@ mod guard;
 mod message;
 mod messages;
 mod one_queue;
+mod overview;
 mod page;
 mod plot;
+mod prose;
+mod reading;
 mod replication;
+mod results;
+mod roster;
 mod samples;
 mod search;
+mod search_form;
 mod server;
 mod settings;
 mod timers;

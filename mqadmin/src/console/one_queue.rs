@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 use minimq_client::MessageQueue;
 
+use super::actions::button;
 use super::page::{address, count, group_link, number, topic_link};
 use super::server::Site;
 use crate::failure::Failure;
@@ -23,16 +24,16 @@ fn link(path: &str, group: &str, queue: &MessageQueue, (name, offset): (&str, i6
 /// Links to the actions that take a group past the message at this offset.
 pub(super) fn skip_links(group: &str, queue: &MessageQueue, offset: i64) -> Markup {
     html! {
-        a href=(link("/dead-letter-message", group, queue, ("offset", offset))) { "Move to the dead letters" } " · "
-        a href=(link("/skip-message", group, queue, ("offset", offset))) { "Skip it" }
+        (button("Move to the dead letters", &link("/dead-letter-message", group, queue, ("offset", offset))))
+        (button("Skip the message", &link("/skip-message", group, queue, ("offset", offset))))
     }
 }
 
 /// Links for a queue in which a group is at this offset.
 pub(super) fn links(group: &str, queue: &MessageQueue, offset: i64, is_behind: bool) -> Markup {
     html! {
-        a href=(link("/set-offset", group, queue, ("from", offset))) { "Set offset" }
-        @if is_behind { " · " a href=(link("/skip-message", group, queue, ("offset", offset))) { "Skip one" } }
+        (button("Set offset", &link("/set-offset", group, queue, ("from", offset))))
+        @if is_behind { (button("Skip one", &link("/skip-message", group, queue, ("offset", offset)))) }
     }
 }
 
@@ -44,7 +45,7 @@ pub(super) async fn consequence(site: &Site, words: &[String]) -> Result<Markup,
     let (to, effect) = if spec.name == "skipMessage" {
         let (offset, message) = position.skipped(&cx).await?;
         let effect = html! {
-            "It will skip " b { bdi { (named(message.as_ref(), offset)) } }
+            "The group will skip " b { bdi { (named(message.as_ref(), offset)) } }
             @if cx.flag("dead-letter") { ", which becomes a dead letter." } @else {
                 ". To keep that message, " a href=(link("/dead-letter-message", group, queue, ("offset", offset))) { "move it to the dead letters" } " instead."
             }
@@ -54,12 +55,12 @@ pub(super) async fn consequence(site: &Site, words: &[String]) -> Result<Markup,
         let (from, to) = position.moved(&cx)?;
         let messages = count((to - from).abs(), "message");
         let effect = html! {
-            @if to < from { "It will receive " b { (messages) } " again." } @else { "It will skip " b { (messages) } "." }
+            @if to < from { "The group will receive " b { (messages) } " again." } @else { "The group will skip " b { (messages) } "." }
         };
         (to, effect)
     };
     Ok(html! {
         p { "Group " (group_link(group)) " will continue at offset " (number(to)) " in queue " (queue.queue_id) " of topic " (topic_link(&queue.topic)) " at " (queue.broker_name) ". No other queue changes." }
-        p.found { (effect) }
+        p { (effect) }
     })
 }

@@ -1,13 +1,18 @@
 //! Shared parts of all pages: frame, links, tables, long lists in parts, numbers.
 
+use std::time::Duration;
+
 use maud::{DOCTYPE, Markup, html};
 
+use super::prose::{plain, sentence, with_code};
 use crate::failure::Failure;
 use crate::queries::ranking::Order;
 use crate::text;
 
 /// Most rows of a list on one page.
 pub(super) const ROWS: usize = 50;
+/// How long a page waits for optional figures.
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(4);
 /// Interval of automatic refreshes, seconds.
 const REFRESH: u32 = 10;
 /// Most problems listed on one page.
@@ -15,12 +20,12 @@ const MOST_NOTICES: usize = 5;
 
 /// The navigation bar.
 const TABS: [(&str, &str); 7] = [
-    ("/", "Cluster"),
-    ("/replication", "Replication"),
+    ("/", "Overview"),
     ("/topics", "Topics"),
     ("/groups", "Groups"),
     ("/dead-letters", "Dead letters"),
     ("/filters", "Filters"),
+    ("/replication", "Replication"),
     ("/diagnosis", "Diagnosis"),
 ];
 
@@ -88,8 +93,8 @@ impl Page {
             _ => ("502 Bad Gateway", "The cluster refused the request"),
         };
         let body = html! {
-            p.problem role="alert" { (failure.describe()) }
-            @if let Some(advice) = failure.advice() { p { "Try: " (advice) } }
+            p.problem role="alert" { (sentence(&failure.to_string())) }
+            @if let Some(advice) = failure.advice() { p { b { "What to try: " } (with_code(advice)) "." } }
         };
         Self {
             status,
@@ -97,13 +102,19 @@ impl Page {
         }
     }
 
+    /// An error above the form that caused it, so that the input can be corrected.
+    pub(super) fn failed_form(tab: &'static str, failure: &Failure, form: Markup) -> Self {
+        let page = Self::failed(failure);
+        let body = html! { (page.body) (form) };
+        Self { tab, body, ..page }
+    }
+
     /// The whole document.
     pub(super) fn frame(mut self, name_servers: &str) -> Markup {
+        // Several requests to a lost server fail in the same way, which is listed once.
+        self.notices = self.notices.iter().map(|notice| plain(notice)).collect();
         self.notices.sort();
-        // Several requests to a lost server have the same error except for this time: it is listed once.
-        let what =
-            |notice: &mut String| notice.split(", next attempt in ").next().map(str::to_owned);
-        self.notices.dedup_by_key(what);
+        self.notices.dedup();
         let more = self.notices.len().saturating_sub(MOST_NOTICES);
         html! {
             (DOCTYPE)
@@ -129,18 +140,21 @@ impl Page {
                         }
                     }
                     main #content tabindex="-1" {
-                        h1 { (self.title) }
+                        div.title {
+                            h1 { (self.title) }
+                            @if let Some((what, address)) = &self.refresh { a href=(address) { (what) } }
+                        }
                         @if !self.notices.is_empty() {
                             ul.problem role="status" {
-                                @for notice in self.notices.iter().take(MOST_NOTICES) { li { (notice) } }
-                                @if more > 0 { li { "and " (more) " more" } }
+                                li { b { "This page may be incomplete." } }
+                                @for notice in self.notices.iter().take(MOST_NOTICES) { li { (sentence(notice)) } }
+                                @if more > 0 { li { "And " (more) " more." } }
                             }
                         }
                         (self.body)
                     }
                     footer {
-                        "Name server " (name_servers) ". As of " (text::time_or_na(text::now_ms())) ", " (zone()) ". "
-                        @if let Some((what, address)) = &self.refresh { a href=(address) { (what) } }
+                        "Name server " (name_servers) ". As of " (text::time_or_na(text::now_ms())) ", " (zone()) "."
                     }
                 }
             }
@@ -214,6 +228,40 @@ pub(super) fn badge(kind: &str, word: &str) -> Markup {
     html! { span class=(format!("badge {kind}")) { (word) } }
 }
 
+/// How long ago a time was.
+pub(super) fn age(ms: i64) -> String {
+    match text::now_ms().saturating_sub(ms) / 1000 {
+        ..=0 => "just now".to_owned(),
+        seconds @ 1..120 => format!("{seconds}\u{a0}s ago"),
+        seconds @ 120..7200 => format!("{}\u{a0}min ago", seconds / 60),
+        seconds => format!("{}\u{a0}h ago", seconds / 3600),
+    }
+}
+
+/// The main statement of a page. `kind` is `good`, `warn`, `bad` or empty, as for a badge.
+pub(super) fn banner(kind: &str, headline: &str, details: Markup) -> Markup {
+    html! { section class=(format!("banner {kind}")) role="status" { h2 { (headline) } (details) } }
+}
+
+/// What stands in the place of a list without entries.
+pub(super) fn empty(text: &str) -> Markup {
+    html! { p.empty { (text) } }
+}
+
+/// One large figure in a `dl.figures`.
+pub(super) fn tile(name: &str, value: Markup, note: Option<String>) -> Markup {
+    html! { div { dt { (name) } dd { (value) } @if let Some(note) = note { dd.note { (note) } } } }
+}
+
+/// A sum over brokers. If a broker's part is missing, the sum is only a lower bound.
+pub(super) fn total(sum: i64, is_complete: bool) -> Markup {
+    html! {
+        @if is_complete { (number(sum)) }
+        @else if sum > 0 { small { "at least " } (number(sum)) }
+        @else { "unknown" }
+    }
+}
+
 /// `12,345`.
 pub(super) fn number(value: i64) -> String {
     let digits = value.unsigned_abs().to_string();
@@ -258,7 +306,7 @@ impl Column {
 /// A table. On a narrow screen each row becomes a list, so every cell contains its heading.
 pub(super) fn table(columns: &[Column], rows: impl IntoIterator<Item = Vec<Markup>>) -> Markup {
     let headings = || columns.iter().map(|column| column.parts());
-    html! {
+    let table = html! {
         table {
             thead { tr { @for (name, class) in headings() { th scope="col" class=[class] { (name) } } } }
             tbody {
@@ -272,7 +320,8 @@ pub(super) fn table(columns: &[Column], rows: impl IntoIterator<Item = Vec<Marku
                 }
             }
         }
-    }
+    };
+    html! { div.table { (table) } }
 }
 
 /// A list of names and values.
@@ -325,18 +374,6 @@ pub(super) fn part_below<'l, T>(
         }
     };
     (rows, links)
-}
-
-/// A form that searches a list by name.
-pub(super) fn search(path: &str, fields: &Fields, label: &str, more: Markup) -> Markup {
-    html! {
-        form.bar role="search" action=(path) {
-            label { (label) " " input type="search" name="q" value=(fields.get("q")); }
-            (more)
-            @if let Ok(sort) = fields.must("sort") { input type="hidden" name="sort" value=(sort); }
-            button { "Search" }
-        }
-    }
 }
 
 /// The order of a list, and links to the other orders. `kept`: query fields that the links keep.

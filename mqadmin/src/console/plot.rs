@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
+use std::ops::Range;
 
 use maud::{Markup, html};
 
@@ -19,7 +20,7 @@ pub(super) type Line<'l> = (&'static str, &'static str, &'l Series);
 
 fn highest(lines: &[Line<'_>]) -> f64 {
     let values = lines.iter().flat_map(|(.., values)| values.iter());
-    values.copied().fold(0.0, f64::max)
+    values.flatten().copied().fold(0.0, f64::max)
 }
 
 /// The top of the scale: a round number whose half is whole.
@@ -30,44 +31,100 @@ fn top(highest: f64) -> f64 {
     top.unwrap_or(10.0 * unit)
 }
 
-/// The line is interrupted between two samples that are further apart than this, ms: some are missing.
-fn gap(times: &VecDeque<i64>) -> i64 {
+/// Samples that are further apart than this, ms, are not joined: the console did not run between them.
+fn longest_step(times: &VecDeque<i64>) -> i64 {
     let mut steps: Vec<i64> = times
         .iter()
         .zip(times.iter().skip(1))
         .map(|(a, b)| b - a)
         .collect();
     steps.sort_unstable();
-    let middle = steps.get(steps.len() / 2).copied().unwrap_or(0);
+    let middle = steps
+        .get(steps.len().saturating_sub(1) / 2)
+        .copied()
+        .unwrap_or(0);
     middle.saturating_mul(3)
 }
 
-/// The attribute `d` of an SVG path.
-fn path(times: &VecDeque<i64>, values: &Series, highest: f64) -> String {
+/// Readings that follow each other without a gap: the place of each on the time axis, and its value.
+type Run = Vec<(f64, f64)>;
+
+fn runs(times: &VecDeque<i64>, values: &Series) -> Vec<Run> {
     let (Some(first), Some(last)) = (times.front(), times.back()) else {
-        return String::new();
+        return Vec::new();
     };
-    let (span, highest) = ((last - first).max(1) as f64, highest.max(1.0));
-    let gap = gap(times);
-    let mut text = String::new();
+    let span = (last - first).max(1) as f64;
+    let longest_step = longest_step(times);
+    let mut runs: Vec<Run> = Vec::new();
     let mut before = None;
     for (time, value) in times.iter().zip(values) {
-        let x = (time - first) as f64 / span * WIDTH;
-        let y = HEIGHT - MARGIN - value / highest * (HEIGHT - 2.0 * MARGIN);
-        let joined = before.is_some_and(|before| time - before <= gap);
-        let step = if joined { 'L' } else { 'M' };
-        let _ = write!(text, "{step}{x:.1} {y:.1}");
-        before = Some(*time);
+        if let Some(value) = value {
+            let point = ((time - first) as f64 / span * WIDTH, *value);
+            let is_joined = before.is_some_and(|before: i64| time - before <= longest_step);
+            match runs.last_mut() {
+                Some(run) if is_joined => run.push(point),
+                _ => runs.push(vec![point]),
+            }
+        }
+        before = value.map(|_| *time);
+    }
+    runs
+}
+
+/// The attribute `d` of an SVG path.
+fn path(runs: &[Run], top: f64) -> String {
+    let mut text = String::new();
+    for run in runs {
+        for (at, (x, value)) in run.iter().enumerate() {
+            let y = HEIGHT - MARGIN - value / top.max(1.0) * (HEIGHT - 2.0 * MARGIN);
+            let step = if at == 0 { 'M' } else { 'L' };
+            let _ = write!(text, "{step}{x:.1} {y:.1}");
+        }
+        // A line of no length is drawn as a dot.
+        if run.len() == 1 {
+            text.push_str("h0");
+        }
     }
     text
+}
+
+/// The parts of the time axis that have no reading. The lines of one plot are read together, so the first stands for all.
+fn gaps(times: &VecDeque<i64>, lines: &[Line<'_>]) -> Vec<Range<f64>> {
+    let mut gaps = Vec::new();
+    let mut start = 0.0;
+    for run in lines
+        .iter()
+        .take(1)
+        .flat_map(|(.., values)| runs(times, values))
+    {
+        if let (Some((first, _)), Some((last, _))) = (run.first(), run.last()) {
+            gaps.push(start..*first);
+            start = *last;
+        }
+    }
+    gaps.push(start..WIDTH);
+    gaps.retain(|gap| !gap.is_empty());
+    gaps
 }
 
 fn drawing(times: &VecDeque<i64>, lines: &[Line<'_>], top: f64, label: &str) -> Markup {
     html! {
         svg viewBox=(format!("0 0 {WIDTH} {HEIGHT}")) preserveAspectRatio="none" role="img" aria-label=(label) {
+            @for gap in gaps(times, lines) {
+                rect x=(format!("{:.1}", gap.start)) width=(format!("{:.1}", gap.end - gap.start)) height=(HEIGHT) {}
+            }
             @for y in [MARGIN, HEIGHT / 2.0, HEIGHT - MARGIN] { line x2=(WIDTH) y1=(y) y2=(y) {} }
-            @for (_, class, values) in lines { path class=(class) d=(path(times, values, top)) {} }
+            @for (_, class, values) in lines { path class=(class) d=(path(&runs(times, values), top)) {} }
         }
+    }
+}
+
+/// A value of a plot. A low rate must not be rounded to zero.
+fn amount(value: f64) -> String {
+    if value < 10.0 && value.fract() != 0.0 {
+        format!("{value:.2}")
+    } else {
+        number(value.round() as i64)
     }
 }
 
@@ -77,20 +134,37 @@ pub(super) fn plot(title: &str, times: &VecDeque<i64>, lines: &[Line<'_>]) -> Ma
         let time = text::time_or_na(ms);
         time.split(' ').nth(1).unwrap_or_default().to_owned()
     };
-    if times.len() < 2 {
-        return html! { p.dim { (title) ": the plot needs two samples." } };
+    let has_reading = lines
+        .iter()
+        .any(|(.., values)| values.iter().any(Option::is_some));
+    if times.len() < 2 || !has_reading {
+        let reason = if times.len() < 2 {
+            "The plot appears when the console has two samples."
+        } else {
+            "The console has no readings for this plot."
+        };
+        return html! { figure { figcaption { b { (title) } } p.empty { (reason) } } };
     }
-    let now = |values: &Series| number(values.back().copied().unwrap_or(0.0).round() as i64);
-    let (first, last) = (times[0], times[times.len() - 1]);
-    let label = format!("{title}, at most {}", number(highest(lines).round() as i64));
+    let newest = |values: &Series| {
+        values
+            .back()
+            .copied()
+            .flatten()
+            .map_or("unknown".to_owned(), amount)
+    };
+    let first = times[0];
+    let last = times[times.len() - 1];
+    let peak = amount(highest(lines));
+    let label = format!("{title}, peak {peak}");
     let top = top(highest(lines));
     html! {
         figure {
             figcaption {
-                span { (label) }
+                span { b { (title) } ", peak " (peak) }
                 span {
+                    @if !gaps(times, lines).is_empty() { span.key.gap { "no reading" } " " }
                     @for (name, class, values) in lines {
-                        span class=(format!("key {class}")) { (name) " " (now(values)) } " "
+                        span class=(format!("key {class}")) { (name) " " (newest(values)) } " "
                     }
                 }
             }
@@ -103,13 +177,17 @@ pub(super) fn plot(title: &str, times: &VecDeque<i64>, lines: &[Line<'_>]) -> Ma
     }
 }
 
-/// A small plot for a table cell.
-pub(super) fn spark(times: &VecDeque<i64>, values: Option<&Series>) -> Markup {
+/// A small plot for a table cell. `format` writes a value with its unit.
+pub(super) fn spark(
+    times: &VecDeque<i64>,
+    values: Option<&Series>,
+    format: fn(i64) -> String,
+) -> Markup {
     match values {
         Some(values) if times.len() > 1 => {
             let lines = [("", "", values)];
             let highest = highest(&lines);
-            let label = format!("at most {}", number(highest as i64));
+            let label = format!("peak {}", format(highest as i64));
             html! { div.spark { (drawing(times, &lines, highest, &label)) span aria-hidden="true" { (label) } } }
         }
         _ => html! {},
@@ -123,23 +201,41 @@ mod tests {
     #[test]
     fn a_line_spans_the_width_and_is_interrupted_where_samples_are_missing() {
         let times = VecDeque::from([0, 10, 20, 90, 100]);
-        let values = Series::from([0.0, 5.0, 10.0, 10.0, 0.0]);
-        let drawn = path(&times, &values, 10.0);
+        let values = Series::from([0.0, 5.0, 10.0, 10.0, 0.0].map(Some));
+        let drawn = path(&runs(&times, &values), 10.0);
         assert_eq!(
             drawn,
             "M0.0 116.0L60.0 60.0L120.0 4.0M540.0 4.0L600.0 116.0"
         );
-        assert_eq!(path(&VecDeque::new(), &Series::new(), 1.0), "");
+        assert!(runs(&VecDeque::new(), &Series::new()).is_empty());
+    }
+
+    #[test]
+    fn a_sample_without_a_reading_is_a_gap_and_a_single_reading_is_a_dot() {
+        let times = VecDeque::from([0, 10, 20, 30, 40]);
+        let values = Series::from([Some(10.0), Some(10.0), None, Some(0.0), None]);
+        assert_eq!(
+            path(&runs(&times, &values), 10.0),
+            "M0.0 4.0L150.0 4.0M450.0 116.0h0"
+        );
+        let lines = [("lag", "", &values)];
+        assert_eq!(gaps(&times, &lines), [150.0..450.0, 450.0..600.0]);
+        assert!(
+            plot("Lag", &times, &lines)
+                .into_string()
+                .contains("lag unknown")
+        );
     }
 
     #[test]
     fn a_plot_needs_two_samples() {
-        let (mut times, mut values) = (VecDeque::from([5]), Series::from([1.0]));
-        assert_eq!(spark(&times, Some(&values)).into_string(), "");
+        let mut times = VecDeque::from([5]);
+        let mut values = Series::from([Some(1.0)]);
+        assert_eq!(spark(&times, Some(&values), number).into_string(), "");
         times.push_back(6);
-        values.push_back(1234.0);
+        values.push_back(Some(1234.0));
         let both = plot("Behind", &times, &[("Behind", "", &values)]).into_string();
-        assert!(both.contains("at most 1,234"), "{both}");
+        assert!(both.contains("peak 1,234"), "{both}");
         assert!(
             both.contains("<span>2,000</span><span>1,000</span><span>0</span>"),
             "{both}"

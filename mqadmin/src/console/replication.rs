@@ -3,8 +3,9 @@
 use maud::{Markup, html};
 use minimq_protocol::body::HaRuntimeInfo;
 
-use super::page::{Column, Fields, Page, badge, count, part, table, time};
+use super::page::{Column, Fields, Page, badge, count, empty, part, table, time};
 use super::plot::spark;
+use super::prose::with_code;
 use super::samples::Samples;
 use super::server::Site;
 use crate::failure::Failure;
@@ -76,7 +77,7 @@ impl Copy<'_> {
             return match copied {
                 0 => badge("warn", "no slave"),
                 _ => {
-                    html! { (badge("good", "OK")) ", " (count(copied as i64, "slave")) " connected" }
+                    html! { (badge("good", "OK")) " " (count(copied as i64, "slave")) " connected" }
                 }
             };
         }
@@ -86,13 +87,12 @@ impl Copy<'_> {
             (Some(missing), speed) if missing <= speed => badge("good", "keeps up"),
             (Some(_), ..=0) => badge("warn", "behind"),
             (Some(missing), speed) => html! {
-                (badge("warn", "catching up")) ", " (count(missing / speed + 1, "second")) " left"
+                (badge("warn", "catching up")) " " (count(missing / speed + 1, "second")) " left"
             },
         }
     }
 
     fn row(&self, slaves: usize, samples: &Samples) -> Vec<Markup> {
-        let never = samples.times.iter().map(|_| 0.0).collect();
         let place = &self.broker.place;
         let mut row = vec![
             html! { (self.broker.role()) },
@@ -106,10 +106,7 @@ impl Copy<'_> {
                 html! { @if let Some(missing) = self.broker.missing { (size(missing)) } },
                 html! { @if self.info.is_some() { (size(self.speed())) } },
                 html! { @if heard > 0 { (time(heard)) } },
-                spark(
-                    &samples.times,
-                    samples.slaves.of(&place.addr).or(Some(&never)),
-                ),
+                spark(&samples.times, samples.slaves.of(&place.addr), size),
             ]);
         }
         row
@@ -156,10 +153,10 @@ pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         Column::Text("Role"),
         Column::Whole("Address"),
         Column::Text("State"),
-        Column::Number("Lacks"),
+        Column::Number("Lag"),
         Column::Number("Copied/s"),
         Column::Whole("Last contact with master"),
-        Column::Text("Last hour"),
+        Column::Text("Lag over time"),
     ];
     let body = html! {
         @for copies in copies.chunk_by(|a, b| set(a.broker) == set(b.broker)) {
@@ -167,10 +164,13 @@ pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> 
                 h2 { (broker) " of " (cluster) }
             }
             @let slaves = copies.iter().filter(|copy| copy.broker.place.id != 0).count();
-            (table(&columns, copies.iter().map(|copy| copy.row(slaves, &samples))))
-            p { (meaning(copies)) }
+            // The last columns describe slaves.
+            @let columns = if slaves == 0 { &columns[..3] } else { &columns[..] };
+            (table(columns, copies.iter().map(|copy| copy.row(slaves, &samples))))
+            p { (with_code(meaning(copies))) }
         }
+        @if copies.is_empty() { (empty("No broker is registered at the name servers.")) }
         (others)
     };
-    Ok(Page::new("/replication", "Replication", body).notices(samples.outdated_notice()))
+    Ok(Page::new("/replication", "Replication", body))
 }

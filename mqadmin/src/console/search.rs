@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use maud::{Markup, html};
 
 use super::messages::{Line, Listed, SHOWN, table_of};
-use super::page::{Fields, Page, address, count, number, topic_link};
+use super::page::{Fields, Page, address, count, empty, number, topic_link};
 use super::server::Site;
 use crate::failure::Failure;
 use crate::queries::search::{Found, Search, Stop, readable};
@@ -148,7 +148,7 @@ pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> 
             span.dim { "The newest " (SHOWN) " messages, every " (TAIL_INTERVAL) " s." }
         }
         @if let Some((lines, stop)) = &found {
-            @if lines.is_empty() { p { "No message yet." } } @else { (table_of(lines)) }
+            @if lines.is_empty() { (empty("No message yet.")) } @else { (table_of(lines)) }
             @if *stop == Some(Stop::Limit) { p.dim { "Only the newest messages are searched, at most " (number(TAIL_LIMIT)) "." } }
         }
     };

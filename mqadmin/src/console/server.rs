@@ -14,10 +14,13 @@ use super::actions::{self, Tokens};
 use super::diagnosis::{self, Diagnoses};
 use super::guard::{Guard, Refusal};
 use super::page::{Fields, Page};
-use super::samples::{self, Sample, Samples};
-use super::{cluster, groups, message, messages, replication, topics};
+use super::reading::{Reading, update_roster};
+use super::roster::Roster;
+use super::samples::{Sample, Samples};
+use super::{groups, message, messages, overview, replication, topics};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::text;
 
 /// Most requests that are answered at the same time; further ones are refused.
 const MAX_REQUESTS: usize = 64;
@@ -36,11 +39,13 @@ pub(super) struct Site {
     pub(super) cx: Context,
     pub(super) guard: Guard,
     pub(super) samples: RefCell<Samples>,
+    pub(super) roster: RefCell<Roster>,
     pub(super) diagnoses: Diagnoses,
     pub(super) tokens: Tokens,
     /// Locked while an action runs, so that actions run one after another.
     pub(super) turn: Mutex<()>,
-    interval: Duration,
+    /// The time between two samples.
+    pub(super) interval: Duration,
 }
 
 impl Site {
@@ -49,6 +54,7 @@ impl Site {
             cx,
             guard,
             samples: RefCell::default(),
+            roster: RefCell::default(),
             diagnoses: Diagnoses::default(),
             tokens: Tokens::default(),
             turn: Mutex::default(),
@@ -57,27 +63,40 @@ impl Site {
     }
 
     async fn sample(&self) {
+        let mut has_failed = false;
         loop {
-            self.note(samples::take(&self.cx).await);
+            let reading = Reading::take(&self.cx, &self.roster).await;
+            // Logged once; the pages show the error too.
+            if let Err(failure) = &reading
+                && !has_failed
+            {
+                tracing::warn!(
+                    error = failure.describe(),
+                    "the console cannot query the cluster"
+                );
+            }
+            has_failed = reading.is_err();
+            let sample = match reading {
+                Ok(reading) => Sample::of(&reading),
+                Err(_) => Sample::empty(text::now_ms()),
+            };
+            self.samples.borrow_mut().add(sample);
             tokio::time::sleep(self.interval).await;
         }
     }
 
-    fn note(&self, taken: Result<Option<Sample>, Failure>) {
-        let mut samples = self.samples.borrow_mut();
-        match taken {
-            Ok(Some(sample)) => samples.add(&sample),
-            Ok(None) => samples.is_outdated = true,
-            Err(failure) => {
-                // Logged once; the pages show the error too.
-                if !std::mem::replace(&mut samples.is_outdated, true) {
-                    tracing::warn!(
-                        error = failure.describe(),
-                        "the console cannot query the cluster"
-                    );
-                }
-            }
-        }
+    /// A notice for each broker set without a master. No request to such a set fails, so a page would not notice what it lacks.
+    pub(super) async fn absent_masters(&self) -> Vec<String> {
+        let Ok(places) = update_roster(&self.cx, &self.roster).await else {
+            return Vec::new();
+        };
+        let sets = self
+            .roster
+            .borrow()
+            .sets_without_master(&places)
+            .into_iter();
+        sets.map(|set| format!("Broker set {set} has no master."))
+            .collect()
     }
 }
 
@@ -135,12 +154,20 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
             Err(failure) => Err(failure),
         },
         _ if is_look => look(site, &request.path, &fields).await,
+        "POST" if request.path == overview::FORGET => {
+            overview::forget_missing(site, &Fields::read(&request.body))
+        }
         "POST" => actions::act(site, &request.path, &Fields::read(&request.body)).await,
         other => Err(Failure::Usage(format!(
             "the method {other} is not supported"
         ))),
     };
-    let mut page = page.unwrap_or_else(|failure| Page::failed(&failure));
+    let mut page = match page {
+        // The overview has these sets among its problems.
+        Ok(page) if request.path == "/" => page,
+        Ok(page) => page.notices(site.absent_masters().await),
+        Err(failure) => Page::failed(&failure),
+    };
     if is_look && !actions::is_form(&request.path) && request.path != "/tail" {
         page = page.refreshing(&request.path, &fields);
     }
@@ -153,7 +180,7 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
 /// The page at an address.
 async fn look(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Failure> {
     match path {
-        "/" => cluster::overview(site).await,
+        "/" => overview::page(site).await,
         "/replication" => replication::page(site, fields).await,
         "/topics" => topics::list(site, fields).await,
         "/topic" => topics::one(site, fields).await,

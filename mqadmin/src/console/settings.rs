@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use maud::{Markup, html};
 use minimq_protocol::{name, perm};
 
-use super::actions::{Action, Field, Kind, MAX_QUEUES, field};
+use super::actions::{Action, Field, Kind, MAX_QUEUES, button, field};
 use super::page::{Column, Fields, address, count, group_link, table, topic_link};
 use super::server::Site;
 use crate::failure::Failure;
@@ -163,13 +163,13 @@ fn settings(action: &Action) -> impl Iterator<Item = (usize, &Field)> {
 /// Buttons for the page of a topic or group.
 pub(super) fn buttons(what: &str, name: &str) -> Markup {
     html! {
-        a.button href=(address(&format!("/edit-{what}"), &[(what, name)])) { "Edit" }
-        a.button href=(address(&format!("/delete-{what}"), &[(what, name)])) { "Delete" }
+        (button("Edit", &address(&format!("/edit-{what}"), &[(what, name)])))
+        (button("Delete", &address(&format!("/delete-{what}"), &[(what, name)])))
     }
 }
 
 impl Change {
-    fn is_edit(self) -> bool {
+    pub(super) fn is_edit(self) -> bool {
         matches!(self, Self::EditTopic | Self::EditGroup)
     }
 
@@ -283,7 +283,7 @@ impl Change {
                         @match Values::of(field) {
                             Values::Numbers(range) => input type="number" name=(field.name) value=[fields.number(field.name)] min=(range.start()) max=(range.end());
                             Values::Choice(all) => select name=(field.name) {
-                                @if self.is_edit() { option value="" { "as it is" } }
+                                @if self.is_edit() { option value="" { "unchanged" } }
                                 @for (value, word) in all { option value=(value) selected[*value == given] { (word) } }
                             }
                         }
@@ -326,7 +326,7 @@ impl Change {
                 "nothing would change: fill in a setting".to_owned(),
             ));
         }
-        let columns = ["Setting", "Now", "Then"].map(Column::Text);
+        let columns = ["Setting", "Now", "New"].map(Column::Text);
         let name = fields.get(self.what());
         let brokers = Vec::from_iter(held.iter().map(|one| &*one.broker)).join(", ");
         Ok(match self {

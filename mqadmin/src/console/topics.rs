@@ -1,36 +1,37 @@
 //! The pages of topics: the list, and one topic with its queues and groups.
 
 use std::cmp::Reverse;
-use std::time::Duration;
 
 use maud::html;
 use minimq_protocol::name;
 
+use super::actions::button;
 use super::page::{
-    Column, Fields, Page, address, count, group_link, is_found, number, part, part_below, search,
-    sorting, table, time, topic_link,
+    Column, Fields, MAX_WAIT, Page, address, count, empty, group_link, is_found, number, part,
+    part_below, sorting, table, tile, time, topic_link,
 };
-use super::samples;
+use super::reading;
+use super::search_form::name_search;
 use super::server::Site;
+use crate::context::Place;
 use crate::failure::Failure;
 use crate::queries::ranking;
 use crate::queries::ranking::{Order, Total};
 use crate::queries::topics::is_of_brokers;
 
-/// How long a page waits for optional figures.
-const MAX_WAIT: Duration = Duration::from_secs(4);
+/// Whether users have created this topic, and not the brokers.
+pub(super) fn is_of_users(topic: &str, places: &[Place]) -> bool {
+    !is_of_brokers(topic, places)
+        && !topic.starts_with(name::RETRY_PREFIX)
+        && !topic.starts_with(name::DLQ_PREFIX)
+}
 
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let mut topics = cx.admin.topics().await?;
     let places = cx.places(None).await?;
     let all = !fields.get("all").is_empty();
-    let is_of_users = |topic: &String| {
-        !is_of_brokers(topic, &places)
-            && !topic.starts_with(name::RETRY_PREFIX)
-            && !topic.starts_with(name::DLQ_PREFIX)
-    };
-    topics.retain(|topic| is_found(topic, fields) && (all || is_of_users(topic)));
+    topics.retain(|topic| is_found(topic, fields) && (all || is_of_users(topic, &places)));
     topics.sort();
     let (order, orders) = sorting(fields, Order::Name, "/topics", &["q", "all"])?;
     let kept = ["q", "all", "sort"];
@@ -69,9 +70,9 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         label { input type="checkbox" name="all" value="1" checked[all]; " with system topics" }
     };
     let body = html! {
-        (search("/topics", fields, "Name", with_all))
+        (name_search("/topics", fields, "Topic name", with_all))
         div.actions { span { (count(topics.len() as i64, "topic")) } (orders) a.button href="/create-topic" { "Create a topic" } }
-        @if !shown.is_empty() { (table(&columns, rows)) }
+        @if shown.is_empty() { (empty("No topic found.")) } @else { (table(&columns, rows)) }
         (pages)
     };
     Ok(Page::new("/topics", "Topics", body).notices(missing))
@@ -87,8 +88,8 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let mut groups = groups
         .map_err(|error| report(error.into()))
         .unwrap_or_default();
-    let masters = samples::masters(cx).await?;
-    let progress = samples::groups(cx, &masters, Some(topic)).await;
+    let masters = reading::masters(cx).await?;
+    let progress = reading::groups(cx, &masters, Some(topic)).await;
     let (progress, unknown) = progress.map_err(report).unwrap_or_default();
     let behind = |group: &String| progress.get(group).map(|progress| progress.behind);
     groups.sort_by_cached_key(|group| (Reverse(behind(group)), group.clone()));
@@ -106,7 +107,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
             ("queue", &*id),
         ];
         vec![
-            html! { a href=(address("/messages", &place)) { (queue.broker_name) " " (id) } },
+            html! { a href=(address("/messages", &place)) { (queue.broker_name) " / " (id) } },
             html! { (number(ends.min_offset)) },
             html! { (number(ends.max_offset)) },
             time(ends.last_update_timestamp),
@@ -114,20 +115,20 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     });
     let body = html! {
         dl.figures {
-            div { dt { "messages" } dd { (number(total.messages)) } }
-            div { dt { "queues" } dd { (number(total.queues as i64)) } }
-            div { dt { "last message" } dd { (time(total.last_ms)) } }
+            (tile("Messages", html! { (number(total.messages)) }, None))
+            (tile("Queues", html! { (number(total.queues as i64)) }, None))
+            (tile("Last message", html! { small { (time(total.last_ms)) } }, None))
         }
         div.actions {
-            a.button href=(address("/messages", &[("topic", topic)])) { "Show messages" }
+            a.button.main href=(address("/messages", &[("topic", topic)])) { "Show messages" }
             a.button href=(address("/tail", &[("topic", topic)])) { "Live tail" }
             a.button href=(address("/timers", &[("topic", topic)])) { "Timed messages" }
-            a.button href=(address("/send-message", &[("topic", topic)])) { "Send a test message" }
+            (button("Send a test message", &address("/send-message", &[("topic", topic)])))
             @if !is_of_brokers(topic, &places) { (super::settings::buttons("topic", topic)) }
         }
         h2 #groups { "Consumer groups" }
-        @if groups.is_empty() { p { "No group is known." } } @else {
-            (table(&[Column::Text("Group"), Column::Number("Behind")],
+        @if groups.is_empty() { (empty("No group is known to consume this topic.")) } @else {
+            (table(&[Column::Text("Group"), Column::Number("Lag")],
                 groups.iter().map(|group| vec![group_link(group), html! { (behind(group).map_or("–".to_owned(), number)) }])))
         }
         (other_groups)
@@ -135,7 +136,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         (table(&[Column::Text("Queue"), Column::Number("First offset"), Column::Number("Next offset"), Column::Whole("Last message")], queues))
         (other_queues)
     };
-    Ok(Page::new("/topics", topic, body)
+    Ok(Page::new("/topics", format!("Topic {topic}"), body)
         .notices(missing)
         .notices(unknown))
 }

@@ -4,6 +4,7 @@ use maud::{Markup, html};
 use minimq_client::admin::MessageTrace;
 
 use super::page::{Column, Fields, Page, address, badge, group_link, number, part, table};
+use super::search_form::{input, search_form};
 use super::server::Site;
 use crate::failure::Failure;
 use crate::queries::traces::{TRACE_TOPIC, trace_of};
@@ -53,22 +54,17 @@ pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         Column::Text("Step"),
         Column::Text("Group"),
         Column::Text("Client"),
-        Column::Number("ms"),
+        Column::Number("Duration, ms"),
         Column::Text("Result"),
     ];
     let body = html! {
         p { "Message " a href=(address("/message", &[("topic", topic), ("id", id)])) { (id) } }
+        (search_form("/trace", fields, &["topic", "id"], &[input("traces", "Trace topic", TRACE_TOPIC)], html! {}))
         @if rows.is_empty() {
-            p { "No trace is found. Producers and consumers write traces only if they are set to, and a broker needs "
+            p.empty { "No trace found. Producers and consumers write traces only if tracing is enabled, and a broker needs "
                 code { "traceTopicEnable=true" } "." }
         } @else { (table(&columns, rows.iter().cloned())) }
         (others)
-        form.bar action="/trace" {
-            input type="hidden" name="topic" value=(topic);
-            input type="hidden" name="id" value=(id);
-            label { "Topic of the traces " input name="traces" value=(traces) size="24"; }
-            button { "Search" }
-        }
     };
     Ok(Page::new("/topics", "Trace of a message", body))
 }

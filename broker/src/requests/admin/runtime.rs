@@ -134,6 +134,10 @@ impl Table {
         let unflushed = log.max_offset().get() - log.flushed_offset().get();
         self.put("remainHowManyDataToCommit", human(0));
         self.put("remainHowManyDataToFlush", human(unflushed.max(0) as u64));
+        if !broker.config.get().is_slave() {
+            self.put("timerWaitingMessages", broker.waiting.waiting_timers());
+            self.put("delayWaitingMessages", broker.waiting.waiting_in_levels());
+        }
         for (level, offset) in broker.delay.to_wrapper().offset_table {
             let max = store.reader().max_offset(name::SCHEDULE_TOPIC, level - 1);
             self.put(

@@ -1,0 +1,89 @@
+//! Turns the messages of `mqadmin` and the servers into text for a page.
+
+use maud::{Markup, html};
+
+/// A message without the details that only matter in a log.
+pub(super) fn plain(message: &str) -> String {
+    // The name server's remark only repeats that it does not know the topic.
+    let before_remark = message.split(": No topic route info").next();
+    let mut text = before_remark.unwrap_or(message).trim().to_owned();
+    for (start, end) in [
+        (", next attempt in ", " ms"),
+        (" (os error ", ")"),
+        (" (CODE: ", ")"),
+    ] {
+        let mut pieces = text.split(start);
+        let mut shorter = pieces.next().unwrap_or_default().to_owned();
+        for piece in pieces {
+            match piece.split_once(end) {
+                Some((_, after)) => shorter.push_str(after),
+                None => shorter.extend([start, piece]),
+            }
+        }
+        text = shorter;
+    }
+    text
+}
+
+/// Escapes a text and shows spans between backticks as code. An unpaired backtick stays as it is.
+pub(super) fn with_code(text: &str) -> Markup {
+    let pieces: Vec<&str> = text.split('`').collect();
+    html! {
+        @for (at, piece) in pieces.iter().enumerate() {
+            @if at % 2 == 0 { (piece) }
+            @else if at + 1 == pieces.len() { "`" (piece) }
+            @else { code { (piece) } }
+        }
+    }
+}
+
+/// A message of `mqadmin` as a sentence. A first word that looks like a name or a key keeps its case.
+pub(super) fn sentence(message: &str) -> Markup {
+    let mut text = plain(message);
+    let mut first_word = text
+        .chars()
+        .take_while(|letter| ![' ', ','].contains(letter));
+    if first_word.all(|letter| letter.is_ascii_lowercase())
+        && let Some(initial) = text.get_mut(..1)
+    {
+        initial.make_ascii_uppercase();
+    }
+    if !text.is_empty() && !text.ends_with(['.', '!', '?']) {
+        text.push('.');
+    }
+    with_code(&text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spans_in_backticks_become_escaped_code() {
+        for (text, expected) in [
+            ("", ""),
+            ("`a` or `b`", "<code>a</code> or <code>b</code>"),
+            ("<i> `<b> &`", "&lt;i&gt; <code>&lt;b&gt; &amp;</code>"),
+            ("`a` and `<b>", "<code>a</code> and `&lt;b&gt;"),
+        ] {
+            assert_eq!(with_code(text).into_string(), expected);
+        }
+    }
+
+    #[test]
+    fn messages_become_sentences_and_names_keep_their_case() {
+        for (message, expected) in [
+            ("", ""),
+            ("run `a`", "Run <code>a</code>."),
+            ("broker-a is away.", "broker-a is away."),
+            ("brokerRole is wrong", "brokerRole is wrong."),
+            (
+                "cannot connect to a:1, next attempt in 22 ms: refused (os error 111)",
+                "Cannot connect to a:1: refused.",
+            ),
+            ("é", "é."),
+        ] {
+            assert_eq!(sentence(message).into_string(), expected);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Remembers the brokers and filter servers that the console has seen. Name servers forget a server that stops, so without this a
+//! cluster that has lost one would look healthy, and its totals would look complete.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minimq_protocol::body::ClusterInfo;
+
+use crate::context::Place;
+
+/// Most missing servers that are remembered.
+const MAX_MISSING: usize = 1_000;
+
+/// Servers that can take each other's place.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Pool {
+    /// The master and the slaves with this broker name.
+    BrokerSet(String),
+    FilterServers,
+}
+
+/// A server and its address.
+type Server = (Pool, String);
+
+#[derive(Debug, Default)]
+pub(super) struct Roster {
+    registered: BTreeSet<Server>,
+    /// When each was first missed, ms since 1970.
+    missing: BTreeMap<Server, i64>,
+    /// The broker sets without any member, which the name servers remember for a while. They may have stopped before the console started.
+    absent_sets: BTreeSet<String>,
+    /// Those of `absent_sets` that the user has had the console forget.
+    forgotten_sets: BTreeSet<String>,
+    has_changed: bool,
+}
+
+impl Roster {
+    pub(super) fn note_brokers(&mut self, places: &[Place], now_ms: i64) {
+        let server = |place: &Place| (Pool::BrokerSet(place.broker.clone()), place.addr.clone());
+        let mut registered = self.registered.clone();
+        registered.retain(|(pool, _)| *pool == Pool::FilterServers);
+        registered.extend(places.iter().map(server));
+        self.note(registered, now_ms);
+    }
+
+    pub(super) fn note_filter_servers(&mut self, addrs: impl Iterator<Item = String>, now_ms: i64) {
+        let mut registered = self.registered.clone();
+        registered.retain(|(pool, _)| *pool != Pool::FilterServers);
+        registered.extend(addrs.map(|addr| (Pool::FilterServers, addr)));
+        self.note(registered, now_ms);
+    }
+
+    pub(super) fn note_absent_sets(&mut self, info: &ClusterInfo) {
+        let names = info.cluster_addr_table.values().flatten();
+        self.absent_sets = names
+            .filter(|name| !info.broker_addr_table.contains_key(*name))
+            .cloned()
+            .collect();
+        self.forgotten_sets
+            .retain(|name| self.absent_sets.contains(name));
+    }
+
+    fn note(&mut self, registered: BTreeSet<Server>, now_ms: i64) {
+        let room = MAX_MISSING - self.missing.len();
+        for server in self.registered.difference(&registered).take(room) {
+            self.missing.insert(server.clone(), now_ms);
+        }
+        let mut new: Vec<&Server> = registered.difference(&self.registered).collect();
+        new.retain(|server| self.missing.remove(*server).is_none());
+        // A server in a container may come back with another address.
+        for (pool, _) in new {
+            let replaced = self.missing.keys().find(|(other, _)| other == pool);
+            if let Some(replaced) = replaced.cloned() {
+                self.missing.remove(&replaced);
+            }
+        }
+        self.has_changed |= self.registered != registered;
+        self.registered = registered;
+    }
+
+    /// Whether a server has come or gone since the last call.
+    pub(super) fn take_change(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
+    }
+
+    /// The servers that are no longer registered: pool, address, and when each was first missed.
+    pub(super) fn missing(&self) -> impl Iterator<Item = (&Pool, &str, i64)> {
+        let all = self.missing.iter();
+        all.map(|((pool, addr), since_ms)| (pool, addr.as_str(), *since_ms))
+    }
+
+    pub(super) fn has_missing(&self) -> bool {
+        !self.missing.is_empty() || self.absent_sets != self.forgotten_sets
+    }
+
+    pub(super) fn forget_missing(&mut self) {
+        self.missing.clear();
+        self.forgotten_sets.clone_from(&self.absent_sets);
+    }
+
+    /// The names of the known broker sets that have no master among `places`.
+    pub(super) fn sets_without_master(&self, places: &[Place]) -> BTreeSet<String> {
+        let mut sets = &self.absent_sets - &self.forgotten_sets;
+        for (pool, _) in self.registered.iter().chain(self.missing.keys()) {
+            if let Pool::BrokerSet(name) = pool {
+                sets.insert(name.clone());
+            }
+        }
+        for master in places.iter().filter(|place| place.id == 0) {
+            sets.remove(&master.broker);
+        }
+        sets
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn place(broker: &str, id: i64, addr: &str) -> Place {
+        Place {
+            cluster: "c".to_owned(),
+            broker: broker.to_owned(),
+            id,
+            addr: addr.to_owned(),
+        }
+    }
+
+    fn missing(roster: &Roster) -> Vec<(&str, i64)> {
+        roster
+            .missing()
+            .map(|(_, addr, since)| (addr, since))
+            .collect()
+    }
+
+    #[test]
+    fn a_server_is_missing_until_it_returns_or_another_of_its_pool_replaces_it() {
+        let mut roster = Roster::default();
+        roster.note_filter_servers(["f1".to_owned()].into_iter(), 1);
+        roster.note_brokers(
+            &[
+                place("a", 0, "a1"),
+                place("a", 1, "a2"),
+                place("b", 0, "b1"),
+            ],
+            1,
+        );
+        let only_slave = [place("a", 1, "a2")];
+        roster.note_brokers(&only_slave, 2);
+        assert_eq!(roster.sets_without_master(&only_slave).len(), 2);
+
+        let failed_over = [place("a", 0, "a2")];
+        roster.note_brokers(&failed_over, 3);
+        assert_eq!(missing(&roster), [("a1", 2), ("b1", 2)]);
+        assert_eq!(
+            roster.sets_without_master(&failed_over),
+            ["b".to_owned()].into()
+        );
+
+        roster.note_filter_servers(std::iter::empty(), 4);
+        roster.note_brokers(
+            &[
+                place("a", 0, "a2"),
+                place("a", 1, "a3"),
+                place("b", 0, "b1"),
+            ],
+            5,
+        );
+        assert_eq!(missing(&roster), [("f1", 4)]);
+    }
+
+    #[test]
+    fn the_missing_servers_are_limited_and_can_be_forgotten() {
+        let mut roster = Roster::default();
+        roster.note_filter_servers((0..=MAX_MISSING).map(|n| n.to_string()), 1);
+        roster.note_filter_servers(std::iter::empty(), 2);
+        assert_eq!(missing(&roster).len(), MAX_MISSING);
+        roster.forget_missing();
+        assert_eq!(missing(&roster), []);
+    }
+}

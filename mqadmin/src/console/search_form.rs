@@ -1,0 +1,58 @@
+//! The search form. All pages build theirs here, so that a condition has the same label, example and place everywhere.
+
+use maud::{Markup, html};
+
+use super::page::Fields;
+
+/// A text field of the form.
+#[derive(Clone, Copy)]
+pub(super) struct Input<'i> {
+    name: &'i str,
+    label: &'i str,
+    example: &'i str,
+}
+
+pub(super) fn input<'i>(name: &'i str, label: &'i str, example: &'i str) -> Input<'i> {
+    Input {
+        name,
+        label,
+        example,
+    }
+}
+
+/// The conditions that select both messages and dead letters. The arguments are the names of the two time fields.
+pub(super) fn message_inputs<'i>(since: &'i str, before: &'i str) -> [Input<'i>; 5] {
+    [
+        input(since, "Stored since", "-2h"),
+        input(before, "Stored before", "2026-12-23 13:00"),
+        input("tag", "Tag", "TagA || TagB"),
+        input("key", "Key", ""),
+        input("id", "Message id", ""),
+    ]
+}
+
+/// `kept`: query fields that the form sends unchanged. `more` stands beside the button.
+pub(super) fn search_form(
+    path: &str,
+    fields: &Fields,
+    kept: &[&str],
+    inputs: &[Input<'_>],
+    more: Markup,
+) -> Markup {
+    html! {
+        form.search role="search" action=(path) {
+            @for name in kept {
+                @if let Ok(value) = fields.must(name) { input type="hidden" name=(name) value=(value); }
+            }
+            @for one in inputs {
+                label { (one.label) input name=(one.name) value=(fields.verbatim(one.name)) placeholder=(one.example); }
+            }
+            div.actions { button.main { "Search" } (more) }
+        }
+    }
+}
+
+/// A form that searches a list by name.
+pub(super) fn name_search(path: &str, fields: &Fields, label: &str, more: Markup) -> Markup {
+    search_form(path, fields, &["sort"], &[input("q", label, "")], more)
+}
