@@ -19,6 +19,8 @@ impl Broker {
         if let Some(gap) = self.log.journal.gap() {
             return Some(Trouble::new(gap.trouble()));
         }
+        // The cleaner's last look at the disks can be 10 s old.
+        self.store.cleaner().check_disks();
         match (self.why_no_messages(), self.replication.why_behind()) {
             (Some(trouble), _) if !trouble.is_waiting => return Some(trouble),
             (_, Some(behind)) => return Some(Trouble::new(behind)),
@@ -62,6 +64,9 @@ impl Broker {
                 Some((Shut::FewCopies, _)) => self.while_the_set_starts(refused(&error)),
                 _ => refused(&error),
             });
+        }
+        if let Some(why) = minimq_store::internal::lack_of_room(&self.store) {
+            return Some(refused(&why));
         }
         let permission = config.broker.broker_permission;
         let opens = config.broker.start_accept_send_request_time_stamp;

@@ -16,6 +16,12 @@ pub fn room(store: &Store) -> i64 {
     store.log_store().room()
 }
 
+/// Why the log cannot grow by a producer's message, if it cannot. That can happen below the disk's watermark, since a log file is large.
+#[must_use]
+pub fn lack_of_room(store: &Store) -> Option<String> {
+    Some(store.log_store().appender().lack_of_room()?.to_string())
+}
+
 /// Keeps this many more bytes of the disk for the journal and for moves of waiting messages, which free the oldest file.
 pub fn reserve(store: &Store, bytes: usize) {
     store.log_store().appender().reserve(bytes);

@@ -353,6 +353,7 @@ async fn on_a_full_disk_consumers_commit_and_acknowledge_and_operators_delete_to
     // The files that exist are filled to the end.
     disk.fail(minimq_store::io::Operation::Allocate, "commitlog", 28);
     fill().await;
+    assert!(broker.figures().await["trouble"].contains("No space left"));
     done(&broker, commit("G", "T", 5)).await;
     // Above the watermark.
     disk.set_reserved(1 << 40);
@@ -378,6 +379,10 @@ async fn on_a_full_disk_consumers_commit_and_acknowledge_and_operators_delete_to
     assert!(gets_lock(&broker, "first").await);
     disk.set_reserved(0);
     disk.heal();
+    minimq_testkit::wait::until_async("health without a further send", async || {
+        !broker.figures().await.contains_key("trouble")
+    })
+    .await;
     broker.stop().await;
 }
 

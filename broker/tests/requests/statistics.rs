@@ -261,8 +261,8 @@ async fn runtime_information_says_whether_the_disk_is_over_its_limit() {
     let broker = Harness::start_as(environment, folder, &["diskSpaceWarningLevelRatio=90"]).await;
     for (reserved, is_full) in [(0, "false"), (1 << 40, "true"), (0, "false")] {
         disk.set_reserved(reserved);
-        broker.broker.store.cleaner().check_disks();
         let table = broker.figures().await;
+        assert_eq!(table.contains_key("trouble").to_string(), is_full);
         assert_eq!(table["diskFull"], is_full);
     }
 }

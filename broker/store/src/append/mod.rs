@@ -18,7 +18,7 @@ mod replica;
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use minimq_protocol::message::BLANK_LEN;
 use parking_lot::Mutex;
@@ -108,6 +108,8 @@ struct State {
     holds: u64,
     /// The records written under the present lock, for dispatch and index.
     written: Vec<RecentRecord>,
+    /// The length of the last append for which the disk had no room.
+    refused_len: usize,
 }
 
 impl State {
@@ -173,6 +175,7 @@ impl Appender {
                 queues,
                 holds: 0,
                 written: Vec::new(),
+                refused_len: 0,
             }),
             held_since: AtomicI64::new(0),
         }
@@ -368,7 +371,10 @@ impl Appender {
             match self.room(state, author, len) {
                 Ok(()) => None,
                 Err(None) => return Placed::NoRoom,
-                Err(Some(refusal)) => Some(AppendError::NoNextFile(refusal)),
+                Err(Some(refusal)) => {
+                    state.refused_len = len;
+                    Some(AppendError::NoNextFile(refusal))
+                }
             }
         };
         if let Some(error) = refused {
@@ -431,7 +437,29 @@ impl Appender {
         if !state.fits(len) {
             self.roll(state)?;
         }
-        let current = state.current.as_ref().ok_or(None)?;
+        self.check_room(state.current.as_ref().ok_or(None)?, author, len)
+    }
+
+    /// See [`crate::internal::lack_of_room`].
+    pub(crate) fn lack_of_room(&self) -> Option<Arc<Refusal>> {
+        // A health check must not hang with an append that a stalled disk holds up.
+        let state = self.state.try_lock_for(Duration::from_millis(100))?;
+        let checked = match &state.current {
+            Some(current) => {
+                self.check_room(current, Author::Producer, state.refused_len + BLANK_LEN)
+            }
+            None => self.preallocator.has_spare(self.log.max_offset().get()),
+        };
+        checked.err().flatten()
+    }
+
+    /// Checks that `len` more bytes leave the room that is kept from this author. Errors are those of [`Appender::room`].
+    fn check_room(
+        &self,
+        current: &Current,
+        author: Author<'_>,
+        len: usize,
+    ) -> Result<(), Option<Arc<Refusal>>> {
         let kept = self.kept_room.load(Ordering::Relaxed);
         let (kept, reserve) = match author {
             Author::Timer if self.lends_reserve.load(Ordering::Relaxed) => (kept / 2, 0),
