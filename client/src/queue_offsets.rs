@@ -93,7 +93,7 @@ impl Core {
             topic: &queue.topic,
             queue_id: queue.queue_id,
             timestamp,
-            boundary_type: None,
+            boundary_type: Some("LOWER"),
             bname: Some(&queue.broker_name),
         };
         let (addr, answer) = self

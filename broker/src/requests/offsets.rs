@@ -9,7 +9,7 @@ use minimq_protocol::header::{
     GetMaxOffsetResponse, GetMinOffsetRequest, GetMinOffsetResponse, QueryConsumerOffsetRequest,
     QueryConsumerOffsetResponse, SearchOffsetRequest, SearchOffsetResponse,
 };
-use minimq_store::StoreError;
+use minimq_store::{QueueOffset, StoreError};
 
 use crate::base::Refusal;
 use crate::services::Broker;
@@ -133,13 +133,29 @@ pub(super) fn unreadable(error: &StoreError) -> Refusal {
 
 /// Code 29.
 pub(crate) fn search(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let header: SearchOffsetRequest<'_> = request.header()?;
-    let found =
-        broker
+    let SearchOffsetRequest {
+        topic,
+        queue_id,
+        timestamp,
+        boundary_type,
+        ..
+    } = request.header()?;
+    let found = match boundary_type.map(str::to_ascii_uppercase).as_deref() {
+        Some("LOWER") => broker.positions.first_since(topic, queue_id, timestamp),
+        Some("UPPER") => broker.positions.last_until(topic, queue_id, timestamp),
+        Some(other) => {
+            return Err(Refusal::error(format!(
+                "boundaryType is LOWER or UPPER, not {other:.20}"
+            )));
+        }
+        // Clients of 4.x name no boundary, and expect the nearest message.
+        None => broker
             .store
             .reader()
-            .offset_by_time(header.topic, header.queue_id, header.timestamp);
-    let offset = found.map_err(|error| unreadable(&error))?.get();
+            .offset_by_time(topic, queue_id, timestamp)
+            .map(QueueOffset::get),
+    };
+    let offset = found.map_err(|error| unreadable(&error))?;
     Ok(success(request).with_header(&SearchOffsetResponse { offset }))
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{ConsumeType, MessageModel, MessageQueue, ResetOffsetBody};
-use minimq_protocol::code::response;
 use minimq_protocol::header::{MoveQueueOffsetRequest, ResetOffsetRequest};
 
 use crate::base::Refusal;
@@ -14,7 +13,7 @@ use crate::services::Broker;
 use crate::state::Step;
 
 use super::context::{PendingResponse, success};
-use super::reset::{check_known, check_versions, tell};
+use super::reset::{check_known, check_offset, check_queue, check_versions, tell};
 
 /// The error of a dead letter that this request makes.
 const WHY: &str = "it blocked its queue, and an operator moved it here";
@@ -93,11 +92,7 @@ fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Ref
     let group = header.group;
     let topic = header.topic;
     let queue_id = header.queue_id;
-    let known = broker.topics.get(topic);
-    if !known.is_some_and(|topic| (0..topic.read_queue_nums).contains(&queue_id)) {
-        let remark = format!("topic {topic} has no queue {queue_id} at this broker");
-        return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
-    }
+    check_queue(broker, topic, queue_id)?;
     check_known(broker, group)?;
     let running = broker.clients.group(group);
     if let Some(running) = &running {
@@ -121,15 +116,7 @@ fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Ref
             )));
         }
     }
-    let reader = broker.store.reader();
-    let min = reader.min_offset(topic, queue_id).get().max(0);
-    let max = reader.max_offset(topic, queue_id).get().max(min);
-    if !(min..=max).contains(&header.to) {
-        return Err(Refusal::error(format!(
-            "the offset must be from {min} to {max}, the ends of the queue, not {}",
-            header.to
-        )));
-    }
+    let (min, max) = check_offset(broker, topic, queue_id, header.to)?;
     // Running members are ahead of what they have committed.
     let position = broker.positions.position(group, topic, queue_id).min(max);
     let furthest = if running.is_some()

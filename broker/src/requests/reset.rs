@@ -16,6 +16,7 @@ use crate::services::Broker;
 use crate::state::{MAX_QUEUES, Step};
 
 use super::context::{Handled, PendingResponse, success};
+use super::offsets::unreadable;
 
 /// First client version that knows these requests (V3_0_7_SNAPSHOT).
 const SINCE_VERSION: i32 = 28;
@@ -60,6 +61,64 @@ pub(super) fn tell(members: &[Member], header: &ResetOffsetRequest<'_>, offsets:
     }
 }
 
+pub(super) fn check_queue(broker: &Broker, topic: &str, queue_id: i32) -> Result<(), Refusal> {
+    let known = broker.topics.get(topic);
+    if known.is_some_and(|topic| (0..topic.read_queue_nums).contains(&queue_id)) {
+        return Ok(());
+    }
+    let remark = format!("topic {topic} has no queue {queue_id} at this broker");
+    Err(Refusal::new(response::TOPIC_NOT_EXIST, remark))
+}
+
+/// Refuses an offset outside a queue. Returns the start and the end of the queue.
+pub(super) fn check_offset(
+    broker: &Broker,
+    topic: &str,
+    queue_id: i32,
+    offset: i64,
+) -> Result<(i64, i64), Refusal> {
+    let reader = broker.store.reader();
+    let min = reader.min_offset(topic, queue_id).get().max(0);
+    let max = reader.max_offset(topic, queue_id).get().max(min);
+    if !(min..=max).contains(&offset) {
+        return Err(Refusal::error(format!(
+            "the offset must be from {min} to {max}, the ends of the queue, not {offset}"
+        )));
+    }
+    Ok((min, max))
+}
+
+/// The tools of 5.x send -1 when they reset to a time.
+fn named_offset(header: &ResetOffsetRequest<'_>) -> Option<i64> {
+    header.offset.filter(|offset| *offset != -1)
+}
+
+/// The offset at which a reset lets the group continue in one queue.
+fn new_offset(
+    broker: &Broker,
+    header: &ResetOffsetRequest<'_>,
+    queue_id: i32,
+) -> Result<i64, Refusal> {
+    let topic = header.topic;
+    // The stock tool never sets `isForce` with an offset, not even for a move forward.
+    if let Some(offset) = named_offset(header) {
+        check_offset(broker, topic, queue_id, offset)?;
+        return Ok(offset);
+    }
+    let target = if header.timestamp == -1 {
+        broker.store.reader().max_offset(topic, queue_id).get()
+    } else {
+        broker
+            .positions
+            .first_since(topic, queue_id, header.timestamp)
+            .map_err(|error| unreadable(&error))?
+    };
+    if header.is_force {
+        return Ok(target);
+    }
+    Ok(target.min(broker.positions.position(header.group, topic, queue_id)))
+}
+
 /// Code 222.
 pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingResponse, Refusal> {
     let durability = broker.log.begin_change();
@@ -74,28 +133,23 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
     check_known(broker, group)?;
     let members = broker.clients.members_of(group);
     check_versions(&members)?;
-    let reader = broker.store.reader();
+    let only_queue = header.queue_id.filter(|queue_id| *queue_id >= 0);
+    let queue_ids = match only_queue {
+        Some(queue_id) => {
+            check_queue(broker, name, queue_id)?;
+            queue_id..queue_id + 1
+        }
+        None if named_offset(&header).is_some() => {
+            return Err(Refusal::error(
+                "an offset belongs to one queue: name that queue in queueId",
+            ));
+        }
+        None => 0..topic.read_queue_nums.min(MAX_QUEUES),
+    };
     let mut table = BTreeMap::new();
-    for queue_id in 0..topic.read_queue_nums.min(MAX_QUEUES) {
-        let position = broker.positions.position(group, name, queue_id);
-        let target = if header.timestamp == -1 {
-            reader.max_offset(name, queue_id).get()
-        } else {
-            let found = reader.offset_by_time(name, queue_id, header.timestamp);
-            found
-                .map_err(|e| Refusal::error(format!("the store cannot be read: {e}")))?
-                .get()
-                .max(0)
-        };
+    for queue_id in queue_ids {
         let queue = MessageQueue::new(name, &broker.identity.name, queue_id);
-        table.insert(
-            queue,
-            if header.is_force || target < position {
-                target
-            } else {
-                position
-            },
-        );
+        table.insert(queue, new_offset(broker, &header, queue_id)?);
     }
     let is_set = broker.receives.receive_mode(group, name).is_some();
     let mut end = None;
@@ -108,6 +162,15 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
                 .receives
                 .move_received(group, name, steps.collect())?,
         );
+    } else if members.is_empty() && only_queue.is_some() {
+        // For a single queue, the stock tool takes "not online" for a failure.
+        let mut writer = broker.log.writer()?;
+        for (queue, offset) in &table {
+            broker
+                .positions
+                .write_offset(&mut writer, (group, name, queue.queue_id), *offset)?;
+        }
+        end = Some(writer.end());
     } else if members.is_empty() {
         return Err(Refusal::new(
             response::CONSUMER_NOT_ONLINE,
@@ -130,7 +193,9 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         group,
         topic = name,
         timestamp = header.timestamp,
-        "offsets reset by time"
+        queue_id = only_queue,
+        offset = named_offset(&header),
+        "offsets reset"
     );
     let answer = success(command).with_body(bytes);
     Ok(match end {

@@ -47,7 +47,7 @@ fn tags(count: usize) -> String {
     (0..count).map(|number| format!("t{number}||")).collect()
 }
 
-async fn refused(broker: &Harness, request: Command, words: &str) {
+pub(super) async fn refused(broker: &Harness, request: Command, words: &str) {
     let code = request.code;
     let answer = broker.call(request).await;
     let why = answer.remark();

@@ -27,6 +27,7 @@ mod refusals;
 mod registration;
 mod replica_status;
 mod request_reply;
+mod resets;
 mod retries;
 mod right_fields;
 mod rights;

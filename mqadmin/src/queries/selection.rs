@@ -116,7 +116,7 @@ impl<'c> Selection<'c> {
             admin.min_offset(queue).await?,
             admin.max_offset(queue).await?,
         );
-        // A broker answers with the nearest message, and with any of those of one millisecond. So the range is a little wider.
+        // An older broker answers with the nearest message, and with any of those of one millisecond. So the range is a little wider.
         if let Some(since) = self.since_ms.filter(|since| *since > 0) {
             from = from.max(admin.search_offset(queue, since - 1).await?);
         }

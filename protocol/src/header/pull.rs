@@ -111,7 +111,7 @@ header! {
         queue_id: i32 = b"queueId",
         /// Store time, ms.
         timestamp: i64 = b"timestamp",
-        /// `LOWER` (none means that) or `UPPER` (5.x).
+        /// `LOWER` or `UPPER` (5.x). Without it, the nearest message is found.
         boundary_type: Option<&'a str> = b"boundaryType",
         /// Broker name.
         bname: Option<&'a str> = b"bname",

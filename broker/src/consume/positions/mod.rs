@@ -1,5 +1,6 @@
 //! How far each consumer group has consumed (`ConsumerOffsetManager` of RocketMQ 4.9.8), and where it goes on.
 
+mod by_time;
 mod commit;
 mod new_queues;
 mod position;

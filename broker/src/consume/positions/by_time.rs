@@ -1,0 +1,48 @@
+//! Finds the exact boundary of a time in a queue. The store's own search returns the nearest message, as RocketMQ 4.x does.
+
+use minimq_store::{QueueOffset, StoreError};
+
+use super::Positions;
+
+impl Positions {
+    /// The offset of the first message that was stored at or after a time, or else the end of the queue.
+    pub(crate) fn first_since(
+        &self,
+        topic: &str,
+        queue_id: i32,
+        time_ms: i64,
+    ) -> Result<i64, StoreError> {
+        let reader = self.store.reader();
+        let mut low = reader.min_offset(topic, queue_id).get().max(0);
+        let mut high = reader.max_offset(topic, queue_id).get();
+        while low < high {
+            let middle = low + (high - low) / 2;
+            // A damaged message has no time, so the next sound one decides.
+            let stored_ms = (middle..high)
+                .find_map(|offset| {
+                    reader
+                        .store_time(topic, queue_id, QueueOffset(offset))
+                        .transpose()
+                })
+                .transpose()?;
+            if stored_ms.is_some_and(|stored_ms| stored_ms < time_ms) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        Ok(low)
+    }
+
+    /// The offset of the last message that was stored at or before a time, or else the start of the queue.
+    pub(crate) fn last_until(
+        &self,
+        topic: &str,
+        queue_id: i32,
+        time_ms: i64,
+    ) -> Result<i64, StoreError> {
+        let start = self.store.reader().min_offset(topic, queue_id).get().max(0);
+        let next = self.first_since(topic, queue_id, time_ms.saturating_add(1))?;
+        Ok(start.max(next - 1))
+    }
+}
