@@ -82,7 +82,7 @@ fn set_all(
     for topic in topics.iter().filter(|topic| topic.read_queue_nums >= 0) {
         broker
             .positions
-            .keep_unread_retries(&topic.topic_name, topic.read_queue_nums)?;
+            .keep_unread_queues(&topic.topic_name, topic.read_queue_nums)?;
     }
     let change = broker.catalog.set_topics(topics)?;
     Ok(PendingResponse::after(change, answer).and_registered(true))

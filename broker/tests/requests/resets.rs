@@ -7,6 +7,7 @@ use minimq_protocol::code::request;
 use super::costs::refused;
 use super::journal::{commit, done};
 use super::receiving::pop;
+use super::retries::queues;
 use super::support::{Harness, records, send_request};
 
 /// A broker whose topic T has two queues with three messages each.
@@ -116,5 +117,29 @@ async fn a_time_after_the_last_message_is_the_end_of_the_queue() {
     )
     .await;
     assert_eq!(receive(&broker).await, []);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_keeps_a_queue_until_every_group_has_consumed_it() {
+    let broker = filled().await;
+    let fewer = || queues("T", 1, 1);
+    refused(
+        &broker,
+        fewer(),
+        "no group has consumed wait in queue 1 of T (3 of them)",
+    )
+    .await;
+    done(&broker, queues("T", 2, 1)).await;
+    // What is in flight may have to come again.
+    assert_eq!(receive(&broker).await.len(), 6);
+    refused(&broker, fewer(), "G has not consumed").await;
+    done(&broker, reset(0, 1, 3)).await;
+    broker.register_consumer("H", "T", ("TAG", "*"), 1).await;
+    refused(&broker, fewer(), "H has not consumed").await;
+    let mut to_the_end = commit("H", "T", 3);
+    to_the_end.ext.set("queueId", "1");
+    done(&broker, to_the_end).await;
+    done(&broker, fewer()).await;
     broker.stop().await;
 }

@@ -15,7 +15,7 @@ const RETRY: &str = "%RETRY%G";
 const MESSAGES: usize = 12;
 
 /// Sets the queues of a topic.
-fn queues(topic: &str, read: i32, write: i32) -> Command {
+pub(super) fn queues(topic: &str, read: i32, write: i32) -> Command {
     Command::request(request::UPDATE_AND_CREATE_TOPIC)
         .with_ext("topic", topic)
         .with_ext("defaultTopic", "TBW102")

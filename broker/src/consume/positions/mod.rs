@@ -2,6 +2,7 @@
 
 mod by_time;
 mod commit;
+mod fewer_queues;
 mod new_queues;
 mod position;
 mod rewind;

@@ -4,9 +4,6 @@ use minimq_protocol::body::{ConsumeFromWhere, ReceivedQueue};
 use minimq_protocol::name;
 use minimq_store::{Blocking, GetRequest, NoFilter, QueueOffset};
 
-use crate::base::Refusal;
-use crate::state::MAX_QUEUES;
-
 use super::Positions;
 
 /// How far back consumers start with `CONSUME_FROM_TIMESTAMP`. They do not send the time, so this is the default of
@@ -37,29 +34,6 @@ impl Positions {
         let online = self.clients.is_online(group);
         let pulled = online.then(|| self.stats.pulled_to(group, topic, queue_id));
         pulled.flatten().map_or(consumed, |at| at.max(consumed))
-    }
-
-    /// Makes sure that a group's retry topic keeps the queues with unread messages.
-    ///
-    /// # Errors
-    /// If `queues` is lower than that.
-    pub(crate) fn keep_unread_retries(&self, topic: &str, queues: i32) -> Result<(), Refusal> {
-        let group = name::group_of_retry_topic(topic);
-        let (Some(group), Some(known)) = (group, self.topics.get(topic)) else {
-            return Ok(());
-        };
-        let reader = self.store.reader();
-        for queue_id in queues..known.read_queue_nums.min(MAX_QUEUES) {
-            let first = reader.min_offset(topic, queue_id).get();
-            let next = self.position(group, topic, queue_id).max(first);
-            let waiting = reader.max_offset(topic, queue_id).get() - next;
-            if waiting > 0 {
-                return Err(Refusal::error(format!(
-                    "readQueueNums is {queues}, but {waiting} messages that {group} has not consumed wait in queue {queue_id} of {topic}: lower writeQueueNums first, and readQueueNums when they are consumed"
-                )));
-            }
-        }
-        Ok(())
     }
 
     /// The figures of a queue from which the group receives, without the time of its oldest message.
