@@ -222,6 +222,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         log: log.clone(),
         topics: tables.topics.clone(),
         deployed: tables.deployed.clone(),
+        missing: Default::default(),
         retries: retries.clone(),
         runner,
     });
@@ -232,7 +233,6 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         store: store.clone(),
         log: log.clone(),
         offsets: tables.offsets.clone(),
-        deployed: tables.deployed.clone(),
         registered_filters: tables.filters.clone(),
         clients: clients.clone(),
         stats: stats.clone(),
@@ -253,7 +253,6 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         topics: tables.topics.clone(),
         groups: tables.groups.clone(),
         offsets: tables.offsets.clone(),
-        deployed: tables.deployed.clone(),
         delay_levels: delay_levels.clone(),
         clients: clients.clone(),
         stats: stats.clone(),

@@ -20,7 +20,7 @@ use crate::listeners::{Listeners, identity};
 use crate::metrics::Starting;
 use crate::opening::Opener;
 use crate::requests::access;
-use crate::requests::outgoing::RemotePeers;
+use crate::requests::outgoing::{AttachmentCheck, RemotePeers};
 use crate::services::Broker;
 use crate::{ha, metrics, start_check};
 
@@ -149,6 +149,10 @@ impl Broker {
         };
         let broker = assemble(parts, Others::default());
         let latencies = monitoring.is_some().then(Arc::<Latencies>::default);
+        let peers = RemotePeers(broker.client.clone());
+        let mut attachment_check =
+            AttachmentCheck::new(broker.config.clone(), broker.filters.clone(), peers);
+        attachment_check.compare().await;
         let other_master = broker.replication.other_master().await;
         for addr in &listeners.addrs {
             ha::port::request_release(*addr).await;
@@ -166,7 +170,7 @@ impl Broker {
             broker.replication.give_way(&other).await;
         }
         broker.registration.changed();
-        broker.start_tasks();
+        broker.start_tasks(attachment_check);
         match slaves_port {
             Ok(listener) => {
                 _ = broker

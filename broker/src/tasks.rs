@@ -12,7 +12,7 @@ use tokio::time::MissedTickBehavior;
 use crate::arrivals::ArrivalListener;
 use crate::base::{Refusal, in_thread};
 use crate::requests::access::watch_access;
-use crate::requests::outgoing::send_notices;
+use crate::requests::outgoing::{AttachmentCheck, send_notices};
 use crate::requests::withdrawal::enforce_withdrawals;
 use crate::services::Broker;
 
@@ -25,10 +25,11 @@ const SCAN: Duration = Duration::from_secs(10);
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl Broker {
-    pub(crate) fn start_tasks(self: &Arc<Self>) {
+    pub(crate) fn start_tasks(self: &Arc<Self>, attachment_check: AttachmentCheck) {
         self.spawn_all([
             Box::pin(self.registrar.clone().keep_registered()),
             Box::pin(expire_filter_servers(self.clone())),
+            Box::pin(compare_attachments(self.clone(), attachment_check)),
             Box::pin(send_notices(self.clone())),
             Box::pin(expire_clients(self.clone())),
             Box::pin(self.pulls.clone().answer_due_pulls()),
@@ -92,6 +93,13 @@ async fn keep_journal(broker: Arc<Broker>) {
                 .note_tick(outcome.unwrap_or_else(|error| Err(Refusal::error(error.to_string()))));
         }
     }
+}
+
+async fn compare_attachments(broker: Arc<Broker>, check: AttachmentCheck) {
+    broker
+        .stopping
+        .run_until_cancelled(check.repeat(&broker.registration))
+        .await;
 }
 
 async fn export_tables(broker: Arc<Broker>) {

@@ -398,10 +398,35 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
         run.status == 4 && run.err.contains("broker-b was not reached"),
         "{run:?}"
     );
+    let second = lab.line("filterAttach f -g Detached -t T --param by=2");
+    assert_eq!(second.status, 4);
     scene
         .runtime
         .block_on(cluster.start_role(Role::Broker(1)))
         .unwrap();
+    let (numbers, refusal) = scene.pull(lab.broker(1), ("G", "T"), 4);
+    assert!(numbers.is_empty() && refusal.unwrap().contains("filterAttach f@1 -g G -t T"));
+    let receive = Command::request(request::POP_MESSAGE)
+        .with_ext("consumerGroup", "G")
+        .with_ext("topic", "T")
+        .with_ext("queueId", "-1")
+        .with_ext("maxMsgNums", "8")
+        .with_ext("invisibleTime", "60000")
+        .with_ext("pollTime", "0")
+        .with_ext("initMode", "0");
+    let answer = Wire::connect(lab.broker(1)).unwrap().call(&receive);
+    assert!(
+        answer.remark().contains("lacks the filter f@1"),
+        "{answer:?}"
+    );
+    assert_eq!(scene.gets(1, "Unfiltered", 4), [0, 1, 2, 3]);
+    WAIT.until("its trouble", || {
+        scene.diagnosis().contains("lacks the filter f@1")
+    });
+    lab.ok("filterDetach -g Detached -t T");
+    WAIT.until("the detachment", || {
+        scene.pull(lab.broker(1), ("Detached", "T"), 4).0 == [0, 1, 2, 3]
+    });
     WAIT.until("the differences", || {
         let found = scene.diagnosis();
         found.contains("at broker-a; none at broker-b")

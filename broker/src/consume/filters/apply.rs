@@ -44,6 +44,20 @@ fn topic_of(message: &MessageView) -> &str {
 }
 
 impl Filters {
+    /// Whether messages of any topic must pass [`Filters::apply`] before the group gets them.
+    pub(crate) fn concern(&self, group: &str) -> bool {
+        // In this order, since an attachment is stored before it ceases to be missing.
+        self.missing.concerns(group) || self.deployed.concerns(group)
+    }
+
+    /// As [`Filters::concern`], for the messages that are stored in one topic.
+    pub(crate) fn concern_topic(&self, group: &str, topic: &str) -> bool {
+        let is_filtered = || {
+            topic.starts_with(name::RETRY_PREFIX) || self.deployed.attached(group, topic).is_some()
+        };
+        self.missing.concerns(group) || self.deployed.concerns(group) && is_filtered()
+    }
+
     /// Returns for the first messages whether the group gets them: for at least one, and usually for all.
     pub(crate) async fn apply(
         &self,
@@ -78,7 +92,13 @@ impl Filters {
             .iter()
             .take_while(|one| topic_of(one) == topic)
             .count()];
+        let missing = self
+            .missing
+            .explain(|one| one.group == group && one.topic == topic);
         let Some(attached) = self.deployed.attached(group, topic) else {
+            if let Some(why) = missing {
+                return Err(Refusal::error(why).into());
+            }
             verdicts.extend(messages.iter().map(|_| true));
             return Ok(());
         };
@@ -175,9 +195,18 @@ impl Filters {
         change.wait(&self.log).await
     }
 
-    /// Says so if a group gets nothing for want of a filter server.
+    /// Says so if a group gets nothing for want of a filter or a filter server.
     pub(crate) fn trouble(&self) -> Option<String> {
-        if self.config.get().is_slave() || self.runner.is_available() {
+        if self.config.get().is_slave() {
+            return None;
+        }
+        self.missing
+            .explain(|_| true)
+            .or_else(|| self.lack_of_server())
+    }
+
+    fn lack_of_server(&self) -> Option<String> {
+        if self.runner.is_available() {
             return None;
         }
         let all = self.deployed.all_attached();

@@ -227,6 +227,7 @@ impl Filters {
         let group = attachment.group.clone();
         let topic = attachment.topic.clone();
         writer.write([Change::FilterAttached(attachment.into())])?;
+        self.missing.forget(&group, &topic);
         tracing::info!(filter, group, topic, "filter attached");
         Ok(durability.until(writer.end()))
     }
@@ -242,6 +243,7 @@ impl Filters {
             }])?;
             tracing::info!(group, topic, "filter detached");
         }
+        self.missing.forget(group, topic);
         Ok(durability.until(writer.end()))
     }
 }

@@ -3,6 +3,7 @@
 
 mod apply;
 mod manage;
+mod missing;
 
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ use crate::log::Log;
 use crate::state::{Attached, Deployed, TopicTable};
 
 pub(crate) use apply::NoVerdict;
+pub(crate) use missing::MissingAttachments;
 
 pub(crate) const NO_SERVER: &str = "no filter server of this release is registered at this broker. Start mqfiltersrv with it as connectWhichBroker";
 
@@ -32,6 +34,7 @@ pub(crate) struct Filters {
     pub(crate) log: Arc<Log>,
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) deployed: Arc<Deployed>,
+    pub(crate) missing: MissingAttachments,
     pub(crate) retries: Arc<Retries>,
     pub(crate) runner: Arc<dyn FilterRunner>,
 }

@@ -38,14 +38,10 @@ impl Plan {
     }
 
     pub(crate) fn needs_verdicts(&self, pulls: &Pulls, got: &Got) -> bool {
-        let deployed = &pulls.deployed;
-        let group = self.consumer();
-        let is_retry = || self.topic.starts_with(name::RETRY_PREFIX);
         // In this order, since another pull may apply the journal in between.
         !got.records.is_empty()
             && (unapplied(pulls).is_some()
-                || deployed.concerns(group)
-                    && (is_retry() || deployed.attached(group, &self.topic).is_some()))
+                || pulls.filters.concern_topic(self.consumer(), &self.topic))
     }
 
     pub(super) async fn filter_and_respond(

@@ -27,7 +27,7 @@ use crate::consume::filters::Filters;
 use crate::consume::positions::Positions;
 use crate::filter::registered::RegisteredFilters;
 use crate::log::Log;
-use crate::state::{Deployed, OffsetTable};
+use crate::state::OffsetTable;
 use crate::statistics::Stats;
 
 pub(crate) use check::PullRequest;
@@ -43,7 +43,6 @@ pub(crate) struct Pulls {
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
     pub(crate) offsets: Arc<OffsetTable>,
-    pub(crate) deployed: Arc<Deployed>,
     pub(crate) registered_filters: Arc<RegisteredFilters>,
     pub(crate) clients: Arc<ClientRegistry>,
     pub(crate) stats: Arc<Stats>,

@@ -40,7 +40,7 @@ use crate::consume::filters::Filters;
 use crate::consume::positions::Positions;
 use crate::consume::retries::Retries;
 use crate::log::Log;
-use crate::state::{Deployed, GroupTable, OffsetTable, TopicTable};
+use crate::state::{GroupTable, OffsetTable, TopicTable};
 use crate::statistics::Stats;
 
 pub(crate) use holders::Consumer;
@@ -62,7 +62,6 @@ pub(crate) struct Receives {
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) groups: Arc<GroupTable>,
     pub(crate) offsets: Arc<OffsetTable>,
-    pub(crate) deployed: Arc<Deployed>,
     pub(crate) delay_levels: DelayLevels,
     pub(crate) clients: Arc<ClientRegistry>,
     pub(crate) stats: Arc<Stats>,

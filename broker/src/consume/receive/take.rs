@@ -515,7 +515,7 @@ impl GroupWorker {
         messages: Vec<MessageView>,
     ) -> Result<Vec<(MessageView, Verdict)>, NoVerdict> {
         let mut kept = vec![true; messages.len()];
-        if self.receives.deployed.concerns(&self.group) {
+        if self.receives.filters.concern(&self.group) {
             let own = messages
                 .iter()
                 .filter(|message| self.parking(id, message).is_none());

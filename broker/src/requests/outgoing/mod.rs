@@ -1,12 +1,14 @@
 //! The requests that this broker sends: to producers, consumers, filter servers, name servers and other brokers. The floors below
 //! ask for them through traits, so the simulation can answer in their place.
 
+mod attachments;
 mod filter_servers;
 mod group_settings;
 mod notices;
 mod peers;
 mod producers;
 
+pub(crate) use attachments::AttachmentCheck;
 pub(crate) use filter_servers::ConnectedFilterServers;
 pub(crate) use group_settings::copy_missing_group;
 pub(crate) use notices::send_notices;

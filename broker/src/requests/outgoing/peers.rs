@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
-use minimq_protocol::body::{ClusterInfo, DataVersion, KvTable};
+use minimq_protocol::body::{ClusterInfo, DataVersion, DeployedFilters, FilterAttachment, KvTable};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     CANNOT_WRITE, HandOverRequest, HandOverResponse, MASTER_EPOCH, QueryDataVersionRequest,
@@ -25,6 +25,39 @@ use crate::base::{Call, LogStream, MasterTable, PeerError, Peers, Registered, Ta
 pub(crate) struct RemotePeers(pub(crate) Client);
 
 impl RemotePeers {
+    /// The name of each broker set that a name server knows, with the address of its master, or else of a slave.
+    pub(super) fn broker_sets(&self, server: Target<'_>) -> Call<Vec<(String, String)>> {
+        self.call(
+            server,
+            Command::request(request::GET_BROKER_CLUSTER_INFO),
+            |answer| {
+                let info = ClusterInfo::from_json(&answer.body)
+                    .map_err(|error| refused(&answer, error))?;
+                let sets = info.broker_addr_table.into_iter();
+                Ok(sets
+                    .filter_map(|(name, set)| Some((name, set.broker_addrs.into_values().next()?)))
+                    .collect())
+            },
+        )
+    }
+
+    /// The deployed filters that another broker applies.
+    pub(super) fn attachments(&self, broker: Target<'_>) -> Call<Vec<FilterAttachment>> {
+        self.call(
+            broker,
+            Command::request(request::GET_DEPLOYED_FILTERS),
+            |answer| {
+                let filters = DeployedFilters::from_json(&answer.body)
+                    .map_err(|error| refused(&answer, error))?;
+                Ok(filters
+                    .attached
+                    .into_iter()
+                    .map(|one| one.attachment)
+                    .collect())
+            },
+        )
+    }
+
     /// Sends a request, and reads whatever is answered with `read`.
     fn call_any<T>(
         &self,

@@ -1,0 +1,110 @@
+//! Asks the other broker sets for their deployed filters, so that this broker serves no filtered group unfiltered.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use minimq_common::config::Config;
+use minimq_protocol::code::response;
+
+use crate::base::{PeerError, Target, name_servers_of};
+use crate::catalog::Registration;
+use crate::config::BrokerConfig;
+use crate::consume::filters::Filters;
+
+use super::peers::RemotePeers;
+
+/// The start of the broker waits for these two.
+const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
+const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The least time between two comparisons.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Compares this broker's attachments with those of each other set, until it has all of them. Later changes come by command.
+pub(crate) struct AttachmentCheck {
+    config: Arc<Config<BrokerConfig>>,
+    filters: Arc<Filters>,
+    peers: RemotePeers,
+    /// The sets that are not asked again.
+    settled: HashSet<String>,
+}
+
+impl AttachmentCheck {
+    pub(crate) fn new(
+        config: Arc<Config<BrokerConfig>>,
+        filters: Arc<Filters>,
+        peers: RemotePeers,
+    ) -> Self {
+        let settled = [config.get().broker.broker_name.clone()].into();
+        Self {
+            config,
+            filters,
+            peers,
+            settled,
+        }
+    }
+
+    /// Compares again after each registration, since the name servers may know more sets by then, and while a set is not settled.
+    pub(crate) async fn repeat(mut self, registration: &Registration) {
+        let mut registered = registration.told.subscribe();
+        loop {
+            tokio::time::sleep(PAUSE).await;
+            if self.compare().await && !self.filters.missing.has_any() {
+                // `registration` owns the sender, so this cannot fail.
+                let _ = registered.changed().await;
+            }
+        }
+    }
+
+    /// Returns whether all sets that the name servers know are settled.
+    pub(crate) async fn compare(&mut self) -> bool {
+        let sets = self.unsettled_sets().await;
+        let calls = sets
+            .values()
+            .map(|address| self.peers.attachments(Target::new(address, BROKER_TIMEOUT)));
+        let answers = join_all(calls).await;
+        for (set, answer) in sets.keys().zip(answers) {
+            let is_settled = match answer {
+                Ok(attachments) => self.filters.compare_with(set, attachments),
+                // RocketMQ and the first releases have no deployed filters.
+                Err(PeerError::Refused {
+                    code: response::REQUEST_CODE_NOT_SUPPORTED,
+                    ..
+                }) => true,
+                Err(
+                    PeerError::Call(_)
+                    | PeerError::Refused {
+                        code: response::SYSTEM_BUSY,
+                        ..
+                    },
+                ) => false,
+                Err(error) => {
+                    tracing::warn!(
+                        set, %error,
+                        "this broker cannot tell whether it lacks a deployed filter: give it an admin account in accessKey and secretKey"
+                    );
+                    true
+                }
+            };
+            if is_settled {
+                self.settled.insert(set.clone());
+            }
+        }
+        sets.keys().all(|set| self.settled.contains(set))
+    }
+
+    /// The address of one member of each, by the name of the set.
+    async fn unsettled_sets(&self) -> BTreeMap<String, String> {
+        let servers = name_servers_of(&self.config.get());
+        let calls = servers.iter().map(|server| {
+            self.peers
+                .broker_sets(Target::new(server, NAME_SERVER_TIMEOUT))
+        });
+        let answers = join_all(calls).await;
+        let known = answers.into_iter().flatten().flatten();
+        known
+            .filter(|(set, _)| !self.settled.contains(set))
+            .collect()
+    }
+}
