@@ -6,8 +6,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use minimq_common::acl::internal::{Level, Rights};
+use minimq_protocol::body::{ConsumerConnection, MessageModel};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{FOR_GROUP, OWN_FILTER, PullMessageRequest, PullMessageResponse};
+use minimq_protocol::header::{
+    FOR_GROUP, GetConsumerConnectionListRequest, OWN_FILTER, PullMessageRequest,
+    PullMessageResponse,
+};
 use minimq_protocol::message::split_records;
 use minimq_protocol::name::FILTERSRV_CONSUMER_GROUP;
 use minimq_protocol::sys_flag::pull as pull_flag;
@@ -260,10 +264,47 @@ async fn ready(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> 
     }
 }
 
+/// Whether a pull must not get the filter of another member. That holds in a group that broadcasts.
+async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
+    if pull.own_filter {
+        return true;
+    }
+    // Only members that share their queues commit with a pull.
+    if pull.commit.is_some() {
+        return false;
+    }
+    let has_own = !state
+        .registry
+        .lock()
+        .lacks_upload(pull.connection, &pull.key);
+    has_own || may_broadcast(state, &pull.key.group).await
+}
+
+/// Stock consumers tell only the broker that they broadcast. They do so before each upload.
+async fn may_broadcast(state: &State, group: &str) -> bool {
+    let header = GetConsumerConnectionListRequest {
+        consumer_group: group,
+    };
+    let question = Command::request_with(request::GET_CONSUMER_CONNECTION_LIST, &header);
+    let broker = &state.config.connect_which_broker;
+    let Ok(answer) = state.client.call(broker, question, ANSWER_TIME).await else {
+        return true;
+    };
+    match answer.code {
+        response::CONSUMER_NOT_ONLINE => false,
+        response::SUCCESS => match ConsumerConnection::from_json(&answer.body) {
+            Ok(group) => group.message_model == Some(MessageModel::Broadcasting),
+            Err(_) => true,
+        },
+        _ => true,
+    }
+}
+
 /// The filter for this pull. Waits a moment for an upload if there is none.
 async fn filter_for(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> {
     // In repository mode the whole group has one filter, which nobody uploads.
-    let wants_own = pull.own_filter && state.config.client_upload_filter_class_enable;
+    let wants_own =
+        state.config.client_upload_filter_class_enable && needs_own_filter(state, pull).await;
     let deadline = tokio::time::Instant::now() + UPLOAD_WAIT;
     loop {
         let uploaded = state.uploaded.notified();

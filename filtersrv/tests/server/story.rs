@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use minimq_filtersrv::FilterServer;
 use minimq_protocol::Command;
-use minimq_protocol::body::TopicRouteData;
+use minimq_protocol::body::{ConsumerData, HeartbeatData, MessageModel, TopicRouteData};
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
     GetRouteInfoRequest, QueryConsumerOffsetRequest, QueryConsumerOffsetResponse,
@@ -107,6 +107,41 @@ async fn each_member_of_a_group_gets_the_messages_of_its_own_filter() {
     );
     even.uploaded(modulo(2, 0)).await;
     assert_eq!(even.pull(0).await.sequence()[..3], [0, 2, 4]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stock_member_that_broadcasts_never_gets_the_filter_of_another() {
+    let s = Setting::start(&[]).await;
+    s.send_sequence("TopicA", 10).await;
+    for (group, model) in [
+        ("Shared", MessageModel::Clustering),
+        ("All", MessageModel::Broadcasting),
+    ] {
+        let broadcasts = model == MessageModel::Broadcasting;
+        let first = s.member(group, "TopicA");
+        let second = s.member(group, "TopicA");
+        let heartbeat = HeartbeatData {
+            client_id: "first".into(),
+            consumer_data_set: vec![ConsumerData {
+                group_name: group.into(),
+                message_model: Some(model),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let heartbeat = Command::request(request::HEART_BEAT).with_body(heartbeat.to_wire());
+        first
+            .client
+            .call(&s.broker_addr.to_string(), heartbeat, WAIT.0)
+            .await
+            .unwrap();
+        first.uploaded(modulo(2, 0)).await;
+        let before_upload = second.pull(0).await;
+        assert_eq!(before_upload.sequence().is_empty(), broadcasts);
+        assert_eq!(before_upload.remark.contains("upload first"), broadcasts);
+        second.uploaded(modulo(2, 1)).await;
+        assert_eq!(second.pull(0).await.sequence()[..3], [1, 3, 5]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

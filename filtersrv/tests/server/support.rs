@@ -330,6 +330,9 @@ impl Service for Scripted {
                 };
                 answers.answer(id, Command::response_to(&command, 0).with_header(&header));
             }
+            request::GET_CONSUMER_CONNECTION_LIST => {
+                answers.refuse(id, response::CONSUMER_NOT_ONLINE, "not online");
+            }
             _ => match (self.script)(&command.header().unwrap()) {
                 Some(answer) => answers.answer(id, answer),
                 None => held.push(answers.later(id)),
