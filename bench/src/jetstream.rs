@@ -119,7 +119,14 @@ impl Nats {
             let some = first..count.min(first + 256);
             some.clone()
                 .try_for_each(|_| nats.ask(stream, &[b'x'; 1024]))?;
-            some.into_iter().try_for_each(|_| nats.read().map(drop))?;
+            for _ in some {
+                nats.read()?;
+                let answer = String::from_utf8_lossy(&nats.payload);
+                ensure!(
+                    answer.contains("\"seq\"") && !answer.contains("\"error\""),
+                    "NATS has refused a message: {answer}"
+                );
+            }
         }
         Ok(())
     }

@@ -46,10 +46,5 @@ fn run(options: Options) -> anyhow::Result<()> {
             (done.report, load.common.json)
         }
     };
-    if json {
-        tell(format_args!("{}", report.to_json()))?;
-    } else {
-        tell(format_args!("{report}"))?;
-    }
-    Ok(())
+    report.conclude(json)
 }

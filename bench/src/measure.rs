@@ -177,6 +177,33 @@ const PERCENTILES: [(&str, f64); 5] = [
 ];
 
 impl Report {
+    /// Fails if a request has failed, since the figures then do not describe the load that was asked for.
+    pub fn without_failures(self) -> anyhow::Result<Self> {
+        let first = self.first_failure.as_deref().unwrap_or_default();
+        anyhow::ensure!(
+            self.failures == 0,
+            "{}: {} of the requests failed, the first with {first}",
+            self.what,
+            self.failures
+        );
+        Ok(self)
+    }
+
+    /// Prints the figures, and then fails as [`Report::without_failures`] does, or if no message was counted.
+    pub fn conclude(self, as_json: bool) -> anyhow::Result<()> {
+        let text = if as_json {
+            self.to_json().to_string()
+        } else {
+            self.to_string()
+        };
+        let printed = crate::tell(format_args!("{text}"));
+        anyhow::ensure!(
+            self.without_failures()?.messages > 0,
+            "no message was answered in the measured time: check the server, or raise --seconds"
+        );
+        printed
+    }
+
     /// Messages a second.
     pub fn rate(&self) -> f64 {
         self.messages as f64 / self.seconds

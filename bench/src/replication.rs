@@ -90,11 +90,7 @@ fn load(options: &ReplicationOptions, addr: SocketAddr, more: &str) -> anyhow::R
 }
 
 fn send_to(options: &ReplicationOptions, addr: SocketAddr, pid: u32) -> anyhow::Result<Report> {
-    let report = send::run(&load(options, addr, &format!(" --pid {pid}"))?)?;
-    match report.failures {
-        0 => Ok(report),
-        _ => bail!("{report}"),
-    }
+    send::run(&load(options, addr, &format!(" --pid {pid}"))?)?.without_failures()
 }
 
 /// Bytes a second of a new slave, and of a copy of the master's log.

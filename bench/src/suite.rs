@@ -251,9 +251,7 @@ pub(crate) fn run_line(line: &str, store: Option<&Path>) -> anyhow::Result<(Repo
         _ => bail!("{line}: no load"),
     }
     .with_context(|| line.to_owned())?;
-    if report.failures > 0 {
-        bail!("{line}: {report}");
-    }
+    let report = report.without_failures().with_context(|| line.to_owned())?;
     Ok((report, read))
 }
 

@@ -99,6 +99,22 @@ async fn signed_sends_load_a_broker_that_enforces_tls_and_accounts() {
     broker.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_whose_requests_are_refused_fails() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut broker =
+        LocalBroker::start(Keys::broker(folder.path()).set("maxMessageSize", 4096)).await;
+    let line = format!("send --size 5000 --rate 100 --addr {}", broker.addr());
+    let loading = tokio::task::spawn_blocking(move || {
+        minimq_testkit::wait::until("a refusal within the run", || {
+            let error = run_for(&line, 0.2).conclude(true).unwrap_err();
+            error.to_string().contains("of the requests failed")
+        })
+    });
+    loading.await.unwrap();
+    broker.stop().await;
+}
+
 #[test]
 fn the_yardstick_takes_the_same_loads() {
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();

@@ -34,13 +34,6 @@ pub(crate) fn sends(addr: SocketAddr, line: &str) -> anyhow::Result<SendOptions>
     }
 }
 
-fn without_failures(report: Report) -> anyhow::Result<Report> {
-    match report.failures {
-        0 => Ok(report),
-        _ => bail!("{report}"),
-    }
-}
-
 /// The messages that a topic has had.
 fn stored(addr: SocketAddr, topic: &str) -> anyhow::Result<u64> {
     (0..QUEUES)
@@ -80,7 +73,7 @@ fn lateness(addr: SocketAddr, delay: Duration, seconds: Duration) -> anyhow::Res
             "e2e --topic Late --rate 1000 --delay-ms {ms} --warmup {warmup} --seconds {seconds}"
         ),
     )? {
-        Mode::E2e(load) => without_failures(e2e::run(&load)?),
+        Mode::E2e(load) => e2e::run(&load)?.without_failures(),
         _ => bail!("no e2e"),
     }
 }
@@ -130,13 +123,8 @@ fn measure(
     })?;
     let mut rate = |more: &str| {
         let (addr, _own) = server()?;
-        anyhow::Ok(
-            without_failures(send::run(&sends(
-                addr,
-                &format!("--seconds {seconds} {more}"),
-            )?)?)?
-            .rate(),
-        )
+        let load = sends(addr, &format!("--seconds {seconds} {more}"))?;
+        anyhow::Ok(send::run(&load)?.without_failures()?.rate())
     };
     let (plain, timed) = (rate("")?, rate(AN_HOUR)?);
     let (delivered, beside) =
