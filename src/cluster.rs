@@ -3,18 +3,20 @@
 mod control;
 pub(crate) mod name_servers;
 mod roles;
+mod security;
 mod slot;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
-use minimq_common::config::{Config, ConfigError, Origin, Section, Sources};
+use minimq_common::config::{Config, ConfigError, Section, Sources};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::data::{Data, DataError, DataFolder};
 use crate::filter_servers;
 use control::Order;
+use security::{Security, Settings};
 
 pub use control::{Role, RoleError};
 
@@ -125,7 +127,9 @@ pub struct ClusterBuilder {
     filter_servers: usize,
     has_proxy: bool,
     config_file: Option<PathBuf>,
-    settings: Vec<(String, String)>,
+    settings: Settings,
+    /// The start derives these from the keys of the brokers.
+    name_server_settings: Settings,
 }
 
 impl ClusterBuilder {
@@ -213,9 +217,12 @@ impl ClusterBuilder {
     /// # Errors
     /// If a setting is invalid, the data folder cannot be used, or a role does not start.
     pub async fn start(mut self) -> Result<Cluster, ClusterError> {
-        // The file is the brokers', but all roles have to agree on TLS.
-        let tls = self.tls_settings()?;
-        self.settings.extend(tls);
+        let security = self.security()?;
+        if let Some(warning) = security.warning() {
+            tracing::warn!("{warning}");
+        }
+        self.settings.extend(security.tls);
+        self.name_server_settings = security.of_name_servers;
         let folder = DataFolder::open(&self.data)?;
         let (told, tells) = oneshot::channel();
         let (orders, ordered) = mpsc::unbounded_channel();
@@ -254,36 +261,17 @@ impl ClusterBuilder {
         Ok(Config::load(&sources)?)
     }
 
-    /// The `tls.` keys that the file or a setting gives a value.
-    pub(crate) fn tls_settings(&self) -> Result<Vec<(String, String)>, ClusterError> {
-        let config: Config<minimq_broker::BrokerConfig> = self.load(&[], &[])?;
-        let mut given = Vec::new();
-        config.get().show(&mut |key, value| {
-            if key.name.starts_with("tls.") && config.origin(key.name) != Origin::Default {
-                given.push((key.name.to_owned(), value.unwrap_or_default()));
-            }
-        });
-        Ok(given)
+    pub(crate) fn security(&self) -> Result<Security, ClusterError> {
+        Ok(Security::of(&self.load(&[], &[])?))
     }
 
-    /// Whether the brokers ask for accounts.
-    pub(crate) fn has_access_control(&self) -> Result<bool, ClusterError> {
-        let config: Config<minimq_broker::BrokerConfig> = self.load(&[], &[])?;
-        let mut is_on = false;
-        config.get().show(&mut |key, value| {
-            is_on |= ["aclEnable", "authenticationEnabled"].contains(&key.name)
-                && value.as_deref() == Some("true");
-        });
-        Ok(is_on)
-    }
-
-    /// The settings that apply to every role.
-    fn for_all(&self) -> impl Iterator<Item = (&str, &str)> {
-        let settings = self.settings.iter().map(|(key, value)| (&**key, &**value));
-        settings.filter(|(key, _)| {
+    /// The settings that apply to every role, and then a role's own.
+    fn settings_with<'s>(&'s self, own: &'s Settings) -> impl Iterator<Item = (&'s str, &'s str)> {
+        let for_all = self.settings.iter().filter(|(key, _)| {
             key.starts_with("tls.")
-                || key.starts_with("metrics") && *key != "metricsPromExporterPort"
-        })
+                || key.starts_with("metrics") && key != "metricsPromExporterPort"
+        });
+        for_all.chain(own).map(|(key, value)| (&**key, &**value))
     }
 
     fn segment_size(&self) -> u64 {
@@ -363,6 +351,7 @@ impl Cluster {
             has_proxy: cfg!(feature = "proxy"),
             config_file: None,
             settings: Vec::new(),
+            name_server_settings: Vec::new(),
         }
     }
 

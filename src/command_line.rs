@@ -267,18 +267,11 @@ fn show(what: Option<Demo>) -> Result<bool, String> {
 fn start(options: &Options) -> Result<(), String> {
     let begin = Instant::now();
     let builder = builder(options)?;
-    let tls = builder.tls_settings().map_err(|error| error.to_string())?;
+    let security = builder.security().map_err(|error| error.to_string())?;
+    let tls = security.tls;
     let is_enforced = tls
         .iter()
         .any(|(key, value)| key == "tls.server.mode" && value == "enforcing");
-    if builder
-        .has_access_control()
-        .map_err(|error| error.to_string())?
-    {
-        eprintln!(
-            "warning: access control is a setting of the brokers. The name servers and filter servers of this program stay open and have no account: to close a cluster, run its roles as docs/security.md says"
-        );
-    }
     let log = log_config("warn")?;
     let _logging = logging::init(&log, "minimq").map_err(|error| error.to_string())?;
     if let Err(error) = limits::raise_open_files() {
@@ -296,7 +289,9 @@ fn start(options: &Options) -> Result<(), String> {
         }
         let cluster = builder.start().await.map_err(|error| error.to_string())?;
         if options.host != IpAddr::V4(Ipv4Addr::LOCALHOST) && !options.host.is_loopback() {
-            eprintln!("warning: listening on {} without access control: anyone who can connect to this address can use the cluster", options.host);
+            if !security.has_access_control {
+                eprintln!("warning: listening on {} without access control: anyone who can connect to this address can use the cluster", options.host);
+            }
             if options.host.is_unspecified() {
                 eprintln!("Clients will connect to {}. If they cannot reach that address, set another one: --set brokerIP1=ADDRESS", cluster.brokers().join(", "));
             }

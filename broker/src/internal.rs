@@ -1,3 +1,4 @@
-//! What `mqadmin` needs of the broker. No promise covers it.
+//! What `mqadmin` and `minimq` need of the broker. No promise covers it.
 
+pub use crate::config::{own_account, users_folder};
 pub use crate::log::journal::JournalCheck;

@@ -252,7 +252,7 @@ impl ClusterBuilder {
             return Ok(());
         };
         let addresses: Vec<_> = roles.name_servers.iter().map(Slot::address).collect();
-        let settings: Vec<_> = self.for_all().collect();
+        let settings: Vec<_> = self.settings_with(&self.name_server_settings).collect();
         let begun = Instant::now();
         let running = loop {
             match name_servers::start_one(at, &addresses, metrics, folder, &settings) {

@@ -10,7 +10,7 @@ use minimq_remoting::address::reserve;
 
 use super::{ClusterError, Ports};
 
-/// Starts `count` name servers with their files below `folder`. Settings are those that hold for every role.
+/// Starts `count` name servers with their files below `folder`.
 pub(crate) fn start(
     count: usize,
     (host, ports): (IpAddr, Ports),

@@ -9,6 +9,7 @@ use minimq_broker::{Broker, BrokerConfig};
 use minimq_common::config::Config;
 use minimq_remoting::address::own_ip;
 
+use super::security::{self, Settings};
 use super::slot::Slot;
 use super::{Addresses, ClusterBuilder, ClusterError, name_servers};
 use crate::{filter_servers, proxy};
@@ -33,6 +34,8 @@ pub(super) struct Roles {
     pub(super) brokers: Vec<Slot<Running>>,
     /// The host by which clients reach each of them.
     broker_hosts: Vec<String>,
+    /// The access control for the filter servers of each of them.
+    filter_settings: Vec<Settings>,
     /// The indexes in `brokers` of the masters when the cluster had started, in the order of their names.
     pub(super) masters: Vec<usize>,
     /// The same for the slaves: the first of every broker, then the second ones.
@@ -171,7 +174,7 @@ fn is_master(running: &Running) -> bool {
 
 impl ClusterBuilder {
     pub(super) async fn start_roles(&self, folder: &Path) -> Result<Roles, ClusterError> {
-        let settings: Vec<_> = self.for_all().collect();
+        let settings: Vec<_> = self.settings_with(&self.name_server_settings).collect();
         let place = (self.host, self.ports);
         let name_servers = name_servers::start(self.name_servers, place, folder, &settings)?;
         let told = match self.host.is_unspecified() {
@@ -189,6 +192,7 @@ impl ClusterBuilder {
             elects: self.elects_masters(),
             brokers: Vec::new(),
             broker_hosts: Vec::new(),
+            filter_settings: Vec::new(),
             masters: Vec::new(),
             slaves: Vec::new(),
             filter_servers: Vec::new(),
@@ -244,6 +248,9 @@ impl ClusterBuilder {
         let addresses = (running.local_addr(), running.metrics_addr());
         let host = running.advertised().rsplit_once(':');
         let host = host.map_or("", |(host, _)| host).to_owned();
+        roles
+            .filter_settings
+            .push(security::of_filter_server(&running.broker.config.get()));
         roles.brokers.push(Slot::new(running, addresses));
         roles.broker_hosts.push(host);
         for _ in 0..self.filter_servers {
@@ -276,7 +283,12 @@ impl ClusterBuilder {
     ) -> Result<filter_servers::Running, ClusterError> {
         let ports = (SocketAddr::new(self.host, port), metrics);
         let address = SocketAddr::new(roles.inside, roles.brokers[broker].address().port());
-        filter_servers::start(ports, address, &roles.broker_hosts[broker], self.for_all())
+        filter_servers::start(
+            ports,
+            address,
+            &roles.broker_hosts[broker],
+            self.settings_with(&roles.filter_settings[broker]),
+        )
     }
 
     pub(super) fn does_not_start(

@@ -16,7 +16,7 @@ use minimq_protocol::header::{
 use minimq_remoting::{CallError, Client, ClientConfig, Credentials, TlsError};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, own_account};
 
 /// Why a peer has not done what it was asked.
 #[derive(Debug, thiserror::Error)]
@@ -128,8 +128,7 @@ pub(crate) trait Peers: Send + Sync {
 }
 
 pub(crate) fn account_of(keys: &BrokerConfig) -> Option<Credentials> {
-    let account = keys.access_key.clone().zip(keys.secret_key.clone());
-    let (key, secret) = account.or_else(|| keys.users.inner_account().ok()?)?;
+    let (key, secret) = own_account(keys)?;
     Some(Credentials::new(&key, &secret))
 }
 

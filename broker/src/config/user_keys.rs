@@ -135,6 +135,20 @@ fn account_in(key: &str, text: &str, name: &str, secret: &str) -> Result<(String
     })
 }
 
+/// Name and secret of the account with which a broker signs its own requests.
+#[doc(hidden)]
+pub fn own_account(keys: &BrokerConfig) -> Option<(String, String)> {
+    let account = keys.access_key.clone().zip(keys.secret_key.clone());
+    account.or_else(|| keys.users.inner_account().ok()?)
+}
+
+/// The folder of a broker's `users.json`.
+#[doc(hidden)]
+pub fn users_folder(keys: &BrokerConfig) -> PathBuf {
+    let in_store = || keys.store.store_path_root_dir.join("config");
+    keys.users.folder.clone().unwrap_or_else(in_store)
+}
+
 impl BrokerConfig {
     pub(super) fn check_user_keys(&self) -> Result<(), String> {
         let keys = &self.users;
@@ -164,12 +178,7 @@ impl BrokerConfig {
     }
 
     pub(crate) fn users_file(&self) -> PathBuf {
-        let in_store = || self.store.store_path_root_dir.join("config");
-        self.users
-            .folder
-            .clone()
-            .unwrap_or_else(in_store)
-            .join(USERS_FILE)
+        users_folder(self).join(USERS_FILE)
     }
 
     /// `None` if ACL 2.0 is off.

@@ -1,0 +1,102 @@
+//! The security settings of the other roles. The user gives only those of the brokers, and means them for the whole cluster.
+
+use minimq_broker::BrokerConfig;
+use minimq_broker::internal::{own_account, users_folder};
+use minimq_common::acl::{AccessControl, AclSettings};
+use minimq_common::clock::Clock;
+use minimq_common::config::{Config, Origin, Section};
+use minimq_protocol::acl_signature::SigningKey;
+
+/// Keys with their values.
+pub(crate) type Settings = Vec<(String, String)>;
+
+/// What follows from the brokers' keys.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Security {
+    /// The `tls.` keys that the file or a setting gives a value. All roles have to agree on them.
+    pub(crate) tls: Settings,
+    pub(crate) has_access_control: bool,
+    /// Empty if the name servers stay open.
+    pub(super) of_name_servers: Settings,
+}
+
+impl Security {
+    pub(super) fn of(config: &Config<BrokerConfig>) -> Self {
+        let keys = config.get();
+        let mut security = Self {
+            has_access_control: keys.broker.acl_enable || keys.users.authentication_enabled,
+            ..Self::default()
+        };
+        keys.show(&mut |key, value| {
+            if key.name.starts_with("tls.") && config.origin(key.name) != Origin::Default {
+                security
+                    .tls
+                    .push(setting(key.name, value.unwrap_or_default()));
+            }
+        });
+        // With any other account, the brokers could not register at closed name servers.
+        if keys.broker.acl_enable && signs_as_admin(&keys) {
+            security.of_name_servers = accounts(&keys);
+        }
+        security
+    }
+
+    /// What access control leaves open, and how to close it.
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        (self.has_access_control && self.of_name_servers.is_empty()).then_some(
+            "access control does not cover the name servers, so anyone who reaches them can change routes. To close them, set \
+             aclEnable=true, and name an admin account of aclFile in accessKey and secretKey",
+        )
+    }
+}
+
+/// A filter server reads with its broker's account, so it must check consumers by the same rules.
+pub(super) fn of_filter_server(broker: &BrokerConfig) -> Settings {
+    let mut settings = accounts(broker);
+    if broker.users.authentication_enabled {
+        settings.extend([
+            setting("authenticationEnabled", true),
+            // A filter server does not start with the first key alone.
+            setting("authorizationEnabled", true),
+            setting("authConfigPath", users_folder(broker).display()),
+        ]);
+    }
+    settings
+}
+
+fn accounts(broker: &BrokerConfig) -> Settings {
+    let mut settings = Settings::new();
+    if broker.broker.acl_enable {
+        settings.extend([
+            setting("aclEnable", true),
+            setting("aclFile", broker.acl_file.display()),
+        ]);
+    }
+    if let Some((access_key, secret)) = own_account(broker) {
+        settings.extend([
+            setting("accessKey", access_key),
+            setting("secretKey", secret),
+        ]);
+    }
+    settings
+}
+
+fn signs_as_admin(broker: &BrokerConfig) -> bool {
+    let Some((access_key, secret)) = own_account(broker) else {
+        return false;
+    };
+    let file = AclSettings {
+        default_file: broker.acl_file.clone(),
+        folder: None,
+        admin_codes: Vec::new(),
+        grants: Vec::new(),
+    };
+    let proof = SigningKey::new(&secret).prove(b"");
+    // A wrong file stops the start of the first broker, which names the error.
+    AccessControl::read(file, Clock::system())
+        .is_ok_and(|control| control.is_proved_admin(&access_key, b"", &proof))
+}
+
+fn setting(key: &str, value: impl ToString) -> (String, String) {
+    (key.to_owned(), value.to_string())
+}
