@@ -91,7 +91,7 @@ async fn users_close_the_filter_servers() {
 fn the_start_says_when_the_name_servers_stay_open() {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_minimq"));
     command.args("--memory --port 0 --set authenticationEnabled=true".split(' '));
-    let program = Program::start(command);
+    let program = Program::spawn(command);
     until("the warning", || {
         program.log().contains("does not cover the name servers")
     });

@@ -71,3 +71,41 @@ pub async fn call_in_turn(
     }
     Err(last_error)
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::{Answers, CloseReason};
+
+    struct NoRequests;
+
+    impl ServerRequests for NoRequests {
+        fn request(&self, _: Command, _: &mut Answers<'_>) {}
+    }
+
+    #[tokio::test]
+    async fn what_arrives_for_any_client_counts_to_one_limit() {
+        let shared = SharedOutbox::new(0);
+        // As if the other clients had used all but 1 MiB.
+        assert!(shared.0.begun.take(shared.0.begun.limit() - (1 << 20)));
+        let client = shared
+            .client(ClientConfig::default(), Arc::new(NoRequests))
+            .unwrap();
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let connection = client
+            .connect(&server.local_addr().unwrap().to_string())
+            .await
+            .unwrap();
+        let (mut stream, _) = server.accept().await.unwrap();
+        let frame = Command::request(1).with_body(vec![0; 4 << 20]).to_frame();
+        let _ = stream.write_all(&frame).await;
+        connection.closed().await;
+        assert!(matches!(
+            connection.close_reason(),
+            Some(CloseReason::NoRoom { .. })
+        ));
+    }
+}

@@ -9,8 +9,9 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_testkit::wait::until_async;
 
-use super::copies::end;
+use super::copies::{NameServer, SLAVE, end, has_all};
 use super::journal::done;
+use super::promotion::elect;
 use super::receiving::{ack, pop};
 use super::support::{
     Harness, TIMEOUT, consumer, pull_request, records, send_request, send_request_with,
@@ -250,4 +251,26 @@ async fn the_properties_of_a_batch_count_for_each_of_its_messages() {
     done(&broker, batch(10)).await;
     refused(&broker, batch(11), "maxMessageSize").await;
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_master_counts_the_locks_and_deliveries_of_the_old_one() {
+    let (_server, name_server) = NameServer::default().start();
+    let limits = [&*name_server, "maxQueueLocks=2", "maxInFlight=2"];
+    let master = Harness::start(&limits).await;
+    let slave = Harness::start(&[&limits[..], &SLAVE[..2]].concat()).await;
+    master.create_topic("T", 2).await;
+    for body in ["a", "b", "c"] {
+        master.send("T", &[], body).await;
+    }
+    master.broker.settle().await;
+    let receive = |group| pop(group, "T", &[("invisibleTime", "600000")]);
+    assert_eq!(records(&master.call(receive("R")).await).len(), 2);
+    done(&master, lock("G", "c", queues("T", 0..2))).await;
+    has_all(&slave, &master).await;
+    let _ports = master.lose().await;
+    assert_eq!(elect(&slave, false).await.code, 0);
+    refused(&slave, lock("H", "c", queues("T", 0..1)), "maxQueueLocks").await;
+    refused(&slave, receive("S"), "maxInFlight").await;
+    slave.stop().await;
 }

@@ -306,3 +306,40 @@ fn a_user_is_not_reported_as_deleted_with_an_account() {
     let refusal = acl.control.delete_account("u").unwrap_err().to_string();
     assert!(refusal.contains("deleteUser"), "{refusal}");
 }
+
+#[test]
+fn users_and_their_entries_are_limited() {
+    let acl = user_with(&["Custom Allow Pub Topic:a"], |_| {});
+    let grant = |numbers: std::ops::Range<u32>, suffix: &str| {
+        let entry = |number| {
+            format!(
+                r#"{{"decision":"Allow","actions":["Pub"],"resource":"Topic:t{number}{suffix}"}}"#
+            )
+        };
+        let entries = numbers.map(entry).collect::<Vec<_>>().join(",");
+        let text = format!(r#"{{"subject":"User:u","policies":[{{"entries":[{entries}]}}]}}"#);
+        acl.control
+            .change_users(|users| users.merge_acl(&AclInfo::from_json(text.as_bytes())?))
+    };
+    let create = |numbers: std::ops::Range<u32>| {
+        acl.control.change_users(|users| {
+            numbers.clone().try_for_each(|number| {
+                let text = format!(r#"{{"username":"u{number}","password":"p"}}"#);
+                users.create(&UserInfo::from_json(text.as_bytes())?, true)
+            })
+        })
+    };
+    grant(0..1000, "-*").unwrap();
+    let too_many_prefixes = grant(1000..1001, "-*");
+    let too_large = grant(0..45_000, &"x".repeat(120));
+    create(1..10_000).unwrap();
+    for (refused, limit) in [
+        (too_many_prefixes, "1000 entries"),
+        (too_large, "8 MiB"),
+        (create(0..1), "10000 users"),
+    ] {
+        assert!(format!("{refused:?}").contains(limit), "{refused:?}");
+    }
+    assert!(may(&acl.control, "u Pub Topic:t999-a"));
+    assert!(!may(&acl.control, "u Pub Topic:t1000-a"));
+}
