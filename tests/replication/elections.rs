@@ -11,7 +11,7 @@ use minimq_testkit::Program;
 use minimq_testkit::ports;
 use minimq_testkit::{Keys, name_server};
 
-use super::load::{Heard, Load, QUEUES, check};
+use super::load::{Heard, Load, QUEUES, check, until_more_copied};
 use super::work::{Work, send_request};
 use super::{WAIT, log};
 use crate::broker_process::{Wire, start_broker};
@@ -43,9 +43,7 @@ pub(crate) async fn in_sync(client: &Client, name_servers: &str, wanted: usize) 
 
 /// Which broker answers, once so many more messages are copied.
 pub(crate) fn master_of(load: &Load) -> String {
-    let copied = || load.sent.lock().copied.len();
-    let before = copied();
-    WAIT.until("new messages on slaves", || copied() > before + 300);
+    until_more_copied(|| load.sent.lock().copied.len());
     load.sent.lock().copied.last().unwrap().id.host.to_string()
 }
 

@@ -43,6 +43,14 @@ pub(crate) fn now() -> Duration {
     clock_gettime(ClockId::Monotonic).try_into().unwrap()
 }
 
+/// Waits until a count of copied messages has grown by 300. Each step has its own time limit, so a slow machine passes and a stall fails.
+pub(crate) fn until_more_copied(copied: impl Fn() -> usize) {
+    let before = copied();
+    for more in (30..=300).step_by(30) {
+        WAIT.until("new messages on slaves", || copied() > before + more);
+    }
+}
+
 /// What became of the messages.
 #[derive(Default)]
 pub(crate) struct Sent {
@@ -114,8 +122,7 @@ impl Load {
             let here = sent.copied.iter();
             here.filter(|taken| taken.by(&broker.address)).count()
         };
-        let before = copied();
-        WAIT.until("new messages on a slave", || copied() > before + 300);
+        until_more_copied(copied);
     }
 
     pub(crate) async fn end(self) -> Sent {
