@@ -1,7 +1,7 @@
 //! A reset moves exactly what it names, and fewer queues hide no message.
 
 use minimq_protocol::Command;
-use minimq_protocol::body::ResetOffsetBody;
+use minimq_protocol::body::{ResetOffsetBody, TopicStatsTable};
 use minimq_protocol::code::request;
 
 use super::costs::refused;
@@ -131,6 +131,16 @@ async fn a_topic_keeps_a_queue_until_every_group_has_consumed_it() {
     )
     .await;
     done(&broker, queues("T", 2, 1)).await;
+    let stats = broker
+        .call(Command::request(request::GET_TOPIC_STATS_INFO).with_ext("topic", "T"))
+        .await;
+    assert_eq!(
+        TopicStatsTable::from_json(&stats.body)
+            .unwrap()
+            .offset_table
+            .len(),
+        2
+    );
     // What is in flight may have to come again.
     assert_eq!(receive(&broker).await.len(), 6);
     refused(&broker, fewer(), "G has not consumed").await;

@@ -7,7 +7,7 @@ use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     ConsumeProgress, ConsumeStats, ConsumeStatsList, MessageQueue, OffsetWrapper,
-    QueryCorrectionOffsetBody, QueueProgress, TopicOffset, TopicStatsTable,
+    QueryCorrectionOffsetBody, QueueProgress, TopicConfig, TopicOffset, TopicStatsTable,
 };
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
@@ -107,7 +107,7 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
         if has_left(broker, group, &topic) || !rights.sees(group, &topic) {
             continue;
         }
-        let queues = settings.read_queue_nums.min(MAX_QUEUES);
+        let queues = queues_in_use(&settings);
         add_progress(broker, group, &topic, queues, &mut offsets);
         body.consume_tps += broker.stats.group_tps(&topic, group);
     }
@@ -157,13 +157,7 @@ pub(crate) fn stats_of_all_groups(
                 continue;
             }
             let mut table = BTreeMap::new();
-            add_progress(
-                broker,
-                &group,
-                &topic,
-                settings.write_queue_nums.min(MAX_QUEUES),
-                &mut table,
-            );
+            add_progress(broker, &group, &topic, queues_in_use(&settings), &mut table);
             // A group may have committed any number.
             body.total_diff = table
                 .values()
@@ -194,7 +188,7 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
         .ok_or_else(|| topic_missing(topic))?;
     let reader = broker.store.reader();
     let mut body = TopicStatsTable::default();
-    for queue_id in 0..settings.write_queue_nums.min(MAX_QUEUES) {
+    for queue_id in 0..queues_in_use(&settings) {
         let min_offset = reader.min_offset(topic, queue_id).get().max(0);
         let max_offset = reader.max_offset(topic, queue_id).get().max(0);
         let last = (max_offset > 0)
@@ -250,4 +244,12 @@ pub(crate) fn correction_offsets(
         correction_offsets: least,
     };
     Ok(success(request).with_body(body.to_wire()))
+}
+
+/// Messages wait in the queues that are only read, and in those that are only written.
+pub(super) fn queues_in_use(topic: &TopicConfig) -> i32 {
+    topic
+        .read_queue_nums
+        .max(topic.write_queue_nums)
+        .min(MAX_QUEUES)
 }

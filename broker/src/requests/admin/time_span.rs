@@ -7,10 +7,9 @@ use minimq_protocol::body::{MessageQueue, QueryConsumeTimeSpanBody, QueueTimeSpa
 use minimq_protocol::header::QueryConsumeTimeSpanRequest;
 
 use crate::services::Broker;
-use crate::state::MAX_QUEUES;
 
 use super::super::context::{Handled, success};
-use super::consumption::{store_time, topic_missing};
+use super::consumption::{queues_in_use, store_time, topic_missing};
 
 /// A time that is not known.
 const UNKNOWN: i64 = -1;
@@ -24,8 +23,7 @@ pub(crate) fn time_span(broker: &Arc<Broker>, request: &Command) -> Handled {
         .topics
         .get(topic)
         .ok_or_else(|| topic_missing(topic))?;
-    let spans =
-        (0..settings.write_queue_nums.min(MAX_QUEUES)).map(|id| span_of(broker, topic, group, id));
+    let spans = (0..queues_in_use(&settings)).map(|id| span_of(broker, topic, group, id));
     let body = QueryConsumeTimeSpanBody {
         consume_time_span_set: spans.collect(),
     };
