@@ -21,8 +21,15 @@ impl Broker {
         }
         // The cleaner's last look at the disks can be 10 s old.
         self.store.cleaner().check_disks();
+        let timers = self.waiting.waits.trouble();
         match (self.why_no_messages(), self.replication.why_behind()) {
-            (Some(trouble), _) if !trouble.is_waiting => return Some(trouble),
+            (Some(trouble), _) if !trouble.is_waiting => {
+                // A full disk can stop the timers too.
+                return Some(match timers {
+                    Some(timers) => Trouble::new(format!("{}; {timers}", trouble.reason)),
+                    None => trouble,
+                });
+            }
             (_, Some(behind)) => return Some(Trouble::new(behind)),
             (Some(waiting), None) => return Some(waiting),
             (None, None) => {}
@@ -32,7 +39,6 @@ impl Broker {
         let permission = self.config.get().broker.broker_permission;
         let unreadable = (!perm::is_readable(permission))
             .then(|| format!("consumers are refused (brokerPermission={permission})"));
-        let timers = self.waiting.waits.trouble();
         let reason = self.log.trouble().or(timers).or(rival).or(unreadable);
         reason
             .or_else(|| self.access.as_ref()?.trouble())

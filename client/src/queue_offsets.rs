@@ -81,19 +81,20 @@ impl Core {
         Ok(read::<GetMinOffsetResponse>(&addr, &answer)?.offset)
     }
 
-    /// Offset of the first message of a queue stored at or after a time, ms since 1970 (29).
+    /// Offset of the message nearest to a time, ms since 1970 (29). With the boundary `LOWER`, that of the first one from that time on.
     pub(crate) async fn offset_at(
         &self,
         source: Source,
         queue: &MessageQueue,
         timestamp: i64,
+        boundary_type: Option<&str>,
         timeout: Duration,
     ) -> Result<i64> {
         let header = SearchOffsetRequest {
             topic: &queue.topic,
             queue_id: queue.queue_id,
             timestamp,
-            boundary_type: Some("LOWER"),
+            boundary_type,
             bname: Some(&queue.broker_name),
         };
         let (addr, answer) = self

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 
-use super::support::{Lab, commit, finish, register_ghost, tool};
+use super::support::{Lab, WAIT, commit, finish, register_ghost, tool};
 
 /// The connections and requests that a test server has counted.
 #[derive(Debug, Default, Clone, Copy)]
@@ -66,6 +66,11 @@ fn a_command_has_one_connection_to_each_server() {
     let (name_server, name_counts) = counting_proxy(lab.name_server());
     let (broker, broker_counts) = counting_proxy(lab.broker(0));
     register_ghost(&lab, "broker-p", &broker);
+    // After its next registration, the real broker asks the new set for its filters. That connection is not the tool's.
+    lab.ok("updateTopic -b broker-a -t Registered");
+    WAIT.until("the broker's question", || {
+        broker_counts.lock().unwrap().requests > 0
+    });
     for (line, requests) in [
         ("consumerProgress", 40),
         ("clusterDiagnose", 40),
@@ -100,6 +105,10 @@ fn together(waiting: &Arc<Waiting>, wanted: usize) -> String {
             thread::spawn(move || {
                 while let Some(frame) = frame(&mut stream) {
                     let request = minimq_protocol::frame::parse(Bytes::from(frame)).unwrap();
+                    // This comes from the real broker, not from the tool.
+                    if request.code == request::GET_DEPLOYED_FILTERS {
+                        continue;
+                    }
                     let mut now = waiting.now.lock().unwrap();
                     now.0 += 1;
                     now.1 = now.1.max(now.0);

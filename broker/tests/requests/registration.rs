@@ -119,13 +119,21 @@ async fn name_servers_are_notified_of_start_changes_and_stop() {
     drop(gone);
     let broker = Harness::start(&[&list]).await;
     for server in &servers {
-        let codes = server.codes();
+        let mut codes = server.codes();
+        // The broker also asks for the other sets, to compare its filters with theirs: before it registers, and again later.
+        let mut later = codes.split_off(3);
+        later.retain(|code| *code != request::GET_BROKER_CLUSTER_INFO);
+        codes.extend(later);
         assert_eq!(
             codes,
-            [request::GET_BROKER_CLUSTER_INFO, request::REGISTER_BROKER],
+            [
+                request::GET_BROKER_CLUSTER_INFO,
+                request::GET_BROKER_CLUSTER_INFO,
+                request::REGISTER_BROKER
+            ],
             "once, before it is ready, after a look whether another is master"
         );
-        let first = server.received.lock().unwrap()[1].clone();
+        let first = server.received.lock().unwrap()[2].clone();
         let header: RegisterBrokerRequest<'_> = first.header().unwrap();
         assert_eq!(
             (header.broker_name, header.cluster_name, header.broker_id),

@@ -124,12 +124,6 @@ async fn a_time_after_the_last_message_is_the_end_of_the_queue() {
 async fn a_topic_keeps_a_queue_until_every_group_has_consumed_it() {
     let broker = filled().await;
     let fewer = || queues("T", 1, 1);
-    refused(
-        &broker,
-        fewer(),
-        "no group has consumed wait in queue 1 of T (3 of them)",
-    )
-    .await;
     done(&broker, queues("T", 2, 1)).await;
     let stats = broker
         .call(Command::request(request::GET_TOPIC_STATS_INFO).with_ext("topic", "T"))

@@ -46,7 +46,7 @@ impl Admin {
     /// Offset of the first message of a queue stored at or after a time, ms (29).
     pub async fn search_offset(&self, queue: &MessageQueue, timestamp: i64) -> Result<i64> {
         self.core
-            .offset_at(Source::Any, queue, timestamp, self.timeout)
+            .offset_at(Source::Any, queue, timestamp, Some("LOWER"), self.timeout)
             .await
     }
 

@@ -146,7 +146,7 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
                 .ok()?
                 .filter(|offset| *offset > 0)?;
             let after = core
-                .offset_at(Source::Master, queue, offsets.last_timestamp, TIMEOUT)
+                .offset_at(Source::Master, queue, offsets.last_timestamp, None, TIMEOUT)
                 .await
                 .ok()?;
             Some(after <= core.min_offset(Source::Master, queue, TIMEOUT).await.ok()?)
@@ -166,7 +166,7 @@ async fn first_offset(core: &Core, queue: &MessageQueue, from: StartFrom) -> Res
         StartFrom::End | StartFrom::Time(_) if retry => Ok(0),
         StartFrom::End => core.max_offset(Source::Master, queue, TIMEOUT).await,
         StartFrom::Time(timestamp) => {
-            core.offset_at(Source::Master, queue, timestamp, TIMEOUT)
+            core.offset_at(Source::Master, queue, timestamp, None, TIMEOUT)
                 .await
         }
     }

@@ -379,7 +379,7 @@ impl PullConsumer {
         engine.core.route(&queue.topic).await?;
         engine
             .core
-            .offset_at(Source::Master, &queue, timestamp, TIMEOUT)
+            .offset_at(Source::Master, &queue, timestamp, None, TIMEOUT)
             .await
     }
 

@@ -8,7 +8,7 @@ use crate::state::MAX_QUEUES;
 use super::Positions;
 
 impl Positions {
-    /// Refuses to lower `readQueueNums` to `queues` while a message waits in one of the other queues.
+    /// Refuses to lower `readQueueNums` to `queues` while a message waits for a group in one of the other queues.
     pub(crate) fn keep_unread_queues(&self, topic: &str, queues: i32) -> Result<(), Refusal> {
         let before = self
             .topics
@@ -30,13 +30,13 @@ impl Positions {
                 .iter()
                 .map(|group| (self.position(group, topic, queue_id), group))
                 .min();
-            let (position, who) = match slowest {
-                Some((position, group)) => (position.max(start), format!("{group} has not")),
-                None => (start, "no group has".to_owned()),
+            let Some((position, group)) = slowest else {
+                break;
             };
+            let position = position.max(start);
             if position < end {
                 return Err(Refusal::error(format!(
-                    "readQueueNums is {queues}, but messages that {who} consumed wait in queue {queue_id} of {topic} \
+                    "readQueueNums is {queues}, but messages that {group} has not consumed wait in queue {queue_id} of {topic} \
                      ({} of them): lower writeQueueNums first, and readQueueNums when they are consumed. \
                      `mqadmin skipAccumulatedMessage` lets a group give them up",
                     end - position

@@ -191,6 +191,9 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
     for queue_id in 0..queues_in_use(&settings) {
         let min_offset = reader.min_offset(topic, queue_id).get().max(0);
         let max_offset = reader.max_offset(topic, queue_id).get().max(0);
+        if queue_id >= settings.write_queue_nums && min_offset >= max_offset {
+            continue;
+        }
         let last = (max_offset > 0)
             .then(|| store_time(broker, topic, queue_id, max_offset - 1))
             .flatten();

@@ -331,8 +331,10 @@ fn users_and_their_entries_are_limited() {
     };
     grant(0..1000, "-*").unwrap();
     let too_many_prefixes = grant(1000..1001, "-*");
-    let too_large = grant(0..45_000, &"x".repeat(120));
     create(1..10_000).unwrap();
+    // One request cannot hold that much.
+    let too_large =
+        (0..3).try_for_each(|part| grant(part * 15_000..(part + 1) * 15_000, &"x".repeat(120)));
     for (refused, limit) in [
         (too_many_prefixes, "1000 entries"),
         (too_large, "8 MiB"),
