@@ -418,7 +418,9 @@ final class Basic {
             that(none.getNextBeginOffset() > 0, "moves on: " + none);
             equal(PullStatus.NO_NEW_MSG, r.pull(queue, "*", 50, 5).getPullStatus(), "at the end");
             equal(List.of(PullStatus.OFFSET_ILLEGAL, 50L), List.of(r.pull(queue, "*", 500, 5).getPullStatus(), r.pull(queue, "*", 500, 5).getNextBeginOffset()), "past the end");
-            equal(List.of(0L, 50L, 0L, 49L), List.of(r.minOffset(queue), r.maxOffset(queue), r.searchOffset(queue, before - 60_000), r.searchOffset(queue, System.currentTimeMillis() + 60_000)), "offsets");
+            // A 4.x client asks for the nearest message. A 5.x client asks for the lower bound, which here is the queue's end.
+            long afterTheLastMessage = Checks.CLIENT_4 ? 49 : 50;
+            equal(List.of(0L, 50L, 0L, afterTheLastMessage), List.of(r.minOffset(queue), r.maxOffset(queue), r.searchOffset(queue, before - 60_000), r.searchOffset(queue, System.currentTimeMillis() + 60_000)), "offsets");
             r.updateConsumeOffset(queue, 20);
             r.getOffsetStore().persist(queue);
             r.getOffsetStore().persistAll(Set.of(queue));
