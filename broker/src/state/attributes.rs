@@ -1,11 +1,33 @@
 //! The attributes that a topic may have, and how a request changes them.
 
+use std::ops::RangeInclusive;
+
 use minimq_protocol::body::{Attributes, TopicExtras};
 
-/// A key, the values that this broker honours, and whether it may be removed.
-const KNOWN: [(&str, &[&str], bool); 4] = [
-    ("cleanup.policy", &["DELETE"], false),
-    (
+/// An attribute of a topic or a group.
+pub(crate) struct Attribute {
+    pub(crate) key: &'static str,
+    values: Values,
+    /// It cannot be removed once it is set.
+    is_fixed: bool,
+}
+
+/// The values that this broker honours.
+enum Values {
+    OneOf(&'static [&'static str]),
+    Number {
+        range: RangeInclusive<i64>,
+        unit: &'static str,
+    },
+}
+
+/// How long the topic keeps its messages. As in RocketMQ 5.x, -1 and 0 leave that to the broker.
+pub(crate) const RESERVE_TIME: Attribute =
+    Attribute::number("reserve.time", -1..=i64::MAX, "hours");
+
+const KNOWN: &[Attribute] = &[
+    Attribute::one_of("cleanup.policy", &["DELETE"]).fixed(),
+    Attribute::one_of(
         "message.type",
         &[
             "NORMAL",
@@ -16,25 +38,88 @@ const KNOWN: [(&str, &[&str], bool); 4] = [
             "MIXED",
             "UNSPECIFIED",
         ],
-        true,
     ),
-    ("queue.type", &["SimpleCQ"], false),
-    // Other values are for tiered storage.
-    ("reserve.time", &["-1"], true),
+    Attribute::one_of("queue.type", &["SimpleCQ"]).fixed(),
+    RESERVE_TIME,
 ];
 
-fn check(key: &str, value: &str) -> Result<(), String> {
-    match KNOWN.iter().find(|(known, ..)| *known == key) {
-        Some((_, values, _)) if values.contains(&value) => Ok(()),
-        Some((_, values, _)) => Err(format!(
-            "the attribute {key}={value} is not supported: it may be {}",
-            values.join(", ")
-        )),
-        None => Err(format!(
-            "the attribute {key} is not supported: a topic may have {}",
-            KNOWN.map(|(known, ..)| known).join(", ")
-        )),
+impl Attribute {
+    /// An attribute whose value is a whole number. `unit` is a plural, such as "seconds".
+    pub(super) const fn number(
+        key: &'static str,
+        range: RangeInclusive<i64>,
+        unit: &'static str,
+    ) -> Self {
+        Self {
+            key,
+            values: Values::Number { range, unit },
+            is_fixed: false,
+        }
     }
+
+    const fn one_of(key: &'static str, values: &'static [&'static str]) -> Self {
+        Self {
+            key,
+            values: Values::OneOf(values),
+            is_fixed: false,
+        }
+    }
+
+    const fn fixed(mut self) -> Self {
+        self.is_fixed = true;
+        self
+    }
+
+    /// The value of this numeric attribute, if it is set.
+    pub(crate) fn number_in(&self, attributes: &Option<Attributes>) -> Option<i64> {
+        attributes.as_ref()?.get(self.key)?.parse().ok()
+    }
+
+    fn check(&self, value: &str) -> Result<(), String> {
+        let key = self.key;
+        match &self.values {
+            Values::OneOf(values) if values.contains(&value) => Ok(()),
+            Values::OneOf(values) => Err(format!(
+                "the attribute {key}={value} is not supported: it may be {}",
+                values.join(", ")
+            )),
+            Values::Number { range, .. }
+                if value.parse().is_ok_and(|number| range.contains(&number)) =>
+            {
+                Ok(())
+            }
+            Values::Number { range, unit } => {
+                let bounds = match *range.end() {
+                    i64::MAX => format!("{} or more", range.start()),
+                    most => format!("from {} to {most}", range.start()),
+                };
+                Err(format!(
+                    "the attribute {key} is {value}, it must be {bounds} (a whole number of {unit})"
+                ))
+            }
+        }
+    }
+}
+
+/// Checks an attribute against those that an `owner`, such as "topic", may have.
+pub(super) fn check_among(
+    known: &[Attribute],
+    owner: &str,
+    key: &str,
+    value: &str,
+) -> Result<(), String> {
+    let Some(attribute) = known.iter().find(|attribute| attribute.key == key) else {
+        let keys: Vec<&str> = known.iter().map(|attribute| attribute.key).collect();
+        return Err(format!(
+            "the attribute {key} is not supported: a {owner} may have {}",
+            keys.join(", ")
+        ));
+    };
+    attribute.check(value)
+}
+
+fn check(key: &str, value: &str) -> Result<(), String> {
+    check_among(KNOWN, "topic", key, value)
 }
 
 /// The extras after these changes, whose keys have signs. Attributes that are not named stay.
@@ -57,11 +142,7 @@ pub(crate) fn changed(
                     "the attribute {key} cannot be removed: the topic does not have it"
                 ));
             }
-            Some(("-", key))
-                if KNOWN
-                    .iter()
-                    .any(|(known, _, may_go)| *known == key && !may_go) =>
-            {
+            Some(("-", key)) if KNOWN.iter().any(|known| known.key == key && known.is_fixed) => {
                 return Err(format!(
                     "the attribute {key} cannot be removed: it is fixed"
                 ));

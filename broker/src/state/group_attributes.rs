@@ -2,27 +2,22 @@
 
 use minimq_protocol::body::{Attributes, GroupExtras};
 
-const PRIORITY_FACTOR: &str = "priority.factor";
+use super::attributes::{Attribute, check_among};
+
+const PRIORITY_FACTOR: Attribute = Attribute::number("priority.factor", 0..=100, "percent");
+
+const KNOWN: &[Attribute] = &[PRIORITY_FACTOR];
 
 /// The percentage of a group's requests that get the highest priorities first.
 pub(crate) fn priority_factor(extras: &GroupExtras) -> u8 {
-    let value = extras
-        .attributes
-        .as_ref()
-        .and_then(|all| all.get(PRIORITY_FACTOR));
-    value.and_then(|value| value.parse().ok()).unwrap_or(100)
+    let factor = PRIORITY_FACTOR.number_in(&extras.attributes);
+    factor
+        .and_then(|factor| factor.try_into().ok())
+        .unwrap_or(100)
 }
 
 fn check(key: &str, value: &str) -> Result<(), String> {
-    match (key, value.parse::<u8>()) {
-        (PRIORITY_FACTOR, Ok(0..=100)) => Ok(()),
-        (PRIORITY_FACTOR, _) => Err(format!(
-            "the attribute {key} is {value}, it must be from 0 to 100"
-        )),
-        _ => Err(format!(
-            "the attribute {key} is not supported: a group may have {PRIORITY_FACTOR}"
-        )),
-    }
+    check_among(KNOWN, "group", key, value)
 }
 
 /// The attributes after these changes. Those that are not named stay. A key without a sign is set, because tools write back the

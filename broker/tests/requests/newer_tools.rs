@@ -247,7 +247,7 @@ async fn what_the_broker_cannot_honour_is_refused_by_name_and_changes_nothing() 
             "COMPACTION",
         ),
         ("+message.type=LITE", "LITE"),
-        ("+reserve.time=1000", "reserve.time=1000"),
+        ("+reserve.time=-2", "reserve.time is -2"),
         ("+colour=red", "colour"),
         ("message.type=FIFO", "must be +key=value or -key"),
         ("+message.type", "must be +key=value or -key"),
