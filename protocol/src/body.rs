@@ -6,6 +6,7 @@
 //! an `Option`.
 
 mod acl;
+mod archive;
 mod connection;
 mod consume_queue;
 mod consumption;
@@ -32,6 +33,7 @@ mod users;
 #[doc(hidden)]
 pub use crate::json::{BodyError, Flavour};
 pub use acl::*;
+pub use archive::*;
 pub use connection::*;
 pub use consume_queue::*;
 pub use consumption::*;

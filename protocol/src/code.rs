@@ -168,6 +168,11 @@ codes! {
         CHECK_ACCESS = 31050, "B, our own: whether a user may do something, and by which rule.";
         REPORT_PROXY = 31060, "N, our own: a proxy is there.";
         GET_PROXIES = 31061, "N, our own: the proxies that have reported.";
+        PURGE_TOPIC = 31070, "B, our own: removes a topic's messages, or those before a time.";
+        GET_ARCHIVE_STATUS = 31071, "B, our own: the state of its archive, and how far back topics reach.";
+        VERIFY_ARCHIVE = 31072, "B, our own: reads and checks some segments of its archive.";
+        ADOPT_ARCHIVE = 31073, "B, our own: becomes the owner of its archive.";
+        FIND_ARCHIVE_ORPHANS = 31074, "B, our own: lists or removes objects of its archive that it does not use.";
         POP_MESSAGE = 200050, "B: receives messages, which are then invisible for the group, as in 5.x.";
         ACK_MESSAGE = 200051, "B: acknowledges a received message.";
         CHANGE_MESSAGE_INVISIBLETIME = 200053, "B: sets when a received message comes again.";

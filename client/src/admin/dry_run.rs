@@ -53,6 +53,9 @@ const CHANGING: &[i32] = &[
     request::DETACH_FILTER,
     request::ELECT_MASTER,
     request::CLEAN_BROKER_DATA,
+    request::PURGE_TOPIC,
+    request::ADOPT_ARCHIVE,
+    request::FIND_ARCHIVE_ORPHANS,
 ];
 
 /// A request that a dry run did not send.

@@ -19,6 +19,7 @@ mod offsets;
 mod own;
 mod receiving;
 mod remedies;
+mod retention;
 mod timers;
 mod topics;
 mod traces;

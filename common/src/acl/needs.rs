@@ -237,6 +237,11 @@ pub const TABLE: &[Row] = {
             ],
         },
         Row {
+            what: "the state of the archive",
+            codes: &[GET_ARCHIVE_STATUS],
+            asks: &[Topic("topic", See), Entries(See)],
+        },
+        Row {
             what: "all topics, all groups",
             codes: &[GET_ALL_TOPIC_CONFIG, GET_ALL_SUBSCRIPTIONGROUP_CONFIG],
             asks: &[Entries(List)],
@@ -289,8 +294,8 @@ pub const TABLE: &[Row] = {
             asks: &[Body(Create)],
         },
         Row {
-            what: "delete a topic",
-            codes: &[DELETE_TOPIC_IN_BROKER],
+            what: "delete or purge a topic",
+            codes: &[DELETE_TOPIC_IN_BROKER, PURGE_TOPIC],
             asks: &[Topic("topic", Delete)],
         },
         Row {
@@ -355,6 +360,11 @@ pub const TABLE: &[Row] = {
                 DETACH_FILTER,
                 BEGIN_BACKUP,
             ],
+            asks: &[Cluster(Admin)],
+        },
+        Row {
+            what: "verify or adopt the archive; list or remove its orphans",
+            codes: &[VERIFY_ARCHIVE, ADOPT_ARCHIVE, FIND_ARCHIVE_ORPHANS],
             asks: &[Cluster(Admin)],
         },
         Row {
@@ -465,4 +475,8 @@ pub const BROKER_ADMIN_CODES: &[i32] = &[
     request::DETACH_FILTER,
     request::BEGIN_BACKUP,
     request::READ_LOG,
+    request::PURGE_TOPIC,
+    request::VERIFY_ARCHIVE,
+    request::ADOPT_ARCHIVE,
+    request::FIND_ARCHIVE_ORPHANS,
 ];

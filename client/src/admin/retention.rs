@@ -1,0 +1,104 @@
+//! Purges, and a broker's archive. Only brokers of mini-MQ know these requests.
+
+use std::time::Duration;
+
+use minimq_protocol::Command;
+use minimq_protocol::body::{ArchiveAdoption, ArchiveCheck, ArchiveOrphans, ArchiveStatus};
+use minimq_protocol::code::request;
+use minimq_protocol::header::{
+    ArchiveOrphansRequest, GetArchiveStatusRequest, PurgeTopicRequest, PurgeTopicResponse,
+    VerifyArchiveRequest,
+};
+
+use super::{Admin, body, header};
+use crate::error::Result;
+
+/// The least time limit of a request for which the broker reads or lists its archive.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(300);
+
+impl Admin {
+    /// Removes a topic's messages at a master, or those that were stored before a time (31070). Groups and queue offsets stay.
+    /// Returns how many messages were removed.
+    pub async fn purge_topic(
+        &self,
+        addr: &str,
+        topic: &str,
+        before_ms: Option<i64>,
+    ) -> Result<i64> {
+        let mut fields = PurgeTopicRequest::default();
+        fields.topic = topic;
+        fields.before = before_ms;
+        let request = Command::request_with(request::PURGE_TOPIC, &fields);
+        let answer = self.call_long(addr, request).await?;
+        Ok(header::<PurgeTopicResponse>(addr, &answer)?.count)
+    }
+
+    /// The state of a broker's archive, with one topic or with all that have a time of their own (31071).
+    pub async fn archive_status(&self, addr: &str, topic: Option<&str>) -> Result<ArchiveStatus> {
+        let mut fields = GetArchiveStatusRequest::default();
+        fields.topic = topic;
+        let request = Command::request_with(request::GET_ARCHIVE_STATUS, &fields);
+        body(
+            addr,
+            &self.call(addr, request).await?,
+            ArchiveStatus::from_json,
+        )
+    }
+
+    /// Lets a broker read and check every segment of its archive, or of one topic (31072).
+    pub async fn verify_archive(&self, addr: &str, topic: Option<&str>) -> Result<ArchiveCheck> {
+        let mut total = ArchiveCheck::default();
+        loop {
+            let mut fields = VerifyArchiveRequest::default();
+            fields.topic = topic;
+            fields.after = total.next.as_deref();
+            let request = Command::request_with(request::VERIFY_ARCHIVE, &fields);
+            let answer = self.call_archive(addr, request).await?;
+            let part = body(addr, &answer, ArchiveCheck::from_json)?;
+            total.segments = total.segments.saturating_add(part.segments);
+            total.messages = total.messages.saturating_add(part.messages);
+            total.bytes = total.bytes.saturating_add(part.bytes);
+            total.faults.extend(part.faults);
+            total.next = part.next;
+            if total.next.is_none() {
+                return Ok(total);
+            }
+        }
+    }
+
+    /// Makes a master the owner of its archive, as is needed after a restore (31073). The former owner can then only read it.
+    pub async fn adopt_archive(&self, addr: &str) -> Result<ArchiveAdoption> {
+        let request = Command::request(request::ADOPT_ARCHIVE);
+        if self.write_down(addr, &request).is_some() {
+            return Ok(ArchiveAdoption::default());
+        }
+        let answer = self.call_archive(addr, request).await?;
+        body(addr, &answer, ArchiveAdoption::from_json)
+    }
+
+    /// The objects in a broker's archive that it does not use (31074).
+    pub async fn archive_orphans(&self, addr: &str) -> Result<ArchiveOrphans> {
+        let request = Command::request(request::FIND_ARCHIVE_ORPHANS);
+        let answer = self.call_archive(addr, request).await?;
+        body(addr, &answer, ArchiveOrphans::from_json)
+    }
+
+    /// Removes the [orphans](Self::archive_orphans) of a master's archive, and returns them (31074).
+    pub async fn remove_archive_orphans(&self, addr: &str) -> Result<ArchiveOrphans> {
+        let mut fields = ArchiveOrphansRequest::default();
+        fields.remove = true;
+        let request = Command::request_with(request::FIND_ARCHIVE_ORPHANS, &fields);
+        if self.write_down(addr, &request).is_some() {
+            return self.archive_orphans(addr).await;
+        }
+        let answer = self.call_archive(addr, request).await?;
+        body(addr, &answer, ArchiveOrphans::from_json)
+    }
+
+    /// Sends the request also in a dry run.
+    async fn call_archive(&self, addr: &str, request: Command) -> Result<Command> {
+        self.core
+            .call(addr, request, self.timeout.max(ARCHIVE_TIMEOUT))
+            .await
+    }
+}
