@@ -29,6 +29,7 @@ use crate::opening::Opened;
 use crate::produce::Sends;
 use crate::registration::Registrar;
 use crate::requests::outgoing::{ConnectedFilterServers, ConnectedProducers, RemotePeers};
+use crate::retention::Retention;
 use crate::services::{Broker, CopiesWaiting};
 use crate::statistics::Stats;
 use crate::transaction::{Asker, Producers, Transactions};
@@ -200,6 +201,17 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         rewinds: Rewinds::default(),
         new_queues: NewQueues::default(),
     });
+    let retention = Arc::new(Retention {
+        clock: clock.clone(),
+        store: store.clone(),
+        log: log.clone(),
+        topics: tables.topics.clone(),
+        floors: tables.floors.clone(),
+        catalog: catalog.clone(),
+        positions: positions.clone(),
+        stopping: stopping.clone(),
+        rounds: Mutex::default(),
+    });
     let retries = Arc::new(Retries {
         config: config.clone(),
         identity: identity.clone(),
@@ -355,6 +367,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         sends,
         locking,
         positions,
+        retention,
         retries,
         filters,
         pulls,

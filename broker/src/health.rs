@@ -48,6 +48,8 @@ impl Broker {
                     .trouble(&name_servers_of(&self.config.get()))
             })
             .map(Trouble::new)
+            // Producers and consumers are served all the same.
+            .or_else(|| Some(Trouble::new(self.retention.trouble()?).waiting()))
             // A filter server may be started only when its broker is ready.
             .or_else(|| Some(Trouble::new(self.filters.trouble()?).waiting()))
     }

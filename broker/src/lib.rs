@@ -34,6 +34,7 @@ mod opening;
 mod produce;
 mod registration;
 mod requests;
+mod retention;
 mod services;
 mod settle;
 #[cfg(test)]

@@ -30,6 +30,7 @@ use crate::log::Log;
 use crate::log::slaves::Slaves;
 use crate::produce::Sends;
 use crate::registration::Registrar;
+use crate::retention::Retention;
 use crate::state::{DelayQueue, Deployed, GroupTable, OffsetTable, QueueLocks, TopicTable};
 use crate::statistics::Stats;
 use crate::transaction::{Asker, Transactions};
@@ -148,6 +149,7 @@ pub struct Broker {
     pub(crate) sends: Arc<Sends>,
     pub(crate) locking: Arc<Locking>,
     pub(crate) positions: Arc<Positions>,
+    pub(crate) retention: Arc<Retention>,
     pub(crate) retries: Arc<Retries>,
     pub(crate) filters: Arc<Filters>,
     pub(crate) pulls: Arc<Pulls>,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::retention::Tier;
 use crate::services::Broker;
 
 /// How often a thread that waits for the store looks whether the broker stops.
@@ -13,6 +14,7 @@ impl Broker {
     ///
     /// * every stored message can be pulled and found by its key, unless it is hidden until slaves have it;
     /// * a master has tried to deliver every delayed or timed message that is due by its clock;
+    /// * a master has removed the expired messages of topics that begin on its own disk;
     /// * the journal of a master has all commits, and a slave has applied what its master has confirmed;
     /// * the name servers that answer know all changes of topics.
     ///
@@ -24,7 +26,11 @@ impl Broker {
             self.delay.next_round().await;
             let broker = self.clone();
             // What fails here is logged by the next tick.
-            let _ = tokio::task::spawn_blocking(move || broker.replication.tend_journal()).await;
+            let _ = tokio::task::spawn_blocking(move || {
+                broker.retention.expire(Tier::Local);
+                broker.replication.tend_journal()
+            })
+            .await;
             self.dispatched_and_indexed().await;
             self.registration.all_told().await;
         };

@@ -14,6 +14,7 @@ use crate::base::{Refusal, in_thread};
 use crate::requests::access::watch_access;
 use crate::requests::outgoing::{AttachmentCheck, send_notices};
 use crate::requests::withdrawal::enforce_withdrawals;
+use crate::retention::Tier;
 use crate::services::Broker;
 
 /// How long commits of offsets are gathered.
@@ -49,6 +50,8 @@ impl Broker {
         self.spawn_all([
             Box::pin(keep_journal(self.clone())),
             Box::pin(self.transactions.clone().check_transactions()),
+            Box::pin(self.retention.clone().keep_expiring(Tier::Local)),
+            Box::pin(self.retention.clone().keep_expiring(Tier::Archive)),
             Box::pin(watch_slaves(self.clone())),
             Box::pin(self.replication.clone().take_part_in_elections()),
         ]);

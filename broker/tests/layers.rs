@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// The folders of `src`, and the files directly in it, from the bottom up. Each may import only those before it.
-const ORDER: [&str; 46] = [
+const ORDER: &[&str] = &[
     "config",
     "base",
     "statistics",
@@ -26,6 +26,7 @@ const ORDER: [&str; 46] = [
     "consume/pull",
     "consume/receive",
     "consume",
+    "retention",
     "ha",
     "registration",
     "services",

@@ -11,10 +11,11 @@ pub(crate) enum Peer {
     FilterServers,
     Slaves,
     OtherSets,
+    Archive,
 }
 
 /// Turns for the work that waits for each kind of [`Peer`]. One that is silent holds up only the requests that need it.
-pub(crate) struct PeerTurns([Arc<Semaphore>; 4]);
+pub(crate) struct PeerTurns([Arc<Semaphore>; 5]);
 
 impl PeerTurns {
     /// With so many turns for each kind.

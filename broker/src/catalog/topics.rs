@@ -14,7 +14,7 @@ use super::Catalog;
 
 impl Catalog {
     /// Refuses names that are no topics' or are the system's own.
-    fn check_name(&self, topic: &str) -> Result<(), Refusal> {
+    pub(crate) fn check_name(&self, topic: &str) -> Result<(), Refusal> {
         name::validate_topic(topic).map_err(|error| Refusal::error(error.to_string()))?;
         let config = self.config.get();
         let keys = &config.broker;

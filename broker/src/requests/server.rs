@@ -185,6 +185,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::UPDATE_AND_CREATE_TOPIC => cx.slow(command, topics::update_and_create),
         request::UPDATE_AND_CREATE_TOPIC_LIST => cx.slow(command, topics::update_and_create_list),
         request::DELETE_TOPIC_IN_BROKER => cx.slow(command, topics::delete),
+        request::PURGE_TOPIC => cx.slow_with(Peer::Archive, command, topics::purge),
         request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
             cx.slow(command, groups::update_and_create);
         }

@@ -1,19 +1,26 @@
 //! Requests to create, change, delete and show topics: codes 17 and 215 (`AdminBrokerProcessor` of RocketMQ 4.9.8), and
-//! 18 and 351 of 5.x.
+//! 18 and 351 of 5.x. Code 31070 purges one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     FullTopic, TopicConfig, TopicFilterType, TopicsToSet, attribute_changes,
 };
 use minimq_protocol::code::response;
-use minimq_protocol::header::{CreateTopicRequest, DeleteTopicRequest, GetTopicConfigRequest};
+use minimq_protocol::header::{
+    CreateTopicRequest, DeleteTopicRequest, GetTopicConfigRequest, PurgeTopicRequest,
+    PurgeTopicResponse,
+};
 
 use crate::base::Refusal;
 use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, success, success_default_remark};
+
+/// How long a purge by time waits until the queues have the messages that were stored before it.
+const DISPATCH_WAIT: Duration = Duration::from_secs(5);
 
 /// Code 17.
 pub(crate) fn update_and_create(
@@ -61,6 +68,25 @@ pub(crate) fn delete(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
         broker.pulls.release_pulls_of(topic);
     })?;
     Ok(PendingResponse::after(change, success(request)))
+}
+
+/// Code 31070.
+pub(crate) fn purge(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
+    broker.log.refuse_on_slave()?;
+    let header: PurgeTopicRequest<'_> = request.header()?;
+    let end = broker.store.log().max_offset();
+    if header.before.is_some() && !broker.store.dispatcher().wait_for(end, DISPATCH_WAIT) {
+        return Err(Refusal::error(
+            "nothing is purged: the newest messages still wait for the slaves or the disk, so try again",
+        ));
+    }
+    let (change, count) = broker.retention.purge(header.topic, header.before)?;
+    let mut answer = PurgeTopicResponse::default();
+    answer.count = count;
+    Ok(PendingResponse::after(
+        change,
+        success(request).with_header(&answer),
+    ))
 }
 
 /// Code 351.

@@ -10,6 +10,7 @@ use minimq_protocol::body::{
 };
 
 use super::finished_timers::BLOCK;
+use super::floors::Floor;
 use super::in_flight_queue::{Run, Step};
 
 /// The ends of queues are written as the offsets of this group, a name that no group can have. Releases up to `5dcdc27` give up a
@@ -23,6 +24,8 @@ pub(crate) enum Change {
     Topic(DataVersion, FullTopic),
     /// A topic is deleted, with the offsets of all groups and the messages before this record.
     TopicDeleted(DataVersion, String),
+    /// A topic's floor rises. The log offset 0 forgets the floor of a deleted topic.
+    Floor(String, Floor),
     /// The table of topics counts as changed, so that name servers read it again.
     TopicsVersion(DataVersion),
     Group(DataVersion, FullGroup),
@@ -119,6 +122,16 @@ impl Change {
         match self {
             Self::Topic(version, topic) => out.kind(1).version(version).bytes(&topic.to_wire()),
             Self::TopicDeleted(version, topic) => out.kind(2).version(version).text(topic),
+            Self::Floor(topic, floor) => {
+                out.kind(23)
+                    .text(topic)
+                    .number(floor.below)
+                    .number(floor.before_ms)
+                    .number(floor.firsts.len() as i64);
+                floor.firsts.iter().fold(&mut out, |out, (id, first)| {
+                    out.number((*id).into()).number(*first)
+                })
+            }
             Self::TopicsVersion(version) => out.kind(3).version(version),
             Self::Group(version, group) => out.kind(4).version(version).bytes(&group.to_wire()),
             Self::GroupDeleted(version, group) => out.kind(5).version(version).text(group),
@@ -278,6 +291,16 @@ impl Change {
                     .and_then(|share| share.try_into().ok())
                     .filter(|share| *share >= 0),
             },
+            23 => Self::Floor(
+                read.text()?,
+                Floor {
+                    below: read.number()?,
+                    before_ms: read.number()?,
+                    firsts: (0..read.number()?)
+                        .map(|_| read.small().zip(read.number()))
+                        .collect::<Option<_>>()?,
+                },
+            ),
             _ => return None,
         })
     }

@@ -108,6 +108,13 @@ impl Queue {
         self.runs.iter().map(|(start, run)| (*start, *run))
     }
 
+    /// The pending offsets below `end`, with their runs.
+    pub(crate) fn pending_below(&self, end: i64) -> impl Iterator<Item = (Range<i64>, Run)> {
+        self.runs
+            .range(..end)
+            .map(move |(start, run)| (*start..end.min(start + i64::from(run.len)), *run))
+    }
+
     /// The runs that may be handed out, those that have waited longest first.
     pub(crate) fn due(&self, now_ms: i64) -> impl Iterator<Item = (i64, Run)> {
         self.due_within(i64::MIN..now_ms)

@@ -11,6 +11,7 @@ use super::delay::DelayQueue;
 use super::deployed::Deployed;
 use super::ended::Ended;
 use super::finished_timers::FinishedTimers;
+use super::floors::Floors;
 use super::groups::GroupTable;
 use super::in_flight::Received;
 use super::in_flight_queue::Queue;
@@ -22,6 +23,7 @@ use super::topics::TopicTable;
 #[derive(Debug)]
 pub(crate) struct Tables {
     pub(crate) topics: Arc<TopicTable>,
+    pub(crate) floors: Arc<Floors>,
     pub(crate) groups: Arc<GroupTable>,
     pub(crate) offsets: Arc<OffsetTable>,
     pub(crate) locks: Arc<QueueLocks>,
@@ -38,6 +40,7 @@ impl Tables {
     pub(crate) fn empty(filters: Arc<RegisteredFilters>) -> Self {
         Self {
             topics: Arc::default(),
+            floors: Arc::default(),
             groups: Arc::default(),
             offsets: Arc::default(),
             locks: Arc::default(),
@@ -57,9 +60,11 @@ impl Tables {
                 self.topics.remove(version, &topic);
                 // A new topic starts at offset 0. Offsets of the old one would be beyond its end.
                 self.offsets.remove_topic(&topic);
+                self.floors.topic_deleted(&topic);
                 self.received.forget(None, Some(&topic));
                 self.received.forget_modes(None, Some(&topic));
             }
+            Change::Floor(topic, floor) => self.floors.apply(topic, floor),
             Change::TopicsVersion(version) => self.topics.set_version(version),
             Change::Group(version, group) => self.groups.set(version, group),
             Change::GroupDeleted(version, group) => {
@@ -127,6 +132,10 @@ impl Tables {
                 self.topics.entry(&topic.topic_name)?,
             )])
         });
+        let floors =
+            self.floors.topics().into_iter().filter_map(move |topic| {
+                Some(self.floors.get(&topic)?.changes(&topic, most_queues))
+            });
         let groups = self.groups.snapshot().1.into_iter().filter_map(|group| {
             Some(vec![Change::Group(
                 self.groups.version(),
@@ -157,6 +166,7 @@ impl Tables {
         // One item, because no other deployment may come between the parts of a module.
         let deployed = std::iter::once_with(move || self.deployed.changes(part).collect());
         topics
+            .chain(floors)
             .chain(groups)
             // These set offsets too. If a group has gone back to pulling, its own must come later.
             .chain(self.received.items(most_queues))
@@ -203,6 +213,7 @@ impl Tables {
     pub(crate) fn replace(&self, other: &Self) {
         // First, so that no topic is served without its filters.
         self.deployed.swap(&other.deployed);
+        self.floors.swap(&other.floors);
         self.topics.swap(&other.topics);
         self.groups.swap(&other.groups);
         self.offsets.swap(&other.offsets);

@@ -36,7 +36,7 @@ pub fn catalogue(store: &Store, first: i64) -> String {
         let begin = if queue.physical_end() <= first {
             queue.max_offset()
         } else {
-            queue.min_offset()
+            queue.stored_min()
         };
         if begin > 0 {
             let _ = writeln!(text, "{}\t{}\t{begin}", queue.topic(), queue.queue_id());

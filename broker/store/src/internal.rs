@@ -3,7 +3,7 @@
 pub use crate::heap::release_free_memory;
 pub use crate::io::simulated::{disk_after_kill, disk_without_threads};
 pub use crate::mend::{Patch, cut_at_first_hole, is_torn_by_power_cut, lost_journal_end, mend};
-pub use crate::numbering::{continue_queues, next_offsets, numbered_topics};
+pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, numbered_topics};
 pub use crate::sizes::shorter_log_files;
 pub use crate::store::{do_background_work, unused_topics};
 pub use crate::verify::verify_and_show;
@@ -14,6 +14,20 @@ use crate::{Store, StoreError};
 #[must_use]
 pub fn room(store: &Store) -> i64 {
     store.log_store().room()
+}
+
+/// The log offset below which a topic's messages are hidden; 0 if none are.
+#[must_use]
+pub fn floor(store: &Store, topic: &str) -> i64 {
+    store.queues().floor(topic)
+}
+
+/// Lets a topic's queues begin at a log offset, until the store is closed. 0 forgets the floor of a deleted topic.
+///
+/// # Errors
+/// When a queue cannot be read.
+pub fn set_floor(store: &Store, topic: &str, floor: i64) -> Result<(), StoreError> {
+    store.queues().set_floor(topic, floor)
 }
 
 /// Why the log cannot grow by a producer's message, if it cannot. That can happen below the disk's watermark, since a log file is large.

@@ -18,6 +18,14 @@ pub fn next_offsets(store: &Store, topic: &str) -> Vec<(i32, i64)> {
         .with_queues(|offsets| offsets.of_topic(topic).collect())
 }
 
+/// As [`next_offsets`], with the end that the log has at the same moment.
+#[must_use]
+pub fn next_offsets_at_end(store: &Store, topic: &str) -> (Vec<(i32, i64)>, PhysicalOffset) {
+    store
+        .log_store()
+        .with_queues(|offsets| (offsets.of_topic(topic).collect(), store.log().max_offset()))
+}
+
 /// Lets queues go on with at least these offsets, which they had when the log ended at `at`.
 pub fn continue_queues(store: &Store, topic: &str, ends: &[(i32, i64)], at: PhysicalOffset) {
     if store.is_deleted(topic, at) {

@@ -22,7 +22,17 @@ impl Positions {
     pub(crate) fn known_position(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let stored = self.offsets.get(group, topic, queue_id);
         let stored = stored.filter(|offset| *offset >= 0);
-        stored.or_else(|| self.clients.begun_at(group, topic, queue_id))
+        let known = stored.or_else(|| self.clients.begun_at(group, topic, queue_id))?;
+        Some(known.max(self.floor_offset(topic, queue_id)))
+    }
+
+    /// The offset below which a queue's messages have expired or were purged. No group has to consume them.
+    pub(crate) fn floor_offset(&self, topic: &str, queue_id: i32) -> i64 {
+        match self.log.tables().floors.first(topic, queue_id) {
+            0 => 0,
+            // The queue may not have its last purged messages yet.
+            first => first.min(self.store.reader().min_offset(topic, queue_id).get()),
+        }
     }
 
     /// Where the next pull of a group starts that has consumed a queue up to `consumed`. If a member has left, messages
@@ -43,15 +53,23 @@ impl Positions {
         topic: &str,
         queue_id: i32,
     ) -> Option<ReceivedQueue> {
+        let floor = self.floor_offset(topic, queue_id);
         let mut figures = self
             .log
             .tables()
             .received_queue((group, topic), queue_id, |queue| {
                 let mut figures = ReceivedQueue::default();
-                figures.oldest_offset = queue.lowest();
-                figures.cursor = queue.cursor();
+                figures.oldest_offset = queue.lowest().max(floor);
+                figures.cursor = queue.cursor().max(floor);
                 figures.in_flight = queue.pending() - queue.untried();
                 figures.waiting = queue.untried();
+                for (offsets, run) in queue.pending_below(floor) {
+                    if run.attempts == 0 {
+                        figures.waiting -= offsets.end - offsets.start;
+                    } else {
+                        figures.in_flight -= offsets.end - offsets.start;
+                    }
+                }
                 figures
             })?;
         figures.waiting +=

@@ -168,6 +168,7 @@ impl GroupWorker {
         if topic.extras.message_type() == Some("FIFO") {
             self.note_order(is_in_order);
         }
+        self.end_below_floors(&ids)?;
         let first_room = receives.room(&self.group, &config);
         let mut search = Search {
             request,
@@ -432,6 +433,28 @@ impl GroupWorker {
         let steps = Steps(vec![(id, Step::Begin(first))]);
         self.write(steps, || self.queue(id, Queue::cursor) == cursor)
             .map(drop)
+    }
+
+    /// Ends the pending messages that have expired or were purged. They would take room, and hold back later ones of an order.
+    fn end_below_floors(&self, ids: &[i32]) -> Result<(), Refusal> {
+        let floors = &self.receives.log.tables().floors;
+        if floors.below(&self.topic) == 0 && floors.below(&self.retry_topic) == 0 {
+            return Ok(());
+        }
+        for &id in ids {
+            let (topic, queue_id) = self.stored_as(id);
+            let floor = self.receives.positions.floor_offset(topic, queue_id);
+            let ends = self.queue(id, |queue| {
+                let gone = queue.pending_below(floor);
+                gone.map(|(offsets, _)| (id, Step::End(offsets)))
+                    .collect::<Vec<_>>()
+            });
+            if let Some(ends) = ends.filter(|ends| !ends.is_empty()) {
+                // The topic may have been deleted meanwhile.
+                self.write(Steps(ends), || floors.first(topic, queue_id) >= floor)?;
+            }
+        }
+        Ok(())
     }
 
     /// Messages from an offset on, and the offset after those that were looked at or are gone.

@@ -93,6 +93,9 @@ pub(crate) trait JournalLog {
     /// Deletes the messages that a topic has below an offset.
     fn delete_messages(&self, topic: &str, below: i64) -> Result<(), StoreError>;
 
+    /// Hides the messages that a topic has below an offset.
+    fn set_floor(&self, topic: &str, below: i64) -> Result<(), StoreError>;
+
     /// The deletions that still concern messages of the log.
     fn deleted_messages(&self) -> Vec<(String, i64)>;
 
@@ -358,6 +361,10 @@ impl JournalLog for StoreLog {
 
     fn delete_messages(&self, topic: &str, below: i64) -> Result<(), StoreError> {
         self.store.delete_topic_below(topic, PhysicalOffset(below))
+    }
+
+    fn set_floor(&self, topic: &str, below: i64) -> Result<(), StoreError> {
+        internal::set_floor(&self.store, topic, below)
     }
 
     fn deleted_messages(&self) -> Vec<(String, i64)> {

@@ -161,6 +161,10 @@ impl JournalLog for MemoryLog {
         Ok(())
     }
 
+    fn set_floor(&self, _topic: &str, _below: i64) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     fn deleted_messages(&self) -> Vec<(String, i64)> {
         self.0.borrow().deleted.clone()
     }

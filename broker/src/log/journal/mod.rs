@@ -235,7 +235,11 @@ impl<L: JournalLog> Journal<L> {
             Change::MessagesDeleted { topic, below } => Some((topic.clone(), *below)),
             _ => None,
         };
+        // A replay fills other tables, and the store gets only its last floors.
+        let is_replay = !std::ptr::eq(tables, &self.tables);
+        let mut raised = None;
         match &change {
+            Change::Floor(topic, _) if !is_replay => raised = Some(topic.clone()),
             Change::QueueEnds { topic, ends } => {
                 self.log.continue_queues(topic, ends, place.start);
                 state.queue_ends_at = Some(place.start);
@@ -246,9 +250,20 @@ impl<L: JournalLog> Journal<L> {
             _ => {}
         }
         tables.apply(change);
+        if let Some(topic) = raised {
+            self.log.set_floor(&topic, tables.floors.below(&topic))?;
+        }
         deleted.map_or(Ok(()), |(topic, below)| {
             self.log.delete_messages(&topic, below)
         })
+    }
+
+    /// Gives the store the floors of tables that were loaded.
+    fn hide_below_floors(&self, tables: &Tables) -> Result<(), StoreError> {
+        for topic in tables.floors.topics() {
+            self.log.set_floor(&topic, tables.floors.below(&topic))?;
+        }
+        Ok(())
     }
 
     /// This broker becomes master: applies the whole log, and accepts changes from now on.

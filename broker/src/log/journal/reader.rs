@@ -40,8 +40,7 @@ impl<L: JournalLog> Journal<L> {
         }
         // The end of the snapshot may be one of the gaps.
         loaded.snapshot = snapshot.map(|start| loaded.snapshot.take().unwrap_or(start..start));
-        self.install(state, &tables, loaded);
-        Ok(())
+        self.install(state, &tables, loaded)
     }
 
     /// Offset and head of the last readable record that begins below an offset.
@@ -85,7 +84,8 @@ impl<L: JournalLog> Journal<L> {
         Ok((tables, State { gaps, ..state }))
     }
 
-    fn install(&self, state: &mut State, tables: &Tables, loaded: State) {
+    fn install(&self, state: &mut State, tables: &Tables, loaded: State) -> Result<(), StoreError> {
+        self.hide_below_floors(tables)?;
         // Before the tables, so that no consumer is served by those with a gap.
         if let Some(gap) = loaded.gaps.first() {
             self.show_gap(Some(*gap));
@@ -98,6 +98,7 @@ impl<L: JournalLog> Journal<L> {
             Source::Damaged
         };
         self.set_source(state, source);
+        Ok(())
     }
 
     /// Reads the record after the last one. Adds to `gaps` what cannot be applied: the record, or one before it.
@@ -157,7 +158,7 @@ impl<L: JournalLog> Journal<L> {
                 (Kind::End | Kind::ReplacingEnd, _) => {
                     let (tables, loaded) = self.replay(head.snapshot..place.end)?;
                     if loaded.gaps.is_empty() {
-                        self.install(state, &tables, loaded);
+                        self.install(state, &tables, loaded)?;
                     } else {
                         self.stop_at(state, loaded.gaps);
                     }

@@ -32,6 +32,7 @@ impl Journal<StoreLog> {
             self.tables
                 .replace(&self.replay(self.log.start().max(0)..self.log.end())?.0);
         }
+        self.hide_below_floors(&self.tables)?;
         // Copies name their origins, so no delivered message is delivered again.
         let snapshot_start = state
             .snapshot
@@ -130,6 +131,7 @@ fn subject(change: &Change) -> String {
         Change::TopicDeleted(_, topic) | Change::MessagesDeleted { topic, .. } => {
             format!("the deletion of topic {topic:?}")
         }
+        Change::Floor(topic, _) => format!("the expiry or purge of messages of topic {topic:?}"),
         Change::Group(_, group) => format!("the settings of group {:?}", group.group_name),
         Change::GroupDeleted(_, group) => format!("the deletion of group {group:?}"),
         Change::Offsets { group, .. } => format!("offsets of group {group:?}"),

@@ -204,7 +204,7 @@ impl<L: JournalLog> Writer<'_, L> {
                 .journal
                 .apply(&self.journal.tables, &mut self.state, change, &place);
             applied.map_err(|error| {
-                Refusal::error(format!("the topic is deleted, its queues are not: {error}"))
+                Refusal::error(format!("the change is recorded, but the topic's queues still have their messages: {error}"))
             })?;
         }
         Ok(place.start)

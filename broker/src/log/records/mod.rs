@@ -158,13 +158,21 @@ pub(crate) fn delay_place(levels: &DelayLevels, level: i32) -> Option<DelayPlace
     })
 }
 
-/// The message that a client names by its offset in the log. Records of the journal are none. May wait for the disk.
+/// The message that a client names by its offset in the log. Records of the journal are none, nor are those below a floor.
+/// May wait for the disk.
 pub(crate) fn message_at(store: &Store, at: i64) -> Result<Option<MessageView>, ReadError> {
     let record = store
         .reader()
         .record(PhysicalOffset(at), Blocking::Allowed)?;
     let message = record.and_then(|record| MessageView::parse(record).ok());
-    Ok(message.filter(|message| message.topic() != name::JOURNAL_TOPIC))
+    Ok(message.filter(|message| {
+        message.topic() != name::JOURNAL_TOPIC && !is_below_floor(store, message)
+    }))
+}
+
+/// Whether a message has expired or was purged, although its record is still there.
+pub(crate) fn is_below_floor(store: &Store, message: &MessageView) -> bool {
+    message.physical_offset() < minimq_store::internal::floor(store, message.topic())
 }
 
 /// Where in the log a message of a queue is.

@@ -35,8 +35,10 @@ pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     let mut found = found.map_err(|e| Refusal::error(format!("the index cannot be read: {e}")))?;
     // A record of any other topic may have the same hash.
     found.records.retain(|record| {
-        MessageView::parse(record.clone())
-            .is_ok_and(|message| rights.allows(rights.on_message(Level::Read, &message)))
+        MessageView::parse(record.clone()).is_ok_and(|message| {
+            !broker.retention.hides(&message)
+                && rights.allows(rights.on_message(Level::Read, &message))
+        })
     });
     let answer_header = QueryMessageResponse {
         index_last_update_timestamp: found.index_last_update_timestamp,
@@ -80,6 +82,7 @@ pub(crate) fn view(broker: &Arc<Broker>, request: &Command) -> Handled {
     let message = message_at(&broker.store, header.offset);
     let message = message
         .map_err(|error| missing(&format!(": {error}")))?
+        .filter(|message| !broker.retention.hides(message))
         .ok_or_else(|| missing(""))?;
     Ok(success(request).with_body(message.into_raw()))
 }

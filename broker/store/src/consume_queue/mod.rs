@@ -25,6 +25,7 @@ mod catalogue;
 mod deletions;
 pub mod entry;
 pub mod ext;
+mod floor;
 mod open_files;
 pub mod queue;
 mod segments;

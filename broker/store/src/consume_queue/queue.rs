@@ -64,6 +64,10 @@ pub struct ConsumeQueue {
     pub(super) ext_files: Option<Segments>,
     pub(super) min: AtomicI64,
     pub(super) max: AtomicI64,
+    /// The log offset below which the topic's messages are hidden. Changed with the lock `writer`.
+    pub(super) floor: AtomicI64,
+    /// The entries below this one are hidden by the floor.
+    pub(super) hidden: AtomicI64,
     /// Entries that are on disk for sure.
     flushed: AtomicI64,
     /// Whether old bytes after the end were erased since the last flush. After a power cut they could exist again.
@@ -129,6 +133,8 @@ impl ConsumeQueue {
             }),
             min: AtomicI64::new(0),
             max: AtomicI64::new(0),
+            floor: AtomicI64::new(0),
+            hidden: AtomicI64::new(0),
             flushed: AtomicI64::new(0),
             erased: AtomicBool::new(false),
             writer: Mutex::new(Writer::new()),
@@ -146,8 +152,15 @@ impl ConsumeQueue {
         self.queue_id
     }
 
-    /// Offset of the first entry whose message is still in the log. Equals [`Self::max_offset`] if there is none.
+    /// Offset of the first entry whose message is still in the log, and not below the topic's floor. Equals [`Self::max_offset`] if
+    /// there is none.
     pub fn min_offset(&self) -> i64 {
+        let hidden = self.hidden.load(Ordering::Acquire);
+        self.stored_min().max(hidden.min(self.max_offset()))
+    }
+
+    /// As [`Self::min_offset`], whatever the floor hides.
+    pub(crate) fn stored_min(&self) -> i64 {
         self.min.load(Ordering::Acquire)
     }
 
@@ -195,6 +208,9 @@ impl ConsumeQueue {
         let entry = self.entry_for(&mut writer, record, bit_map);
         writer.physical_end = physical_end;
         writer.busy = true;
+        if record.physical_offset.get() < self.floor.load(Ordering::Relaxed) {
+            self.hidden.store(number + 1, Ordering::Release);
+        }
         self.add(&mut writer, &entry);
         Ok(Pushed::Added)
     }
@@ -521,6 +537,7 @@ impl ConsumeQueue {
             bytes: Vec::new(),
         };
         self.min.fetch_min(next, Ordering::AcqRel);
+        self.hidden.fetch_min(next, Ordering::AcqRel);
         self.flushed.fetch_min(next, Ordering::AcqRel);
         self.max.store(next, Ordering::Release);
     }

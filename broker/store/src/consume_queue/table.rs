@@ -39,6 +39,8 @@ pub struct ConsumeQueues {
     settings: QueueSettings,
     shared: Arc<Shared>,
     topics: DashMap<Box<str>, Queues>,
+    /// The log offset below which a topic's messages are hidden.
+    floors: DashMap<Box<str>, i64>,
     catalogue: Mutex<Catalogue>,
 }
 
@@ -52,6 +54,7 @@ impl ConsumeQueues {
                 open_files: OpenFiles::new(OPEN_FILES),
             }),
             topics: DashMap::new(),
+            floors: DashMap::new(),
             catalogue: Mutex::new(Catalogue::new(&config.store_path_root_dir)),
         }
     }
@@ -107,14 +110,28 @@ impl ConsumeQueues {
         }
         let mut queues = self.topics.entry(topic.into()).or_default();
         let queue = queues.entry(queue_id).or_insert_with(|| {
-            Arc::new(ConsumeQueue::new(
-                topic,
-                queue_id,
-                &self.settings,
-                &self.shared,
-            ))
+            let mut queue = ConsumeQueue::new(topic, queue_id, &self.settings, &self.shared);
+            *queue.floor.get_mut() = self.floor(topic);
+            Arc::new(queue)
         });
         Arc::clone(queue)
+    }
+
+    /// See [`crate::internal::floor`].
+    pub(crate) fn floor(&self, topic: &str) -> i64 {
+        self.floors.get(topic).map_or(0, |floor| *floor)
+    }
+
+    /// See [`crate::internal::set_floor`].
+    pub(crate) fn set_floor(&self, topic: &str, floor: i64) -> Result<(), StoreError> {
+        if floor == 0 {
+            self.floors.remove(topic);
+            return Ok(());
+        }
+        self.floors.insert(topic.into(), floor);
+        self.of_topic(topic)
+            .iter()
+            .try_for_each(|queue| queue.raise_floor(floor))
     }
 
     /// All queues of a topic, sorted by id.

@@ -166,7 +166,7 @@ impl ConsumeQueue {
     ) -> Result<Option<QueueEntry>, StoreError> {
         let per_file = self.entries_per_file();
         let lowest =
-            (before - 1 - (before - 1).rem_euclid(per_file) - per_file).max(self.min_offset());
+            (before - 1 - (before - 1).rem_euclid(per_file) - per_file).max(self.stored_min());
         let mut bytes = Vec::new();
         let mut to = before;
         while to > lowest {
@@ -201,7 +201,7 @@ impl ConsumeQueue {
     /// Offset of the first entry below `to` whose record is at or after `physical`. Filler belongs to the message
     /// after it. Returns `to` if there is none.
     fn first_at_or_after(&self, physical: i64, to: i64) -> Result<i64, StoreError> {
-        let (mut low, mut high) = (self.min_offset(), to);
+        let (mut low, mut high) = (self.stored_min(), to);
         while low < high {
             let middle = low + (high - low) / 2;
             match self.next_message(middle, high)? {
@@ -249,7 +249,7 @@ impl ConsumeQueue {
         if self.next_message(number, max)?.is_none() {
             number = max;
         }
-        while number > self.min_offset()
+        while number > self.stored_min()
             && self.raw_entry(number - 1)?.and_then(|e| e.physical_end()) > Some(physical)
         {
             number -= 1;
@@ -308,7 +308,7 @@ impl ConsumeQueue {
     /// Increases the minimum to the first message in the log, which now starts at `log_min`.
     pub(super) fn raise_min(&self, log_min: i64) -> Result<(), StoreError> {
         let generation = self.writer.lock().generation;
-        let (min, max) = (self.min_offset(), self.max_offset());
+        let (min, max) = (self.stored_min(), self.max_offset());
         if self
             .entry(min)?
             .is_some_and(|e| !e.is_filler() && e.physical_offset >= log_min)
@@ -334,7 +334,7 @@ impl ConsumeQueue {
         self.raise_min(log_min)?;
         // Locked so that the queue does not create new files with the same names.
         let _writer = self.writer.lock();
-        let min = self.min_offset();
+        let min = self.stored_min();
         let starts = self.files.list()?;
         let mut deleted = 0;
         for start in starts.iter().take(starts.len().saturating_sub(1)) {

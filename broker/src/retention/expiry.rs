@@ -1,0 +1,170 @@
+//! The periodic look at topics with `reserve.time`. Only a master looks; its slaves follow through the journal.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_protocol::body::DataVersion;
+
+use crate::base::{Refusal, in_thread};
+use crate::state::attributes::RESERVE_TIME;
+use crate::state::{Change, Floor};
+
+use super::Retention;
+
+/// How soon a changed `reserve.time` or a new role is noticed, and a failure is tried again.
+const TICK: Duration = Duration::from_secs(1);
+const MINUTE_MS: i64 = 60_000;
+const HOUR_MS: i64 = 60 * MINUTE_MS;
+
+/// Where the oldest messages of a topic are. Each tier has its own task, so that a stalled archive does not keep local messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Tier {
+    Local,
+    Archive,
+}
+
+impl Tier {
+    /// The time between two looks at a topic. A look at the archive costs requests for each queue.
+    fn period_ms(self) -> i64 {
+        match self {
+            Self::Local => MINUTE_MS,
+            Self::Archive => HOUR_MS,
+        }
+    }
+}
+
+/// The last pass over the topics of a tier.
+#[derive(Clone, Default)]
+pub(crate) struct Round {
+    at_ms: i64,
+    topics_version: DataVersion,
+    /// For each topic, the time before which its messages are removed.
+    limits_ms: BTreeMap<String, i64>,
+    failure: Option<String>,
+}
+
+fn is_same_period(period_ms: i64, one_ms: i64, other_ms: i64) -> bool {
+    one_ms.div_euclid(period_ms) == other_ms.div_euclid(period_ms)
+}
+
+impl Retention {
+    /// Removes expired messages until the broker stops.
+    pub(crate) async fn keep_expiring(self: Arc<Self>, tier: Tier) {
+        let work = async {
+            loop {
+                tokio::time::sleep(TICK).await;
+                if self.log.config().is_slave() {
+                    self.rounds.lock().clear();
+                } else if self.is_round_due(tier) {
+                    let retention = self.clone();
+                    // It fails only if the runtime ends.
+                    let _ = in_thread(move || retention.expire(tier)).await;
+                }
+            }
+        };
+        self.stopping.run_until_cancelled(work).await;
+    }
+
+    fn is_round_due(&self, tier: Tier) -> bool {
+        let version = self.topics.version();
+        let now_ms = self.clock.now_ms();
+        self.rounds.lock().get(&tier).is_none_or(|last| {
+            last.failure.is_some()
+                || last.topics_version != version
+                || !is_same_period(MINUTE_MS, last.at_ms, now_ms)
+        })
+    }
+
+    /// Why expired messages are still served.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        self.rounds
+            .lock()
+            .values()
+            .find_map(|round| round.failure.clone())
+    }
+
+    /// The topics that have a time of their own, each with its hours.
+    pub(crate) fn reserve_times(&self) -> impl Iterator<Item = (String, i64)> + use<> {
+        self.topics
+            .entries()
+            .1
+            .into_iter()
+            .filter_map(|(name, topic)| {
+                let hours = RESERVE_TIME.number_in(&topic.extras.attributes)?;
+                (hours > 0).then_some((name, hours))
+            })
+    }
+
+    /// One round. Waits for the disk or the archive.
+    pub(crate) fn expire(&self, tier: Tier) {
+        // What a master with hidden messages would find is not complete.
+        if self.log.refuse_changes().is_err() || self.log.awaits_messages() {
+            return;
+        }
+        let last = self.rounds.lock().get(&tier).cloned().unwrap_or_default();
+        let mut round = Round {
+            at_ms: self.clock.now_ms(),
+            topics_version: self.topics.version(),
+            ..Round::default()
+        };
+        for (topic, hours) in self
+            .reserve_times()
+            .filter(|(topic, _)| self.tier_of(topic) == tier)
+        {
+            if self.stopping.is_cancelled() {
+                return;
+            }
+            let limit_ms = round.at_ms.saturating_sub(hours.saturating_mul(HOUR_MS));
+            if let Some(&done_ms) = last.limits_ms.get(&topic)
+                && is_same_period(tier.period_ms(), done_ms, limit_ms)
+            {
+                round.limits_ms.insert(topic, done_ms);
+                continue;
+            }
+            match self.remove(&topic, Some(limit_ms)) {
+                Ok(_) => _ = round.limits_ms.insert(topic, limit_ms),
+                // The broker hands over or stops.
+                Err(_) if self.log.writer().is_err() => return,
+                Err(refusal) => {
+                    round.failure = Some(format!(
+                        "topic {topic} may keep messages beyond its reserve.time: {}",
+                        refusal.remark
+                    ));
+                }
+            }
+        }
+        if let (None, Some(failure)) = (&last.failure, &round.failure) {
+            tracing::error!("{failure}");
+        }
+        // This only frees memory, and the next round tries again.
+        let _ = self.forget_deleted_topics();
+        self.rounds.lock().insert(tier, round);
+    }
+
+    fn tier_of(&self, topic: &str) -> Tier {
+        let queues = self.store.queues().of_topic(topic);
+        if queues
+            .iter()
+            .any(|queue| self.start_of(topic, queue.queue_id()) < queue.min_offset())
+        {
+            Tier::Archive
+        } else {
+            Tier::Local
+        }
+    }
+
+    /// Forgets the floors of deleted topics once they hide nothing in the log.
+    fn forget_deleted_topics(&self) -> Result<(), Refusal> {
+        let mut topics = self.floors.topics();
+        let log_start = self.store.log().min_offset().get();
+        let mut writer = self.log.writer()?;
+        topics
+            .retain(|topic| !self.topics.contains(topic) && self.floors.below(topic) <= log_start);
+        writer.write(
+            topics
+                .into_iter()
+                .map(|topic| Change::Floor(topic, Floor::default())),
+        )
+    }
+}

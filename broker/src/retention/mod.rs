@@ -1,0 +1,114 @@
+//! Raises the floors of topics: when messages are older than `reserve.time`, and when an operator purges them.
+//!
+//! | module | what |
+//! |---|---|
+//! | `search` | finds the floor that stands for a time |
+//! | `expiry` | the periodic look at topics with `reserve.time` |
+
+mod expiry;
+mod search;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use minimq_common::clock::Clock;
+use minimq_protocol::code::response;
+use minimq_protocol::properties::name as property;
+use minimq_protocol::{MessageView, name};
+use minimq_store::{PhysicalOffset, Store, internal};
+use tokio_util::sync::CancellationToken;
+
+use crate::base::{Mutex, Refusal};
+use crate::catalog::Catalog;
+use crate::consume::positions::Positions;
+use crate::log::journal::first_half;
+use crate::log::records::is_below_floor;
+use crate::log::{Log, PendingChange};
+use crate::state::{Floor, Floors, TopicTable};
+
+pub(crate) use expiry::Tier;
+
+/// The service that removes old messages of single topics.
+pub(crate) struct Retention {
+    pub(crate) clock: Clock,
+    pub(crate) store: Arc<Store>,
+    pub(crate) log: Arc<Log>,
+    pub(crate) topics: Arc<TopicTable>,
+    pub(crate) floors: Arc<Floors>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) positions: Arc<Positions>,
+    pub(crate) stopping: CancellationToken,
+    pub(crate) rounds: Mutex<BTreeMap<Tier, expiry::Round>>,
+}
+
+impl Retention {
+    /// Removes a topic's messages, or those that were stored before a time. Returns their number. May wait for the archive.
+    pub(crate) fn purge(
+        &self,
+        topic: &str,
+        before_ms: Option<i64>,
+    ) -> Result<(PendingChange, i64), Refusal> {
+        self.catalog.check_name(topic)?;
+        self.log.refuse_changes()?;
+        if !self.topics.contains(topic) {
+            let remark = format!("topic[{topic}] not exist");
+            return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
+        }
+        let (change, count) = self.remove(topic, before_ms)?;
+        tracing::info!(topic, before_ms, count, "topic purged");
+        Ok((change, count))
+    }
+
+    fn remove(&self, topic: &str, before_ms: Option<i64>) -> Result<(PendingChange, i64), Refusal> {
+        // With the writer, no deletion is half done.
+        let begun_at = self.log.writer().map(|_writer| self.log.end())?;
+        let floor = match before_ms {
+            Some(time_ms) => self.floor_at(topic, time_ms)?,
+            None => self.floor_at_end(topic),
+        };
+        let durability = self.log.begin_change().synced();
+        let mut writer = self.log.writer()?;
+        // The queue offsets of a topic that was deleted during the search would hide messages of its successor.
+        if floor.firsts.is_empty() || self.store.is_deleted(topic, PhysicalOffset(begun_at)) {
+            return Ok((durability.until(writer.end()), 0));
+        }
+        let removed = |(&id, first): (&i32, &i64)| (first - self.start_of(topic, id)).max(0);
+        let count = floor.firsts.iter().map(removed).sum();
+        let changes = floor.changes(topic, writer.most_queues());
+        writer.write(changes)?;
+        Ok((durability.until(writer.end()), count))
+    }
+
+    /// The floor above all messages, also those that consumers cannot see yet, or that only a slave still has.
+    fn floor_at_end(&self, topic: &str) -> Floor {
+        let (mut firsts, end) = internal::next_offsets_at_end(&self.store, topic);
+        firsts.retain(|(id, next)| *next > self.floors.first(topic, *id));
+        Floor {
+            below: end.get(),
+            before_ms: self.clock.now_ms(),
+            firsts: firsts.into_iter().collect(),
+        }
+    }
+
+    fn start_of(&self, topic: &str, queue_id: i32) -> i64 {
+        self.store.reader().min_offset(topic, queue_id).get()
+    }
+
+    /// Whether a search by id or key must not show a record. The id that the sender of a delayed or transactional message gets is
+    /// that of a record in an internal queue. That record goes with its topic, unless it still waits.
+    pub(crate) fn hides(&self, message: &MessageView) -> bool {
+        let tables = self.log.tables();
+        let offset = message.queue_offset();
+        let has_waited = match message.topic() {
+            name::SCHEDULE_TOPIC => {
+                tables.delay.offset(message.queue_id().saturating_add(1)) > Some(offset)
+            }
+            name::TIMER_TOPIC => offset >= 0 && tables.timers.contains(offset),
+            name::TRANS_HALF_TOPIC => tables.ended.contains(first_half(message)),
+            _ => return is_below_floor(&self.store, message),
+        };
+        let topic = message.properties().get(property::REAL_TOPIC);
+        has_waited
+            && topic.is_some_and(|topic| message.physical_offset() < self.floors.below(topic))
+    }
+}

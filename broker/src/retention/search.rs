@@ -1,0 +1,104 @@
+//! Finds the floor that stands for a time, in the local log or in the archive.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use minimq_protocol::MessageView;
+use minimq_store::{Blocking, GetRequest, NoFilter, QueueOffset};
+
+use crate::base::Refusal;
+use crate::state::Floor;
+
+use super::Retention;
+
+impl Retention {
+    /// The floor at the first message that was stored at or after a time. It names no queue if it would hide nothing.
+    pub(super) fn floor_at(&self, topic: &str, time_ms: i64) -> Result<Floor, Refusal> {
+        // Read first, so that the queues have every message below it.
+        let dispatched = self.store.dispatcher().position();
+        let mut below = dispatched.min(self.store.log().dispatch_limit()).get();
+        let mut old = Vec::new();
+        for queue in self.store.queues().of_topic(topic) {
+            let id = queue.queue_id();
+            let start = self.start_of(topic, id);
+            let mut first = self.message_from(topic, id, start)?;
+            if first
+                .as_ref()
+                .is_some_and(|first| first.store_timestamp() < time_ms)
+            {
+                let end = self.positions.first_since(topic, id, time_ms)?;
+                first = self.message_from(topic, id, end)?;
+                old.push((id, start..end));
+            }
+            below = first.map_or(below, |kept| below.min(kept.physical_offset()));
+        }
+        let mut firsts = BTreeMap::new();
+        for (id, offsets) in old {
+            let first = self.first_above(topic, id, offsets.clone(), below)?;
+            if first > offsets.start {
+                firsts.insert(id, first);
+            }
+        }
+        Ok(Floor {
+            below,
+            before_ms: time_ms.min(self.clock.now_ms()),
+            firsts,
+        })
+    }
+
+    /// The offset after the last of these messages that lies below a log offset. That is their end, unless a clock was set back.
+    fn first_above(
+        &self,
+        topic: &str,
+        queue_id: i32,
+        mut offsets: Range<i64>,
+        below: i64,
+    ) -> Result<i64, Refusal> {
+        let mut probe = offsets.end - 1;
+        while !offsets.is_empty() {
+            let message = self.message_from(topic, queue_id, probe)?;
+            if message.is_some_and(|message| message.physical_offset() < below) {
+                offsets.start = probe + 1;
+            } else {
+                offsets.end = probe;
+            }
+            probe = offsets.start.midpoint(offsets.end);
+        }
+        Ok(offsets.start)
+    }
+
+    /// The first sound message of a queue from an offset on.
+    fn message_from(
+        &self,
+        topic: &str,
+        queue_id: i32,
+        offset: i64,
+    ) -> Result<Option<MessageView>, Refusal> {
+        let mut request = GetRequest {
+            topic,
+            queue_id,
+            offset: QueueOffset(offset),
+            max_count: 1,
+            max_bytes: 1,
+        };
+        loop {
+            let mut records = Vec::new();
+            let result =
+                self.store
+                    .reader()
+                    .get(&request, &mut NoFilter, Blocking::Allowed, &mut records);
+            let result = result.map_err(|error| {
+                Refusal::error(format!(
+                    "queue {queue_id} of {topic} cannot be read: {error}"
+                ))
+            })?;
+            let message = records
+                .pop()
+                .and_then(|record| MessageView::parse(record).ok());
+            if message.is_some() || result.next_begin_offset <= request.offset {
+                return Ok(message);
+            }
+            request.offset = result.next_begin_offset;
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Hides the entries of a queue whose records lie below a log offset, the *floor* of its topic.
+//!
+//! Only memory changes. The broker's journal keeps the floors, so one that a failover takes back has destroyed nothing.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use super::queue::ConsumeQueue;
+use crate::error::StoreError;
+
+impl ConsumeQueue {
+    /// Hides the entries of records below `floor`, also those that are added later. Writes nothing, so it works on a full disk.
+    pub(super) fn raise_floor(&self, floor: i64) -> Result<(), StoreError> {
+        loop {
+            let writer = self.writer.lock();
+            self.floor.fetch_max(floor, Ordering::Relaxed);
+            if writer.physical_end <= floor {
+                self.hidden.fetch_max(self.max_offset(), Ordering::AcqRel);
+                return Ok(());
+            }
+            let generation = writer.generation;
+            // The dispatcher must not wait for the search.
+            drop(writer);
+            let first = self.first_above(floor)?;
+            let writer = self.writer.lock();
+            if writer.generation == generation {
+                self.hidden.fetch_max(first, Ordering::AcqRel);
+                return Ok(());
+            }
+        }
+    }
+
+    /// The offset after the last message below `floor`.
+    fn first_above(&self, floor: i64) -> Result<i64, StoreError> {
+        let mut low = self.min_offset();
+        let mut high = self.max_offset();
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match self.first_place(middle..high)? {
+                Some((number, at)) if at < floor => low = number + 1,
+                _ => high = middle,
+            }
+        }
+        Ok(low.max(self.min_offset()))
+    }
+
+    /// Number and log offset of the first of these entries that has a message.
+    fn first_place(&self, numbers: Range<i64>) -> Result<Option<(i64, i64)>, StoreError> {
+        // The cleaner may delete files during the search.
+        for number in numbers.filter(|number| *number >= self.stored_min()) {
+            if let Some(entry) = self.entry(number)?.filter(|entry| !entry.is_filler()) {
+                return Ok(Some((number, entry.physical_offset)));
+            }
+        }
+        Ok(None)
+    }
+}
