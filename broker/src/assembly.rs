@@ -1,7 +1,7 @@
 //! Builds a broker from the bottom up, and gives each service the parts that it uses. It opens no socket and starts no task.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 
 use minimq_common::acl::AccessControl;
 use minimq_common::clock::Clock;
@@ -14,7 +14,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::base::{Identity, Mutex, PeerTurns, Peers, Timings, account_of};
 use crate::catalog::{Catalog, Registration};
-use crate::clients::{ClientRegistry, FilterServerRegistry};
+use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests};
 use crate::config::BrokerConfig;
 use crate::consume::Locking;
 use crate::consume::filters::{FilterRunner, Filters};
@@ -27,6 +27,7 @@ use crate::log::Log;
 use crate::log::slaves::Slaves;
 use crate::opening::Opened;
 use crate::produce::Sends;
+use crate::quota::Quotas;
 use crate::registration::Registrar;
 use crate::requests::outgoing::{ConnectedFilterServers, ConnectedProducers, RemotePeers};
 use crate::retention::Retention;
@@ -105,6 +106,8 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
     let filter_servers = Arc::new(FilterServerRegistry::default());
     let asker = Arc::new(Asker::default());
     let held = Arc::new(HeldPulls::default());
+    let quotas = Arc::new(Quotas::new(log.clone()));
+    let pending_requests = Arc::new(PendingRequests::default());
     let old_reads = Arc::new(OldReads::default());
 
     let peers = others
@@ -252,6 +255,9 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         positions: positions.clone(),
         filters: filters.clone(),
         held: held.clone(),
+        quotas: quotas.clone(),
+        held_by_quotas: AtomicUsize::new(0),
+        pending_requests: pending_requests.clone(),
         old_reads: old_reads.clone(),
         stopping: stopping.clone(),
         tasks: tasks.clone(),
@@ -273,6 +279,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         retries: retries.clone(),
         filters: filters.clone(),
         stopping: stopping.clone(),
+        quotas: quotas.clone(),
         workers: Workers::default(),
     });
     let replication = Arc::new(Replication {
@@ -333,7 +340,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         has_worked: AtomicBool::new(false),
         copies_waiting: CopiesWaiting,
         admin_permits: Arc::new(Semaphore::new(keys.admin_concurrency)),
-        pending_requests: Default::default(),
+        pending_requests,
         peer_turns: PeerTurns::new(keys.admin_concurrency),
         proxy: std::sync::OnceLock::new(),
         config,
@@ -365,6 +372,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         waiting,
         transactions,
         sends,
+        quotas,
         locking,
         positions,
         retention,

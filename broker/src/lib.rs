@@ -32,6 +32,7 @@ mod log;
 mod metrics;
 mod opening;
 mod produce;
+mod quota;
 mod registration;
 mod requests;
 mod retention;

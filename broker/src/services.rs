@@ -29,6 +29,7 @@ use crate::ha::{Forwarding, Master, Replication, Role};
 use crate::log::Log;
 use crate::log::slaves::Slaves;
 use crate::produce::Sends;
+use crate::quota::Quotas;
 use crate::registration::Registrar;
 use crate::retention::Retention;
 use crate::state::{DelayQueue, Deployed, GroupTable, OffsetTable, QueueLocks, TopicTable};
@@ -129,7 +130,7 @@ pub struct Broker {
     #[doc(hidden)]
     pub admin_permits: Arc<Semaphore>,
     pub(crate) peer_turns: PeerTurns,
-    pub(crate) pending_requests: PendingRequests,
+    pub(crate) pending_requests: Arc<PendingRequests>,
     /// Notified when settings have changed, so that intervals start again.
     #[doc(hidden)]
     pub settings_changed: Arc<Notify>,
@@ -147,6 +148,7 @@ pub struct Broker {
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) sends: Arc<Sends>,
+    pub(crate) quotas: Arc<Quotas>,
     pub(crate) locking: Arc<Locking>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) retention: Arc<Retention>,

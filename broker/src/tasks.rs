@@ -119,7 +119,7 @@ async fn sample_statistics(broker: Arc<Broker>) {
         .await;
 }
 
-/// Removes clients without heartbeats, and old locks, until the broker stops.
+/// Removes clients without heartbeats, old locks and the meters of removed quotas, until the broker stops.
 async fn expire_clients(broker: Arc<Broker>) {
     loop {
         tokio::select! {
@@ -129,6 +129,7 @@ async fn expire_clients(broker: Arc<Broker>) {
         }
         let now_ms = broker.clock.now_ms();
         broker.locking.free_expired_locks();
+        broker.quotas.forget_removed();
         for connection in broker.clients.expire(now_ms) {
             tracing::info!(peer = %connection.peer(), "client without a heartbeat for 120 s, closed");
             connection.close(minimq_remoting::CloseReason::Requested(

@@ -16,6 +16,7 @@ const ORDER: &[&str] = &[
     "log/slaves",
     "log",
     "clients",
+    "quota",
     "catalog",
     "waiting",
     "transaction",

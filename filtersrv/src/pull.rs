@@ -9,7 +9,7 @@ use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::body::{ConsumerConnection, MessageModel};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    FOR_GROUP, GetConsumerConnectionListRequest, OWN_FILTER, PullMessageRequest,
+    FOR_ACCOUNT, FOR_GROUP, GetConsumerConnectionListRequest, OWN_FILTER, PullMessageRequest,
     PullMessageResponse,
 };
 use minimq_protocol::message::split_records;
@@ -42,6 +42,8 @@ const UPLOAD_WAIT: Duration = Duration::from_secs(1);
 struct Pull {
     key: Key,
     connection: u64,
+    /// The consumer's account, whose quota the broker applies.
+    account: Option<String>,
     /// The consumer takes no filter that another connection has uploaded.
     own_filter: bool,
     queue_id: i32,
@@ -131,7 +133,7 @@ pub(crate) fn pull(
 ) {
     let id = command.id();
     let connection = answers.connection().id();
-    let pull = match parse(command, connection) {
+    let pull = match parse(command, connection, &rights) {
         Ok(pull) => pull,
         Err(remark) => return answers.refuse(id, response::SYSTEM_ERROR, &remark),
     };
@@ -183,7 +185,7 @@ fn consumable(rights: &Rights, topic: &str, mut answer: Answer) -> Answer {
     answer
 }
 
-fn parse(command: &Command, connection: u64) -> Result<Pull, String> {
+fn parse(command: &Command, connection: u64, rights: &Rights) -> Result<Pull, String> {
     let header: PullMessageRequest<'_> = command.header().map_err(|error| error.to_string())?;
     if header.queue_offset < 0 {
         return Err(format!(
@@ -209,6 +211,7 @@ fn parse(command: &Command, connection: u64) -> Result<Pull, String> {
             group: header.consumer_group.into(),
         },
         connection,
+        account: rights.caller().map(|caller| caller.name().to_owned()),
         own_filter: command.ext.get(OWN_FILTER) == Some("true"),
         queue_id: header.queue_id,
         offset: header.queue_offset,
@@ -527,8 +530,11 @@ fn forward(
     };
     // Binary headers, because encoding and decoding JSON would take longer than all other work on the request. The
     // broker answers in the same encoding.
-    let request = Command::request_with(request::PULL_MESSAGE, &header)
+    let mut request = Command::request_with(request::PULL_MESSAGE, &header)
         .with_serialize(SerializeType::Rocketmq);
+    if let Some(account) = &pull.account {
+        request.ext.push(FOR_ACCOUNT, account);
+    }
     match own {
         true => request,
         false => request.with_ext(FOR_GROUP, &pull.key.group),

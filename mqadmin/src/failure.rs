@@ -189,6 +189,9 @@ fn advice(error: &Error) -> Option<&'static str> {
             RefusalKind::TooFewInSync | RefusalKind::NoSlave => {
                 "start the missing slaves; `mqadmin haStatus` shows them"
             }
+            RefusalKind::Quota => {
+                "send more slowly, or raise the quota; `mqadmin quotaStatus` shows its use"
+            }
             RefusalKind::Unconfirmed => {
                 "`mqadmin haStatus` shows the slaves; repeat the command when they are in sync"
             }

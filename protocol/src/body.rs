@@ -20,6 +20,7 @@ mod offsets;
 mod own;
 mod proxies;
 mod queue;
+mod quota;
 mod receive;
 mod registration;
 mod replication;
@@ -50,6 +51,7 @@ pub use own::*;
 #[doc(hidden)]
 pub use proxies::*;
 pub use queue::*;
+pub use quota::*;
 pub use receive::*;
 #[doc(hidden)]
 pub use registration::*;

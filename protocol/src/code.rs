@@ -173,6 +173,8 @@ codes! {
         VERIFY_ARCHIVE = 31072, "B, our own: reads and checks some segments of its archive.";
         ADOPT_ARCHIVE = 31073, "B, our own: becomes the owner of its archive.";
         FIND_ARCHIVE_ORPHANS = 31074, "B, our own: lists or removes objects of its archive that it does not use.";
+        UPDATE_ACCOUNT_QUOTA = 31085, "B, our own: changes the quotas of an account.";
+        GET_QUOTAS = 31086, "B, our own: all quotas, and how they are used.";
         POP_MESSAGE = 200050, "B: receives messages, which are then invisible for the group, as in 5.x.";
         ACK_MESSAGE = 200051, "B: acknowledges a received message.";
         CHANGE_MESSAGE_INVISIBLETIME = 200053, "B: sets when a received message comes again.";
@@ -220,7 +222,7 @@ codes! {
         UPDATE_AND_CREATE_ACL_CONFIG_FAILED = 209, "Answer to 50. To 200050: a limit is reached.";
         DELETE_ACL_CONFIG_FAILED = 210, "Answer to 51. To 200050: no message came in time.";
         UPDATE_GLOBAL_WHITE_ADDRS_CONFIG_FAILED = 211, "Answer to 53.";
-        FLOW_CONTROL = 215, "Consumers back off (4.9.5+).";
+        FLOW_CONTROL = 215, "Consumers back off (4.9.5+). To a send: a quota is used up.";
         ILLEGAL_OPERATION = 604, "A recall is not possible, as in 5.x.";
         CONTROLLER_NOT_LEADER = 2007, "Another name server leads; the remark says which.";
     }

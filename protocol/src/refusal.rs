@@ -35,9 +35,11 @@ pub enum RefusalKind {
     WrongMessageType,
     /// The bodies that a proxy has sent exceed this broker's `maxMessageSize`.
     BodyTooLarge,
+    /// A quota of the topic or the account is used up, and nothing was stored. The remark says how long to wait.
+    Quota,
 }
 
-const NAMES: [(RefusalKind, &str); 10] = [
+const NAMES: [(RefusalKind, &str); 11] = [
     (RefusalKind::NotMaster, "notMaster"),
     (RefusalKind::Stopping, "stopping"),
     (RefusalKind::DiskFull, "diskFull"),
@@ -48,6 +50,7 @@ const NAMES: [(RefusalKind, &str); 10] = [
     (RefusalKind::StaleRoute, "staleRoute"),
     (RefusalKind::WrongMessageType, "wrongMessageType"),
     (RefusalKind::BodyTooLarge, "bodyTooLarge"),
+    (RefusalKind::Quota, "quota"),
 ];
 
 impl RefusalKind {

@@ -101,6 +101,7 @@ typed! {
         31005 => GetDeadLettersRequest,
         31006 => HandleDeadLettersRequest,
         31007 => MoveQueueOffsetRequest,
+        31085 => UpdateAccountQuotaRequest,
         1011 => RemoveMemberRequest,
         31020 => ReportMemberRequest,
         31022 => ElectMasterRequest,
@@ -164,7 +165,7 @@ typed! {
 const WITHOUT_FIELDS: &[i32] = &[
     18, 21, 25, 26, 28, 34, 41, 42, 43, 45, 46, 52, 54, 106, 200, 201, 206, 225, 304, 305, 306,
     311, 312, 313, 316, 318, 319, 328, 329, 907, 1005, 1006, 31000, 31001, 31002, 31003, 31010,
-    31032, 31034, 31041, 31060, 31061, 400, 401, 200151,
+    31032, 31034, 31041, 31060, 31061, 400, 401, 200151, 31086,
 ];
 
 /// Requests that nobody serves.

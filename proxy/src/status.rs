@@ -146,6 +146,8 @@ pub(crate) fn succeeded(answer: Command) -> Result<Command> {
         response::SUCCESS => return Ok(answer),
         _ if remark.starts_with(ACL_REMARK) => (code::UNAUTHORIZED, Retry::No),
         response::SYSTEM_BUSY | POLLING_FULL => (code::TOO_MANY_REQUESTS, Retry::Elsewhere),
+        // SDKs back off from this code, and their next attempt goes to the next queue.
+        response::FLOW_CONTROL => (code::TOO_MANY_REQUESTS, Retry::No),
         response::REQUEST_CODE_NOT_SUPPORTED => (code::NOT_IMPLEMENTED, Retry::No),
         response::FLUSH_DISK_TIMEOUT => (code::MASTER_PERSISTENCE_TIMEOUT, Retry::No),
         response::SLAVE_NOT_AVAILABLE => (code::HA_NOT_AVAILABLE, Retry::No),

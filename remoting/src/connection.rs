@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
+use minimq_protocol::command::{FLAG_ONEWAY, FLAG_RESPONSE};
 use minimq_protocol::{Command, Header, SerializeType};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -257,7 +258,7 @@ impl Connection {
     ) -> Result<PendingCall, CallError> {
         let pending = self.begin_call(request.code, timeout, None, Instant::now())?;
         request.opaque = pending.opaque;
-        request.flag = 0;
+        request.flag &= !(FLAG_RESPONSE | FLAG_ONEWAY);
         self.push_request(&mut request)?;
         Ok(pending)
     }

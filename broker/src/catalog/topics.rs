@@ -8,6 +8,7 @@ use minimq_protocol::{name, perm};
 
 use crate::base::Refusal;
 use crate::log::PendingChange;
+use crate::quota::check_topic_quotas;
 use crate::state::{Change, MAX_QUEUES, attributes};
 
 use super::Catalog;
@@ -53,6 +54,7 @@ impl Catalog {
             let changes = topic.extras.attributes.take().unwrap_or_default();
             topic.extras = attributes::changed(known.unwrap_or_default(), &changes)
                 .map_err(|why| Refusal::error(format!("topic {}: {why}", topic.topic_name)))?;
+            check_topic_quotas(topic)?;
             // The name servers say which topics are ordered.
             Arc::make_mut(&mut topic.base).order = false;
         }

@@ -7,6 +7,7 @@
 mod clients;
 mod consumers;
 mod messages;
+mod quotas;
 mod replication;
 mod start;
 mod state;
@@ -31,6 +32,7 @@ const PARTS: &[Part] = &[
     messages::transactions,
     consumers::figures,
     clients::figures,
+    quotas::figures,
     store::figures,
     store::stages,
     timers::figures,

@@ -16,6 +16,7 @@ mod one_queue;
 pub(crate) mod outgoing;
 mod pull;
 mod query;
+mod quotas;
 mod receive;
 mod received_queues;
 pub(crate) mod replication;

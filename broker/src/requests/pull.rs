@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
-use minimq_protocol::header::{FOR_GROUP, PullMessageRequest};
+use minimq_protocol::header::{FOR_ACCOUNT, FOR_GROUP, PullMessageRequest};
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_store::{Blocking, ReadError};
 use tokio::time::Instant;
 
 use crate::base::Refusal;
 use crate::clients::Admission;
+use crate::config::BrokerConfig;
 use crate::consume::pull::{Held, PullRequest, status_name, unreadable};
 
 use super::context::RequestContext;
@@ -38,7 +40,7 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) {
                     .begin(&request, &mut cx.session.gets, &config)?;
                 Ok((plan, header))
             });
-    let (plan, header) = match planned {
+    let (mut plan, header) = match planned {
         Ok(planned) => planned,
         Err(refusal) => return cx.reply(id, Err(refusal)),
     };
@@ -50,6 +52,12 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) {
         config.broker.short_polling_time_mills
     };
     let timeout = Duration::from_millis(timeout.clamp(0, 600_000) as u64);
+    plan.waits_until = may_wait.then(|| Instant::now() + timeout);
+    plan.for_account = command
+        .ext
+        .get(FOR_ACCOUNT)
+        .filter(|_| is_filter_server(&cx.rights, &config))
+        .map(Into::into);
     if plan.takes_turns(pulls, &config) {
         tokio::spawn(plan.read_in_turn(pulls.clone(), cx.answers.later(id)));
         return;
@@ -77,7 +85,8 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) {
             pulls.hold(held, &config);
         }
         Ok(got)
-            if plan.needs_verdicts(pulls, &got)
+            if !plan.claim_quota(pulls, &got)
+                || plan.needs_verdicts(pulls, &got)
                 || plan.rights.checks_each_message_of(&plan.topic) =>
         {
             plan.respond(pulls, cx.answers.later(id), got)
@@ -93,4 +102,11 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) {
         }
         Err(error) => cx.reply(id, Err(unreadable(&error))),
     }
+}
+
+/// Whether the caller has an account with which a filter server can register. No other may pull on the quota of another account.
+fn is_filter_server(rights: &Rights, config: &BrokerConfig) -> bool {
+    rights.caller().is_some_and(|caller| {
+        config.filter_server_access_key.as_deref() == Some(caller.name()) || rights.is_admin()
+    })
 }

@@ -17,8 +17,8 @@ use super::clients::consumer_group_left;
 use super::context::RequestContext;
 use super::{
     access, admin, assignment, clients, filter_servers, filters, groups, heartbeat, locks, offsets,
-    one_queue, pull, query, receive, received_queues, replication, reset, retries, sdk, send,
-    statistics, timers, topics, transactions, users, withdrawal,
+    one_queue, pull, query, quotas, receive, received_queues, replication, reset, retries, sdk,
+    send, statistics, timers, topics, transactions, users, withdrawal,
 };
 
 /// The broker as a service.
@@ -233,6 +233,8 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::AUTH_GET_ACL => cx.slow(command, users::get_acl),
         request::AUTH_LIST_ACL => cx.slow(command, users::list_acls),
         request::CHECK_ACCESS => cx.slow(command, users::check_access),
+        request::UPDATE_ACCOUNT_QUOTA => cx.slow(command, quotas::update_account),
+        request::GET_QUOTAS => cx.slow_as(command, quotas::list),
         request::GET_TOPIC_CONFIG => cx.slow(command, topics::get),
         request::GET_SUBSCRIPTIONGROUP_CONFIG => cx.slow(command, groups::get),
         request::GET_BROKER_HA_STATUS => cx.slow(command, replication::status),

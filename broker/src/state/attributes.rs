@@ -25,6 +25,12 @@ enum Values {
 pub(crate) const RESERVE_TIME: Attribute =
     Attribute::number("reserve.time", -1..=i64::MAX, "hours");
 
+/// The quotas of a topic's or an account's producers.
+pub(crate) const SEND_RATE: Attribute =
+    Attribute::number("send.rate", 1..=i64::MAX, "messages per second");
+pub(crate) const SEND_BYTES: Attribute =
+    Attribute::number("send.bytes", 1..=i64::MAX, "bytes per second");
+
 const KNOWN: &[Attribute] = &[
     Attribute::one_of("cleanup.policy", &["DELETE"]).fixed(),
     Attribute::one_of(
@@ -41,6 +47,8 @@ const KNOWN: &[Attribute] = &[
     ),
     Attribute::one_of("queue.type", &["SimpleCQ"]).fixed(),
     RESERVE_TIME,
+    SEND_BYTES,
+    SEND_RATE,
 ];
 
 impl Attribute {
@@ -101,7 +109,7 @@ impl Attribute {
     }
 }
 
-/// Checks an attribute against those that an `owner`, such as "topic", may have.
+/// Checks an attribute against those that an `owner`, such as "a topic", may have.
 pub(super) fn check_among(
     known: &[Attribute],
     owner: &str,
@@ -111,7 +119,7 @@ pub(super) fn check_among(
     let Some(attribute) = known.iter().find(|attribute| attribute.key == key) else {
         let keys: Vec<&str> = known.iter().map(|attribute| attribute.key).collect();
         return Err(format!(
-            "the attribute {key} is not supported: a {owner} may have {}",
+            "the attribute {key} is not supported: {owner} may have {}",
             keys.join(", ")
         ));
     };
@@ -119,7 +127,7 @@ pub(super) fn check_among(
 }
 
 fn check(key: &str, value: &str) -> Result<(), String> {
-    check_among(KNOWN, "topic", key, value)
+    check_among(KNOWN, "a topic", key, value)
 }
 
 /// The extras after these changes, whose keys have signs. Attributes that are not named stay.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use minimq_protocol::body::{
-    DataVersion, FilterAttachment, FilterVersion, FullGroup, FullTopic, MessageQueue,
+    Attributes, DataVersion, FilterAttachment, FilterVersion, FullGroup, FullTopic, MessageQueue,
     SubscriptionData,
 };
 
@@ -30,6 +30,11 @@ pub(crate) enum Change {
     TopicsVersion(DataVersion),
     Group(DataVersion, FullGroup),
     GroupDeleted(DataVersion, String),
+    /// All quotas that an account has from now on.
+    AccountQuota {
+        account: String,
+        attributes: Attributes,
+    },
     /// Sets the offsets of some queues, by queue id.
     Offsets {
         group: Arc<str>,
@@ -135,6 +140,15 @@ impl Change {
             Self::TopicsVersion(version) => out.kind(3).version(version),
             Self::Group(version, group) => out.kind(4).version(version).bytes(&group.to_wire()),
             Self::GroupDeleted(version, group) => out.kind(5).version(version).text(group),
+            Self::AccountQuota {
+                account,
+                attributes,
+            } => {
+                out.kind(30).text(account).number(attributes.len() as i64);
+                attributes
+                    .iter()
+                    .fold(&mut out, |out, (key, value)| out.text(key).text(value))
+            }
             Self::Offsets {
                 group,
                 topic,
@@ -301,6 +315,12 @@ impl Change {
                         .collect::<Option<_>>()?,
                 },
             ),
+            30 => Self::AccountQuota {
+                account: read.text()?,
+                attributes: (0..read.number()?)
+                    .map(|_| read.text().zip(read.text()))
+                    .collect::<Option<_>>()?,
+            },
             _ => return None,
         })
     }

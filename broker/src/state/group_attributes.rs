@@ -6,7 +6,11 @@ use super::attributes::{Attribute, check_among};
 
 const PRIORITY_FACTOR: Attribute = Attribute::number("priority.factor", 0..=100, "percent");
 
-const KNOWN: &[Attribute] = &[PRIORITY_FACTOR];
+/// The quota of a group's or an account's consumers.
+pub(crate) const CONSUME_RATE: Attribute =
+    Attribute::number("consume.rate", 1..=i64::MAX, "messages per second");
+
+const KNOWN: &[Attribute] = &[PRIORITY_FACTOR, CONSUME_RATE];
 
 /// The percentage of a group's requests that get the highest priorities first.
 pub(crate) fn priority_factor(extras: &GroupExtras) -> u8 {
@@ -17,12 +21,22 @@ pub(crate) fn priority_factor(extras: &GroupExtras) -> u8 {
 }
 
 fn check(key: &str, value: &str) -> Result<(), String> {
-    check_among(KNOWN, "group", key, value)
+    check_among(KNOWN, "a group", key, value)
 }
 
 /// The attributes after these changes. Those that are not named stay. A key without a sign is set, because tools write back the
 /// settings that they have read.
 pub(crate) fn changed(
+    before: Option<Attributes>,
+    changes: &Attributes,
+) -> Result<Option<Attributes>, String> {
+    changed_for("group", check, before, changes)
+}
+
+/// As [`changed`], for any `owner` whose attributes `check` accepts.
+pub(super) fn changed_for(
+    owner: &str,
+    check: fn(&str, &str) -> Result<(), String>,
     before: Option<Attributes>,
     changes: &Attributes,
 ) -> Result<Option<Attributes>, String> {
@@ -34,7 +48,7 @@ pub(crate) fn changed(
             }
             if attributes.remove(key).is_none() {
                 return Err(format!(
-                    "the attribute {key} cannot be removed: the group does not have it"
+                    "the attribute {key} cannot be removed: the {owner} does not have it"
                 ));
             }
         } else {

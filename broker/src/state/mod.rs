@@ -1,5 +1,6 @@
 //! The tables, and the changes that the journal applies to them. The tables are a function of the log, so nothing here writes it.
 
+mod account_quotas;
 pub(crate) mod attributes;
 mod change;
 mod delay;

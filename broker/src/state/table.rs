@@ -58,6 +58,28 @@ impl<V: Item> Table<V> {
         self.0.read().items.get(name).cloned()
     }
 
+    /// Reads an item's extras without copying them.
+    pub(crate) fn read_extras<R>(
+        &self,
+        name: &str,
+        read: impl FnOnce(&V::Extras) -> R,
+    ) -> Option<R> {
+        Some(read(&self.0.read().items.get(name)?.extras))
+    }
+
+    /// The sorted names of the items whose extras are wanted.
+    pub(crate) fn names_with(&self, is_wanted: impl Fn(&V::Extras) -> bool) -> Vec<String> {
+        let table = self.0.read();
+        let wanted = table
+            .items
+            .iter()
+            .filter(|(_, entry)| is_wanted(&entry.extras));
+        let mut names: Vec<String> = wanted.map(|(name, _)| name.clone()).collect();
+        drop(table);
+        names.sort();
+        names
+    }
+
     /// A changed item with the extras that it has now.
     pub(crate) fn keeping_extras(&self, item: V) -> Entry<V> {
         let extras = self

@@ -6,6 +6,7 @@ use minimq_protocol::body::ConsumerOffsetWrapper;
 
 use crate::filter::registered::RegisteredFilters;
 
+use super::account_quotas::AccountQuotas;
 use super::change::Change;
 use super::delay::DelayQueue;
 use super::deployed::Deployed;
@@ -25,6 +26,7 @@ pub(crate) struct Tables {
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) floors: Arc<Floors>,
     pub(crate) groups: Arc<GroupTable>,
+    pub(crate) account_quotas: AccountQuotas,
     pub(crate) offsets: Arc<OffsetTable>,
     pub(crate) locks: Arc<QueueLocks>,
     pub(crate) delay: Arc<DelayQueue>,
@@ -42,6 +44,7 @@ impl Tables {
             topics: Arc::default(),
             floors: Arc::default(),
             groups: Arc::default(),
+            account_quotas: AccountQuotas::default(),
             offsets: Arc::default(),
             locks: Arc::default(),
             delay: Arc::default(),
@@ -71,6 +74,10 @@ impl Tables {
                 self.groups.remove(version, &group);
                 self.received.forget_modes(Some(&group), None);
             }
+            Change::AccountQuota {
+                account,
+                attributes,
+            } => self.account_quotas.set(account, attributes),
             Change::Offsets {
                 group,
                 topic,
@@ -172,6 +179,7 @@ impl Tables {
             .chain(self.received.items(most_queues))
             .chain(offsets)
             .chain(locks)
+            .chain(self.account_quotas.items())
             .chain(filters.map(|change| vec![change]))
             .chain(deployed)
             .chain(self.progress().map(|change| vec![change]))
@@ -216,6 +224,7 @@ impl Tables {
         self.floors.swap(&other.floors);
         self.topics.swap(&other.topics);
         self.groups.swap(&other.groups);
+        self.account_quotas.swap(&other.account_quotas);
         self.offsets.swap(&other.offsets);
         self.received.swap(&other.received);
         self.locks.swap(&other.locks);

@@ -32,10 +32,10 @@ accounts:
 ";
 
 /// Codes for admin accounts only. None of our own changes anything.
-const ADMINS_ONLY: [i32; 38] = [
+const ADMINS_ONLY: [i32; 39] = [
     17, 18, 25, 50, 51, 53, 200, 207, 215, 222, 225, 301, 306, 314, 316, 323, 329, 31022, 31024,
     31007, 31030, 31031, 31032, 31033, 401, 31041, 31042, 3001, 3002, 3003, 3004, 3005, 3006, 3007,
-    3008, 3009, 3010, 31050,
+    3008, 3009, 3010, 31050, 31085,
 ];
 
 async fn start(rules: &str) -> Harness {

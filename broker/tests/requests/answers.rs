@@ -200,6 +200,8 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::BATCH_ACK_MESSAGE, &[]),
     (request::QUERY_ASSIGNMENT, &[]),
     (request::SET_MESSAGE_REQUEST_MODE, &[]),
+    (request::UPDATE_ACCOUNT_QUOTA, &["account", "attributes"]),
+    (request::GET_QUOTAS, &[]),
     (request::GET_RECEIVED_QUEUES, &["consumerGroup"]),
     (request::GET_DEPLOYED_FILTERS, &[]),
     (request::GET_QUEUE_LOCKS, &[]),

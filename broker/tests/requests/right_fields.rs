@@ -309,7 +309,15 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
             with(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, &[]).with_body("{}"),
             0,
         ),
+        (Command::request(GET_QUOTAS), 0),
         // It has no access control.
+        (
+            with(
+                UPDATE_ACCOUNT_QUOTA,
+                &[("account", "u"), ("attributes", "+send.rate=1")],
+            ),
+            1,
+        ),
         (Command::request(AUTH_CREATE_USER), 1),
         (Command::request(AUTH_UPDATE_USER), 1),
         (Command::request(AUTH_DELETE_USER), 1),

@@ -47,6 +47,7 @@ const CHANGING: &[i32] = &[
     request::HANDLE_DEAD_LETTERS,
     request::MOVE_QUEUE_OFFSET,
     request::SET_MESSAGE_REQUEST_MODE,
+    request::UPDATE_ACCOUNT_QUOTA,
     request::DEPLOY_FILTER,
     request::DELETE_FILTER,
     request::ATTACH_FILTER,

@@ -264,6 +264,7 @@ impl ProducerBuilder {
                 self.settings.batching.unwrap_or_default(),
                 self.settings.max_in_flight as usize,
             ),
+            quota_lines: Default::default(),
             batching: TaskTracker::new(),
             core: self.core,
             group,

@@ -21,6 +21,7 @@ use minimq_remoting::{CallError, Connection, PendingCall};
 use tokio::sync::{SemaphorePermit, TryAcquireError};
 use tokio::time::Instant;
 
+use super::quota::is_over_quota;
 use super::send::{Attempts, Outgoing, Target};
 use super::{SendReceipt, SendStatus, Shared, delay_level};
 use crate::clock::now_ms;
@@ -102,6 +103,7 @@ impl Shared {
     fn may_take_fast_path(&self, message: &Message) -> bool {
         self.hooks.is_empty()
             && self.choice.is_round_robin()
+            && !self.quota_lines.has_waiting_sends()
             && !message.has_reserved()
             && message.delay_level <= delay_level::DEFAULT_HIGHEST
             && message.body.len() < self.settings.compress_from
@@ -301,6 +303,17 @@ impl<'p> Attempt<'p> {
         };
         if result.as_ref().is_ok_and(enough) {
             return ControlFlow::Break(result);
+        }
+        if result.as_ref().is_err_and(is_over_quota) {
+            // Nothing was stored, so the send begins again on the path that waits for quotas.
+            return ControlFlow::Continue(State::Slow(Box::pin(async move {
+                let _permit = self.permit;
+                let outgoing =
+                    Outgoing::with_key(shared, self.message, self.key.as_str().to_owned())?;
+                shared
+                    .send_begun(&outgoing, Target::Any, self.begun, shared.settings.timeout)
+                    .await
+            })));
         }
         let broker = &to.queue.broker_name;
         let attempts = Attempts::first(self.begun, shared.settings.timeout, broker);

@@ -8,6 +8,7 @@ mod fast_path;
 mod keyed;
 mod lanes;
 mod queue_choice;
+mod quota;
 mod receipt;
 mod request_reply;
 mod send;
@@ -47,7 +48,7 @@ use transaction::Checker;
 
 /// Sends messages. Cheap to clone. When the last clone is dropped, the producer leaves its group. All methods take
 /// the message by value, wait while too many sends are in flight, and return an error after the time limit of the
-/// builder.
+/// builder. Within that time they also wait for a broker's quota.
 ///
 /// A message may be stored even if its send has failed, unless [`Error::never_sent`] is true. If the send is
 /// repeated, the message may be stored twice, with the same unique key.
@@ -80,6 +81,7 @@ pub(crate) struct Shared {
     left: AtomicBool,
     batcher: Option<Batcher>,
     lanes: lanes::Lanes,
+    quota_lines: quota::Lines,
     sends: Sends,
     /// Cancelled when the producer ends, to send open batches at once.
     ending: CancellationToken,

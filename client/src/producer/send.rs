@@ -14,6 +14,7 @@ use minimq_remoting::CallError;
 use tokio::sync::{AcquireError, SemaphorePermit};
 use tokio::time::Instant;
 
+use super::quota::is_over_quota;
 use super::{SendReceipt, SendStatus, Shared};
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
@@ -243,7 +244,9 @@ impl Shared {
             };
             if !may_repeat || Instant::now() + pause >= attempts.deadline {
                 // The error has to say whether any attempt may have stored the message.
-                let error = uncertain.filter(|_| error.never_sent()).unwrap_or(error);
+                let error = uncertain
+                    .filter(|_| error.never_sent() || is_over_quota(&error))
+                    .unwrap_or(error);
                 return Err(attempts.failed(&outgoing.topic, error));
             }
             if !error.never_sent() {
@@ -269,6 +272,8 @@ impl Shared {
         let pinned = matches!(target, Target::Queue(_));
         match error {
             error if has_moved(error) => true,
+            // The attempt has waited for as long as it could.
+            error if is_over_quota(error) => false,
             Error::TopicNotFound { .. } => false,
             error if error.never_sent() => error.is_retryable(),
             Error::Call(_) => !pinned && attempts.counted <= self.settings.retries,
@@ -304,15 +309,13 @@ impl Shared {
         };
         attempts.at(&queue.broker_name);
         self.check_delay_level(&addr, outgoing).await?;
-        let left = attempts.deadline.saturating_duration_since(Instant::now());
-        let time = self
-            .settings
-            .attempt_timeout
-            .map_or(left, |most| most.min(left));
         self.before(outgoing, queue, &addr)?;
-        let request = outgoing.request(&self.group, self.settings.new_topic_queues, queue);
+        let request = || outgoing.request(&self.group, self.settings.new_topic_queues, queue);
         let begun = Instant::now();
-        let answer = self.core.remoting.call(&addr, request, time).await;
+        let is_ordered = !matches!(target, Target::Any);
+        let answer = self
+            .call_within_quota(&addr, request, queue, is_ordered, attempts.deadline)
+            .await;
         if let Ok(answer) = &answer {
             self.core.follow_forwarding(answer, &outgoing.topic);
         }

@@ -417,6 +417,13 @@ impl AccessControl {
         Ok(self.stored.lock().user_file()?.users.clone())
     }
 
+    /// Whether an account or a user has this name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_account(&self, name: &str) -> bool {
+        self.rules.load().accounts.contains_key(name)
+    }
+
     /// Whether `plain_acl.yml` is in force and has this account, even if a user has taken its place.
     #[must_use]
     pub fn has_plain_account(&self, name: &str) -> bool {

@@ -73,7 +73,7 @@ pub enum Ask {
     Message(Level),
     /// The topic and group of each entry of the answer. The handler leaves the other entries out.
     Entries(Level),
-    /// The cluster, to see clients of other accounts. The handler leaves them out otherwise.
+    /// The cluster, to see the clients or quotas of other accounts. The handler leaves them out otherwise.
     OtherAccounts(Level),
 }
 
@@ -262,6 +262,11 @@ pub const TABLE: &[Row] = {
             asks: &[Entries(See)],
         },
         Row {
+            what: "quotas and their use",
+            codes: &[GET_QUOTAS],
+            asks: &[Entries(See), OtherAccounts(Inspect)],
+        },
+        Row {
             what: "connected producers",
             codes: &[GET_PRODUCER_CONNECTION_LIST, GET_ALL_PRODUCER_INFO],
             asks: &[OtherAccounts(Inspect)],
@@ -368,6 +373,11 @@ pub const TABLE: &[Row] = {
             asks: &[Cluster(Admin)],
         },
         Row {
+            what: "change the quotas of an account",
+            codes: &[UPDATE_ACCOUNT_QUOTA],
+            asks: &[Cluster(Admin)],
+        },
+        Row {
             what: "read the log; register a filter server, which `filterServerAccessKey` may too",
             codes: &[REGISTER_FILTER_SERVER, READ_LOG],
             asks: &[Cluster(Admin)],
@@ -469,6 +479,7 @@ pub const BROKER_ADMIN_CODES: &[i32] = &[
     request::HAND_OVER,
     request::MOVE_QUEUE_OFFSET,
     request::SET_MESSAGE_REQUEST_MODE,
+    request::UPDATE_ACCOUNT_QUOTA,
     request::DEPLOY_FILTER,
     request::DELETE_FILTER,
     request::ATTACH_FILTER,

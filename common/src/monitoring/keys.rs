@@ -34,7 +34,7 @@ crate::config! {
 }
 
 /// Label names that are already in use.
-pub(super) const TAKEN: [&str; 29] = [
+pub(super) const TAKEN: [&str; 32] = [
     "broker_id",
     "broker_name",
     "class_name",
@@ -55,6 +55,9 @@ pub(super) const TAKEN: [&str; 29] = [
     "protocol_type",
     "quantile",
     "queue_id",
+    "quota_key",
+    "quota_owner",
+    "quota_owner_kind",
     "request_code",
     "response_code",
     "result",

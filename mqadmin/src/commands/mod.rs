@@ -37,6 +37,7 @@ pub(crate) mod printing;
 pub(crate) mod probes;
 pub(crate) mod progress;
 pub(crate) mod queues;
+mod quotas;
 pub(crate) mod ranking;
 pub(crate) mod receiving;
 pub(crate) mod replication;
@@ -142,6 +143,7 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static CommandSpec>)> {
             "Access control",
             &[users::COMMANDS, policies::COMMANDS, access::COMMANDS],
         ),
+        family("Quotas", &[quotas::COMMANDS]),
         family("The shell", &[completion::COMMANDS]),
     ]
 }

@@ -14,6 +14,7 @@ mod overview;
 mod page;
 mod plot;
 mod prose;
+mod quotas;
 mod reading;
 mod replication;
 mod results;

@@ -19,12 +19,13 @@ const REFRESH: u32 = 10;
 const MOST_NOTICES: usize = 5;
 
 /// The navigation bar.
-const TABS: [(&str, &str); 7] = [
+const TABS: [(&str, &str); 8] = [
     ("/", "Overview"),
     ("/topics", "Topics"),
     ("/groups", "Groups"),
     ("/dead-letters", "Dead letters"),
     ("/filters", "Filters"),
+    ("/quotas", "Quotas"),
     ("/replication", "Replication"),
     ("/diagnosis", "Diagnosis"),
 ];

@@ -189,6 +189,7 @@ async fn look(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Fail
         "/trace" => super::trace::page(site, fields).await,
         "/tail" => super::search::tail(site, fields).await,
         "/timers" => super::timers::list(site, fields).await,
+        "/quotas" => super::quotas::list(site, fields).await,
         "/groups" => groups::list(site, fields).await,
         "/group" => groups::one(site, fields).await,
         "/dead-letters" => super::dead_letters::page(site, fields).await,

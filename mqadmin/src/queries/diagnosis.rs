@@ -4,6 +4,7 @@ mod deployed;
 mod group_settings;
 mod groups;
 mod proxies;
+mod quotas;
 mod replicas;
 mod transactions;
 
@@ -101,6 +102,7 @@ pub(crate) async fn look(cx: &Context) -> Result<Diagnosis, Failure> {
     replicas::accounts(cx, &alive, &mut found).await;
     filter_servers(cx, &places, &mut found).await;
     own_figures(cx, &alive, &mut found).await;
+    quotas::examine(cx, &alive, &places, &mut found).await;
     let masters: Vec<&Place> = alive
         .iter()
         .copied()

@@ -14,6 +14,7 @@ pub(crate) mod one_queue;
 pub(crate) mod overview;
 pub(crate) mod progress;
 pub(crate) mod proxies;
+pub(crate) mod quotas;
 pub(crate) mod ranking;
 pub(crate) mod reading;
 pub(crate) mod replication;

@@ -52,6 +52,8 @@ pub struct UsualSend {
     pub code: i32,
     /// Version of the sender.
     pub version: i32,
+    /// The flag of the frame.
+    pub flag: i32,
     /// A slice of the frame.
     pub body: Bytes,
     fields: Fields,
@@ -74,6 +76,7 @@ struct Fields {
     default_topic: Range<usize>,
     properties: Option<Range<usize>>,
     bname: Option<Range<usize>>,
+    access_key: Option<Range<usize>>,
 }
 
 impl UsualSend {
@@ -106,6 +109,7 @@ impl UsualSend {
             },
             code,
             version: end.version,
+            flag: end.flag,
             body: frame.slice(PREFIX_LEN + head.len()..),
             fields,
             frame: frame.clone(),
@@ -127,6 +131,12 @@ impl UsualSend {
     #[doc(hidden)]
     pub fn to_command(&self) -> Option<Command> {
         crate::frame::parse(self.frame.clone()).ok()
+    }
+
+    /// The account that it names.
+    pub fn access_key(&self) -> Option<&str> {
+        let range = self.fields.access_key.clone()?;
+        self.fields.texts.text().get(range)
     }
 
     /// Its typed header.
@@ -178,6 +188,8 @@ impl Fields {
                 *texts.0.get_mut(place)? = Some(value);
                 if let Some(letter) = letter {
                     self.set(letter, value)?;
+                } else if NAMES.get(place) == Some(&ACCESS_KEY) {
+                    self.access_key = Some(self.keep(value));
                 }
                 end + 1
             } else {

@@ -33,7 +33,7 @@ fn unapplied(pulls: &Pulls) -> Option<i64> {
 }
 
 impl Plan {
-    fn consumer(&self) -> &str {
+    pub(super) fn consumer(&self) -> &str {
         self.for_group.as_ref().unwrap_or(&self.group)
     }
 

@@ -1,17 +1,18 @@
 //! Pulling (`PullMessageProcessor` of RocketMQ 4.9.8). `check` decides whether a pull is allowed and chooses its filter, `read` reads
 //! messages and answers, `held` keeps pulls that wait for messages, `wake` reads again for them, `old_reads` paces consumers that catch
-//! up, and `deployed` answers a group that has a deployed filter.
+//! up, `limited` applies quotas, and `deployed` answers a group that has a deployed filter.
 
 mod check;
 mod deployed;
 mod held;
+mod limited;
 mod old_reads;
 mod plan;
 mod read;
 mod wake;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicI64, AtomicUsize};
 
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
@@ -21,12 +22,13 @@ use tokio_util::task::TaskTracker;
 
 use crate::base::Identity;
 use crate::catalog::Catalog;
-use crate::clients::ClientRegistry;
+use crate::clients::{ClientRegistry, PendingRequests};
 use crate::config::BrokerConfig;
 use crate::consume::filters::Filters;
 use crate::consume::positions::Positions;
 use crate::filter::registered::RegisteredFilters;
 use crate::log::Log;
+use crate::quota::Quotas;
 use crate::state::OffsetTable;
 use crate::statistics::Stats;
 
@@ -50,6 +52,10 @@ pub(crate) struct Pulls {
     pub(crate) positions: Arc<Positions>,
     pub(crate) filters: Arc<Filters>,
     pub(crate) held: Arc<HeldPulls>,
+    pub(crate) quotas: Arc<Quotas>,
+    /// How many pulls wait for a quota.
+    pub(crate) held_by_quotas: AtomicUsize,
+    pub(crate) pending_requests: Arc<PendingRequests>,
     pub(crate) old_reads: Arc<OldReads>,
     pub(crate) stopping: CancellationToken,
     pub(crate) tasks: TaskTracker,

@@ -6,8 +6,10 @@ use minimq_common::acl::internal::{Level, Right, Rights};
 use minimq_protocol::RequestId;
 use minimq_protocol::code::response;
 use minimq_store::GetStatus;
+use tokio::time::Instant;
 
 use crate::filter::PullFilter;
+use crate::quota::Grant;
 use crate::statistics::GetItems;
 
 /// The data needed to read messages for a pull, without its connection.
@@ -19,6 +21,12 @@ pub(crate) struct Plan {
     /// Id of the connection.
     pub(crate) connection: u64,
     pub(crate) rights: Rights,
+    /// The consumer's account, if a filter server pulls for it.
+    pub(crate) for_account: Option<Arc<str>>,
+    /// Until when the consumer is willing to wait for messages.
+    pub(crate) waits_until: Option<Instant>,
+    /// What its quotas allow, once it has found messages.
+    pub(crate) grant: Option<Arc<Grant>>,
     pub(crate) topic: Arc<str>,
     pub(crate) queue_id: i32,
     pub(crate) offset: i64,

@@ -139,6 +139,9 @@ impl Plan {
         if result.count > 0 {
             pulls.stats.got(&self.figures, result.count, result.bytes);
         }
+        if let Some(grant) = &self.grant {
+            grant.note_used(result.count);
+        }
         self.figures.pulled_to(result.next_begin_offset.get());
         let (normal, slow) = self.suggested;
         let mut suggested = match (
@@ -258,8 +261,10 @@ impl Plan {
         Ok(got)
     }
 
-    pub(crate) fn respond(self, pulls: &Arc<Pulls>, responder: Responder, got: Got) {
-        if self.needs_verdicts(pulls, &got) {
+    pub(crate) fn respond(mut self, pulls: &Arc<Pulls>, responder: Responder, got: Got) {
+        if !self.claim_quota(pulls, &got) {
+            tokio::spawn(self.respond_within_quota(pulls.clone(), responder.held(), got.result));
+        } else if self.needs_verdicts(pulls, &got) {
             tokio::spawn(self.filter_and_respond(pulls.clone(), responder, got));
         } else {
             self.respond_if_allowed(pulls, responder, got);

@@ -40,6 +40,7 @@ use crate::consume::filters::Filters;
 use crate::consume::positions::Positions;
 use crate::consume::retries::Retries;
 use crate::log::Log;
+use crate::quota::Quotas;
 use crate::state::{GroupTable, OffsetTable, TopicTable};
 use crate::statistics::Stats;
 
@@ -70,6 +71,7 @@ pub(crate) struct Receives {
     pub(crate) retries: Arc<Retries>,
     pub(crate) filters: Arc<Filters>,
     pub(crate) stopping: CancellationToken,
+    pub(crate) quotas: Arc<Quotas>,
     pub(crate) workers: Workers,
 }
 

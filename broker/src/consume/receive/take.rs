@@ -18,6 +18,7 @@ use crate::base::{Refusal, may_block};
 use crate::consume::filters::NoVerdict;
 use crate::filter::PullFilter;
 use crate::filter::stored_bits::Wanted;
+use crate::quota::Grant;
 use crate::state::group_attributes::priority_factor;
 use crate::state::{MAX_QUEUES, Queue, Queues, Run, Step, Steps};
 
@@ -74,6 +75,8 @@ pub(crate) struct ReceivedBatch {
 /// A search under way.
 struct Search<'w> {
     request: &'w ReceiveRequest,
+    /// How many messages the request may get.
+    allowed: usize,
     batch: ReceivedBatch,
     steps: Steps,
     /// Attempts and key of each record. Their steps are made last, when the time of the answer is known.
@@ -93,7 +96,7 @@ struct Search<'w> {
 impl Search<'_> {
     fn wanted(&self) -> usize {
         if self.bytes < MOST_BYTES {
-            self.request.count.saturating_sub(self.taken.len())
+            self.allowed.saturating_sub(self.taken.len())
         } else {
             0
         }
@@ -131,6 +134,7 @@ impl GroupWorker {
         &mut self,
         request: &ReceiveRequest,
         connection: &Arc<dyn ConsumerConnection>,
+        grant: Option<Grant>,
         looks_for_new_queues: bool,
     ) -> Result<ReceivedBatch, Refusal> {
         let receives = self.receives.clone();
@@ -172,6 +176,7 @@ impl GroupWorker {
         let first_room = receives.room(&self.group, &config);
         let mut search = Search {
             request,
+            allowed: grant.as_ref().map_or(request.count, |grant| grant.count),
             batch: ReceivedBatch {
                 is_in_order,
                 ..ReceivedBatch::default()
@@ -283,6 +288,9 @@ impl GroupWorker {
             return failure
                 .or_else(|| (room <= 0).then(|| receives.no_room(&self.group, &config)))
                 .map_or(Ok(batch), Err);
+        }
+        if let Some(grant) = grant {
+            grant.note_used(batch.records.len());
         }
         self.count(&batch);
         Ok(batch)

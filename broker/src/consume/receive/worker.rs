@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use minimq_common::acl::internal::{Level, Right};
+use minimq_common::acl::internal::{Caller, Level, Right, Rights};
 use minimq_protocol::body::FullGroup;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{POLLING_FULL, POLLING_TIMEOUT};
@@ -201,6 +201,7 @@ impl Receives {
             mailbox,
             waiters: VecDeque::new(),
             next_timeout: Instant::now(),
+            limited: Vec::new(),
             holders: HashMap::default(),
             answers: RecentAnswers::default(),
             gets: GetCache::default(),
@@ -220,6 +221,8 @@ pub(super) struct GroupWorker {
     waiters: VecDeque<Waiter>,
     /// The time of no waiter is over before this.
     next_timeout: Instant,
+    /// The accounts whose requests wait for a quota, and until when.
+    limited: Vec<(Rights, Instant)>,
     pub(super) holders: HashMap<u32, Holder>,
     pub(super) answers: RecentAnswers,
     pub(super) gets: GetCache,
@@ -412,6 +415,11 @@ impl GroupWorker {
             let mut next = now + due;
             if !self.waiters.is_empty() {
                 next = next.min(self.next_timeout.max(no_timeouts_before));
+                next = self
+                    .limited
+                    .iter()
+                    .map(|(_, until)| *until)
+                    .fold(next, Instant::min);
             }
             let woken = tokio::time::timeout_at(next, self.mailbox.wake.notified());
             stopping.run_until_cancelled(woken).await;
@@ -438,11 +446,32 @@ impl GroupWorker {
         let mut empty = BTreeSet::new();
         let mut has_more = false;
         let mut at = 0;
+        self.limited.retain(|(_, until)| *until > Instant::now());
         while at < self.waiters.len() && !empty.contains(&None) {
-            if empty.contains(&self.waiters[at].request.queue_id) {
+            let request = &self.waiters[at].request;
+            let is_limited = self
+                .limited
+                .iter()
+                .any(|(rights, _)| rights.is_same_account(&request.rights));
+            if is_limited || empty.contains(&request.queue_id) {
                 at += 1;
                 continue;
             }
+            let account = request.rights.caller().map(Caller::name);
+            let grant = match self
+                .receives
+                .quotas
+                .grant(&self.group, account, request.count)
+            {
+                Ok(grant) => grant,
+                Err(exceeded) => {
+                    exceeded.count_limited();
+                    self.limited
+                        .push((request.rights.clone(), exceeded.next_try()));
+                    at += 1;
+                    continue;
+                }
+            };
             let Some(waiter) = self
                 .waiters
                 .remove(at)
@@ -453,7 +482,7 @@ impl GroupWorker {
             let durability = self.receives.log.begin_change().allow_without_slave();
             let connection = &waiter.connection;
             match self
-                .take(&waiter.request, connection, empty.is_empty())
+                .take(&waiter.request, connection, grant, empty.is_empty())
                 .await
             {
                 Ok(batch) if batch.records.is_empty() => {

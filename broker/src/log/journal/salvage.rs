@@ -134,6 +134,7 @@ fn subject(change: &Change) -> String {
         Change::Floor(topic, _) => format!("the expiry or purge of messages of topic {topic:?}"),
         Change::Group(_, group) => format!("the settings of group {:?}", group.group_name),
         Change::GroupDeleted(_, group) => format!("the deletion of group {group:?}"),
+        Change::AccountQuota { account, .. } => format!("the quotas of account {account:?}"),
         Change::Offsets { group, .. } => format!("offsets of group {group:?}"),
         Change::OffsetsDeleted { group, .. } => {
             format!("the deletion of offsets of group {group:?}")

@@ -1,5 +1,6 @@
 //! What a connection collects of the sends of one read, until they are stored together.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use minimq_protocol::command::UsualSend;
@@ -8,6 +9,7 @@ use minimq_protocol::{Command, HeaderError, RequestId};
 use minimq_store::{AppendMessage, AppendOutcome, Store};
 
 use crate::produce::{Plan, SendMessage};
+use crate::quota::Exceeded;
 use crate::statistics::PutCache;
 
 /// Sends of one read, and buffers used again for the next.
@@ -19,6 +21,8 @@ pub(crate) struct Collected {
     pub(crate) messages: Vec<AppendMessage<'static>>,
     pub(crate) scratch: Vec<u8>,
     pub(crate) outcomes: Vec<AppendOutcome>,
+    /// The last refusal by a quota, by the hash of producer group and queue, until that producer resumes.
+    pub(crate) interrupted: HashMap<u64, Exceeded>,
     pub(crate) counted: PutCache,
     pub(crate) pending: PendingDispatch,
 }
@@ -32,6 +36,7 @@ impl Collected {
             messages: Vec::new(),
             scratch: Vec::new(),
             outcomes: Vec::new(),
+            interrupted: HashMap::new(),
             counted: PutCache::default(),
             pending: PendingDispatch { store, any: false },
         }
@@ -78,6 +83,14 @@ impl SendRequest {
         match self {
             Self::Usual(send) => send.code,
             Self::Parsed(command) => command.code,
+        }
+    }
+
+    /// The flag of its frame.
+    pub(crate) fn flag(&self) -> i32 {
+        match self {
+            Self::Usual(send) => send.flag,
+            Self::Parsed(command) => command.flag,
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
+use minimq_protocol::header::FOR_ACCOUNT;
 use minimq_protocol::refusal::{FORWARDED, RefusalKind};
 use minimq_remoting::{Answers, Connection};
 
@@ -110,8 +111,11 @@ async fn call_all(
         // checked that signature, and signs in its place.
         let mut passed = request.clone().with_ext(FORWARDED, "");
         if has_account {
-            for field in [ACCESS_KEY, SIGNATURE, SECURITY_TOKEN] {
+            for field in [ACCESS_KEY, SIGNATURE, SECURITY_TOKEN, FOR_ACCOUNT] {
                 passed.ext.remove(field);
+            }
+            if let Some(account) = request.ext.get(ACCESS_KEY) {
+                passed.ext.push(FOR_ACCOUNT, account);
             }
         }
         master.start_call(passed, ANSWER)

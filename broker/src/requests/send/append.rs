@@ -23,6 +23,8 @@ use crate::requests::context::{Collected, Forwarded, Planned, SendRequest};
 use crate::services::Broker;
 use crate::statistics::{PutCache, ReadTimer, Sizes, StoredMessages};
 
+use super::quota::QuotaCheck;
+
 /// Buffers larger than this are not kept.
 const KEPT_SCRATCH: usize = 256 * 1024;
 /// Lists with room for more messages are not kept.
@@ -82,11 +84,16 @@ pub(crate) async fn append_collected(
     let mut planner = broker.sends.planner(&config, answers.connection().peer());
     let mut plans = emptied(std::mem::take(&mut collected.plans));
     let mut stored_before = Vec::new();
+    let mut quotas = QuotaCheck::new(broker, &mut collected.interrupted);
     for request in &requests {
         let planned = match request.message() {
+            Ok(message) if !quotas.admits(request, &message.header, answers) => continue,
             Ok(message) => planner.plan(message, &mut scratch),
             Err(error) => planner.check_master().and(Err(error.into())),
         };
+        if let Ok(plan) = &planned {
+            quotas.charge(plan);
+        }
         match planned {
             Ok(plan) if plan.is_dead_letter => match earlier_letter(broker, &plan) {
                 Ok(Some(letter)) => stored_before.push(((request, plan), letter)),
@@ -97,6 +104,7 @@ pub(crate) async fn append_collected(
             Err(refusal) => refuse(answers, request, &refusal),
         }
     }
+    quotas.finish();
     let mut messages = emptied(std::mem::take(&mut collected.messages));
     for (_, plan) in &plans {
         if plan.asks

@@ -2,6 +2,7 @@
 //! codes 324 and 325.
 
 mod append;
+mod quota;
 mod reply;
 
 pub(super) use append::append_collected;

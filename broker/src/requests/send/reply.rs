@@ -20,6 +20,7 @@ use crate::services::Broker;
 use crate::waiting::refuse_timer;
 
 use super::super::context::{RequestContext, admit};
+use super::quota::{REFUSAL_DELAY, limit_reply};
 
 /// Message id of a reply that was pushed and not stored.
 const NOT_STORED: &str = "0";
@@ -61,6 +62,10 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) {
                 return responder.respond_head(refusal.code, remark, Some(&loose), &[]);
             }
         };
+        if let Some(refusal) = limit_reply(&broker, &command, &header) {
+            tokio::time::sleep(REFUSAL_DELAY).await;
+            return responder.respond(refusal);
+        }
         let reply = Reply {
             broker: &broker,
             header,

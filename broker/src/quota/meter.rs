@@ -1,0 +1,243 @@
+//! The token bucket of one quota, and its counters.
+//!
+//! A request passes whenever the balance is not negative, and may leave a debt. So a batch that is larger than the bucket gets
+//! through, and small requests do not starve large ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_protocol::body::QuotaUsage;
+use minimq_protocol::code::response;
+use minimq_protocol::refusal::RefusalKind;
+use tokio::time::Instant;
+
+use crate::base::{Mutex, Refusal};
+
+use super::{Key, Owner};
+
+/// Unused quota is saved up for this long. It comes on top of the limit: by 2.5 % over ten seconds.
+const BURST: Duration = Duration::from_millis(250);
+/// The rate that operators see is that of so many whole seconds.
+const RATE_SECONDS: usize = 5;
+
+#[derive(Debug)]
+pub(super) struct Meter {
+    owner: Owner,
+    name: String,
+    pub(super) key: Key,
+    bucket: Mutex<Bucket>,
+}
+
+#[derive(Debug)]
+struct Bucket {
+    /// Per second, at least 1.
+    limit: i64,
+    balance: f64,
+    refilled: Instant,
+    used: i64,
+    /// What was used in the present second, and in those before it.
+    recent: [i64; RATE_SECONDS + 1],
+    second_began: Instant,
+    limited: i64,
+    dropped: i64,
+    last_limited: Option<Instant>,
+}
+
+fn capacity(limit: i64) -> f64 {
+    limit as f64 * BURST.as_secs_f64()
+}
+
+impl Bucket {
+    fn add(&mut self, amount: f64) {
+        self.balance = (self.balance + amount).min(capacity(self.limit));
+    }
+
+    fn advance(&mut self, now: Instant) {
+        // Another thread may have come first with a later time.
+        let now = now.max(self.refilled);
+        self.add((now - self.refilled).as_secs_f64() * self.limit as f64);
+        self.refilled = now;
+        let seconds = (now - self.second_began).as_secs();
+        if seconds > 0 {
+            self.second_began += Duration::from_secs(seconds);
+            let passed = self.recent.len().min(seconds as usize);
+            self.recent.rotate_right(passed);
+            self.recent[..passed].fill(0);
+        }
+    }
+}
+
+impl Meter {
+    pub(super) fn new(owner: Owner, name: &str, key: Key, limit: i64, now: Instant) -> Self {
+        let bucket = Bucket {
+            limit,
+            balance: capacity(limit),
+            refilled: now,
+            used: 0,
+            recent: Default::default(),
+            second_began: now,
+            limited: 0,
+            dropped: 0,
+            last_limited: None,
+        };
+        Self {
+            owner,
+            name: name.to_owned(),
+            key,
+            bucket: Mutex::new(bucket),
+        }
+    }
+
+    pub(super) fn limit(&self) -> i64 {
+        self.bucket.lock().limit
+    }
+
+    /// Another limit begins without the old debt, which might take hours to pay at a low rate.
+    pub(super) fn set_limit(&self, limit: i64) {
+        let mut bucket = self.bucket.lock();
+        if bucket.limit != limit {
+            bucket.limit = limit;
+            bucket.balance = capacity(limit);
+        }
+    }
+
+    /// How long it takes to pay the debt, if there is one.
+    fn wait(&self, now: Instant) -> Option<Duration> {
+        let mut bucket = self.bucket.lock();
+        bucket.advance(now);
+        (bucket.balance < 0.0)
+            .then(|| Duration::from_secs_f64(-bucket.balance / bucket.limit as f64))
+    }
+
+    /// Takes an amount of which it is not known yet how much will be used.
+    pub(super) fn reserve(&self, amount: usize) {
+        self.bucket.lock().balance -= amount as f64;
+    }
+
+    /// Takes what was used, in the place of what was reserved for it.
+    pub(super) fn settle(&self, reserved: usize, used: usize) {
+        let mut bucket = self.bucket.lock();
+        bucket.add(reserved as f64 - used as f64);
+        bucket.used += used as i64;
+        bucket.recent[0] += used as i64;
+    }
+
+    pub(super) fn usage(&self, now: Instant) -> QuotaUsage {
+        let mut usage = QuotaUsage::default();
+        usage.kind = self.owner.name().to_owned();
+        usage.name = self.name.clone();
+        usage.quota = self.key.attribute().key.to_owned();
+        let mut bucket = self.bucket.lock();
+        bucket.advance(now);
+        usage.limit = bucket.limit;
+        usage.rate = bucket.recent[1..].iter().sum::<i64>() as f64 / RATE_SECONDS as f64;
+        usage.used = bucket.used;
+        usage.limited = bucket.limited;
+        usage.dropped = bucket.dropped;
+        usage.limited_ago_ms = bucket
+            .last_limited
+            .map(|last| (now - last).as_millis() as i64);
+        usage
+    }
+}
+
+/// Fails with the quota that takes longest to allow a request again.
+pub(super) fn check_all(meters: &[Option<Arc<Meter>>], now: Instant) -> Result<(), Exceeded> {
+    let waits = meters
+        .iter()
+        .flatten()
+        .filter_map(|meter| Some((meter, meter.wait(now)?)));
+    match waits.max_by_key(|(_, wait)| *wait) {
+        Some((meter, wait)) => Err(Exceeded {
+            meter: meter.clone(),
+            wait,
+        }),
+        None => Ok(()),
+    }
+}
+
+/// A quota that is used up.
+#[derive(Clone, Debug)]
+pub(crate) struct Exceeded {
+    meter: Arc<Meter>,
+    pub(crate) wait: Duration,
+}
+
+impl Exceeded {
+    /// Counts a request that is refused or held.
+    pub(crate) fn count_limited(&self) {
+        let mut bucket = self.meter.bucket.lock();
+        bucket.limited += 1;
+        bucket.last_limited = Some(Instant::now());
+    }
+
+    /// Counts a refusal of which the sender never learns.
+    pub(crate) fn count_dropped(&self) {
+        self.meter.bucket.lock().dropped += 1;
+    }
+
+    /// The wait, rounded up.
+    pub(crate) fn wait_ms(&self) -> u128 {
+        self.wait.as_millis() + 1
+    }
+
+    /// Stock producers would repeat a send at once after code 1, 2 or 14. After this code they do not.
+    pub(crate) fn to_refusal(&self) -> Refusal {
+        let meter = &self.meter;
+        let remark = format!(
+            "{} {} has used up its quota {}={} per second: try again in {} ms",
+            meter.owner.name(),
+            meter.name,
+            meter.key.attribute().key,
+            meter.limit(),
+            self.wait_ms()
+        );
+        Refusal::new(response::FLOW_CONTROL, remark).of_kind(RefusalKind::Quota)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn ten_seconds_of_a_flood_are_within_five_percent_of_the_limit() {
+        for (limit, amount, every_ms) in [
+            (10, 1, 1),
+            (1000, 1, 200),
+            (1000, 32, 7),
+            (1 << 20, 1024, 20),
+        ] {
+            let created = Instant::now();
+            let meter = Meter::new(Owner::Topic, "T", Key::SendRate, limit, created);
+            // A long rest must not add to the burst.
+            let begin = created + 3600 * SECOND;
+            for ms in (0..10_000).step_by(every_ms) {
+                while meter.wait(begin + Duration::from_millis(ms)).is_none() {
+                    meter.settle(0, amount);
+                }
+            }
+            let usage = meter.usage(begin + 10 * SECOND);
+            for rate in [usage.used as f64 / 10.0, usage.rate] {
+                assert!((rate / limit as f64 - 1.0).abs() < 0.05, "{usage:?}");
+            }
+            assert_eq!(meter.usage(begin + 20 * SECOND).rate, 0.0);
+        }
+    }
+
+    #[test]
+    fn a_debt_is_paid_by_time_by_an_unused_reservation_or_by_a_new_limit() {
+        let now = Instant::now();
+        let meter = Meter::new(Owner::Group, "G", Key::ConsumeRate, 4, now);
+        meter.reserve(41);
+        assert_eq!(meter.wait(now), Some(10 * SECOND));
+        assert_eq!(meter.wait(now + SECOND), Some(9 * SECOND));
+        meter.settle(41, 21);
+        meter.set_limit(4);
+        assert_eq!(meter.wait(now + SECOND), Some(4 * SECOND));
+        meter.set_limit(i64::MAX);
+        assert_eq!(meter.wait(now + SECOND), None);
+    }
+}

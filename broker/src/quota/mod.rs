@@ -1,0 +1,182 @@
+//! Quotas of topics, groups and accounts. The limits are attributes in the tables. What was used is only in this broker's memory:
+//! `meter` counts it for one quota, `sending` applies the quotas to sends, and `consuming` to pulls and receives.
+
+mod consuming;
+mod meter;
+mod sending;
+
+use std::sync::Arc;
+
+use minimq_protocol::body::{Attributes, QuotaUsage};
+use tokio::time::Instant;
+
+use crate::base::{HashMap, Refusal, RwLock};
+use crate::log::{Log, PendingChange};
+use crate::state::Change;
+use crate::state::attributes::{Attribute, SEND_BYTES, SEND_RATE};
+use crate::state::group_attributes::CONSUME_RATE;
+
+pub(crate) use consuming::Grant;
+pub(crate) use meter::Exceeded;
+use meter::Meter;
+pub(crate) use sending::{SendQuotas, check_topic_quotas};
+
+/// A quota outlives its account, so the number of accounts does not limit the table.
+const MOST_ACCOUNTS: usize = 10_000;
+
+/// What can have a quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Owner {
+    Topic,
+    Group,
+    Account,
+}
+
+impl Owner {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Topic => "topic",
+            Self::Group => "group",
+            Self::Account => "account",
+        }
+    }
+}
+
+/// What a quota limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Key {
+    SendRate,
+    SendBytes,
+    ConsumeRate,
+}
+
+impl Key {
+    const ALL: [Self; 3] = [Self::SendRate, Self::SendBytes, Self::ConsumeRate];
+
+    fn attribute(self) -> Attribute {
+        match self {
+            Self::SendRate => SEND_RATE,
+            Self::SendBytes => SEND_BYTES,
+            Self::ConsumeRate => CONSUME_RATE,
+        }
+    }
+}
+
+type MetersByName = HashMap<String, Arc<Meter>>;
+
+/// The quotas of a broker.
+pub(crate) struct Quotas {
+    log: Arc<Log>,
+    meters: RwLock<HashMap<(Owner, Key), MetersByName>>,
+}
+
+impl Quotas {
+    pub(crate) fn new(log: Arc<Log>) -> Self {
+        Self {
+            log,
+            meters: RwLock::default(),
+        }
+    }
+
+    fn limit(&self, owner: Owner, name: &str, key: Key) -> Option<i64> {
+        let tables = self.log.tables();
+        let attribute = key.attribute();
+        let limit = match owner {
+            Owner::Topic => tables
+                .topics
+                .read_extras(name, |extras| attribute.number_in(&extras.attributes))?,
+            Owner::Group => tables
+                .groups
+                .read_extras(name, |extras| attribute.number_in(&extras.attributes))?,
+            Owner::Account => tables.account_quotas.limit(name, attribute.key),
+        };
+        // A slave copies the tables of a master without a journal unchecked.
+        limit.filter(|limit| *limit > 0)
+    }
+
+    /// The meter of a quota, with the limit that the tables have now. `None`: there is no such quota.
+    fn meter(&self, owner: Owner, name: &str, key: Key) -> Option<Arc<Meter>> {
+        let limit = self.limit(owner, name, key)?;
+        let known = self
+            .meters
+            .read()
+            .get(&(owner, key))
+            .and_then(|meters| meters.get(name).cloned());
+        let meter = known.unwrap_or_else(|| {
+            let new = Arc::new(Meter::new(owner, name, key, limit, Instant::now()));
+            let mut all = self.meters.write();
+            let meters = all.entry((owner, key)).or_default();
+            meters.entry(name.to_owned()).or_insert(new).clone()
+        });
+        meter.set_limit(limit);
+        Some(meter)
+    }
+
+    /// Frees the meters of quotas that no longer exist.
+    pub(crate) fn forget_removed(&self) {
+        let all = self.meters.read().clone();
+        for ((owner, key), meters) in all {
+            for name in meters.keys() {
+                if self.limit(owner, name, key).is_none()
+                    && let Some(meters) = self.meters.write().get_mut(&(owner, key))
+                {
+                    meters.remove(name);
+                }
+            }
+        }
+    }
+
+    /// All quotas whose owner is shown.
+    pub(crate) fn usage(&self, is_shown: impl Fn(Owner, &str) -> bool) -> Vec<QuotaUsage> {
+        let tables = self.log.tables();
+        let owners = [
+            (
+                Owner::Topic,
+                tables
+                    .topics
+                    .names_with(|extras| extras.attributes.is_some()),
+            ),
+            (
+                Owner::Group,
+                tables
+                    .groups
+                    .names_with(|extras| extras.attributes.is_some()),
+            ),
+            (Owner::Account, tables.account_quotas.accounts()),
+        ];
+        let mut all = Vec::new();
+        for (owner, names) in owners {
+            for name in names.iter().filter(|name| is_shown(owner, name)) {
+                let meters = Key::ALL
+                    .into_iter()
+                    .filter_map(|key| self.meter(owner, name, key));
+                all.extend(meters.map(|meter| meter.usage(Instant::now())));
+            }
+        }
+        all
+    }
+
+    /// Changes the quotas of an account. The keys of `changes` have signs.
+    pub(crate) fn change_account(
+        &self,
+        account: &str,
+        changes: &Attributes,
+    ) -> Result<PendingChange, Refusal> {
+        let durability = self.log.begin_change().synced();
+        let mut writer = self.log.writer()?;
+        let table = &self.log.tables().account_quotas;
+        let attributes = table.changed(account, changes).map_err(Refusal::error)?;
+        let accounts = table.accounts();
+        if accounts.len() >= MOST_ACCOUNTS && !accounts.iter().any(|known| known == account) {
+            return Err(Refusal::error(format!(
+                "{MOST_ACCOUNTS} accounts have quotas, no more are allowed: remove those of deleted accounts"
+            )));
+        }
+        writer.write([Change::AccountQuota {
+            account: account.to_owned(),
+            attributes,
+        }])?;
+        tracing::info!(account, ?changes, "quotas of an account changed");
+        Ok(durability.until(writer.end()))
+    }
+}

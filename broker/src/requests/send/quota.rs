@@ -1,0 +1,174 @@
+//! Applies the quotas to the sends of one read.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::time::Duration;
+
+use minimq_common::acl::AccessControl;
+use minimq_protocol::acl_signature::ACCESS_KEY;
+use minimq_protocol::header::{
+    FLAG_FOLLOWS, FLAG_RESUMES, FOR_ACCOUNT, RETRY_AFTER_MS, SDK_PEER, SdkCaller,
+    SendMessageRequest,
+};
+use minimq_protocol::{Command, RequestId};
+use minimq_remoting::{Answers, DeferredAnswers};
+
+use crate::produce::Plan;
+use crate::quota::{Exceeded, SendQuotas};
+use crate::requests::context::SendRequest;
+use crate::services::Broker;
+
+/// A refusal is sent after this time, which slows down a producer that tries again at once. The connection is served meanwhile,
+/// because it carries other topics too.
+pub(super) const REFUSAL_DELAY: Duration = Duration::from_millis(20);
+/// For so many queues a connection remembers a refusal. Stock producers never resume, so all are forgotten beyond that.
+const MOST_INTERRUPTED: usize = 4096;
+
+pub(super) struct QuotaCheck<'c> {
+    broker: &'c Broker,
+    interrupted: &'c mut HashMap<u64, Exceeded>,
+    /// The topic and account of the last send. The next one is likely to have the same.
+    last: Option<(&'c str, Option<&'c str>)>,
+    /// The quotas of that send.
+    quotas: Option<SendQuotas>,
+    refusals: Option<DeferredAnswers>,
+}
+
+impl<'c> QuotaCheck<'c> {
+    pub(super) fn new(broker: &'c Broker, interrupted: &'c mut HashMap<u64, Exceeded>) -> Self {
+        Self {
+            broker,
+            interrupted,
+            last: None,
+            quotas: None,
+            refusals: None,
+        }
+    }
+
+    /// Returns whether the send may go on. Otherwise [`QuotaCheck::finish`] answers it.
+    #[inline]
+    pub(super) fn admits(
+        &mut self,
+        request: &'c SendRequest,
+        header: &SendMessageRequest<'c>,
+        answers: &mut Answers<'_>,
+    ) -> bool {
+        let account = self
+            .broker
+            .access
+            .as_ref()
+            .and_then(|control| match request {
+                SendRequest::Usual(send) => send.access_key(),
+                SendRequest::Parsed(command) => account_of(control, command),
+            });
+        if self.last != Some((header.topic, account)) {
+            self.last = Some((header.topic, account));
+            self.quotas = self.broker.quotas.of_sends(header.topic, account);
+        }
+        if self.quotas.is_none() && self.interrupted.is_empty() {
+            return true;
+        }
+        let Err(exceeded) = self.check(request.flag(), header) else {
+            return true;
+        };
+        answers.answers_to(request.code());
+        let refusals = self.refusals.get_or_insert_with(|| answers.deferred());
+        refusals.answer(request.id(), refuse(request.id(), &exceeded));
+        false
+    }
+
+    fn check(&mut self, flag: i32, header: &SendMessageRequest<'_>) -> Result<(), Exceeded> {
+        // A slave passes the send on, or refuses it as a slave.
+        if self.broker.config.get().is_slave() {
+            return Ok(());
+        }
+        let queue = || {
+            BuildHasherDefault::<DefaultHasher>::new().hash_one((
+                header.producer_group,
+                header.topic,
+                header.queue_id,
+            ))
+        };
+        if let Some(Err(exceeded)) = self.quotas.as_ref().map(SendQuotas::check) {
+            if self.interrupted.len() >= MOST_INTERRUPTED {
+                self.interrupted.clear();
+            }
+            self.interrupted.insert(queue(), exceeded.clone());
+            return Err(exceeded);
+        }
+        if flag & FLAG_RESUMES != 0 {
+            self.interrupted.remove(&queue());
+        } else if flag & FLAG_FOLLOWS != 0
+            && let Some(earlier) = self.interrupted.get_mut(&queue())
+        {
+            earlier.wait = Duration::ZERO;
+            return Err(earlier.clone());
+        }
+        Ok(())
+    }
+
+    /// Counts the send that was admitted last, once it is known to be valid.
+    #[inline]
+    pub(super) fn charge(&self, plan: &Plan<'_>) {
+        if let Some(quotas) = &self.quotas {
+            quotas.charge(&plan.header, plan.body, plan.count);
+        }
+    }
+
+    pub(super) fn finish(self) {
+        if let Some(refusals) = self.refusals {
+            tokio::spawn(async move {
+                tokio::time::sleep(REFUSAL_DELAY).await;
+                refusals.send();
+            });
+        }
+    }
+}
+
+/// Checks and counts the reply to a request. Returns the refusal, if there is one.
+pub(super) fn limit_reply(
+    broker: &Broker,
+    command: &Command,
+    header: &SendMessageRequest<'_>,
+) -> Option<Command> {
+    let account = broker
+        .access
+        .as_ref()
+        .and_then(|control| account_of(control, command));
+    let quotas = broker.quotas.of_sends(header.topic, account)?;
+    if let Err(exceeded) = quotas.check() {
+        return Some(refuse(command.id(), &exceeded));
+    }
+    // A reply is one message, whatever its header says.
+    let single = SendMessageRequest {
+        batch: false,
+        ..*header
+    };
+    quotas.charge(&single, &command.body, 1);
+    None
+}
+
+/// The account that pays for a send which has passed access control.
+fn account_of<'c>(control: &AccessControl, command: &'c Command) -> Option<&'c str> {
+    if command.ext.contains(SDK_PEER) {
+        return command.header::<SdkCaller<'_>>().ok()?.access_key;
+    }
+    let of_client = command
+        .ext
+        .get(FOR_ACCOUNT)
+        .filter(|_| control.is_signed_by_admin(command));
+    of_client.or_else(|| command.ext.get(ACCESS_KEY))
+}
+
+/// Counts a refusal, and returns its answer.
+fn refuse(id: RequestId, exceeded: &Exceeded) -> Command {
+    exceeded.count_limited();
+    if id.oneway {
+        exceeded.count_dropped();
+    }
+    let answer = exceeded.to_refusal().to_answer(id);
+    answer.with_ext(
+        RETRY_AFTER_MS,
+        itoa::Buffer::new().format(exceeded.wait_ms()),
+    )
+}

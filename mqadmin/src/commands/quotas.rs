@@ -1,0 +1,107 @@
+//! Shows all quotas, and changes those of accounts. `updateTopic` and `updateSubGroup` change the others.
+
+use minimq_protocol::body::attribute_changes;
+use serde_json::json;
+
+use crate::columns::{Column, same, shown};
+use crate::command::{CommandSpec, Outcome, optional, required};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::queries::quotas::{Quota, quotas_at};
+use crate::report::Report;
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "quotaStatus",
+        about: "List the quotas of topics, groups and accounts, and who is being limited",
+        example: "quotaStatus -c DefaultCluster",
+        options: &[
+            optional(
+                'b',
+                "brokerAddr",
+                "The broker, name or host:port; without -b and -c: all",
+            ),
+            optional('c', "clusterName", "All brokers of this cluster"),
+        ],
+        danger: None,
+        run: |cx| Box::pin(status(cx)),
+    },
+    CommandSpec {
+        name: "updateAccountQuota",
+        about: "Limit how fast an account may send and consume at each broker",
+        example: "updateAccountQuota -c DefaultCluster -u orders-app -a +send.rate=1000",
+        options: &[
+            optional('b', "brokerAddr", "The broker, name or host:port"),
+            optional('c', "clusterName", "All masters of this cluster"),
+            required(
+                'u',
+                "account",
+                "The user, or the access key in plain_acl.yml",
+            ),
+            required(
+                'a',
+                "attributes",
+                "+key=value or -key, several with , (send.rate, send.bytes, consume.rate)",
+            ),
+        ],
+        danger: None,
+        run: |cx| Box::pin(update_account(cx)),
+    },
+];
+
+const COLUMNS: &[Column<Quota>] = &[
+    ("#Broker Name", "broker", |one| {
+        shown(&*one.broker, one.place())
+    }),
+    ("", "addr", |one| same(&*one.addr)),
+    ("#Kind", "kind", |one| same(&*one.usage.kind)),
+    ("#Name", "name", |one| same(&*one.usage.name)),
+    ("#Quota", "quota", |one| same(&*one.usage.quota)),
+    ("#Limit/s", "limit", |one| same(one.usage.limit)),
+    ("#Used/s", "rate", |one| {
+        shown(one.usage.rate, format!("{:.1}", one.usage.rate))
+    }),
+    ("#Limiting", "limiting", |one| {
+        shown(
+            one.is_limiting(),
+            if one.is_limiting() { "yes" } else { "no" },
+        )
+    }),
+    ("#Limited", "limited", |one| same(one.usage.limited)),
+    ("#Dropped", "dropped", |one| same(one.usage.dropped)),
+];
+
+async fn status(cx: &Context) -> Outcome {
+    let (quotas, missing) = if cx.optional("brokerAddr").is_some() {
+        // An address needs no name server.
+        let known = cx.places(None).await.unwrap_or_default();
+        quotas_at(cx, &cx.brokers_and_slaves().await?, &known).await?
+    } else {
+        let cluster = cx.optional("clusterName");
+        // Reports the sets without a master, whose quotas are missing from the list.
+        cx.masters(cluster).await?;
+        let known = cx.places(cluster).await?;
+        let addrs: Vec<String> = known.iter().map(|place| place.addr.clone()).collect();
+        quotas_at(cx, &addrs, &known).await?
+    };
+    Ok(Report::default().columns(&quotas, COLUMNS).missing(missing))
+}
+
+async fn update_account(cx: &Context) -> Outcome {
+    let account = cx.text("account")?;
+    let changes = cx.text("attributes")?;
+    attribute_changes(changes).map_err(Failure::Usage)?;
+    let brokers = cx.brokers().await?;
+    let (done, missing) = cx
+        .each(&brokers, |addr| {
+            cx.admin.update_account_quota(addr, account, changes)
+        })
+        .await?;
+    let done: Vec<&str> = done.into_iter().map(|(addr, ())| addr).collect();
+    Ok(Report::new(json!({ "account": account, "brokers": done }))
+        .lines(
+            done.iter()
+                .map(|addr| format!("changed the quotas of {account} at {addr}")),
+        )
+        .missing(missing))
+}
