@@ -1,9 +1,9 @@
 //! The files of a backup in a folder.
 
-use std::fs::{DirBuilder, File, TryLockError};
-use std::io::{self, Read, Write};
+use std::fs::{File, TryLockError};
+use std::io::{self, Read};
 use std::ops::RangeInclusive;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::place::{Found, Stored};
@@ -43,11 +43,6 @@ impl Drop for Lock {
     }
 }
 
-/// Only their owner may read the messages.
-pub(super) fn create(folder: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)
-}
-
 pub(super) fn read(path: &Path, lengths: RangeInclusive<u64>) -> io::Result<Found> {
     let metadata = match std::fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
@@ -85,16 +80,7 @@ pub(super) fn lengths(folder: &Path) -> io::Result<Vec<(String, u64)>> {
 
 /// Returns when the file is durable.
 pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("."));
-    let unfinished = path.with_extension("tmp");
-    create(folder)?;
-    let written = File::create(&unfinished).and_then(|mut file| {
-        file.write_all(bytes)?;
-        file.sync_data()?;
-        std::fs::rename(&unfinished, path)
-    });
-    written.inspect_err(|_| _ = std::fs::remove_file(&unfinished))?;
-    File::open(folder)?.sync_all()
+    minimq_archive::folder::write(path, path.with_extension("tmp"), bytes)
 }
 
 /// The name of an entry of a folder beside those that are expected. A missing folder has none.

@@ -110,7 +110,8 @@ impl Place {
         let Some(folder) = self.folder() else {
             return Ok(None);
         };
-        folder::create(&folder.join("log")).map_err(|error| self.failed("write", "log/", error))?;
+        minimq_archive::folder::create(&folder.join("log"))
+            .map_err(|error| self.failed("write", "log/", error))?;
         match Lock::take(folder).map_err(|error| self.failed("lock", folder::LOCK, error))? {
             None => Err(Failure::Refused(format!(
                 "another run is writing to {self}: try again when it has ended"

@@ -1,0 +1,22 @@
+//! The archive: immutable segments with the old messages of a topic, in a folder or in S3. `README.md` has their format. The broker
+//! decides what is archived, and keeps the list of segments. No promise of compatibility covers the items of this crate.
+//!
+//! | module | what |
+//! |---|---|
+//! | `place` | objects by name: in a folder, in S3, or simulated |
+//! | `segment` | writes, parses and verifies a segment |
+//! | `read` | finds messages in a list of segments, with caches and read-ahead |
+//!
+//! Errors name the object and the remedy. Damage has the kind `InvalidData`, and a missing segment `NotFound`.
+
+#![forbid(unsafe_code)]
+
+mod place;
+mod read;
+mod segment;
+
+#[cfg(feature = "s3")]
+pub use place::s3_client;
+pub use place::{Condition, Object, Place, Simulated, Upload, folder};
+pub use read::{Figures, KeyQuery, Reader, Topic};
+pub use segment::{Block, Description, Entry, Segment, SegmentWriter, describe, verify};

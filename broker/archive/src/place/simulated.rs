@@ -1,0 +1,196 @@
+//! A place in memory that fails and stalls on demand, for tests and the broker's simulation.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io, mem};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::{Answer, Existing, Object, Objects, Parts, whole_range};
+
+/// How a simulated place treats requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Condition {
+    /// They succeed at once.
+    #[default]
+    Working,
+    /// They fail, and change nothing.
+    Failing,
+    /// They wait until the condition changes.
+    Stalled,
+    /// Each takes this long, by tokio's clock.
+    Slow(Duration),
+    /// Writes and deletions happen, but report a failure. Reads succeed.
+    LosingAnswers,
+}
+
+/// The objects of a simulated place. Clones share them.
+#[derive(Clone, Default)]
+pub struct Simulated {
+    state: Arc<Mutex<State>>,
+    changed: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct State {
+    objects: BTreeMap<String, Bytes>,
+    condition: Condition,
+    reads: u64,
+}
+
+impl fmt::Debug for Simulated {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_tuple("Simulated")
+            .field(&self.condition())
+            .finish()
+    }
+}
+
+impl Simulated {
+    /// Also applies to the requests that are stalled.
+    pub fn set(&self, condition: Condition) {
+        self.state.lock().condition = condition;
+        self.changed.notify_waiters();
+    }
+
+    /// The present condition.
+    #[must_use]
+    pub fn condition(&self) -> Condition {
+        self.state.lock().condition
+    }
+
+    /// The names of all objects, sorted.
+    #[must_use]
+    pub fn names(&self) -> Vec<String> {
+        self.state.lock().objects.keys().cloned().collect()
+    }
+
+    /// An object, whatever the condition is.
+    #[must_use]
+    pub fn object(&self, name: &str) -> Option<Bytes> {
+        self.state.lock().objects.get(name).cloned()
+    }
+
+    /// Writes or deletes an object, whatever the condition is.
+    pub fn replace(&self, name: &str, bytes: Option<Bytes>) {
+        let objects = &mut self.state.lock().objects;
+        match bytes {
+            Some(bytes) => objects.insert(name.to_owned(), bytes),
+            None => objects.remove(name),
+        };
+    }
+
+    /// How many reads of segments have begun.
+    #[must_use]
+    pub fn reads(&self) -> u64 {
+        self.state.lock().reads
+    }
+
+    async fn request(&self) -> io::Result<()> {
+        loop {
+            let changed = self.changed.notified();
+            match self.condition() {
+                Condition::Working | Condition::LosingAnswers => return Ok(()),
+                Condition::Failing => return Err(io::Error::other("a simulated outage")),
+                Condition::Stalled => changed.await,
+                Condition::Slow(time) => {
+                    tokio::time::sleep(time).await;
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    async fn change(
+        &self,
+        name: String,
+        bytes: Option<Bytes>,
+        existing: Existing,
+    ) -> io::Result<()> {
+        self.request().await?;
+        let mut state = self.state.lock();
+        if existing == Existing::Keep && state.objects.contains_key(&name) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        match bytes {
+            Some(bytes) => state.objects.insert(name, bytes),
+            None => state.objects.remove(&name),
+        };
+        if state.condition == Condition::LosingAnswers {
+            return Err(io::Error::other("a simulated loss of the answer"));
+        }
+        Ok(())
+    }
+}
+
+impl Objects for Simulated {
+    fn read(&self, name: String, range: Option<Range<u64>>) -> Answer<'_, Bytes> {
+        self.state.lock().reads += u64::from(range.is_some());
+        Box::pin(async move {
+            self.request().await?;
+            let bytes = self.object(&name).ok_or(io::ErrorKind::NotFound)?;
+            let length = bytes.len() as u64;
+            let range = range.map_or_else(|| whole_range(length), Ok)?;
+            Ok(bytes.slice(range.start.min(length) as usize..range.end.min(length) as usize))
+        })
+    }
+
+    fn write(&self, name: String, bytes: Bytes, existing: Existing) -> Answer<'_, ()> {
+        Box::pin(self.change(name, Some(bytes), existing))
+    }
+
+    fn write_in_parts(&self, name: String) -> Answer<'_, Box<dyn Parts>> {
+        Box::pin(async move {
+            self.request().await?;
+            let parts = SimulatedParts {
+                place: self.clone(),
+                name,
+                pieces: Vec::new(),
+            };
+            Ok(Box::new(parts) as Box<dyn Parts>)
+        })
+    }
+
+    fn delete(&self, name: String) -> Answer<'_, ()> {
+        Box::pin(self.change(name, None, Existing::Replace))
+    }
+
+    fn list(&self, folder: String) -> Answer<'_, Vec<Object>> {
+        Box::pin(async move {
+            self.request().await?;
+            let state = self.state.lock();
+            let within = state
+                .objects
+                .iter()
+                .filter(|(name, _)| name.starts_with(&folder));
+            let objects = within.map(|(name, bytes)| Object {
+                name: name.clone(),
+                length: bytes.len() as u64,
+            });
+            Ok(objects.collect())
+        })
+    }
+}
+
+struct SimulatedParts {
+    place: Simulated,
+    name: String,
+    pieces: Vec<Bytes>,
+}
+
+impl Parts for SimulatedParts {
+    fn add(&mut self, part: Vec<Bytes>) -> Answer<'_, ()> {
+        self.pieces.extend(part);
+        Box::pin(self.place.request())
+    }
+
+    fn finish(&mut self) -> Answer<'_, ()> {
+        let bytes = mem::take(&mut self.pieces).concat().into();
+        self.place
+            .write(self.name.clone(), bytes, Existing::Replace)
+    }
+}

@@ -1,0 +1,266 @@
+//! Loads parts of segments into the caches. Each request is a task, so it goes on when the reader that needed it has given up.
+
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+
+use super::cache::{Cache, Claim, Part};
+use crate::place::Place;
+use crate::segment::keys::Page;
+use crate::segment::{Block, Index, Segment};
+
+/// So many requests run at once.
+const MOST_RUNNING: usize = 32;
+/// Reading ahead leaves the other turns to readers that wait.
+const MOST_RUNNING_AHEAD: usize = 24;
+/// So many requests may run or wait for their turn.
+const MOST_BEGUN: usize = 4096;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// A failure is reported for this long.
+const FAILURE_SHOWN: Duration = Duration::from_secs(60);
+const INDEX_CACHE_BYTES: usize = 8 << 20;
+const PAGE_CACHE_BYTES: usize = 2 << 20;
+
+/// What a reader has done since it was made.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Figures {
+    /// Requests to the place that have ended.
+    pub requests: u64,
+    /// Those that failed, or brought damaged bytes.
+    pub failures: u64,
+    /// The bytes that the others brought.
+    pub read_bytes: u64,
+    /// What the caches hold now.
+    pub cached_bytes: u64,
+}
+
+/// What a request has brought for each of its parts.
+type Loaded<T> = io::Result<Vec<io::Result<T>>>;
+
+/// A segment with its index.
+#[derive(Clone)]
+pub(super) struct Opened {
+    id: u64,
+    pub(super) index: Arc<Index>,
+}
+
+struct Failure {
+    segment_id: u64,
+    error: Arc<io::Error>,
+    time: Instant,
+}
+
+pub(super) struct Loader {
+    place: Place,
+    runtime: Handle,
+    /// Has a random key, so that nobody can choose a topic's name to get another's blocks.
+    ids: RandomState,
+    indexes: Arc<Cache<Index>>,
+    pages: Arc<Cache<Page>>,
+    blocks: Arc<Cache<Block>>,
+    begun: Arc<Semaphore>,
+    running: Semaphore,
+    figures: Mutex<Figures>,
+    failure: Mutex<Option<Failure>>,
+}
+
+impl Loader {
+    pub(super) fn new(place: Place, cache_bytes: usize) -> Self {
+        Self {
+            place,
+            runtime: Handle::current(),
+            ids: RandomState::new(),
+            indexes: Cache::new(INDEX_CACHE_BYTES, Index::memory),
+            pages: Cache::new(PAGE_CACHE_BYTES, Page::memory),
+            blocks: Cache::new(cache_bytes, Block::memory),
+            begun: Arc::new(Semaphore::new(MOST_BEGUN)),
+            running: Semaphore::new(MOST_RUNNING),
+            figures: Mutex::default(),
+            failure: Mutex::default(),
+        }
+    }
+
+    pub(super) fn figures(&self) -> Figures {
+        let cached = self.indexes.bytes() + self.pages.bytes() + self.blocks.bytes();
+        Figures {
+            cached_bytes: cached as u64,
+            ..*self.figures.lock()
+        }
+    }
+
+    pub(super) fn failure(&self) -> Option<String> {
+        let failure = self.failure.lock();
+        let recent = failure
+            .as_ref()
+            .filter(|failure| failure.time.elapsed() < FAILURE_SHOWN);
+        recent.map(|failure| failure.error.to_string())
+    }
+
+    pub(super) fn cache_bytes(&self) -> usize {
+        self.blocks.capacity
+    }
+
+    pub(super) fn may_read_ahead(&self) -> bool {
+        MOST_BEGUN - self.begun.available_permits() < MOST_RUNNING_AHEAD
+    }
+
+    pub(super) async fn open(
+        self: &Arc<Self>,
+        topic: &str,
+        segment: &Segment,
+    ) -> io::Result<Opened> {
+        let id = self.ids.hash_one((topic, segment));
+        let (part, claim) = self.indexes.find_or_claim((id, 0));
+        if let Some(claim) = claim {
+            let place = self.place.clone();
+            let name = segment.name(topic);
+            let segment = *segment;
+            self.load(id, vec![claim], segment.index_length.into(), async move {
+                Ok(vec![Index::read(&place, &name, &segment).await])
+            });
+        }
+        let index = part.wait().await?;
+        Ok(Opened { id, index })
+    }
+
+    pub(super) fn page(self: &Arc<Self>, opened: &Opened, number: usize) -> Part<Page> {
+        let (part, claim) = self.pages.find_or_claim((opened.id, number));
+        if let Some(claim) = claim {
+            let place = self.place.clone();
+            let index = opened.index.clone();
+            let range = index.pages[number].range();
+            self.load(
+                opened.id,
+                vec![claim],
+                range.end - range.start,
+                async move {
+                    let page =
+                        Page::parse(&index.pages[number], place.read(&index.name, range).await?);
+                    Ok(vec![page.map_err(|how| place.damaged(&index.name, how))])
+                },
+            );
+        }
+        part
+    }
+
+    pub(super) fn cached_block(&self, opened: &Opened, number: usize) -> Option<Arc<Block>> {
+        self.blocks.find((opened.id, number))?.if_loaded()
+    }
+
+    pub(super) fn block(self: &Arc<Self>, opened: &Opened, number: usize) -> Part<Block> {
+        self.first_of_blocks(opened, number..number + 1)
+    }
+
+    /// If the first of these blocks must be loaded, the same request loads the missing ones that follow it.
+    pub(super) fn first_of_blocks(
+        self: &Arc<Self>,
+        opened: &Opened,
+        numbers: Range<usize>,
+    ) -> Part<Block> {
+        let first = numbers.start;
+        let (part, claim) = self.blocks.find_or_claim((opened.id, first));
+        let Some(claim) = claim else {
+            return part;
+        };
+        let mut claims = vec![claim];
+        claims.extend(
+            numbers
+                .skip(1)
+                .map_while(|number| self.blocks.find_or_claim((opened.id, number)).1),
+        );
+        let numbers = first..first + claims.len();
+        let place = self.place.clone();
+        let index = opened.index.clone();
+        let range = index.blocks[first].position..index.blocks[numbers.end - 1].range().end;
+        self.load(opened.id, claims, range.end - range.start, async move {
+            let mut bytes = place.read(&index.name, range).await?;
+            let named = place.clone();
+            let unpack = move || {
+                let blocks = index.blocks[numbers].iter().map(|info| {
+                    let packed = bytes.split_to(info.packed_length as usize);
+                    Block::unpack(info, &packed).map_err(|how| named.damaged(&index.name, &how))
+                });
+                blocks.collect()
+            };
+            place.compute(unpack).await
+        });
+        part
+    }
+
+    /// Runs a request for `length` bytes in its turn, and settles the claims with what it brings.
+    fn load<T: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        segment_id: u64,
+        claims: Vec<Claim<T>>,
+        length: u64,
+        request: impl Future<Output = Loaded<T>> + Send + 'static,
+    ) {
+        let Ok(begun) = self.begun.clone().try_acquire_owned() else {
+            let text = format!(
+                "{MOST_BEGUN} reads already wait for {}: try again later",
+                self.place
+            );
+            return self.settle(segment_id, claims, length, Err(io::Error::other(text)));
+        };
+        let loader = self.clone();
+        self.runtime.spawn(async move {
+            let _turn = loader.running.acquire().await;
+            let loaded = timeout(REQUEST_TIMEOUT, request).await.unwrap_or_else(|_| {
+                let text = format!(
+                    "{} has not answered in {REQUEST_TIMEOUT:?}: check that the broker reaches it",
+                    loader.place
+                );
+                Err(io::Error::new(io::ErrorKind::TimedOut, text))
+            });
+            drop(begun);
+            loader.settle(segment_id, claims, length, loaded);
+        });
+    }
+
+    fn settle<T>(&self, segment_id: u64, claims: Vec<Claim<T>>, length: u64, loaded: Loaded<T>) {
+        let parts: Vec<_> = match loaded.map_err(Arc::new) {
+            Ok(parts) => parts
+                .into_iter()
+                .map(|part| part.map_err(Arc::new))
+                .collect(),
+            Err(error) => claims.iter().map(|_| Err(error.clone())).collect(),
+        };
+        self.count(
+            segment_id,
+            length,
+            parts.iter().find_map(|part| part.as_ref().err()),
+        );
+        for (claim, part) in claims.into_iter().zip(parts) {
+            claim.settle(part);
+        }
+    }
+
+    fn count(&self, segment_id: u64, length: u64, error: Option<&Arc<io::Error>>) {
+        let mut figures = self.figures.lock();
+        let mut failure = self.failure.lock();
+        figures.requests += 1;
+        if let Some(error) = error {
+            figures.failures += 1;
+            *failure = Some(Failure {
+                segment_id,
+                error: error.clone(),
+                time: Instant::now(),
+            });
+            return;
+        }
+        figures.read_bytes += length;
+        // A success ends an outage, but says nothing about another object or block.
+        failure.take_if(|failure| match failure.error.kind() {
+            io::ErrorKind::InvalidData => false,
+            io::ErrorKind::NotFound => failure.segment_id == segment_id,
+            _ => true,
+        });
+    }
+}

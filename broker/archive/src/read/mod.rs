@@ -1,0 +1,183 @@
+//! Finds messages in the segments of a topic.
+
+mod ahead;
+mod cache;
+mod loader;
+mod search;
+
+use std::sync::Arc;
+use std::{fmt, io};
+
+use parking_lot::Mutex;
+
+use self::ahead::Streams;
+pub use self::loader::Figures;
+use self::loader::{Loader, Opened};
+pub use self::search::KeyQuery;
+use crate::place::Place;
+use crate::segment::{Block, Segment};
+
+/// A search steps over fewer lost segments in a row than this.
+const MOST_LOST: usize = 8;
+
+/// What a topic has in the archive.
+#[derive(Clone, Copy, Debug)]
+pub struct Topic<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// In the order of the log, without overlaps.
+    pub segments: &'a [Segment],
+}
+
+/// Reads an archive through caches. A failure is always an error, never "not found".
+///
+/// Any thread may poll its futures. One that needs only cached parts is ready at the first poll. One that is dropped leaves its loads
+/// running, so a caller that must not wait can poll once, and try again later.
+#[derive(Clone)]
+pub struct Reader {
+    loader: Arc<Loader>,
+    streams: Arc<Mutex<Streams>>,
+}
+
+/// The numbers of a segment and of one of its blocks.
+struct Located {
+    segment: usize,
+    block: usize,
+    opened: Opened,
+}
+
+impl fmt::Debug for Reader {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_tuple("Reader").field(&self.figures()).finish()
+    }
+}
+
+impl Reader {
+    /// Keeps up to `cache_bytes` of blocks, and 10 MiB of indexes and key pages. Must be called within a runtime.
+    #[must_use]
+    pub fn new(place: Place, cache_bytes: usize) -> Self {
+        Self {
+            loader: Arc::new(Loader::new(place, cache_bytes)),
+            streams: Arc::default(),
+        }
+    }
+
+    /// For metrics.
+    #[must_use]
+    pub fn figures(&self) -> Figures {
+        self.loader.figures()
+    }
+
+    /// Why a read has failed within the last minute, unless a later one has shown that the cause is gone.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        self.loader.failure()
+    }
+
+    /// The block with the first record of a queue at or after an offset.
+    pub async fn block_from(
+        &self,
+        topic: Topic<'_>,
+        queue_id: i32,
+        offset: i64,
+    ) -> io::Result<Option<Arc<Block>>> {
+        let Some(located) = self.locate(topic, queue_id, offset).await? else {
+            return Ok(None);
+        };
+        self.loader
+            .block(&located.opened, located.block)
+            .wait()
+            .await
+            .map(Some)
+    }
+
+    /// As [`Self::block_from`], for a consumer: it also reads ahead.
+    pub async fn stream_from(
+        &self,
+        topic: Topic<'_>,
+        queue_id: i32,
+        offset: i64,
+    ) -> io::Result<Option<Arc<Block>>> {
+        let Some(located) = self.locate(topic, queue_id, offset).await? else {
+            return Ok(None);
+        };
+        let block = self.loader.block(&located.opened, located.block);
+        self.read_ahead(topic, &located);
+        block.wait().await.map(Some)
+    }
+
+    async fn locate(
+        &self,
+        topic: Topic<'_>,
+        queue_id: i32,
+        offset: i64,
+    ) -> io::Result<Option<Located>> {
+        let mut offset = offset;
+        let mut low = 0;
+        while let Some((segment, opened)) = self
+            .first_ending_after(topic, low, queue_id, offset)
+            .await?
+        {
+            if let Some(block) = opened.index.blocks_from(queue_id, offset).next() {
+                return Ok(Some(Located {
+                    segment,
+                    block,
+                    opened,
+                }));
+            }
+            // The queue's last offsets in this segment had no sound message.
+            offset = opened.index.end_of(queue_id);
+            low = segment + 1;
+        }
+        Ok(None)
+    }
+
+    /// Bisects the segments from `low` on for the first in which a queue ends after an offset. A segment that is lost or damaged fails
+    /// the search only if it may have that offset.
+    async fn first_ending_after(
+        &self,
+        topic: Topic<'_>,
+        mut low: usize,
+        queue_id: i32,
+        offset: i64,
+    ) -> io::Result<Option<(usize, Opened)>> {
+        let mut high = topic.segments.len();
+        let mut found = Ok(None);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let mut lost = None;
+            let mut sound = None;
+            for number in (middle..high).take(MOST_LOST) {
+                match self.loader.open(topic.name, &topic.segments[number]).await {
+                    Ok(opened) => {
+                        sound = Some((number, opened));
+                        break;
+                    }
+                    Err(error) if is_loss(&error) => lost = lost.or(Some(error)),
+                    Err(error) => return Err(error),
+                }
+            }
+            match sound {
+                Some((number, opened)) if opened.index.end_of(queue_id) <= offset => {
+                    low = number + 1
+                }
+                Some((number, opened)) if opened.index.begins_by(queue_id, offset) => {
+                    return Ok(Some((number, opened)));
+                }
+                later => {
+                    high = middle;
+                    found = lost.map_or(Ok(later), Err);
+                }
+            }
+        }
+        found
+    }
+}
+
+/// Whether an error concerns one object, and not the whole place.
+fn is_loss(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::NotFound | io::ErrorKind::InvalidData
+    )
+}

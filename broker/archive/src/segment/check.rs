@@ -1,0 +1,108 @@
+//! Reads a segment past the caches: to list it again, or to verify it.
+
+use std::io;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::index::{Index, Trailer};
+use super::keys::Page;
+use super::{Block, SIGNATURE_LENGTH, Segment, signature};
+use crate::place::{Object, Place};
+
+/// So many bytes are verified with one request.
+const CHUNK_LENGTH: u64 = 4 << 20;
+
+/// What a segment says about itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Description {
+    /// The topic of its records.
+    pub topic: String,
+    /// Its entry for the broker's list.
+    pub segment: Segment,
+    /// The id of each queue, with its first and its next offset. The range is empty if the queue has no record here.
+    pub queues: Vec<(i32, Range<i64>)>,
+    /// The number of its records.
+    pub messages: u64,
+}
+
+impl Description {
+    fn of(topic: &str, segment: Segment, index: &Index) -> Self {
+        let offsets = |&(queue_id, end): &(i32, i64)| {
+            let first = index.blocks[index.blocks_from(queue_id, 0)].first();
+            (queue_id, first.map_or(end, |block| block.first)..end)
+        };
+        let (first_ms, last_ms) = index.times();
+        Self {
+            topic: topic.to_owned(),
+            segment: Segment {
+                first_ms,
+                last_ms,
+                ..segment
+            },
+            queues: index.ends.iter().map(offsets).collect(),
+            messages: index
+                .blocks
+                .iter()
+                .map(|block| u64::from(block.count))
+                .sum(),
+        }
+    }
+}
+
+/// Reads the index of a listed object. `None`: its name is not that of a segment.
+pub async fn describe(place: &Place, object: &Object) -> io::Result<Option<Description>> {
+    let Some((topic, mut segment)) = Segment::of_name(&object.name) else {
+        return Ok(None);
+    };
+    segment.length = object.length;
+    segment.index_length = Trailer::read(place, &object.name, object.length)
+        .await?
+        .index_length;
+    let index = Index::read(place, &object.name, &segment).await?;
+    Ok(Some(Description::of(topic, segment, &index)))
+}
+
+/// Reads and checks every byte of a segment.
+pub async fn verify(place: &Place, topic: &str, segment: &Segment) -> io::Result<Description> {
+    let name = segment.name(topic);
+    let index = Index::read(place, &name, segment).await?;
+    let mut chunks = Chunks {
+        place,
+        name: &name,
+        length: segment.length,
+        rest: Bytes::new(),
+    };
+    if chunks.next(0..SIGNATURE_LENGTH).await? != signature() {
+        return Err(place.damaged(&name, "it does not begin as a segment does"));
+    }
+    for &block in &index.blocks {
+        let packed = chunks.next(block.range()).await?;
+        let unpacked = place.compute(move || Block::unpack(&block, &packed).map(drop));
+        unpacked.await?.map_err(|how| place.damaged(&name, &how))?;
+    }
+    for page in &index.pages {
+        Page::parse(page, chunks.next(page.range()).await?)
+            .map_err(|how| place.damaged(&name, how))?;
+    }
+    Ok(Description::of(topic, *segment, &index))
+}
+
+/// Reads adjacent ranges of an object with few requests.
+struct Chunks<'a> {
+    place: &'a Place,
+    name: &'a str,
+    length: u64,
+    rest: Bytes,
+}
+
+impl Chunks<'_> {
+    async fn next(&mut self, range: Range<u64>) -> io::Result<Bytes> {
+        let wanted = (range.end - range.start) as usize;
+        if self.rest.len() < wanted {
+            let end = (range.start + CHUNK_LENGTH).min(self.length).max(range.end);
+            self.rest = self.place.read(self.name, range.start..end).await?;
+        }
+        Ok(self.rest.split_to(wanted))
+    }
+}

@@ -1,0 +1,116 @@
+//! The key table: which blocks may have the record with a key or a log offset. The hash chooses a page, so a search reads only one.
+
+use std::ops::Range;
+
+use bytes::{BufMut, Bytes};
+use minimq_protocol::message::RecordRef;
+use minimq_protocol::properties::name;
+
+/// A hash and the number of a block.
+pub(super) const KEY_LENGTH: usize = 8;
+/// The most entries that a page has on average.
+const PAGE_ENTRIES: usize = 4096;
+
+pub(crate) fn hash_of_key(key: &[u8]) -> u32 {
+    crc32fast::hash(key)
+}
+
+pub(crate) fn hash_of_log_offset(at: i64) -> u32 {
+    crc32fast::hash(&at.to_be_bytes())
+}
+
+/// The unique key and the words of `KEYS`, as the store's index has them.
+pub(crate) fn keys_of<'a>(record: &'a RecordRef<'_>) -> impl Iterator<Item = &'a [u8]> {
+    let mut unique = None;
+    let mut keys: &[u8] = &[];
+    for (property, value) in record.properties().iter_bytes() {
+        if property == name::UNIQ_KEY.as_bytes() {
+            unique = Some(value);
+        } else if property == name::KEYS.as_bytes() {
+            keys = value;
+        }
+    }
+    let words = keys
+        .split(|byte| *byte == b' ')
+        .filter(|word| !word.is_empty());
+    unique.into_iter().chain(words)
+}
+
+/// The number of the page for a hash, among so many pages.
+pub(crate) fn page_of(hash: u32, pages: usize) -> usize {
+    ((u64::from(hash) * pages as u64) >> 32) as usize
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PageInfo {
+    /// Where it begins in the object.
+    pub(super) position: u64,
+    pub(super) count: u32,
+    pub(super) checksum: u32,
+}
+
+impl PageInfo {
+    pub(crate) fn range(&self) -> Range<u64> {
+        self.position..self.position + u64::from(self.count) * KEY_LENGTH as u64
+    }
+}
+
+/// A page that has passed its check.
+pub(crate) struct Page(Bytes);
+
+impl Page {
+    pub(crate) fn parse(info: &PageInfo, bytes: Bytes) -> Result<Self, &'static str> {
+        if crc32fast::hash(&bytes) != info.checksum {
+            return Err("its key table does not match its checksum");
+        }
+        Ok(Self(bytes))
+    }
+
+    pub(crate) fn has(&self, hash: u32, block: usize) -> bool {
+        let (entries, _) = self.0.as_chunks::<KEY_LENGTH>();
+        entries
+            .binary_search(&entry(hash, block).to_be_bytes())
+            .is_ok()
+    }
+
+    pub(crate) fn memory(&self) -> usize {
+        self.0.len()
+    }
+}
+
+fn entry(hash: u32, block: usize) -> u64 {
+    (u64::from(hash) << 32) | block as u64
+}
+
+/// A table that is being written.
+#[derive(Default)]
+pub(super) struct KeyTable(Vec<u64>);
+
+impl KeyTable {
+    pub(super) fn add(&mut self, hashes: &[u32], block: usize) {
+        self.0.extend(hashes.iter().map(|hash| entry(*hash, block)));
+    }
+
+    /// Appends the pages to `out`, whose first byte is at `start` of the object.
+    pub(super) fn encode(mut self, start: u64, out: &mut Vec<u8>) -> Vec<PageInfo> {
+        self.0.sort_unstable();
+        self.0.dedup();
+        out.reserve(self.0.len() * KEY_LENGTH);
+        let pages = self.0.len().div_ceil(PAGE_ENTRIES).max(1);
+        let mut entries = self.0.into_iter().peekable();
+        let encode_page = |number| {
+            let from = out.len();
+            while let Some(entry) =
+                entries.next_if(|entry| page_of((entry >> 32) as u32, pages) == number)
+            {
+                out.put_u64(entry);
+            }
+            PageInfo {
+                position: start + from as u64,
+                count: ((out.len() - from) / KEY_LENGTH) as u32,
+                checksum: crc32fast::hash(&out[from..]),
+            }
+        };
+        (0..pages).map(encode_page).collect()
+    }
+}
