@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 
+use minimq_archive::Place;
 use minimq_common::acl::AccessControl;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
@@ -12,6 +13,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::archiver::Archiver;
 use crate::base::{Identity, Mutex, PeerTurns, Peers, Timings, account_of};
 use crate::catalog::{Catalog, Registration};
 use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests};
@@ -48,6 +50,7 @@ pub(crate) struct Parts {
     pub(crate) role_files: RoleFiles,
     pub(crate) access: Option<Arc<AccessControl>>,
     pub(crate) client: Client,
+    pub(crate) archive_place: Option<Place>,
 }
 
 /// The other programs that a broker asks. One that is not given is reached over the network.
@@ -70,6 +73,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         role_files,
         access,
         client,
+        archive_place,
     } = parts;
     let keys = config.to_arc();
     let config = Arc::new(config);
@@ -136,6 +140,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         groups: tables.groups.clone(),
         stats: stats.clone(),
         registration: registration.clone(),
+        has_archive: archive_place.is_some(),
         lacks_system_items: AtomicBool::new(false),
         group_deleted_ms: Default::default(),
         inherited_end: AtomicI64::new(0),
@@ -282,6 +287,17 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         quotas: quotas.clone(),
         workers: Workers::default(),
     });
+    let archiver = Arc::new(Archiver {
+        config: config.clone(),
+        clock: clock.clone(),
+        store: store.clone(),
+        log: log.clone(),
+        archived: tables.archived.clone(),
+        place: archive_place,
+        stopping: stopping.clone(),
+        turn: Default::default(),
+        findings: Mutex::default(),
+    });
     let replication = Arc::new(Replication {
         config: config.clone(),
         identity: identity.clone(),
@@ -376,6 +392,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         locking,
         positions,
         retention,
+        archiver,
         retries,
         filters,
         pulls,

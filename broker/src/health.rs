@@ -24,11 +24,11 @@ impl Broker {
         let timers = self.waiting.waits.trouble();
         match (self.why_no_messages(), self.replication.why_behind()) {
             (Some(trouble), _) if !trouble.is_waiting => {
-                // A full disk can stop the timers too.
-                return Some(match timers {
-                    Some(timers) => Trouble::new(format!("{}; {timers}", trouble.reason)),
-                    None => trouble,
-                });
+                // A full disk can stop the timers too, and a failing archive can fill the disk.
+                let reasons = [Some(trouble.reason), timers, self.archiver.trouble()];
+                return Some(Trouble::new(
+                    Vec::from_iter(reasons.into_iter().flatten()).join("; "),
+                ));
             }
             (_, Some(behind)) => return Some(Trouble::new(behind)),
             (Some(waiting), None) => return Some(waiting),
@@ -50,6 +50,8 @@ impl Broker {
             .map(Trouble::new)
             // Producers and consumers are served all the same.
             .or_else(|| Some(Trouble::new(self.retention.trouble()?).waiting()))
+            // All members share the archive. If its outage made them unready, it would stop every topic.
+            .or_else(|| Some(Trouble::new(self.archiver.trouble()?).waiting()))
             // A filter server may be started only when its broker is ready.
             .or_else(|| Some(Trouble::new(self.filters.trouble()?).waiting()))
     }

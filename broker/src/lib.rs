@@ -11,6 +11,7 @@
 #![recursion_limit = "256"]
 #![forbid(unsafe_code)]
 
+mod archiver;
 mod arrivals;
 mod assembly;
 mod base;

@@ -14,6 +14,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::archiver::Archiver;
 use crate::base::{Identity, PeerTurns, Timings};
 use crate::catalog::{Catalog, Registration};
 use crate::clients::{ClientRegistry, FilterServerRegistry, Notices, PendingRequests};
@@ -151,6 +152,7 @@ pub struct Broker {
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) locking: Arc<Locking>,
     pub(crate) positions: Arc<Positions>,
+    pub(crate) archiver: Arc<Archiver>,
     pub(crate) retention: Arc<Retention>,
     pub(crate) retries: Arc<Retries>,
     pub(crate) filters: Arc<Filters>,

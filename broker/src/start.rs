@@ -22,7 +22,7 @@ use crate::opening::Opener;
 use crate::requests::access;
 use crate::requests::outgoing::{AttachmentCheck, RemotePeers};
 use crate::services::Broker;
-use crate::{ha, metrics, start_check};
+use crate::{archiver, ha, metrics, start_check};
 
 /// How long in-flight requests may take when the broker stops.
 const DRAIN: Duration = Duration::from_secs(5);
@@ -98,6 +98,7 @@ impl Broker {
     ) -> Result<Running, StartError> {
         config.get().check().map_err(StartError::Setting)?;
         start_check::refuse_dledger(&config.get())?;
+        let archive_place = archiver::open_place(&config.get(), &environment)?;
         let slaves_tls = Acceptor::new(config.get().server_tls())?;
         let role_files = RoleFiles::open(&config.to_arc())
             .map_err(|error| StartError::Setting(error.to_string()))?;
@@ -146,6 +147,7 @@ impl Broker {
             opened,
             role_files,
             access,
+            archive_place,
         };
         let broker = assemble(parts, Others::default());
         let latencies = monitoring.is_some().then(Arc::<Latencies>::default);

@@ -9,6 +9,7 @@ use minimq_remoting::CloseReason;
 use tokio::time::Instant;
 use tokio::time::MissedTickBehavior;
 
+use crate::archiver::Hold;
 use crate::arrivals::ArrivalListener;
 use crate::base::{Refusal, in_thread};
 use crate::requests::access::watch_access;
@@ -49,6 +50,7 @@ impl Broker {
     pub(crate) fn start_log_tasks(self: &Arc<Self>) {
         self.spawn_all([
             Box::pin(keep_journal(self.clone())),
+            Box::pin(self.archiver.clone().keep_archive()),
             Box::pin(self.transactions.clone().check_transactions()),
             Box::pin(self.retention.clone().keep_expiring(Tier::Local)),
             Box::pin(self.retention.clone().keep_expiring(Tier::Archive)),
@@ -79,6 +81,7 @@ impl Broker {
 
 /// Moves the limit of retention, and does what is due in the journal.
 async fn keep_journal(broker: Arc<Broker>) {
+    let mut hold = Hold::new(broker.archiver.clone());
     let mut ticks = tokio::time::interval(JOURNAL_TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while broker
@@ -87,6 +90,8 @@ async fn keep_journal(broker: Arc<Broker>) {
         .await
         .is_some()
     {
+        hold.advance(broker.config.get().is_slave() && broker.master.writes_journal())
+            .await;
         broker.waiting.advance_retention();
         if broker.has_journal_work() {
             let replication = broker.replication.clone();

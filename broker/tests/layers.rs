@@ -28,6 +28,7 @@ const ORDER: &[&str] = &[
     "consume/receive",
     "consume",
     "retention",
+    "archiver",
     "ha",
     "registration",
     "services",

@@ -334,6 +334,10 @@ impl ClusterBuilder {
             ("listenPort", self.ports.broker(index).to_string()),
             ("grpcServerPort", self.ports.proxy().to_string()),
             ("storePathRootDir", root.display().to_string()),
+            (
+                "archiveLocation",
+                folder.join("archive").display().to_string(),
+            ),
             ("mappedFileSizeCommitLog", self.segment_size().to_string()),
             ("traceTopicEnable", "true".to_owned()),
             ("metricsPromExporterPort", metrics.to_string()),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use minimq_archive::Place;
 use minimq_common::clock::Clock;
 use minimq_store::StoreClock;
 use minimq_store::io::{Disk, RealDisk};
@@ -15,6 +16,8 @@ pub struct Environment {
     pub clock: Clock,
     /// The disk of log, queues and index. The tables in `config/` are always on the machine's disk.
     pub disk: Arc<dyn Disk>,
+    /// An archive in place of `archiveLocation`.
+    pub archive: Option<Place>,
     /// The waits that no configuration key sets.
     pub timings: Timings,
 }
@@ -38,6 +41,7 @@ impl Default for Environment {
         Self {
             clock: Clock::system(),
             disk: Arc::new(RealDisk),
+            archive: None,
             timings: Timings {
                 client_answer: Duration::from_secs(10),
                 handshake_step: Duration::from_secs(5),

@@ -2,6 +2,7 @@
 //! use, and changed on request.
 
 mod groups;
+mod long_topics;
 mod new_groups;
 mod new_topics;
 mod permissions;
@@ -37,6 +38,7 @@ pub(crate) struct Catalog {
     pub(crate) groups: Arc<GroupTable>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) registration: Arc<Registration>,
+    pub(crate) has_archive: bool,
     /// This broker has become master, and has not added the topics and groups of its configuration yet.
     pub(crate) lacks_system_items: AtomicBool,
     /// Where the log of a master without a journal ended, if this broker has replaced one.

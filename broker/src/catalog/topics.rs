@@ -46,6 +46,7 @@ impl Catalog {
         }
         // With the writer, no other request changes the attributes between reading and writing them.
         let mut writer = self.log.writer()?;
+        let mut archive_changes = Vec::new();
         for topic in &mut topics {
             let known = self
                 .topics
@@ -55,6 +56,12 @@ impl Catalog {
             topic.extras = attributes::changed(known.unwrap_or_default(), &changes)
                 .map_err(|why| Refusal::error(format!("topic {}: {why}", topic.topic_name)))?;
             check_topic_quotas(topic)?;
+            if changes
+                .keys()
+                .any(|signed| signed.get(1..) == Some(attributes::RESERVE_TIME.key))
+            {
+                archive_changes.extend(self.archive_change(topic).map_err(Refusal::error)?);
+            }
             // The name servers say which topics are ordered.
             Arc::make_mut(&mut topic.base).order = false;
         }
@@ -82,7 +89,7 @@ impl Catalog {
         });
         // A long list takes several records, and the first ones may be written.
         writer
-            .write(changes)
+            .write(changes.chain(archive_changes))
             .inspect_err(|_| self.registration.changed())?;
         match &*topics {
             [] => {}

@@ -1,5 +1,6 @@
 //! Configuration of a broker: RocketMQ's keys (`BrokerConfig` of RocketMQ 4.9.8) and a few of our own.
 
+mod archive_keys;
 mod broker_keys;
 pub(crate) mod help;
 mod replica_keys;
@@ -17,6 +18,7 @@ use minimq_protocol::delay_level::DelayLevels;
 use minimq_remoting::{ClientTls, ServerTls};
 use minimq_store::config as store;
 
+pub use archive_keys::{ArchiveKeys, WhenDiskFull};
 pub use broker_keys::BrokerKeys;
 pub use replica_keys::ReplicaKeys;
 pub use server_keys::ServerKeys;
@@ -109,6 +111,8 @@ minimq_common::config! {
         replicas: ReplicaKeys,
         /// The keys for timed messages.
         timers: TimerKeys,
+        /// The keys of the archive.
+        archive: ArchiveKeys,
         /// The keys of ACL 2.0.
         users: UserKeys,
         /// The sockets' keys.
@@ -223,6 +227,7 @@ impl BrokerConfig {
             .map_err(|Invalid { key, expected }| format!("{key} is wrong: expected {expected}"))?;
         self.check_replica_keys()?;
         self.check_user_keys()?;
+        self.check_archive_keys()?;
         for (key, name) in [
             ("brokerName", &self.broker.broker_name),
             ("brokerClusterName", &self.broker.broker_cluster_name),

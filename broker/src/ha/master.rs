@@ -98,7 +98,7 @@ impl Master {
         self.note_whether_away();
     }
 
-    pub(super) fn writes_journal(&self) -> bool {
+    pub(crate) fn writes_journal(&self) -> bool {
         *self.has_journal.borrow() == Some(true)
     }
 

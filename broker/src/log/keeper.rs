@@ -39,6 +39,11 @@ impl Log {
         of_tick.or_else(|| self.journal.gap().as_ref().map(Gap::trouble))
     }
 
+    /// [`Log::advance_retention`] will keep the log from this offset on.
+    pub(crate) fn hold_for_archive(&self, from: i64) {
+        self.archive_from.store(from, Ordering::Release);
+    }
+
     /// Moves the limit of retention up to the journal's snapshot, or to what `others_keep_from` says. That gets the offset up to
     /// which the log is on disk and confirmed. `reserve` gets the bytes that the next snapshot may take.
     pub(crate) fn advance_retention(
@@ -60,7 +65,9 @@ impl Log {
                 reserve(len);
             }
             if let Some(from) = snapshot_from {
-                let from = from.min(others_keep_from(safe));
+                let from = from
+                    .min(others_keep_from(safe))
+                    .min(self.archive_from.load(Ordering::Acquire));
                 self.store.cleaner().keep_from(Some(PhysicalOffset(from)));
             }
         });

@@ -25,7 +25,7 @@ pub(crate) mod records;
 pub(crate) mod slaves;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
@@ -55,6 +55,8 @@ pub(crate) struct Log {
     trouble: Mutex<Option<String>>,
     /// A slave has asked for a snapshot.
     snapshot_wanted: AtomicBool,
+    /// The archive needs the log from this offset on.
+    archive_from: AtomicI64,
     slave_request: Mutex<Option<old_files::SlaveRequest>>,
 }
 
@@ -66,6 +68,11 @@ impl Log {
         slaves: Arc<Slaves>,
         journal: Journal<StoreLog>,
     ) -> Self {
+        let archive_from = if journal.tables().archived.is_unused() {
+            i64::MAX
+        } else {
+            0
+        };
         Self {
             config,
             clock,
@@ -74,6 +81,7 @@ impl Log {
             journal,
             trouble: Mutex::default(),
             snapshot_wanted: AtomicBool::new(false),
+            archive_from: AtomicI64::new(archive_from),
             slave_request: Mutex::default(),
         }
     }

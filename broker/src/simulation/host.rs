@@ -185,6 +185,7 @@ impl Host {
             started_ms: self.clock.now_ms(),
             delay_levels: DelayLevels::parse(&keys.store.message_delay_level).unwrap(),
             access: None,
+            archive_place: None,
             client: client_of(&keys).unwrap(),
             config,
             role_files,

@@ -9,6 +9,7 @@ use minimq_protocol::body::{
     SubscriptionData,
 };
 
+use super::archive_change::{ArchiveEdit, Owner};
 use super::finished_timers::BLOCK;
 use super::floors::Floor;
 use super::in_flight_queue::{Run, Step};
@@ -26,6 +27,12 @@ pub(crate) enum Change {
     TopicDeleted(DataVersion, String),
     /// A topic's floor rises. The log offset 0 forgets the floor of a deleted topic.
     Floor(String, Floor),
+    /// The archive's list changes for one topic.
+    Archive {
+        topic: String,
+        edit: ArchiveEdit,
+    },
+    ArchiveOwner(Owner),
     /// The table of topics counts as changed, so that name servers read it again.
     TopicsVersion(DataVersion),
     Group(DataVersion, FullGroup),
@@ -127,6 +134,8 @@ impl Change {
         match self {
             Self::Topic(version, topic) => out.kind(1).version(version).bytes(&topic.to_wire()),
             Self::TopicDeleted(version, topic) => out.kind(2).version(version).text(topic),
+            Self::Archive { topic, edit } => edit.encode(out.kind(24).text(topic)),
+            Self::ArchiveOwner(owner) => owner.encode(out.kind(25)),
             Self::Floor(topic, floor) => {
                 out.kind(23)
                     .text(topic)
@@ -321,12 +330,17 @@ impl Change {
                     .map(|_| read.text().zip(read.text()))
                     .collect::<Option<_>>()?,
             },
+            24 => Self::Archive {
+                topic: read.text()?,
+                edit: ArchiveEdit::decode(&mut read)?,
+            },
+            25 => Self::ArchiveOwner(Owner::decode(&mut read)?),
             _ => return None,
         })
     }
 }
 
-struct Out<'o>(&'o mut Vec<u8>);
+pub(super) struct Out<'o>(&'o mut Vec<u8>);
 
 impl Out<'_> {
     fn kind(&mut self, kind: u8) -> &mut Self {
@@ -335,7 +349,7 @@ impl Out<'_> {
     }
 
     /// Seven bits a byte, the lowest first. Offsets are small, and there may be millions.
-    fn number(&mut self, number: i64) -> &mut Self {
+    pub(super) fn number(&mut self, number: i64) -> &mut Self {
         let mut rest = number as u64;
         while rest >= 0x80 {
             self.0.put_u8(rest as u8 | 0x80);
@@ -406,10 +420,10 @@ impl Out<'_> {
     }
 }
 
-struct In<'r, 'b>(&'r mut &'b [u8]);
+pub(super) struct In<'r, 'b>(&'r mut &'b [u8]);
 
 impl<'b> In<'_, 'b> {
-    fn number(&mut self) -> Option<i64> {
+    pub(super) fn number(&mut self) -> Option<i64> {
         let mut number = 0_u64;
         for shift in (0..64).step_by(7) {
             let byte = self.0.try_get_u8().ok()?;
@@ -421,7 +435,7 @@ impl<'b> In<'_, 'b> {
         None
     }
 
-    fn small(&mut self) -> Option<i32> {
+    pub(super) fn small(&mut self) -> Option<i32> {
         self.number()?.try_into().ok()
     }
 

@@ -1,6 +1,8 @@
 //! The tables, and the changes that the journal applies to them. The tables are a function of the log, so nothing here writes it.
 
 mod account_quotas;
+mod archive_change;
+mod archived;
 pub(crate) mod attributes;
 mod change;
 mod delay;
@@ -19,6 +21,8 @@ mod table;
 mod tables;
 mod topics;
 
+pub(crate) use archive_change::{ArchiveEdit, Owner, Tenure};
+pub(crate) use archived::{Archived, ArchivedTopic, asked_hours, long_hours};
 pub(crate) use change::{Change, QUEUE_ENDS};
 pub(crate) use delay::DelayQueue;
 pub(crate) use deployed::{Attached, Deployed, module_changes, note};

@@ -134,6 +134,13 @@ impl<V: Item> Table<V> {
         (version, items.into_iter().collect())
     }
 
+    /// The names of some items. `is_wanted` is called under a leaf lock.
+    pub(crate) fn names_where(&self, is_wanted: impl Fn(&Entry<V>) -> bool) -> Vec<String> {
+        let table = self.0.read();
+        let wanted = table.items.iter().filter(|(_, entry)| is_wanted(entry));
+        wanted.map(|(name, _)| name.clone()).collect()
+    }
+
     /// All items by name.
     pub fn to_map(&self) -> (DataVersion, BTreeMap<String, V>) {
         let (version, items) = self.snapshot();

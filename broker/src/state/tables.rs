@@ -7,6 +7,7 @@ use minimq_protocol::body::ConsumerOffsetWrapper;
 use crate::filter::registered::RegisteredFilters;
 
 use super::account_quotas::AccountQuotas;
+use super::archived::Archived;
 use super::change::Change;
 use super::delay::DelayQueue;
 use super::deployed::Deployed;
@@ -25,6 +26,7 @@ use super::topics::TopicTable;
 pub(crate) struct Tables {
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) floors: Arc<Floors>,
+    pub(crate) archived: Arc<Archived>,
     pub(crate) groups: Arc<GroupTable>,
     pub(crate) account_quotas: AccountQuotas,
     pub(crate) offsets: Arc<OffsetTable>,
@@ -43,6 +45,7 @@ impl Tables {
         Self {
             topics: Arc::default(),
             floors: Arc::default(),
+            archived: Arc::default(),
             groups: Arc::default(),
             account_quotas: AccountQuotas::default(),
             offsets: Arc::default(),
@@ -64,10 +67,13 @@ impl Tables {
                 // A new topic starts at offset 0. Offsets of the old one would be beyond its end.
                 self.offsets.remove_topic(&topic);
                 self.floors.topic_deleted(&topic);
+                self.archived.delete_topic(&topic);
                 self.received.forget(None, Some(&topic));
                 self.received.forget_modes(None, Some(&topic));
             }
             Change::Floor(topic, floor) => self.floors.apply(topic, floor),
+            Change::Archive { topic, edit } => self.archived.apply(&topic, edit),
+            Change::ArchiveOwner(owner) => self.archived.set_owner(owner),
             Change::TopicsVersion(version) => self.topics.set_version(version),
             Change::Group(version, group) => self.groups.set(version, group),
             Change::GroupDeleted(version, group) => {
@@ -174,6 +180,7 @@ impl Tables {
         let deployed = std::iter::once_with(move || self.deployed.changes(part).collect());
         topics
             .chain(floors)
+            .chain(self.archived.items(most_queues))
             .chain(groups)
             // These set offsets too. If a group has gone back to pulling, its own must come later.
             .chain(self.received.items(most_queues))
@@ -222,6 +229,7 @@ impl Tables {
         // First, so that no topic is served without its filters.
         self.deployed.swap(&other.deployed);
         self.floors.swap(&other.floors);
+        self.archived.swap(&other.archived);
         self.topics.swap(&other.topics);
         self.groups.swap(&other.groups);
         self.account_quotas.swap(&other.account_quotas);

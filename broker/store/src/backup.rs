@@ -16,6 +16,9 @@ use crate::store::Store;
 /// The folder of the log while a store is being restored.
 pub const UNFINISHED_LOG: &str = "commitlog.unfinished";
 
+/// An empty file in a restored store. The broker that finds it only reads the archive, which the original may still use.
+pub const RESTORED: &str = "restored";
+
 /// Refuses the store of a restore that has broken off. It would open as an empty one.
 pub(crate) fn check_finished(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
     match disk.exists(&root.join(UNFINISHED_LOG)) {
@@ -156,6 +159,7 @@ impl Restoring {
         }
         self.write_checkpoint(first, end)?;
         replace_file(&RealDisk, &self.root.join("queues"), catalogue.as_bytes())?;
+        replace_file(&RealDisk, &self.root.join(RESTORED), b"")?;
         let named = RealDisk.sync_folder(&self.log_folder()).and_then(|()| {
             RealDisk.rename(&self.log_folder(), &self.root.join("commitlog"))?;
             RealDisk.sync_folder(&self.root)

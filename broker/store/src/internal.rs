@@ -1,5 +1,6 @@
 //! What the broker and `mqadmin` need of the store. No promise covers it.
 
+pub use crate::consume_queue::cursor::QueueCursor;
 pub use crate::heap::release_free_memory;
 pub use crate::io::simulated::{disk_after_kill, disk_without_threads};
 pub use crate::mend::{Patch, cut_at_first_hole, is_torn_by_power_cut, lost_journal_end, mend};

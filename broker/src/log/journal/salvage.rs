@@ -156,6 +156,8 @@ fn subject(change: &Change) -> String {
         Change::TimersDone { .. } => "the delivery or recall of timers".to_owned(),
         Change::Delivered { .. } => "the delivery of delayed messages".to_owned(),
         Change::Ended(_) => "the end of transactions".to_owned(),
+        Change::Archive { topic, .. } => format!("the archive's list for topic {topic:?}"),
+        Change::ArchiveOwner(_) => "the owner of the archive".to_owned(),
         Change::QueueEnds { .. } => "the ends of queues".to_owned(),
         Change::TopicsVersion(_) | Change::CopiesFollow | Change::CopiesNoted => {
             "a note of the broker's own".to_owned()

@@ -168,6 +168,10 @@ fn check_changes(broker: &Broker, wanted: &PropertiesFile) -> Result<(), String>
             );
         }
     }
+    if after.store.file_reserved_time < before.store.file_reserved_time {
+        broker.catalog.check_reserve_times(&after)?;
+    }
+    after.check_archive_keys()?;
     after.check_replica_keys()
 }
 

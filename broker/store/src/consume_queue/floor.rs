@@ -31,7 +31,7 @@ impl ConsumeQueue {
     }
 
     /// The offset after the last message below `floor`.
-    fn first_above(&self, floor: i64) -> Result<i64, StoreError> {
+    pub(super) fn first_above(&self, floor: i64) -> Result<i64, StoreError> {
         let mut low = self.min_offset();
         let mut high = self.max_offset();
         while low < high {

@@ -22,6 +22,7 @@ use crate::error::StoreError;
 
 mod by_time;
 mod catalogue;
+pub(crate) mod cursor;
 mod deletions;
 pub mod entry;
 pub mod ext;

@@ -21,13 +21,15 @@ use crate::report::Report;
 use crate::text;
 
 /// What a restore has made before it has finished.
-const UNFINISHED: [&str; 7] = [
+const UNFINISHED: [&str; 9] = [
     "checkpoint",
     "checkpoint.tmp",
     "abort",
     "abort.tmp",
     "queues",
     "queues.tmp",
+    "restored",
+    "restored.tmp",
     UNFINISHED_LOG,
 ];
 

@@ -1,0 +1,108 @@
+//! The messages of a topic that the archive lacks. They are counted from queue entries, each of which is read once.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use minimq_protocol::message::RecordRef;
+use minimq_store::internal::QueueCursor;
+use minimq_store::{PhysicalOffset, StoreError};
+
+use super::Archiver;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Backlog {
+    /// The log offset from which they were searched.
+    pub(super) from: i64,
+    /// The log offset of the first one.
+    pub(super) first_at: i64,
+    /// Its store time; `None` if it is damaged.
+    pub(super) first_ms: Option<i64>,
+    pub(super) messages: i64,
+    /// Counting ends at the size of a segment.
+    pub(super) bytes: u64,
+    /// The offsets in each queue whose bytes are counted.
+    counted: BTreeMap<i32, Range<i64>>,
+}
+
+impl Archiver {
+    /// The backlog of a topic whose queues are complete below the log offset `dispatched`. Goes on from the `earlier` one if that is
+    /// still valid. Waits for the disk.
+    pub(super) fn backlog(
+        &self,
+        topic: &str,
+        earlier: Option<&Backlog>,
+        dispatched: i64,
+    ) -> Result<Option<Backlog>, StoreError> {
+        let from = self.waits_from(topic);
+        let earlier = earlier.filter(|earlier| {
+            earlier.from == from
+                && !earlier.counted.is_empty()
+                && !self
+                    .store
+                    .is_deleted(topic, PhysicalOffset(earlier.first_at))
+        });
+        let mut backlog = earlier.cloned().unwrap_or(Backlog {
+            from,
+            first_at: dispatched,
+            ..Backlog::default()
+        });
+        let enough = self.config.get().archive.segment_bytes.0;
+        let mut first = None;
+        backlog.messages = 0;
+        for queue in self.store.queues().of_topic(topic) {
+            if queue.physical_end() <= from {
+                continue;
+            }
+            let (start, mut cursor) = match backlog.counted.get(&queue.queue_id()) {
+                Some(counted) => (counted.start, QueueCursor::new(queue.clone(), counted.end)),
+                None => {
+                    let mut cursor = QueueCursor::at_log_offset(queue.clone(), from)?;
+                    if let Some(entry) = cursor
+                        .peek()?
+                        .filter(|entry| entry.physical_offset < backlog.first_at)
+                    {
+                        backlog.first_at = entry.physical_offset;
+                        first = Some((PhysicalOffset(entry.physical_offset), entry.size as usize));
+                    }
+                    (cursor.offset(), cursor)
+                }
+            };
+            while backlog.bytes < enough
+                && let Some(entry) = cursor.peek()?
+            {
+                backlog.bytes += entry.size as u64;
+                cursor.advance();
+            }
+            backlog.messages += queue.max_offset() - start;
+            backlog
+                .counted
+                .insert(queue.queue_id(), start..cursor.offset());
+        }
+        if let Some(place) = first {
+            let record = self.store.reader().records(&[place])?.pop().flatten();
+            backlog.first_ms = record
+                .and_then(|record| Some(RecordRef::parse_slice(&record).ok()?.store_timestamp()));
+        }
+        Ok((backlog.first_at < dispatched).then_some(backlog))
+    }
+
+    /// Stands for a backlog that cannot be read. It holds all of the log that it may need, and is due at once.
+    pub(super) fn unknown_backlog(&self, topic: &str) -> Backlog {
+        let from = self.waits_from(topic);
+        Backlog {
+            from,
+            first_at: from,
+            ..Backlog::default()
+        }
+    }
+
+    /// How many messages of a topic begin in this part of the log. Waits for the disk.
+    pub(super) fn messages_in(&self, topic: &str, log: Range<i64>) -> Result<i64, StoreError> {
+        let mut messages = 0;
+        for queue in self.store.queues().of_topic(topic) {
+            let start = QueueCursor::at_log_offset(queue.clone(), log.start)?;
+            messages += QueueCursor::at_log_offset(queue, log.end)?.offset() - start.offset();
+        }
+        Ok(messages)
+    }
+}

@@ -1,0 +1,221 @@
+//! Copies the topics that outlive the commit log to the archive, and keeps the log until that is done.
+//!
+//! | module | what | who |
+//! |---|---|---|
+//! | `backlog` | the messages of a topic that the archive lacks | every member |
+//! | `hold` | how much of the log they need, and what a full disk changes | every member |
+//! | `marker` | whether the archive is this broker set's | every member |
+//! | `rounds` | the task that talks to the archive | every member |
+//! | `build`, `upload` | makes a segment, stores it, and lists it | the master |
+//! | `expiry` | retires segments, and deletes their objects | the master |
+//! | `status`, `verify`, `adopt` | what operators ask for | |
+//!
+//! Each step may be the last before a crash or a failover, so their order is fixed. An object is complete before the journal lists it.
+//! The log is released, and an object is deleted, only when the record that allows it is on disk and confirmed.
+
+#![allow(dead_code)]
+
+mod adopt;
+mod backlog;
+mod build;
+mod expiry;
+mod hold;
+mod marker;
+mod rounds;
+mod status;
+mod upload;
+mod verify;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_archive::Place;
+use minimq_common::clock::Clock;
+use minimq_common::config::Config;
+use minimq_protocol::refusal::RefusalKind;
+use minimq_store::Store;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::base::{Environment, Mutex, Refusal, StartError, in_thread};
+use crate::config::BrokerConfig;
+use crate::log::Log;
+use crate::log::journal::{StoreLog, Writer};
+use crate::state::{ArchiveEdit, Archived, ArchivedTopic, Owner, asked_hours};
+
+use backlog::Backlog;
+
+pub(crate) use hold::Hold;
+
+const HOUR_MS: i64 = 3_600_000;
+/// Time limit for a request that carries few bytes.
+const SHORT_CALL: Duration = Duration::from_secs(10);
+/// Time limit for a listing, or for reading a whole segment.
+const LONG_CALL: Duration = Duration::from_secs(300);
+
+/// The writing side of a broker's archive.
+pub(crate) struct Archiver {
+    pub(crate) config: Arc<Config<BrokerConfig>>,
+    pub(crate) clock: Clock,
+    pub(crate) store: Arc<Store>,
+    pub(crate) log: Arc<Log>,
+    pub(crate) archived: Arc<Archived>,
+    pub(crate) place: Option<Place>,
+    pub(crate) stopping: CancellationToken,
+    /// Held while objects and list are changed, so that nobody takes a running upload for an orphan.
+    pub(crate) turn: tokio::sync::Mutex<()>,
+    pub(crate) findings: Mutex<Findings>,
+}
+
+/// What this member has found out. None of it outlasts the process.
+#[derive(Default)]
+pub(crate) struct Findings {
+    backlogs: Arc<BTreeMap<String, Backlog>>,
+    /// The log offset at which the cleaner waits for the archive, and since when.
+    held: Option<(i64, Instant)>,
+    /// The id in the marker when the archive last answered.
+    marker: Option<u64>,
+    /// When that was, and the owner in the journal at that time.
+    marker_read: Option<(Instant, Option<Owner>)>,
+    /// Why the last round has failed.
+    failure: Option<String>,
+    failures: u64,
+    uploaded_segments: u64,
+    uploaded_bytes: u64,
+}
+
+/// The part of the archive that belongs to this broker set. Does no I/O.
+pub(crate) fn open_place(
+    config: &BrokerConfig,
+    environment: &Environment,
+) -> Result<Option<Place>, StartError> {
+    let whole = match (&environment.archive, config.archive.given_location()) {
+        (Some(place), _) => place.clone(),
+        (None, Some(location)) => Place::open(location)
+            .map_err(|error| StartError::Setting(format!("archiveLocation: {error}")))?,
+        (None, None) => return Ok(None),
+    };
+    let keys = &config.broker;
+    Ok(Some(
+        whole
+            .within(&folder_name(&keys.broker_cluster_name))
+            .within(&folder_name(&keys.broker_name)),
+    ))
+}
+
+/// Clusters and brokers may have any name, also `..` or one with a slash.
+fn folder_name(name: &str) -> String {
+    let escaped = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+    name.bytes().map(escaped).collect()
+}
+
+impl Archiver {
+    fn place(&self) -> Result<&Place, Refusal> {
+        self.place.as_ref().ok_or_else(|| {
+            Refusal::error("this broker has no archive: set archiveLocation to a folder or to s3://BUCKET/PATH, and restart it")
+        })
+    }
+
+    /// Awaits a request to the archive, but not beyond a time limit or the broker's stop.
+    async fn call<T>(
+        &self,
+        limit: Duration,
+        request: impl Future<Output = io::Result<T>>,
+    ) -> Result<T, Refusal> {
+        let place = self.place()?;
+        tokio::select! {
+            biased;
+            () = self.stopping.cancelled() => Err(Refusal::unavailable(RefusalKind::Stopping, "The broker is stopping")),
+            answer = request => answer.map_err(|error| Refusal::error(error.to_string())),
+            () = tokio::time::sleep(limit) => Err(Refusal::error(format!(
+                "{place} has not answered within {} s: check the storage, and the network to it",
+                limit.as_secs()
+            ))),
+        }
+    }
+
+    /// As [`Archiver::call`]. The inner error says that the archive has answered, and that the object is missing or damaged.
+    async fn read<T>(
+        &self,
+        limit: Duration,
+        request: impl Future<Output = io::Result<T>>,
+    ) -> Result<io::Result<T>, Refusal> {
+        let is_of_object = |error: &io::Error| {
+            matches!(
+                error.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::InvalidData
+            )
+        };
+        let request = async {
+            match request.await {
+                Err(error) if !is_of_object(&error) => Err(error),
+                answer => Ok(answer),
+            }
+        };
+        self.call(limit, request).await
+    }
+
+    /// Runs work that waits for the disk or for the journal.
+    async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T, Refusal> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let archiver = self.clone();
+        in_thread(move || work(&archiver))
+            .await
+            .map_err(|error| Refusal::error(error.to_string()))?
+    }
+
+    /// Neither a power cut nor a failover removes the log below this offset.
+    fn safe_end(&self) -> i64 {
+        let log = self.store.log();
+        log.flushed_offset().min(log.dispatch_limit()).get()
+    }
+
+    /// Whether this broker is a master whose changes can become durable.
+    fn is_leading(&self) -> bool {
+        !self.config.get().is_slave() && self.log.refuse_changes().is_ok()
+    }
+
+    /// The log offset from which a topic's messages wait for the archive.
+    fn waits_from(&self, topic: &str) -> i64 {
+        let archived = self.archived.look(topic, ArchivedTopic::end).unwrap_or(0);
+        archived
+            .max(self.log.tables().floors.below(topic))
+            .max(self.store.log().min_offset().get())
+    }
+
+    /// The time that the master has put into the list.
+    fn listed_hours(&self, topic: &str) -> Option<i64> {
+        self.archived
+            .look(topic, |entry| entry.hours)
+            .filter(|hours| *hours > 0)
+    }
+
+    /// For how long a topic keeps its messages.
+    fn hours(&self, topic: &str) -> i64 {
+        let config = self.config.to_arc();
+        let entry = self.log.tables().topics.entry(topic);
+        let asked = entry.and_then(|entry| asked_hours(&config, &entry));
+        asked
+            .or_else(|| self.listed_hours(topic))
+            .unwrap_or(config.store.file_reserved_time)
+    }
+}
+
+fn write_edits(
+    writer: &mut Writer<'_, StoreLog>,
+    topic: &str,
+    edits: impl IntoIterator<Item = ArchiveEdit>,
+) -> Result<(), Refusal> {
+    let changes = ArchiveEdit::changes(topic, edits, writer.most_queues());
+    writer.write(changes)
+}

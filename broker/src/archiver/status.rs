@@ -1,0 +1,152 @@
+//! What health, metrics and `mqadmin` show. Nothing here waits for the disk or the archive.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::config::WhenDiskFull;
+
+use super::Archiver;
+use super::backlog::Backlog;
+
+/// The cleaner may wait this long for one upload before that counts as trouble.
+const LONGEST_HOLD: Duration = Duration::from_secs(60);
+
+/// The archive as one member sees it. The counters begin at its start.
+#[derive(Debug)]
+pub(crate) struct ArchiveStatus {
+    pub(crate) location: Option<String>,
+    /// It writes and deletes nothing until an operator adopts the archive.
+    pub(crate) is_read_only: bool,
+    pub(crate) trouble: Option<String>,
+    /// Bytes of the log that the cleaner's next round would delete if the archive had their messages.
+    pub(crate) held_bytes: i64,
+    pub(crate) uploaded_segments: u64,
+    pub(crate) uploaded_bytes: u64,
+    pub(crate) failures: u64,
+    /// Objects of expired segments and deleted topics.
+    pub(crate) awaiting_deletion: usize,
+    pub(crate) topics: Vec<TopicStatus>,
+}
+
+#[derive(Debug)]
+pub(crate) struct TopicStatus {
+    pub(crate) topic: String,
+    pub(crate) hours: i64,
+    pub(crate) segments: usize,
+    /// Archived queue offsets above the floor.
+    pub(crate) messages: u64,
+    pub(crate) bytes: u64,
+    /// Store times in the first and the last segment.
+    pub(crate) first_ms: Option<i64>,
+    pub(crate) last_ms: Option<i64>,
+    /// Messages that the archive lacks, and the store time of the first.
+    pub(crate) waiting_messages: i64,
+    pub(crate) waiting_since_ms: Option<i64>,
+    /// Messages that were damaged, or were dropped from a full disk.
+    pub(crate) lost_messages: i64,
+}
+
+impl Archiver {
+    pub(crate) fn status(&self) -> ArchiveStatus {
+        let backlogs = self.findings.lock().backlogs.clone();
+        let mut names = BTreeSet::from_iter(self.archived.topics());
+        let awaiting_deletion = names
+            .iter()
+            .filter_map(|topic| self.archived.look(topic, |entry| entry.retired.len()))
+            .sum();
+        names.retain(|topic| self.is_in_use(topic));
+        names.extend(backlogs.keys().cloned());
+        let topics = names
+            .iter()
+            .map(|topic| self.topic_status(topic, backlogs.get(topic)))
+            .collect();
+        let is_read_only = self.awaits_adoption();
+        let trouble = self.trouble();
+        let due_bytes = self
+            .log
+            .wants_to_delete()
+            .map(|below| below - self.store.log().min_offset().get());
+        let findings = self.findings.lock();
+        ArchiveStatus {
+            location: self.place.as_ref().map(ToString::to_string),
+            is_read_only,
+            trouble,
+            held_bytes: findings.held.and(due_bytes).unwrap_or(0),
+            uploaded_segments: findings.uploaded_segments,
+            uploaded_bytes: findings.uploaded_bytes,
+            failures: findings.failures,
+            awaiting_deletion,
+            topics,
+        }
+    }
+
+    fn is_in_use(&self, topic: &str) -> bool {
+        self.listed_hours(topic).is_some() || !self.archived.segments(topic).is_empty()
+    }
+
+    fn topic_status(&self, topic: &str, backlog: Option<&Backlog>) -> TopicStatus {
+        let segments = self.archived.segments(topic);
+        let (queues, lost_messages) = self
+            .archived
+            .look(topic, |entry| (entry.queues.clone(), entry.lost))
+            .unwrap_or_default();
+        let floors = &self.log.tables().floors;
+        let counts = queues
+            .into_iter()
+            .map(|(id, offsets)| offsets.end - offsets.start.max(floors.first(topic, id)));
+        TopicStatus {
+            topic: topic.to_owned(),
+            hours: self.hours(topic),
+            segments: segments.len(),
+            messages: counts.map(|count| count.max(0) as u64).sum(),
+            bytes: segments.iter().map(|segment| segment.length).sum(),
+            first_ms: segments.first().map(|segment| segment.first_ms),
+            last_ms: segments.last().map(|segment| segment.last_ms),
+            waiting_messages: backlog.map_or(0, |backlog| backlog.messages),
+            waiting_since_ms: backlog.and_then(|backlog| backlog.first_ms),
+            lost_messages,
+        }
+    }
+
+    /// Why the archive does not do its job, and what follows from that.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        let cause = self.lack_of_place().or_else(|| self.failure())?;
+        let when_full = match self.config.get().archive.when_disk_full {
+            WhenDiskFull::Hold => "sends are refused (archiveWhenDiskFull=HOLD)",
+            WhenDiskFull::Drop => "they are lost (archiveWhenDiskFull=DROP)",
+        };
+        Some(format!(
+            "{cause}. The log keeps the messages that the archive lacks until the disk is full, and then {when_full}"
+        ))
+    }
+
+    fn lack_of_place(&self) -> Option<String> {
+        if self.place.is_some() {
+            return None;
+        }
+        let waiting = self.findings.lock().backlogs.keys().next().cloned();
+        let topic = waiting.or_else(|| {
+            self.archived
+                .topics()
+                .into_iter()
+                .find(|topic| self.is_in_use(topic))
+        })?;
+        Some(format!(
+            "topic {topic} needs the archive, but this broker has none: set archiveLocation, and restart it"
+        ))
+    }
+
+    fn failure(&self) -> Option<String> {
+        let findings = self.findings.lock();
+        if let Some(failure) = &findings.failure {
+            return Some(format!("the archive fails: {failure}"));
+        }
+        let (at, _) = findings
+            .held
+            .filter(|(_, since)| since.elapsed() >= LONGEST_HOLD)?;
+        Some(format!(
+            "the archive is behind: the log at offset {at} is due for deletion, but is not archived. Check `mqadmin archiveStatus`, and \
+             that all members have the same fileReservedTime and deadLetterReserveTime"
+        ))
+    }
+}

@@ -1,0 +1,63 @@
+//! The keys of the archive, which keeps topics for longer than the commit log does.
+
+use minimq_common::config::ByteSize;
+
+use super::BrokerConfig;
+
+minimq_common::config_enum! {
+    /// What gives way when the disk fills up with messages that the archive has not taken.
+    pub enum WhenDiskFull {
+        /// The messages stay, and sends are refused.
+        Hold = "HOLD",
+        /// The oldest of them are lost, and sends go on.
+        Drop = "DROP",
+    }
+}
+
+minimq_common::config! {
+    /// The keys of the archive.
+    pub struct ArchiveKeys {
+        /// Archive for topics whose `reserve.time` is longer than `fileReservedTime`: a folder, or `s3://BUCKET/PATH`. All members of a
+        /// broker set must reach the same one. Several sets may share it.
+        location: Option<String> = None, "archiveLocation";
+        /// A topic's messages are copied to the archive in segments of this size. The master builds one at a time, in memory.
+        segment_bytes: ByteSize = ByteSize::mib(64), "archiveSegmentBytes", mutable, range(ByteSize(1 << 12)..=ByteSize(1 << 30));
+        /// A smaller segment is copied when its oldest message has this age, ms, or half of `fileReservedTime`.
+        delay_ms: i64 = 21_600_000, "archiveDelayMillis", mutable, range(0..=31_536_000_000);
+        /// What happens if the archive fails until the disk is full. `HOLD` refuses sends and loses nothing. `DROP` deletes the oldest
+        /// log files, with the messages that the archive lacks.
+        when_disk_full: WhenDiskFull = WhenDiskFull::Hold, "archiveWhenDiskFull", mutable;
+        /// Dead letters are kept for at least this many hours, unless their topic has a `reserve.time`. More than `fileReservedTime`
+        /// needs `archiveLocation`. With 0, those topics that are archived already keep their time.
+        dead_letter_hours: i64 = 0, "deadLetterReserveTime", mutable, range(0..=1_000_000);
+    }
+}
+
+impl ArchiveKeys {
+    /// `archiveLocation`, unless it is unset or empty.
+    pub(crate) fn given_location(&self) -> Option<&str> {
+        let location = self.location.as_deref()?.trim();
+        (!location.is_empty()).then_some(location)
+    }
+}
+
+impl BrokerConfig {
+    pub(crate) fn check_archive_keys(&self) -> Result<(), String> {
+        if self.archive.given_location().is_some() {
+            return Ok(());
+        }
+        self.check_time_without_archive("deadLetterReserveTime", self.archive.dead_letter_hours)
+    }
+
+    /// Refuses a time that the commit log alone does not cover. `what` names the setting.
+    pub(crate) fn check_time_without_archive(&self, what: &str, hours: i64) -> Result<(), String> {
+        let local = self.store.file_reserved_time;
+        if hours <= local {
+            return Ok(());
+        }
+        Err(format!(
+            "{what} is {hours} hours, but this broker keeps its log for {local} (fileReservedTime) and has no archive: set \
+             archiveLocation to a folder or to s3://BUCKET/PATH and restart the broker, or raise fileReservedTime"
+        ))
+    }
+}

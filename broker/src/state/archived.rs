@@ -1,0 +1,196 @@
+//! The list of what is in the archive. An object is listed after it is written, and deleted after it has left the list.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use minimq_archive::Segment;
+use minimq_protocol::body::FullTopic;
+use minimq_protocol::name;
+
+use crate::base::RwLock;
+use crate::config::BrokerConfig;
+
+use super::archive_change::{ArchiveEdit, Owner};
+use super::attributes::RESERVE_TIME;
+use super::change::Change;
+
+/// What the archive has of one topic.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ArchivedTopic {
+    /// For how long the master archives it; 0: it does not. This time goes on if the attribute or the key gets lost, as under
+    /// RocketMQ 4.9.8 or on a member with other keys.
+    pub(crate) hours: i64,
+    /// In log order, without overlaps.
+    pub(crate) segments: Arc<Vec<Segment>>,
+    /// The first and the next archived offset of each queue. The topic's floor may be above the first.
+    pub(crate) queues: BTreeMap<i32, Range<i64>>,
+    /// Messages below this log offset are not uploaded any more.
+    pub(crate) skipped_to: i64,
+    /// How many messages were damaged, or were dropped from a full disk.
+    pub(crate) lost: i64,
+    /// Segments whose objects are to be deleted, by their marks. They outlast the topic.
+    pub(crate) retired: BTreeMap<u64, Segment>,
+}
+
+impl ArchivedTopic {
+    /// The log offset from which the next segment takes messages.
+    pub(crate) fn end(&self) -> i64 {
+        let listed = self.segments.last().map_or(0, |last| last.to);
+        listed.max(self.skipped_to)
+    }
+
+    /// Whether the segment is listed or retired.
+    pub(crate) fn has(&self, segment: &Segment) -> bool {
+        self.retired.contains_key(&segment.mark) || self.segments.contains(segment)
+    }
+
+    fn apply(&mut self, edit: ArchiveEdit) {
+        match edit {
+            ArchiveEdit::Cleared => *self = Self::default(),
+            ArchiveEdit::Hours(hours) => self.hours = hours,
+            ArchiveEdit::Queues(queues) => self.queues.extend(queues),
+            ArchiveEdit::Added(added) => {
+                let segments = Arc::make_mut(&mut self.segments);
+                for segment in added {
+                    if let Err(at) =
+                        segments.binary_search_by_key(&segment.from, |known| known.from)
+                    {
+                        segments.insert(at, segment);
+                    }
+                }
+            }
+            ArchiveEdit::Retired(retired) => self.retire(&retired),
+            ArchiveEdit::Deleted(marks) => {
+                for mark in marks {
+                    self.retired.remove(&mark);
+                }
+            }
+            ArchiveEdit::Lost { skipped_to, total } => {
+                self.skipped_to = skipped_to;
+                self.lost = total;
+            }
+        }
+    }
+
+    fn retire(&mut self, retired: &[Segment]) {
+        self.retired
+            .extend(retired.iter().map(|segment| (segment.mark, *segment)));
+        Arc::make_mut(&mut self.segments)
+            .retain(|segment| !self.retired.contains_key(&segment.mark));
+        if self.segments.is_empty() {
+            self.queues.clear();
+        }
+    }
+
+    /// The edits that turn any entry into this one.
+    fn edits(self) -> [ArchiveEdit; 6] {
+        [
+            ArchiveEdit::Cleared,
+            ArchiveEdit::Hours(self.hours),
+            ArchiveEdit::Retired(self.retired.into_values().collect()),
+            ArchiveEdit::Queues(self.queues.into_iter().collect()),
+            ArchiveEdit::Added(self.segments.to_vec()),
+            ArchiveEdit::Lost {
+                skipped_to: self.skipped_to,
+                total: self.lost,
+            },
+        ]
+    }
+}
+
+/// The table. It is empty on a broker that has never archived a topic.
+#[derive(Debug, Default)]
+pub(crate) struct Archived(RwLock<Content>);
+
+#[derive(Debug, Default)]
+struct Content {
+    owner: Option<Owner>,
+    topics: BTreeMap<String, ArchivedTopic>,
+}
+
+impl Archived {
+    /// Calls `look` under a leaf lock, if the topic has an entry.
+    pub(crate) fn look<R>(&self, topic: &str, look: impl FnOnce(&ArchivedTopic) -> R) -> Option<R> {
+        self.0.read().topics.get(topic).map(look)
+    }
+
+    pub(crate) fn segments(&self, topic: &str) -> Arc<Vec<Segment>> {
+        self.look(topic, |entry| entry.segments.clone())
+            .unwrap_or_default()
+    }
+
+    /// The topics that have an entry, sorted.
+    pub(crate) fn topics(&self) -> Vec<String> {
+        self.0.read().topics.keys().cloned().collect()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.read().topics.is_empty()
+    }
+
+    /// Whether this broker set has never archived a topic.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.is_empty() && self.owner().is_none()
+    }
+
+    pub(crate) fn owner(&self) -> Option<Owner> {
+        self.0.read().owner
+    }
+
+    pub(super) fn set_owner(&self, owner: Owner) {
+        self.0.write().owner = Some(owner);
+    }
+
+    pub(super) fn apply(&self, topic: &str, edit: ArchiveEdit) {
+        self.change(topic, |entry| entry.apply(edit));
+    }
+
+    /// A later topic of this name starts with nothing.
+    pub(super) fn delete_topic(&self, topic: &str) {
+        self.change(topic, |entry| {
+            let deleted = std::mem::take(entry);
+            entry.retired = deleted.retired;
+            entry.retire(&deleted.segments);
+        });
+    }
+
+    fn change(&self, topic: &str, change: impl FnOnce(&mut ArchivedTopic)) {
+        let topics = &mut self.0.write().topics;
+        let entry = topics.entry(topic.to_owned()).or_default();
+        change(entry);
+        if *entry == ArchivedTopic::default() {
+            topics.remove(topic);
+        }
+    }
+
+    /// The items of a snapshot, each read when it is asked for.
+    pub(super) fn items(&self, most_queues: usize) -> impl Iterator<Item = Vec<Change>> {
+        let owner = std::iter::once_with(|| Some(vec![Change::ArchiveOwner(self.owner()?)]));
+        let topics = self.topics().into_iter().map(move |topic| {
+            let entry = self.look(&topic, Clone::clone).unwrap_or_default();
+            ArchiveEdit::changes(&topic, entry.edits(), most_queues)
+        });
+        owner.flatten().chain(topics)
+    }
+
+    pub(super) fn swap(&self, other: &Self) {
+        self.0.swap(&other.0);
+    }
+}
+
+/// The hours for which a topic's attribute, or the key for dead letters, asks.
+pub(crate) fn asked_hours(config: &BrokerConfig, topic: &FullTopic) -> Option<i64> {
+    let of_dead_letters = || {
+        let hours = config.archive.dead_letter_hours;
+        (hours > 0 && topic.topic_name.starts_with(name::DLQ_PREFIX))
+            .then(|| hours.max(config.store.file_reserved_time))
+    };
+    let own = RESERVE_TIME.number_in(&topic.extras.attributes);
+    own.filter(|hours| *hours > 0).or_else(of_dead_letters)
+}
+
+/// As [`asked_hours`], if only the archive can keep the topic for that long.
+pub(crate) fn long_hours(config: &BrokerConfig, topic: &FullTopic) -> Option<i64> {
+    asked_hours(config, topic).filter(|hours| *hours > config.store.file_reserved_time)
+}
