@@ -3,7 +3,7 @@
 use std::process::Command;
 
 /// The steps, in their order.
-const STEPS: [&str; 14] = [
+const STEPS: [&str; 15] = [
     "cluster",
     "topic",
     "send",
@@ -16,6 +16,7 @@ const STEPS: [&str; 14] = [
     "delay",
     "timer",
     "transaction",
+    "no duplicates",
     "lag",
     "statistics",
 ];
@@ -53,7 +54,7 @@ fn the_tour_succeeds_and_leaves_no_files() {
         assert!(!step[0].contains("WRONG"), "{text}");
         assert!(step[1].trim_start().starts_with("> "), "{text}");
     }
-    assert!(end[0].starts_with("All 14 steps were right"), "{text}");
+    assert!(end[0].starts_with("All 15 steps were right"), "{text}");
     assert!(text.contains("30 of 100 messages came"), "{text}");
     let left: Vec<_> = std::fs::read_dir(folder.path()).unwrap().collect();
     assert!(left.is_empty(), "{left:?}");

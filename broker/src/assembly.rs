@@ -24,6 +24,7 @@ use crate::consume::positions::{NewQueues, Positions, Rewinds};
 use crate::consume::pull::{HeldPulls, OldReads, Pulls};
 use crate::consume::receive::{Receives, Workers};
 use crate::consume::retries::{RecentLetters, Retries};
+use crate::dedup::Dedup;
 use crate::ha::{Forwarding, Replication, Role, RoleFiles};
 use crate::log::Log;
 use crate::log::slaves::Slaves;
@@ -176,7 +177,15 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         unasked: Default::default(),
         stopping: stopping.clone(),
     });
+    let dedup = Dedup::new(
+        clock.clone(),
+        store.clone(),
+        log.clone(),
+        slaves.clone(),
+        waiting.clone(),
+    );
     let sends = Arc::new(Sends {
+        dedup: Arc::new(dedup),
         identity: identity.clone(),
         clock: clock.clone(),
         store: store.clone(),

@@ -22,6 +22,7 @@ mod compat;
 #[doc(hidden)]
 pub mod config;
 mod consume;
+mod dedup;
 #[doc(hidden)]
 pub mod filter;
 mod ha;

@@ -54,6 +54,7 @@ impl Broker {
             Box::pin(self.transactions.clone().check_transactions()),
             Box::pin(self.retention.clone().keep_expiring(Tier::Local)),
             Box::pin(self.retention.clone().keep_expiring(Tier::Archive)),
+            Box::pin(self.sends.dedup.clone().keep_windows(self.stopping.clone())),
             Box::pin(watch_slaves(self.clone())),
             Box::pin(self.replication.clone().take_part_in_elections()),
         ]);

@@ -20,6 +20,7 @@ const ORDER: &[&str] = &[
     "catalog",
     "waiting",
     "transaction",
+    "dedup",
     "produce",
     "consume/positions",
     "consume/retries",

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use minimq_protocol::internal::dedup::DEDUP_ID;
 use minimq_protocol::name as names;
 use minimq_protocol::properties::{
     MAX_PROPERTIES_LEN, PropertiesBuf, check_user_property, name, priority_of,
@@ -132,6 +133,20 @@ impl Message {
         self.is_delayed()
             || self.reserved(name::TRAN_MSG).is_some()
             || self.user.iter().any(|(name, _)| name == name::SHARDING_KEY)
+    }
+
+    /// Gives the message an identity of the application's own, such as an order number. A topic with the attribute `dedup.window`
+    /// stores only the first message with this id within the window, whatever the bodies and the producers are. The receipts of the
+    /// others [say so](crate::SendReceipt::is_duplicate).
+    ///
+    /// On other topics the id is just the property `DEDUP_ID`.
+    pub fn dedup_id(self, id: impl Into<String>) -> Self {
+        self.property(DEDUP_ID, id)
+    }
+
+    pub(crate) fn given_dedup_id(&self) -> Option<&str> {
+        let found = self.user.iter().find(|(name, _)| name == DEDUP_ID);
+        found.map(|(_, id)| id.as_str())
     }
 
     /// A number for the application.

@@ -104,12 +104,15 @@ impl RouteTable {
 
     /// The brokers whose masters were in the topic's route, and are expected back.
     pub(crate) fn lost_masters(&self, topic: &str) -> Vec<String> {
+        self.missed_masters(topic, RETIRED_AFTER)
+    }
+
+    /// The brokers whose masters have left the topic's route `within` this time.
+    pub(crate) fn missed_masters(&self, topic: &str, within: Duration) -> Vec<String> {
         let Some(lost) = self.lost.get(topic) else {
             return Vec::new();
         };
-        let expected = lost
-            .iter()
-            .filter(|(_, since)| since.elapsed() < RETIRED_AFTER);
+        let expected = lost.iter().filter(|(_, since)| since.elapsed() < within);
         expected.map(|(broker, _)| broker.clone()).collect()
     }
 

@@ -32,6 +32,8 @@ pub mod header;
 #[doc(hidden)]
 pub mod hex;
 #[doc(hidden)]
+pub mod internal;
+#[doc(hidden)]
 pub mod json;
 #[doc(hidden)]
 pub mod language;

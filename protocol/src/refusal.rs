@@ -37,9 +37,11 @@ pub enum RefusalKind {
     BodyTooLarge,
     /// A quota of the topic or the account is used up, and nothing was stored. The remark says how long to wait.
     Quota,
+    /// The broker is still reading the recent messages of a topic with `dedup.window`. Try the same broker again.
+    ReadingLog,
 }
 
-const NAMES: [(RefusalKind, &str); 11] = [
+const NAMES: [(RefusalKind, &str); 12] = [
     (RefusalKind::NotMaster, "notMaster"),
     (RefusalKind::Stopping, "stopping"),
     (RefusalKind::DiskFull, "diskFull"),
@@ -51,6 +53,7 @@ const NAMES: [(RefusalKind, &str); 11] = [
     (RefusalKind::WrongMessageType, "wrongMessageType"),
     (RefusalKind::BodyTooLarge, "bodyTooLarge"),
     (RefusalKind::Quota, "quota"),
+    (RefusalKind::ReadingLog, "readingLog"),
 ];
 
 impl RefusalKind {

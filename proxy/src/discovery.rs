@@ -77,6 +77,7 @@ pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<Que
         .refused_starts
         .check(&call.session.member.identity, &request.topic)?;
     let types = description
+        .rules
         .only_type
         .map_or(message_type::MIXED.to_vec(), |only| vec![only]);
     let queues = route.brokers.iter().flat_map(|broker| {

@@ -15,13 +15,14 @@ use minimq_protocol::header::{
     DescribeForSdkRequest, DescribeForSdkResponse, EXISTING_GROUP, LARGEST_BODY,
     UnregisterClientRequest,
 };
+use minimq_protocol::internal::dedup::WINDOW_FIELD;
 use minimq_protocol::subscription::{ALL, TYPE_SQL92, TYPE_TAG};
 use minimq_protocol::{Command, name};
 use tokio::time::timeout;
 
 use crate::call::Call;
 use crate::routes::Route;
-use crate::session::{Activity, Published, Subscribed};
+use crate::session::{Activity, Published, SendRules, Subscribed};
 use crate::status::{Refusal, Result, code, success};
 use crate::wire::{FILTER_SQL, FilterExpression, HeartbeatRequest, Outcome, message_type};
 
@@ -38,8 +39,7 @@ pub(crate) fn filter_of(filter: &Option<FilterExpression>) -> Filter<'_> {
 
 /// What a broker says about a topic and a group.
 pub(crate) struct Description {
-    /// The only type of message that the topic takes.
-    pub(crate) only_type: Option<i32>,
+    pub(crate) rules: SendRules,
     pub(crate) in_order: bool,
     pub(crate) attempts: i32,
     pub(crate) pauses_ms: Vec<i64>,
@@ -52,7 +52,10 @@ impl Description {
             .into_iter()
             .find(|(_, name)| Some(*name) == header.message_type);
         Self {
-            only_type: named.map(|(number, _)| number),
+            rules: SendRules {
+                only_type: named.map(|(number, _)| number),
+                has_dedup_window: answer.ext.contains(WINDOW_FIELD),
+            },
             in_order: header.in_order,
             attempts: header.attempts,
             pauses_ms: header
@@ -231,19 +234,19 @@ impl Call {
         ))
     }
 
-    /// Notes that the client sends to a topic, and returns the only type of message that the topic takes.
-    pub(crate) async fn publishes(&self, topic: &str, own_name: &str) -> Result<Option<i32>> {
+    /// Notes that the client sends to a topic, and returns the topic's rules.
+    pub(crate) async fn publishes(&self, topic: &str, own_name: &str) -> Result<SendRules> {
         if let Some(known) = self.session.member.activity.lock().published.get(topic) {
-            return Ok(known.only_type);
+            return Ok(known.rules);
         }
         Box::pin(self.begins_to_publish(topic, own_name)).await
     }
 
-    /// As `describe`, and notes the topic's present type for the client's sends.
+    /// As `describe`, and notes the topic's present rules for the client's sends.
     pub(crate) async fn describe_again(&self, topic: &str) -> Result<(Arc<Route>, Description)> {
         let (route, description) = self.describe(topic, None).await?;
         if let Some(known) = self.session.member.activity.lock().published.get_mut(topic) {
-            known.only_type = description.only_type;
+            known.rules = description.rules;
         }
         Ok((route, description))
     }
@@ -254,7 +257,7 @@ impl Call {
             .charge_subscription(&self.session.member.subscription_bytes, len)
     }
 
-    async fn begins_to_publish(&self, topic: &str, own_name: &str) -> Result<Option<i32>> {
+    async fn begins_to_publish(&self, topic: &str, own_name: &str) -> Result<SendRules> {
         let data = HeartbeatData {
             client_id: self.session.member.identity.client_id.clone(),
             consumer_data_set: Vec::new(),
@@ -264,12 +267,12 @@ impl Call {
         };
         let charges = self.charge_subscription(topic.len())?;
         loop {
-            let (route, Description { only_type, .. }) = self.describe(topic, None).await?;
+            let (route, Description { rules, .. }) = self.describe(topic, None).await?;
             // The description needs only the permission to subscribe. A heartbeat with this topic needs that to publish.
             match self.heartbeat_at(route.masters(), &data).await {
                 Ok(()) => {
                     let published = Published {
-                        only_type,
+                        rules,
                         own_name: own_name.to_owned(),
                         _charges: charges,
                     };
@@ -280,7 +283,7 @@ impl Call {
                         .published
                         .insert(topic.to_owned(), published);
                     self.session.member.topics_changed.notify_waiters();
-                    return Ok(only_type);
+                    return Ok(rules);
                 }
                 Err(refusal) => self.retry_route(topic, refusal).await?,
             };

@@ -9,8 +9,9 @@ use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::code::request;
 use minimq_protocol::hash::java_string_hash;
 use minimq_protocol::header::{
-    self, SendMessageAnswer, SendMessageRequestV2, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
+    self, SendMessageRequestV2, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
 };
+use minimq_protocol::internal::dedup::{DEDUP_ID, Placement, SendAnswer, home_set};
 use minimq_protocol::timer::RecallHandle;
 use minimq_protocol::{Command, Language, OffsetId};
 
@@ -21,6 +22,7 @@ use crate::message::{self, Checked};
 use crate::names;
 use crate::requests::fields;
 use crate::routes::{Broker, Route};
+use crate::session::SendRules;
 use crate::status::{Refusal, Result, Retry, code, ok, success};
 use crate::wire::{
     COMMIT, EndTransactionRequest, Outcome, ROLLBACK, RecallMessageRequest, RecallMessageResponse,
@@ -79,12 +81,16 @@ pub(crate) async fn send(
         .map(|message| message.id.len() + RESULT_BYTES);
     call.responses.check_room_for(results.sum())?;
     let first = &messages[0];
-    let mut only_type = call.publishes(&topic, &own_name).await?;
-    if only_type.map_or(first.kind == message_type::PRIORITY, |kind| {
-        kind != first.kind
-    }) {
-        only_type = Box::pin(call.describe_again(&topic)).await?.1.only_type;
+    let mut rules = call.publishes(&topic, &own_name).await?;
+    if rules
+        .only_type
+        .map_or(first.kind == message_type::PRIORITY, |kind| {
+            kind != first.kind
+        })
+    {
+        rules = Box::pin(call.describe_again(&topic)).await?.1.rules;
     }
+    let only_type = rules.only_type;
     if first.kind == message_type::PRIORITY && only_type != Some(first.kind) {
         let why = format!(
             "topic {topic} has no priorities: use another topic, or `mqadmin updateTopic -a +message.type=PRIORITY`"
@@ -101,14 +107,14 @@ pub(crate) async fn send(
         return Err(Refusal::new(code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, why));
     }
     let is_half = first.kind == message_type::TRANSACTION;
-    let (broker, answer) = store(call, &topic, &messages).await?;
+    let (broker, answer) = store(call, &topic, rules, &messages).await?;
     let unreadable = || {
         Refusal::new(
             code::INTERNAL_SERVER_ERROR,
             "the broker has stored the message, but its answer is unreadable",
         )
     };
-    let stored: SendMessageAnswer<'_> = answer.header().map_err(|_| unreadable())?;
+    let SendAnswer { stored, placements } = answer.header().map_err(|_| unreadable())?;
     let mut transaction_id = String::new();
     if is_half {
         call.session.member.activity.lock().sends_transactions = true;
@@ -134,9 +140,18 @@ pub(crate) async fn send(
             offset,
             recall_handle: stored.recall_handle.unwrap_or_default().to_owned(),
         });
+    let mut entries: Vec<_> = entries.collect();
+    let placements = placements
+        .unwrap_or_default()
+        .split(',')
+        .map_while(Placement::parse);
+    for (entry, placement) in entries.iter_mut().zip(placements) {
+        entry.offset = placement.queue_offset;
+        entry.message_id = placement.id_for(&entry.message_id).to_owned();
+    }
     Ok(SendMessageResponse {
         status: ok(),
-        entries: entries.collect(),
+        entries,
     })
 }
 
@@ -241,11 +256,18 @@ fn check(
 }
 
 /// Tries until a broker has the messages, or the client's time is over. Returns that broker's name and its answer.
-async fn store(call: &Call, topic: &str, messages: &[Checked]) -> Result<(String, Command)> {
+async fn store(
+    call: &Call,
+    topic: &str,
+    rules: SendRules,
+    messages: &[Checked],
+) -> Result<(String, Command)> {
     let first = &messages[0];
     let mut route = call.route(topic).await?;
     // The brokers that have refused for a reason of their own, such as a full disk.
     let mut refusing = Vec::new();
+    // The only set that may be tried, because it may have the messages and would recognise them.
+    let mut uncertain: Option<String> = None;
     loop {
         if route.brokers.is_empty() {
             (route, _) = Box::pin(call.describe(topic, None)).await?;
@@ -253,8 +275,12 @@ async fn store(call: &Call, topic: &str, messages: &[Checked]) -> Result<(String
         let attempt = async {
             let (broker, queue_id) = match &first.group {
                 Some(group) => queue_of_group(&route, group),
+                None if rules.has_dedup_window => {
+                    queue_at_home(call, &route, messages, uncertain.as_deref())
+                }
                 None => next_queue(call, &route, &refusing),
             }
+            .filter(|(broker, _)| uncertain.as_ref().is_none_or(|name| *name == broker.name))
             .ok_or_else(|| {
                 Refusal::new(
                     code::FORBIDDEN,
@@ -270,6 +296,12 @@ async fn store(call: &Call, topic: &str, messages: &[Checked]) -> Result<(String
         };
         let refusal = match attempt.await {
             Ok((broker, Ok(answer))) => return Ok((broker, answer)),
+            Ok((broker, Err(refusal))) if rules.has_dedup_window => {
+                if refusal.retry == Retry::Unsure {
+                    uncertain = Some(broker);
+                }
+                refusal
+            }
             Ok((broker, Err(refusal)))
                 if refusal.retry == Retry::Elsewhere && first.group.is_none() =>
             {
@@ -319,6 +351,29 @@ fn nth_queue<'r>(
 fn queue_of_group<'r>(route: &'r Route, group: &str) -> Option<(&'r Broker, i32)> {
     nth_queue(route.brokers.iter(), |count| {
         jump_hash(java_string_hash(group), count)
+    })
+}
+
+/// A queue of the set that gets every attempt to send these messages, even while it is away. The SDK's next attempt is a new call,
+/// perhaps at another proxy, so the set follows from the id.
+fn queue_at_home<'r>(
+    call: &Call,
+    route: &'r Route,
+    messages: &[Checked],
+    uncertain: Option<&str>,
+) -> Option<(&'r Broker, i32)> {
+    let given = messages
+        .iter()
+        .find_map(|message| message.properties.properties().get(DEDUP_ID));
+    let id = given.unwrap_or(&messages.first()?.id);
+    let writable = route
+        .brokers
+        .iter()
+        .filter(|broker| broker.write_queues > 0);
+    let home = uncertain.or_else(|| home_set(id, writable.map(|broker| broker.name.as_str())))?;
+    let turn = call.session.turn.fetch_add(1, Ordering::Relaxed);
+    nth_queue(route.broker(home).into_iter(), |count| {
+        (turn % count as usize) as i32
     })
 }
 

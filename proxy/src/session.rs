@@ -28,10 +28,18 @@ pub(crate) struct Identity {
     pub(crate) access_key: Option<String>,
 }
 
-/// A topic that a client sends to.
-pub(crate) struct Published {
+/// What the attributes of a topic mean for sends.
+#[derive(Clone, Copy)]
+pub(crate) struct SendRules {
     /// The type of message that the topic is limited to.
     pub(crate) only_type: Option<i32>,
+    /// A broker set stores a repeated send once.
+    pub(crate) has_dedup_window: bool,
+}
+
+/// A topic that a client sends to.
+pub(crate) struct Published {
+    pub(crate) rules: SendRules,
     /// The topic as the client names it, which may be without its namespace.
     pub(crate) own_name: String,
     pub(crate) _charges: [Charge; 2],

@@ -181,6 +181,7 @@ pub(crate) fn succeeded(answer: Command) -> Result<Command> {
             RefusalKind::NotMaster
             | RefusalKind::Stopping
             | RefusalKind::TooFewInSync
+            | RefusalKind::ReadingLog
             | RefusalKind::StaleRoute,
         ) => (code, Retry::Soon),
         Some(RefusalKind::WrongMessageType) => {

@@ -1,8 +1,9 @@
-//! Order, delay and transactions.
+//! Order, delay, transactions and duplicates.
 
 use std::time::{Duration, Instant};
 
 use minimq_client::{Filter, Message, OrderedOutcome, StartFrom, TransactionState};
+use minimq_protocol::body::TopicConfig;
 
 use super::seen::Seen;
 use super::{StepResult, Tour, check, text};
@@ -62,6 +63,35 @@ impl Tour {
         }
         Ok(
             "two orders were created, paid and shipped in that order, though each message of the second one failed once"
+                .to_owned(),
+        )
+    }
+
+    pub(super) async fn no_duplicates(&self) -> StepResult {
+        let topic = TopicConfig::new("DemoOnce");
+        let admin = self.client.admin();
+        for broker in self.cluster.brokers() {
+            admin
+                .create_topic_with(broker, &topic, "+dedup.window=120")
+                .await
+                .map_err(text)?;
+        }
+        let producer = self
+            .client
+            .producer("demo-once-producer")
+            .build()
+            .await
+            .map_err(text)?;
+        let payment = Message::new("DemoOnce", "paid").dedup_id("order-17");
+        let first = producer.send(payment.clone()).await.map_err(text)?;
+        let second = producer.send(payment).await.map_err(text)?;
+        producer.shutdown().await;
+        check(
+            !first.is_duplicate() && second.is_duplicate() && second.offset_id == first.offset_id,
+            || format!("the receipts are {first:?} and {second:?}"),
+        )?;
+        Ok(
+            "a payment was sent twice and stored once; the second receipt has the ids of the first"
                 .to_owned(),
         )
     }

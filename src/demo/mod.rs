@@ -1,6 +1,6 @@
 //! `minimq demo`: a tour of the features on a temporary cluster. Each step does something, checks the result, describes
 //! it in one line, and shows in a second line how to do the same. The steps are in `basics` (topic to statistics),
-//! `filters`, and `delivery` (order, delay, transactions).
+//! `filters`, and `delivery` (order, delay, transactions, duplicates).
 
 mod basics;
 mod delivery;
@@ -131,6 +131,11 @@ pub(crate) async fn run() -> Result<bool, String> {
         "transaction",
         &tour.transaction().await,
         r#"let transaction = producer.begin(message).await?; transaction.commit().await?"#,
+    );
+    report.print(
+        "no duplicates",
+        &tour.no_duplicates().await,
+        "mqadmin updateTopic -c DefaultCluster -t DemoOnce -a +dedup.window=120; mqadmin send DemoOnce paid --dedup-id order-17",
     );
     report.print(
         "lag",

@@ -153,6 +153,17 @@ fn check_values(topic: &FullTopic) -> Result<(), String> {
             ));
         }
     }
+    let is_of_group = [name::RETRY_PREFIX, name::DLQ_PREFIX]
+        .iter()
+        .any(|prefix| topic.topic_name.starts_with(prefix));
+    let window = attributes::DEDUP_WINDOW.key;
+    let changes = topic.extras.attributes.as_ref();
+    if is_of_group && changes.is_some_and(|changes| changes.contains_key(&format!("+{window}"))) {
+        return Err(format!(
+            "topic {} cannot have {window}: retries and dead letters are never repeats",
+            topic.topic_name
+        ));
+    }
     if !perm::is_valid(topic.perm) {
         return Err(format!(
             "perm is {}, it must be from 0 to 7: the sum of 4 (read), 2 (write) and 1 (inherit)",

@@ -60,6 +60,8 @@ minimq_common::config! {
         max_pending_request_bytes: ByteSize = ByteSize::mib(256), "maxPendingRequestBytes", mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
         /// Maximum memory for the members of groups and their subscriptions.
         max_subscription_bytes: ByteSize = ByteSize::mib(512), "maxSubscriptionBytes", mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
+        /// Maximum memory for recognising repeated sends on topics with `dedup.window`. At this limit, the busiest topics get shorter windows.
+        max_dedup_bytes: ByteSize = ByteSize::mib(128), "maxDedupBytes", mutable, range(ByteSize(1 << 12)..=ByteSize(1 << 35));
         /// Mode of stock consumers that let the broker assign their queues: `PULL`, or `POP` for receive mode. `mqadmin setConsumeMode`
         /// overrides this default.
         default_message_request_mode: RequestMode = RequestMode::Pull, "defaultMessageRequestMode", mutable;

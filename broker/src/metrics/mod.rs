@@ -6,6 +6,7 @@
 
 mod clients;
 mod consumers;
+mod dedup;
 mod messages;
 mod quotas;
 mod replication;
@@ -30,6 +31,7 @@ const PARTS: &[Part] = &[
     state::figures,
     messages::figures,
     messages::transactions,
+    dedup::figures,
     consumers::figures,
     clients::figures,
     quotas::figures,

@@ -7,17 +7,18 @@ mod topic_rules;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use minimq_common::clock::Clock;
 use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::name::TRANS_HALF_TOPIC;
 use minimq_store::{AppendMessage, AppendOutcome, Appended, Store};
 
 use crate::base::{Identity, may_block};
 use crate::catalog::Catalog;
 use crate::config::BrokerConfig;
+use crate::dedup::{Dedup, Skipped};
 use crate::log::Log;
-use crate::log::records::wait_for_room;
+use crate::log::records::{ROOM_WAIT, wait_for_room};
 use crate::state::TopicTable;
 use crate::statistics::Stats;
 use crate::waiting::Waiting;
@@ -26,9 +27,6 @@ use plan::Planner;
 
 pub(crate) use plan::{Plan, RECONSUME_LIMIT_VERSION, SendMessage};
 pub(crate) use properties::rewrite;
-
-/// How long a read waits for room in the commit log before its sends are refused.
-const ROOM_WAIT: Duration = Duration::from_secs(5);
 
 /// Checks and stores what producers send.
 pub(crate) struct Sends {
@@ -41,6 +39,7 @@ pub(crate) struct Sends {
     pub(crate) stats: Arc<Stats>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) waiting: Arc<Waiting>,
+    pub(crate) dedup: Arc<Dedup>,
 }
 
 impl Sends {
@@ -52,8 +51,37 @@ impl Sends {
             peer,
             now_ms: self.clock.now_ms(),
             last_topic: None,
+            dedup_window_ms: None,
             made_topic: false,
         }
+    }
+
+    /// Stores the messages of these plans, except for repeats on topics with `dedup.window`. Each plan may come with its request.
+    pub(crate) async fn append_planned<R>(
+        &self,
+        plans: &[(R, Plan<'_>)],
+        messages: &[AppendMessage<'_>],
+        outcomes: &mut Vec<AppendOutcome>,
+    ) -> Skipped {
+        if plans.iter().all(|(_, plan)| plan.dedup_window_ms.is_none()) {
+            self.append_all(messages, outcomes).await;
+            return Skipped::new();
+        }
+        let mut windows_ms = Vec::with_capacity(messages.len());
+        let mut halves = Vec::new();
+        for (_, plan) in plans {
+            if plan.dedup_window_ms.is_some() && plan.topic == TRANS_HALF_TOPIC {
+                halves.push((windows_ms.len(), plan.header.topic));
+            }
+            windows_ms.extend(std::iter::repeat_n(plan.dedup_window_ms, plan.count));
+        }
+        let skipped = Box::pin(self.dedup.append(messages, &windows_ms, outcomes)).await;
+        for (index, topic) in halves {
+            if !skipped.contains_key(&index) {
+                self.stats.transactions.of(topic).begun();
+            }
+        }
+        skipped
     }
 
     /// Stores messages under one hold of the append lock. Waits for a while if the log has no room yet.

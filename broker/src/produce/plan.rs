@@ -19,6 +19,7 @@ use minimq_store::AppendMessage;
 use crate::base::Refusal;
 use crate::catalog::Wanted;
 use crate::config::BrokerConfig;
+use crate::dedup;
 use crate::log::records::{delay_place, illegal_message};
 use crate::waiting::{due_of, refuse_timer};
 
@@ -53,6 +54,8 @@ pub(crate) struct Plan<'c> {
     pub(crate) sys_flag: i32,
     /// Where its properties lie in the scratch buffer.
     pub(crate) properties: Range<usize>,
+    /// Each message of the batch has a text of its own there. They have one length, and follow each other.
+    is_numbered: bool,
     /// The queue in the answer to the sender.
     pub(crate) answered_queue_id: i32,
     pub(crate) waits: bool,
@@ -68,6 +71,8 @@ pub(crate) struct Plan<'c> {
     pub(crate) made_topic: bool,
     /// It was sent to a retry topic, and has no attempts left.
     pub(crate) is_dead_letter: bool,
+    /// Its topic's `dedup.window`.
+    pub(super) dedup_window_ms: Option<i64>,
 }
 
 /// What all plans of one read share.
@@ -78,6 +83,8 @@ pub(crate) struct Planner<'p> {
     pub(crate) now_ms: i64,
     /// The topic of the last send that may be sent to: the next one is likely to have the same.
     pub(super) last_topic: Option<Arc<TopicConfig>>,
+    /// That topic's `dedup.window`.
+    pub(super) dedup_window_ms: Option<i64>,
     /// The last requested topic was just created, or another task is creating it.
     pub(super) made_topic: bool,
 }
@@ -118,6 +125,8 @@ impl Planner<'_> {
             due_ms: None,
             count: 1,
             is_dead_letter: false,
+            is_numbered: false,
+            dedup_window_ms: self.dedup_window_ms,
             made_topic: std::mem::take(&mut self.made_topic),
             header,
         };
@@ -208,7 +217,11 @@ impl Planner<'_> {
 
     fn topic_of(&mut self, header: &SendMessageRequest<'_>) -> Result<Arc<TopicConfig>, Refusal> {
         // A topic that is known has a valid name.
-        let known = self.sends.topics.get(header.topic);
+        let known = self.sends.topics.look(header.topic, |topic| {
+            (topic.base.clone(), dedup::window_ms(&topic.extras))
+        });
+        let (known, window_ms) = known.unzip();
+        self.dedup_window_ms = window_ms.flatten();
         if known.is_none() {
             name::validate_topic(header.topic)
                 .map_err(|error| Refusal::error(error.to_string()))?;
@@ -304,7 +317,10 @@ impl Planner<'_> {
                 return Err(self.broker_forbidden("transaction message"));
             }
             plan.properties = rewrite(text, &origin, scratch)?.text;
-            self.sends.stats.transactions.of(plan.header.topic).begun();
+            // One that may be a repeat is counted when it is stored.
+            if plan.dedup_window_ms.is_none() {
+                self.sends.stats.transactions.of(plan.header.topic).begun();
+            }
             plan.topic = Cow::Borrowed(name::TRANS_HALF_TOPIC);
             plan.queue_id = 0;
             plan.sys_flag =
@@ -456,6 +472,17 @@ impl Planner<'_> {
                 "the batch holds no message",
             ));
         }
+        // An id of the whole batch must not make its messages repeats of each other.
+        if plan.dedup_window_ms.is_some() && dedup::has_id(Properties::new(&shared)) {
+            plan.is_numbered = true;
+            for index in 0..plan.count {
+                let added = [cluster, (dedup::BATCH_INDEX, &format!("{index:08}"))];
+                let text = rewrite(shared.as_bytes(), &added, scratch)?.text;
+                if index == 0 {
+                    plan.properties = text;
+                }
+            }
+        }
         Ok(plan)
     }
 
@@ -488,6 +515,13 @@ impl Planner<'_> {
         }
         // All were read without error when the plan was made.
         for (index, record) in batch::records(plan.body).flatten().enumerate() {
+            let mut properties = properties;
+            if plan.is_numbered {
+                let start = plan.properties.start + index * properties.len();
+                properties = scratch
+                    .get(start..start + properties.len())
+                    .unwrap_or_default();
+            }
             out.push(AppendMessage {
                 flag: record.flag,
                 body: record.body,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use minimq_protocol::header::{
     DescribeForSdkRequest, DescribeForSdkResponse, GROUP_SETTINGS, LARGEST_BODY, SdkCaller,
 };
+use minimq_protocol::internal::dedup::WINDOW_FIELD;
 use minimq_protocol::{Command, name};
 use tokio::runtime::Handle;
 
@@ -13,6 +14,7 @@ use crate::catalog::Wanted;
 use crate::clients::filter_for;
 use crate::consume::receive::pause_ms;
 use crate::services::Broker;
+use crate::state::attributes::DEDUP_WINDOW;
 
 use super::context::{Handled, PendingResponse, RequestContext, success};
 use super::outgoing::copy_missing_group;
@@ -96,9 +98,12 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
         answer.pauses = Some(&pauses);
     }
     let largest_body = broker.config.get().store.max_message_size.to_string();
-    let answer = success(request)
+    let mut answer = success(request)
         .with_header(&answer)
         .with_ext(LARGEST_BODY, &largest_body);
+    if let Some(seconds) = DEDUP_WINDOW.number_in(&topic.extras.attributes) {
+        answer.ext.push(WINDOW_FIELD, &seconds.to_string());
+    }
     Ok(match new {
         Some(_) => {
             PendingResponse::after(durability.until(broker.log.end()), answer).and_registered(true)

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use minimq_protocol::body::{Attributes, TopicExtras};
+use minimq_protocol::internal::dedup::WINDOW_ATTRIBUTE;
 
 /// An attribute of a topic or a group.
 pub(crate) struct Attribute {
@@ -21,6 +22,10 @@ enum Values {
     },
 }
 
+/// For how long the topic recognises a message that is sent again.
+pub(crate) const DEDUP_WINDOW: Attribute =
+    Attribute::number(WINDOW_ATTRIBUTE, 1..=7 * 86_400, "seconds");
+
 /// How long the topic keeps its messages. As in RocketMQ 5.x, -1 and 0 leave that to the broker.
 pub(crate) const RESERVE_TIME: Attribute =
     Attribute::number("reserve.time", -1..=i64::MAX, "hours");
@@ -33,6 +38,7 @@ pub(crate) const SEND_BYTES: Attribute =
 
 const KNOWN: &[Attribute] = &[
     Attribute::one_of("cleanup.policy", &["DELETE"]).fixed(),
+    DEDUP_WINDOW,
     Attribute::one_of(
         "message.type",
         &[

@@ -80,6 +80,11 @@ impl<V: Item> Table<V> {
         names
     }
 
+    /// Reads an item and its extras in place. `read` must take no lock.
+    pub(crate) fn look<R>(&self, name: &str, read: impl FnOnce(&Entry<V>) -> R) -> Option<R> {
+        self.0.read().items.get(name).map(read)
+    }
+
     /// A changed item with the extras that it has now.
     pub(crate) fn keeping_extras(&self, item: V) -> Entry<V> {
         let extras = self

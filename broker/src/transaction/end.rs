@@ -176,7 +176,7 @@ pub(super) fn rollback_properties(first: i64) -> PropertiesBuf {
 }
 
 /// Whether the log has a rollback below `log_end` for the transaction that began with the half message `first`.
-fn is_rolled_back(store: &Store, first: i64, log_end: i64) -> Result<bool, Refusal> {
+pub(crate) fn is_rolled_back(store: &Store, first: i64, log_end: i64) -> Result<bool, Refusal> {
     let unknown = |why: &str| {
         Refusal::error(format!(
             "The transaction has ended before, but it is not known how: {why}"

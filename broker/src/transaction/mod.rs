@@ -33,7 +33,7 @@ use crate::statistics::Stats;
 use crate::waiting::Waiting;
 
 pub(crate) use asker::Asker;
-pub(crate) use end::EndOutcome;
+pub(crate) use end::{EndOutcome, is_rolled_back};
 pub(crate) use half::real_queue;
 
 /// Ends and checks transactions.

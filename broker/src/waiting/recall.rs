@@ -122,6 +122,31 @@ impl Waiting {
         Ok((durability.until(end), handle.id))
     }
 
+    /// Whether a timer has ended without reaching its topic. May wait for the disk and for the index.
+    pub(crate) fn is_recalled(&self, timer: &MessageView, topic: &str) -> Result<bool, Refusal> {
+        // A recall needs both.
+        let (Some(id), Some(_)) = (timer.unique_key(), self.store.indexer()) else {
+            return Ok(false);
+        };
+        let copy_in = |topic: &str, offset: i64| -> Result<Option<MessageView>, Refusal> {
+            for record in self.by_key(topic, id)? {
+                let record = record?;
+                if record.topic() == topic && Origin::of(&record) == Some(Origin::Timed(offset)) {
+                    return Ok(Some(record));
+                }
+            }
+            Ok(None)
+        };
+        let mut offset = timer.queue_offset();
+        while self.log.tables().timers.contains(offset) {
+            match copy_in(TIMER_TOPIC, offset)? {
+                Some(moved) if moved.queue_offset() > offset => offset = moved.queue_offset(),
+                _ => return Ok(copy_in(topic, offset)?.is_none()),
+            }
+        }
+        Ok(false)
+    }
+
     /// The records of the handle's message: those of a repeated send, and those from which it was moved. A program may also give one
     /// id to different messages, by sending one object again.
     fn copies(&self, handle: &RecallHandle) -> Result<Vec<MessageView>, Refusal> {

@@ -134,6 +134,7 @@ impl Engine {
         let kept = sys_flag::message::COMPRESSED | sys_flag::message::COMPRESSION_MASK;
         let outgoing = Outgoing {
             born_ms: None,
+            dedup_id: None,
             topic: name::retry_topic(&self.group),
             code: request::SEND_MESSAGE_V2,
             sys_flag: record.sys_flag() & kept,

@@ -88,6 +88,10 @@ impl Outgoing {
             return Err(Error::invalid("batch", "it has no message"));
         };
         let (first_topic, waits) = (first.topic.clone(), first.waits());
+        let dedup_id = messages
+            .iter()
+            .find_map(Message::given_dedup_id)
+            .map(str::to_owned);
         let topic = producer.core.wrap(&first_topic);
         let refuse = |reason: String| Error::Message {
             topic: topic.clone(),
@@ -137,7 +141,10 @@ impl Outgoing {
                 body.len()
             )));
         }
-        Ok(Self::records(topic, waits, body.freeze(), keys))
+        Ok(Self {
+            dedup_id,
+            ..Self::records(topic, waits, body.freeze(), keys)
+        })
     }
 
     /// A batch whose records are already encoded, and whose unique keys are joined by `,`.
@@ -151,6 +158,7 @@ impl Outgoing {
             properties,
             body,
             unique_keys,
+            dedup_id: None,
             delay_level: 0,
             is_timed: false,
             batch: true,

@@ -94,6 +94,8 @@ pub(super) struct BatchReceipt {
     /// Where each id ends in the joined ones.
     ids: Vec<usize>,
     offset_ids: Vec<usize>,
+    /// The same for the placements. Empty unless a message was stored before.
+    placements: Vec<usize>,
 }
 
 /// The position of a message in a batch.
@@ -154,7 +156,7 @@ impl<'p> BatchedSend<'p> {
         let shared = self.shared;
         shared.complete(&mut message);
         let batcher = match &shared.batcher {
-            Some(batcher) if message.may_be_batched() => batcher,
+            Some(batcher) if message.may_be_batched() && !shared.may_have_home(&message) => batcher,
             _ => return Ok(State::Slow(Box::pin(FastSend::new(shared, message)))),
         };
         match batcher.room.try_acquire() {
@@ -506,10 +508,12 @@ impl BatchReceipt {
                 all,
                 ids: Vec::new(),
                 offset_ids: Vec::new(),
+                placements: Vec::new(),
             },
             _ => Self {
                 ids: ends(&all.id),
                 offset_ids: ends(&all.offset_id),
+                placements: all.placements().map(ends).unwrap_or_default(),
                 all,
             },
         }
@@ -520,7 +524,8 @@ impl BatchReceipt {
         if self.ids.is_empty() {
             return self.all.clone();
         }
-        SendReceipt {
+        let placements = self.all.placements();
+        let mut receipt = SendReceipt {
             status: self.all.status,
             id: part(&self.all.id, &self.ids, index).to_owned(),
             offset_id: part(&self.all.offset_id, &self.offset_ids, index).to_owned(),
@@ -529,8 +534,12 @@ impl BatchReceipt {
                 .all
                 .queue_offset
                 .saturating_add(i64::try_from(index).unwrap_or(i64::MAX)),
-            transaction_id: self.all.transaction_id.clone(),
+            transaction_id: self.all.given_id().map(str::to_owned),
+        };
+        if let Some(placements) = placements {
+            receipt.place(part(placements, &self.placements, index));
         }
+        receipt
     }
 }
 

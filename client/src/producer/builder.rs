@@ -120,8 +120,8 @@ impl ProducerBuilder {
         self
     }
 
-    /// Sends again if a message was stored but flush or replication was not confirmed. This creates duplicates. Off
-    /// by default.
+    /// Sends again if a message was stored but flush or replication was not confirmed. This creates duplicates,
+    /// unless the topic has `dedup.window`. Off by default.
     pub fn retry_if_unconfirmed(mut self, on: bool) -> Self {
         self.settings.retry_if_unconfirmed = on;
         self
@@ -271,6 +271,7 @@ impl ProducerBuilder {
             settings: self.settings,
             delay_levels: DashMap::new(),
             all_queues: DashMap::new(),
+            dedup_topics: Default::default(),
             sends: Sends::default(),
             checker: self.checker,
         }))

@@ -108,6 +108,7 @@ impl Shared {
             && message.delay_level <= delay_level::DEFAULT_HIGHEST
             && message.body.len() < self.settings.compress_from
             && self.core.settings.namespace.is_empty()
+            && !self.may_have_home(message)
     }
 }
 
@@ -240,8 +241,7 @@ impl<'p> FastSend<'p> {
                 permit,
             }),
             Err(error) => {
-                let broker = &to.queue.broker_name;
-                let attempts = Attempts::first(begun, shared.settings.timeout, broker);
+                let attempts = Attempts::first(begun, shared.settings.timeout, &to.queue);
                 try_again(shared, message, &key, attempts, permit, Err(error.into()))
             }
         })
@@ -315,8 +315,7 @@ impl<'p> Attempt<'p> {
                     .await
             })));
         }
-        let broker = &to.queue.broker_name;
-        let attempts = Attempts::first(self.begun, shared.settings.timeout, broker);
+        let attempts = Attempts::first(self.begun, shared.settings.timeout, &to.queue);
         let next = try_again(
             shared,
             self.message,

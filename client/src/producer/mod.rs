@@ -3,6 +3,7 @@
 mod batch;
 mod batcher;
 mod builder;
+mod dedup;
 mod delay_level;
 mod fast_path;
 mod keyed;
@@ -51,7 +52,8 @@ use transaction::Checker;
 /// builder. Within that time they also wait for a broker's quota.
 ///
 /// A message may be stored even if its send has failed, unless [`Error::never_sent`] is true. If the send is
-/// repeated, the message may be stored twice, with the same unique key.
+/// repeated, the message may be stored twice, with the same unique key. A topic with the attribute `dedup.window`
+/// prevents that: see [`Message::dedup_id`].
 #[derive(Clone)]
 pub struct Producer {
     handle: Arc<Handle>,
@@ -76,6 +78,7 @@ pub(crate) struct Shared {
     /// The highest delay levels of brokers, by address, as far as they were asked.
     delay_levels: DashMap<String, i32>,
     all_queues: DashMap<String, keyed::AllQueues>,
+    dedup_topics: dedup::DedupTopics,
     checker: Option<Checker>,
     checks: Arc<Semaphore>,
     left: AtomicBool,

@@ -50,6 +50,20 @@ impl QueueChoice {
         self.choose_at(topic, queues, last_broker, Instant::now())
     }
 
+    /// The next of one broker's queues.
+    pub(super) fn choose_in_set<'q>(
+        &self,
+        topic: &str,
+        queues: &'q [MessageQueue],
+        broker_name: &str,
+    ) -> Option<&'q MessageQueue> {
+        let mut own = queues
+            .iter()
+            .filter(|queue| queue.broker_name == broker_name);
+        let turn = self.step(topic).checked_rem(own.clone().count())?;
+        own.nth(turn)
+    }
+
     fn choose_at<'q>(
         &self,
         topic: &str,

@@ -4,10 +4,15 @@ use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::response;
 use minimq_protocol::header::SendMessageResponse;
+use minimq_protocol::internal::dedup::{PLACEMENTS, Placement, repeats_in};
 use minimq_protocol::timer::RecallHandle;
 
 use crate::error::{Error, Result};
 use crate::settings::Settings;
+
+/// Programs build and destructure receipts, so these cannot get another field. If a send has repeats, `transaction_id` is this
+/// mark, the placements, a blank, and its usual value.
+const REPEATS: &str = "repeats=";
 
 /// How a message was stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +32,7 @@ pub enum SendStatus {
 pub struct SendReceipt {
     /// How safely.
     pub status: SendStatus,
-    /// The unique key that this client assigned. For a batch, the keys are joined by `,`.
+    /// The unique key that this client assigned, or for a duplicate that of the first copy. For a batch, the keys are joined by `,`.
     pub id: String,
     /// The offset message id. For a batch, the ids are joined by `,`.
     pub offset_id: String,
@@ -35,15 +40,69 @@ pub struct SendReceipt {
     pub queue: MessageQueue,
     /// Offset in the queue. For a batch, that of the first message.
     pub queue_offset: i64,
-    /// Transaction id, if the broker gave one. For a timed message it is the [recall handle](Self::recall_handle).
+    /// Transaction id, if the broker gave one. For a timed message it is the [recall handle](Self::recall_handle). If the
+    /// send has [duplicates](Self::duplicates), it is a text that only the methods of the receipt read.
     pub transaction_id: Option<String>,
 }
 
 impl SendReceipt {
     /// The text with which a timed message is [recalled](crate::Producer::recall). `None` if the message does not wait.
     pub fn recall_handle(&self) -> Option<&str> {
-        let handle = self.transaction_id.as_deref();
+        let handle = self.given_id();
         handle.filter(|handle| handle.parse::<RecallHandle>().is_ok())
+    }
+
+    /// Whether the topic had this message already, and so has not stored it again. The ids, the queue and the offset are then those
+    /// of the first copy. For a batch, whether that holds for all of its messages.
+    ///
+    /// Only a topic with the attribute `dedup.window` recognises duplicates. The first copy may be from an earlier attempt of this send.
+    pub fn is_duplicate(&self) -> bool {
+        self.placements()
+            .is_some_and(|all| repeats_in(all).all(|is_repeat| is_repeat))
+    }
+
+    /// The indexes of the messages of a batch that are [duplicates](Self::is_duplicate).
+    pub fn duplicates(&self) -> Vec<usize> {
+        let repeats = repeats_in(self.placements().unwrap_or_default()).enumerate();
+        repeats
+            .filter_map(|(index, is_repeat)| is_repeat.then_some(index))
+            .collect()
+    }
+
+    fn marked_parts(&self) -> Option<(&str, &str)> {
+        self.transaction_id
+            .as_ref()?
+            .strip_prefix(REPEATS)?
+            .split_once(' ')
+    }
+
+    pub(super) fn placements(&self) -> Option<&str> {
+        self.marked_parts().map(|(placements, _)| placements)
+    }
+
+    /// The transaction id or the recall handle, as the broker gave it.
+    pub(super) fn given_id(&self) -> Option<&str> {
+        match self.marked_parts() {
+            Some((_, given)) => Some(given).filter(|given| !given.is_empty()),
+            None => self.transaction_id.as_deref(),
+        }
+    }
+
+    /// Takes over what the broker says about each message of a send that has repeats.
+    pub(super) fn place(&mut self, placements: &str) {
+        let each: Vec<_> = placements.split(',').map_while(Placement::parse).collect();
+        if let Some(first) = each.first() {
+            self.queue.queue_id = first.queue_id;
+            self.queue_offset = first.queue_offset;
+        }
+        if each.iter().any(|placement| placement.first_key.is_some()) {
+            let ids = each.iter().zip(self.id.split(','));
+            self.id = Vec::from_iter(ids.map(|(placement, own)| placement.id_for(own))).join(",");
+            self.transaction_id = Some(format!(
+                "{REPEATS}{placements} {}",
+                self.given_id().unwrap_or_default()
+            ));
+        }
     }
 
     /// Reads the answer of the broker at `addr` to a message that was sent to `queue`.
@@ -64,7 +123,7 @@ impl SendReceipt {
         let header: SendMessageResponse = answer
             .header()
             .map_err(|error| Error::bad_answer(addr, error))?;
-        Ok(Self {
+        let mut receipt = Self {
             status,
             id: unique_keys.to_owned(),
             offset_id: header.msg_id.to_owned(),
@@ -79,6 +138,10 @@ impl SendReceipt {
                 .get("recallHandle")
                 .or(header.transaction_id)
                 .map(str::to_owned),
-        })
+        };
+        if let Some(placements) = answer.ext.get(PLACEMENTS) {
+            receipt.place(placements);
+        }
+        Ok(receipt)
     }
 }

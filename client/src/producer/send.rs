@@ -14,6 +14,7 @@ use minimq_remoting::CallError;
 use tokio::sync::{AcquireError, SemaphorePermit};
 use tokio::time::Instant;
 
+use super::dedup::may_have_stored;
 use super::quota::is_over_quota;
 use super::{SendReceipt, SendStatus, Shared};
 use crate::clock::now_ms;
@@ -40,6 +41,8 @@ pub(crate) struct Outgoing {
     pub(crate) properties: PropertiesBuf,
     pub(crate) body: Bytes,
     pub(crate) unique_keys: String,
+    /// Of a batch: the first that it has.
+    pub(crate) dedup_id: Option<String>,
     pub(crate) delay_level: i32,
     /// Only a broker with timers may get it.
     pub(crate) is_timed: bool,
@@ -107,6 +110,7 @@ impl Outgoing {
             properties,
             body,
             unique_keys: unique_key,
+            dedup_id: message.given_dedup_id().map(str::to_owned),
             delay_level: message.delay_level,
             is_timed: message.is_timed(),
             batch: false,
@@ -152,6 +156,12 @@ pub(super) struct Attempts {
     counted: u32,
     all: u32,
     brokers: Vec<String>,
+    /// The queue of the last attempt.
+    queue_id: i32,
+    /// The queue of the first attempt that may have stored the message.
+    uncertain: Option<MessageQueue>,
+    /// All further attempts go to that queue, because its broker set recognises a repeat.
+    stays: bool,
     pause: Duration,
 }
 
@@ -236,6 +246,7 @@ impl Shared {
                 Ok(receipt) => return Ok(receipt),
                 Err(error) => error,
             };
+            Box::pin(self.stay_if_uncertain(&outgoing.topic, &error, &target, &mut attempts)).await;
             let may_repeat = self.may_repeat(&error, &target, &attempts);
             let pause = match error {
                 // Another broker can be tried without a pause.
@@ -265,11 +276,32 @@ impl Shared {
         }
     }
 
+    /// Binds a send to the queue that may have its message, if the topic has `dedup.window`.
+    async fn stay_if_uncertain(
+        &self,
+        topic: &str,
+        error: &Error,
+        target: &Target<'_>,
+        attempts: &mut Attempts,
+    ) {
+        if attempts.uncertain.is_none() && may_have_stored(error) {
+            let broker = attempts.brokers.last();
+            attempts.uncertain =
+                broker.map(|broker| MessageQueue::new(topic, &**broker, attempts.queue_id));
+        }
+        let is_open = attempts.uncertain.is_some()
+            && !attempts.stays
+            && self.may_repeat(error, &Target::Any, attempts);
+        if is_open && (matches!(target, Target::Queue(_)) || self.may_reach_several_sets(topic)) {
+            attempts.stays = self.has_window(topic, attempts.deadline).await;
+        }
+    }
+
     fn may_repeat(&self, error: &Error, target: &Target<'_>, attempts: &Attempts) -> bool {
         if Instant::now() >= attempts.deadline {
             return false;
         }
-        let pinned = matches!(target, Target::Queue(_));
+        let pinned = matches!(target, Target::Queue(_)) && !attempts.stays;
         match error {
             error if has_moved(error) => true,
             // The attempt has waited for as long as it could.
@@ -295,7 +327,15 @@ impl Shared {
         attempts.all += 1;
         let route = self.route(&outgoing.topic).await?;
         let last = attempts.brokers.last().map(String::as_str);
-        let queue = self.queue(&route, &outgoing.topic, target, last)?;
+        let bound = match target {
+            _ if attempts.stays => attempts.uncertain.clone(),
+            Target::Any => self.home_queue(&route, outgoing, attempts.deadline).await?,
+            _ => None,
+        };
+        let queue = match &bound {
+            Some(queue) => queue,
+            None => self.queue(&route, &outgoing.topic, target, last)?,
+        };
         let addr = match route
             .broker(&queue.broker_name)
             .and_then(|addrs| addrs.get(&0))
@@ -307,7 +347,7 @@ impl Shared {
                     .await?
             }
         };
-        attempts.at(&queue.broker_name);
+        attempts.at(queue);
         self.check_delay_level(&addr, outgoing).await?;
         self.before(outgoing, queue, &addr)?;
         let request = || outgoing.request(&self.group, self.settings.new_topic_queues, queue);
@@ -452,10 +492,14 @@ impl Shared {
     pub(crate) async fn send_oneway(&self, outgoing: &Outgoing) -> Result<()> {
         let _permit = self.in_flight.acquire().await.map_err(|_| Error::Closed)?;
         let route = self.route(&outgoing.topic).await?;
+        let home = self
+            .home_queue(&route, outgoing, Instant::now() + self.settings.timeout)
+            .await?;
+        let target = home.as_ref().map_or(Target::Any, Target::Queue);
         let mut last: Option<String> = None;
         let mut failed = None;
         for _ in 0..=self.settings.retries {
-            let queue = self.queue(&route, &outgoing.topic, &Target::Any, last.as_deref())?;
+            let queue = self.queue(&route, &outgoing.topic, &target, last.as_deref())?;
             let request = outgoing.request(&self.group, self.settings.new_topic_queues, queue);
             let addr = self
                 .core
@@ -502,11 +546,17 @@ fn is_local(error: &Error) -> bool {
     )
 }
 
-/// Whether the broker has stored nothing because its role changes. A new master also lacks its slaves for a moment.
+/// Whether the broker has stored nothing because its role changes. A new master also lacks its slaves for a moment,
+/// and may have to read its log.
 pub(crate) fn has_moved(error: &Error) -> bool {
     matches!(
         error.refusal_kind(),
-        Some(RefusalKind::NotMaster | RefusalKind::Stopping | RefusalKind::TooFewInSync)
+        Some(
+            RefusalKind::NotMaster
+                | RefusalKind::Stopping
+                | RefusalKind::TooFewInSync
+                | RefusalKind::ReadingLog
+        )
     )
 }
 
@@ -518,21 +568,25 @@ impl Attempts {
             counted: 0,
             all: 0,
             brokers: Vec::new(),
+            queue_id: 0,
+            uncertain: None,
+            stays: false,
             pause: FIRST_PAUSE,
         }
     }
 
-    /// The state after a first attempt at this broker.
-    pub(super) fn first(begun: Instant, timeout: Duration, broker_name: &str) -> Self {
+    /// The state after a first attempt at this queue.
+    pub(super) fn first(begun: Instant, timeout: Duration, queue: &MessageQueue) -> Self {
         let mut attempts = Self::new(begun, timeout);
         attempts.all = 1;
-        attempts.at(broker_name);
+        attempts.at(queue);
         attempts
     }
 
-    fn at(&mut self, broker_name: &str) {
-        if self.brokers.last().map(String::as_str) != Some(broker_name) {
-            self.brokers.push(broker_name.to_owned());
+    fn at(&mut self, queue: &MessageQueue) {
+        self.queue_id = queue.queue_id;
+        if self.brokers.last() != Some(&queue.broker_name) {
+            self.brokers.push(queue.broker_name.clone());
         }
     }
 

@@ -90,7 +90,7 @@ impl Transaction {
             commit_or_rollback: state.wire(),
             from_transaction_check: false,
             msg_id: &self.receipt.id,
-            transaction_id: self.receipt.transaction_id.as_deref(),
+            transaction_id: self.receipt.given_id(),
             bname: Some(broker),
         };
         let request = Command::request_with(request::END_TRANSACTION, &header);
@@ -101,7 +101,7 @@ impl Transaction {
                 topic: &self.topic,
                 broker_addr: &addr,
                 id: &self.receipt.id,
-                transaction_id: self.receipt.transaction_id.as_deref(),
+                transaction_id: self.receipt.given_id(),
                 state,
                 checked: false,
                 properties: self.properties.properties(),

@@ -3,6 +3,7 @@
 use minimq_client::admin::{MessageLookup, TrackState};
 use minimq_client::{Delivery, Message};
 use minimq_protocol::body::MessageQueue;
+use minimq_protocol::internal::dedup::DEDUP_ID;
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::name;
 use minimq_protocol::timer::is_timer_property;
@@ -280,7 +281,8 @@ async fn send_again(cx: &Context, message: &Delivery) -> Outcome {
         copy = copy.tag(tag);
     }
     for (name, value) in message.properties().iter() {
-        if !is_reserved(name) && !is_timer_property(name) {
+        // With its DEDUP_ID, the copy would be taken for a repeat.
+        if !is_reserved(name) && !is_timer_property(name) && name != DEDUP_ID {
             copy = copy.property(name, value);
         }
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use minimq_client::admin::Expression;
 use minimq_client::{Delivery, Filter, Message, MessageQueue, SendStatus, StartFrom};
 use minimq_common::internal::escape_line;
+use minimq_protocol::internal::dedup::{DEDUP_ID, WINDOW_ATTRIBUTE};
 use serde_json::json;
 
 use super::import::{Import, Original};
@@ -73,6 +74,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
                 "priority",
                 Kind::Optional,
                 "Priority of every message, from 0; it chooses the queue",
+            ),
+            long(
+                "dedup-id",
+                Kind::Optional,
+                "Identity of the one message; a topic with dedup.window stores it once, however often it is sent",
             ),
             optional('b', "broker", "The broker's name, in file order"),
             optional('i', "qid", "The queue, with -b"),
@@ -181,6 +187,14 @@ fn properties(cx: &Context) -> Result<Vec<(&str, &str)>, Failure> {
         }
         properties.push((name, value));
     }
+    if let Some(id) = cx.optional("dedup-id") {
+        if properties.iter().any(|(name, _)| *name == DEDUP_ID) {
+            return Err(Failure::Usage(format!(
+                "give only one of --dedup-id and --property {DEDUP_ID}"
+            )));
+        }
+        properties.push((DEDUP_ID, id));
+    }
     Ok(properties)
 }
 
@@ -208,6 +222,35 @@ async fn check_level(cx: &Context, level: i32) -> Result<(), Failure> {
         ))),
         _ => Ok(()),
     }
+}
+
+/// A topic without a window would take the id, and store every repeat.
+async fn check_window(cx: &Context, topic: &str) -> Result<(), Failure> {
+    let lacks_window = match cx.admin.topic_route(topic).await {
+        Ok(route) => {
+            let addrs: Vec<&str> = route.each_broker().map(|(_, addr)| addr).collect();
+            let tables = cx.all(&addrs, |addr| cx.admin.full_topics(addr)).await;
+            // An account that sends may lack the right to read settings.
+            let mut settings = tables
+                .into_iter()
+                .flatten()
+                .filter_map(|mut table| table.topic_config_table.remove(topic));
+            settings.any(|topic| {
+                !topic
+                    .extras
+                    .attributes
+                    .unwrap_or_default()
+                    .contains_key(WINDOW_ATTRIBUTE)
+            })
+        }
+        Err(error) => matches!(error, minimq_client::Error::TopicNotFound { .. }),
+    };
+    if lacks_window {
+        return Err(Failure::Usage(format!(
+            "--dedup-id needs a topic with {WINDOW_ATTRIBUTE}: set it with `mqadmin updateTopic -c CLUSTER -t {topic} -a +{WINDOW_ATTRIBUTE}=120`"
+        )));
+    }
+    Ok(())
 }
 
 fn priority_of(cx: &Context) -> Result<Option<u16>, Failure> {
@@ -262,6 +305,8 @@ impl<'g> Common<'g> {
 struct Input<'g> {
     common: Common<'g>,
     source: Source<'g>,
+    /// A message that was read ahead.
+    first: Option<(Message, Original)>,
 }
 
 enum Source<'g> {
@@ -301,13 +346,28 @@ impl<'g> Input<'g> {
                 )));
             }
         };
-        Ok(Self {
+        let mut input = Self {
             common: Common::of(cx)?,
             source,
-        })
+            first: None,
+        };
+        if cx.optional("dedup-id").is_some() {
+            let first = input.next()?;
+            if input.next()?.is_some() {
+                return Err(Failure::Usage(format!(
+                    "--dedup-id is for one message, as all others would be its repeats: with --each json, give each the property {DEDUP_ID}"
+                )));
+            }
+            input.first = first;
+            input.source = Source::File(None);
+        }
+        Ok(input)
     }
 
     fn next(&mut self) -> Result<Option<(Message, Original)>, Failure> {
+        if let Some(first) = self.first.take() {
+            return Ok(Some(first));
+        }
         let (topic, mut original) = (self.common.topic, Original::default());
         let message = match &mut self.source {
             Source::Words(words) => words
@@ -337,6 +397,9 @@ async fn send(cx: &Context) -> Outcome {
     let topic = input.common.topic;
     if let Some(Wait::Level(level)) = input.common.wait {
         check_level(cx, level).await?;
+    }
+    if cx.optional("dedup-id").is_some() {
+        check_window(cx, topic).await?;
     }
     let queue_id: Option<i32> = cx.optional_number("qid")?;
     let queue = match (cx.optional("broker"), queue_id) {
@@ -369,6 +432,7 @@ async fn send(cx: &Context) -> Outcome {
     let (mut sent, mut ids, mut failed) = (0u64, Vec::new(), Vec::new());
     let (mut wrong, mut held_back, mut unconfirmed) = (None, 0, 0);
     let mut handles = Vec::new();
+    let mut duplicates = 0;
     let mut import = Import {
         cx,
         producer: &producer,
@@ -397,6 +461,7 @@ async fn send(cx: &Context) -> Outcome {
                 None => held_back += 1,
                 Some(Ok(receipt)) => {
                     sent += 1;
+                    duplicates += u64::from(receipt.is_duplicate());
                     unconfirmed += u64::from(receipt.status != SendStatus::Stored);
                     if ids.len() < TOLD {
                         handles.extend(receipt.recall_handle().map(str::to_owned));
@@ -440,7 +505,15 @@ async fn send(cx: &Context) -> Outcome {
                 "{} sent to {topic} in {ms} ms",
                 text::count(sent, "message")
             );
-            let mut report = Report::new(json).line(line).lines(hint);
+            let mut repeated = None;
+            if duplicates > 0 {
+                json["duplicates"] = json!(duplicates);
+                repeated = Some(format!(
+                    "{} not stored again ({WINDOW_ATTRIBUTE}).",
+                    text::count_as(duplicates, "duplicate was", "duplicates were")
+                ));
+            }
+            let mut report = Report::new(json).line(line).lines(repeated).lines(hint);
             if let Some(error) = last {
                 report = report.partly(format!(
                     "{} not sent, the last: {error}",

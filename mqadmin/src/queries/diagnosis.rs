@@ -1,5 +1,6 @@
 //! Finds the problems of a cluster, and says why they matter and what to do.
 
+mod dedup;
 mod deployed;
 mod group_settings;
 mod groups;
@@ -108,6 +109,7 @@ pub(crate) async fn look(cx: &Context) -> Result<Diagnosis, Failure> {
         .copied()
         .filter(|place| place.id == 0)
         .collect();
+    dedup::examine(cx, &masters, &mut found).await;
     unread_queues(cx, &masters, &mut found).await;
     deployed::examine(cx, &masters, &mut found).await;
     let missing = if masters.is_empty() {
@@ -318,6 +320,7 @@ async fn brokers<'p>(
             ));
         }
         let config = config.map(|text| pairs(&text)).unwrap_or_default();
+        dedup::short_windows(&who, &figures, found);
         disk(&who, &figures, &config, found);
         transactions::examine(&place.broker, &figures, found);
         told.push(replicas::Told {

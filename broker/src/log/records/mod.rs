@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_protocol::code::response;
@@ -19,9 +20,12 @@ use minimq_store::{
 use crate::base::{Refusal, may_block};
 use crate::config::BrokerConfig;
 
+/// How long a read waits for room in the commit log before its sends are refused.
+pub(crate) const ROOM_WAIT: Duration = Duration::from_secs(5);
+
 /// A copy of a stored message, for another place and with other properties.
-pub(crate) fn copy_of<'m>(
-    message: &'m MessageView,
+pub(crate) fn copy_of<'m, B: AsRef<[u8]>>(
+    message: &'m MessageView<B>,
     topic: &'m str,
     queue_id: i32,
     properties: &'m [u8],

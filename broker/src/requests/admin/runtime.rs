@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use minimq_protocol::body::KvTable;
 use minimq_protocol::header::{MINIMQ_VERSION, TROUBLE, UNASKED_TRANSACTIONS};
+use minimq_protocol::internal::dedup::SHORT_WINDOW;
 use minimq_protocol::{Command, name, version};
 use minimq_store::io::Space;
 
@@ -60,6 +61,11 @@ impl Table {
         self.put("startAcceptSendRequestTimeStamp", opens);
         // The tools of RocketMQ 5.x show this key.
         self.put("brokerActive", !broker.config.get().is_slave());
+        for window in broker.sends.dedup.figures() {
+            if window.is_loaded && window.held_s < window.wanted_s {
+                self.put(format!("{SHORT_WINDOW}{}", window.topic), window.held_s);
+            }
+        }
         for (group, count) in broker.transactions.unasked.lock().counts() {
             self.put(format!("{UNASKED_TRANSACTIONS}{group}"), count);
         }

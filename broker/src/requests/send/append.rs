@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use minimq_protocol::code::response;
 use minimq_protocol::header::{SendMessageAnswer, SendMessageRefusal};
+use minimq_protocol::internal::dedup::{Placement, SendAnswer};
 use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
 use minimq_protocol::name::{SCHEDULE_TOPIC, group_of_retry_topic};
 use minimq_protocol::properties::{Properties, name as property};
@@ -16,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::base::{Refusal, may_block};
 use crate::config::BrokerConfig;
+use crate::dedup::{Skip, Skipped};
 use crate::log::records::append_refusal;
 use crate::log::{Awaited, Waited};
 use crate::produce::Plan;
@@ -44,6 +46,8 @@ struct Stored {
     queue_offset: i64,
     message_ids: MessageIds,
     recall_handle: Option<String>,
+    /// Only if some of its messages were stored before.
+    placements: Option<String>,
 }
 
 #[derive(Debug)]
@@ -119,14 +123,17 @@ pub(crate) async fn append_collected(
     timer.stage();
     let begun = Instant::now();
     collected.pending.any = true;
-    broker.sends.append_all(&messages, &mut outcomes).await;
+    let skipped = broker
+        .sends
+        .append_planned(&plans, &messages, &mut outcomes)
+        .await;
     let stats = &broker.stats;
     stats.store.put_took(messages.len() as u64, begun.elapsed());
     timer.stage();
     if messages.capacity() <= KEPT_MESSAGES {
         collected.messages = emptied(messages);
     }
-    count(broker, &mut collected.counted, &plans, &outcomes);
+    count(broker, &mut collected.counted, &plans, &outcomes, &skipped);
     // These are answered as if they had been stored now, so their answers wait until the letters are durable.
     for (planned, letter) in stored_before {
         plans.push(planned);
@@ -138,10 +145,16 @@ pub(crate) async fn append_collected(
     let mut making: Option<WaitingAnswers> = None;
     let mut rest = outcomes.as_slice();
     for (request, plan) in &plans {
+        let first = outcomes.len() - rest.len();
         let (own, behind) = rest.split_at(plan.count.min(rest.len()));
         rest = behind;
         answers.answers_to(request.code());
-        let (stored, end) = match stored(broker, request.id(), plan, own) {
+        let skip = skipped.range(first..first + own.len()).next();
+        if let Some((_, Skip::Refused(refusal))) = skip {
+            refuse(answers, request, refusal);
+            continue;
+        }
+        let (mut stored, mut end) = match stored(broker, request.id(), plan, own) {
             Ok(stored) => stored,
             Err(error) => {
                 refuse(
@@ -152,6 +165,9 @@ pub(crate) async fn append_collected(
                 continue;
             }
         };
+        if skip.is_some() {
+            end = stored.name_first_copies(broker, own, |index| skipped.get(&(first + index)));
+        }
         let code = if plan.waits && awaited.lacks_slave {
             response::SLAVE_NOT_AVAILABLE
         } else {
@@ -234,15 +250,21 @@ fn count(
     counted: &mut PutCache,
     plans: &[Planned<'_>],
     outcomes: &[AppendOutcome],
+    skipped: &Skipped,
 ) {
     let mut run: Option<StoredMessages<'_>> = None;
     let mut rest = outcomes;
     for (_, plan) in plans {
+        let first = outcomes.len() - rest.len();
         let (own, behind) = rest.split_at(plan.count.min(rest.len()));
         rest = behind;
         let mut sizes = Sizes::default();
-        for result in own.iter().flatten() {
-            sizes.add(result.size);
+        for (index, outcome) in (first..).zip(own) {
+            if let Ok(result) = outcome
+                && !skipped.contains_key(&index)
+            {
+                sizes.add(result.size);
+            }
         }
         if sizes.bytes == 0 {
             continue;
@@ -319,9 +341,51 @@ fn stored(
             recall_handle,
             queue_offset: first.queue_offset.get(),
             message_ids,
+            placements: None,
         },
         end.get(),
     ))
+}
+
+impl Stored {
+    /// Answers each repeat as its first copy was answered. Returns the end of the last of all records in the log.
+    #[cold]
+    fn name_first_copies<'s>(
+        &mut self,
+        broker: &Broker,
+        outcomes: &[AppendOutcome],
+        skip_of: impl Fn(usize) -> Option<&'s Skip>,
+    ) -> i64 {
+        let mut ids = Vec::new();
+        let mut placements = Vec::new();
+        let mut end = 0;
+        for (index, place) in outcomes.iter().flatten().enumerate() {
+            let mut id = OffsetId {
+                host: broker.identity.store_host,
+                physical_offset: place.physical_offset.get(),
+            };
+            let mut placement = Placement {
+                queue_id: self.queue_id,
+                queue_offset: place.queue_offset.get(),
+                first_key: None,
+            };
+            if let Some(Skip::Repeat(first)) = skip_of(index) {
+                id = first.id;
+                placement.queue_id = first.queue_id;
+                placement.first_key = Some(&first.unique_key);
+            }
+            ids.push(id.to_string());
+            placements.push(placement.to_string());
+            end = end.max(place.end().get());
+        }
+        if let Some(Skip::Repeat(first)) = skip_of(0) {
+            self.queue_id = first.queue_id;
+            self.recall_handle = first.recall_handle.clone().filter(|_| outcomes.len() == 1);
+        }
+        self.message_ids = MessageIds::Many(ids.join(","));
+        self.placements = Some(placements.join(","));
+        end
+    }
 }
 
 /// How sends of this broker are answered.
@@ -334,7 +398,7 @@ impl Replying<'_> {
         &self,
         stored: &Stored,
         code: i32,
-        answer: impl FnOnce(RequestId, i32, &SendMessageAnswer<'_>),
+        answer: impl FnOnce(RequestId, i32, &SendAnswer<'_>),
     ) {
         let mut buffer = [0; MAX_ID_LEN];
         let msg_id = match &stored.message_ids {
@@ -348,6 +412,10 @@ impl Replying<'_> {
             recall_handle: stored.recall_handle.as_deref(),
             msg_region: Some(&self.config.broker.region_id),
             trace_on: Some(self.config.broker.trace_on),
+        };
+        let header = SendAnswer {
+            stored: header,
+            placements: stored.placements.as_deref(),
         };
         answer(stored.id, code, &header);
     }

@@ -1,0 +1,203 @@
+//! The recent messages of one topic: a ring of entries in the order of the log, and a hash table that leads into it.
+//!
+//! Entries are numbered. A bucket has the number of its newest entry, and each entry that of the one before it. A chain ends at a
+//! number that has left the ring, so forgetting an entry does not touch the table.
+
+use std::collections::VecDeque;
+
+/// The memory for each message that a window has room for.
+pub(super) const SLOT_BYTES: usize = size_of::<Entry>() + size_of::<u32>();
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Entry {
+    hash: u64,
+    /// The log offset of the record.
+    at: i64,
+    /// Its store time, rounded up to seconds.
+    stored_s: u32,
+    /// The number of the entry before it in its bucket.
+    previous: u32,
+}
+
+impl Entry {
+    pub(super) fn new(hash: u64, at: i64, stored_ms: i64) -> Self {
+        Self {
+            hash,
+            at,
+            stored_s: u32::try_from(stored_ms / 1000 + 1).unwrap_or(u32::MAX),
+            previous: 0,
+        }
+    }
+
+    pub(super) fn stored_ms(&self) -> i64 {
+        i64::from(self.stored_s) * 1000
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    pub(super) length_ms: i64,
+    pub(super) repeats: u64,
+    entries: VecDeque<Entry>,
+    /// The number of the oldest entry. Numbers wrap around.
+    first: u32,
+    /// One for each entry that there is room for: none, or a power of two.
+    buckets: Vec<u32>,
+    /// Every message that was stored after this time has an entry.
+    complete_since_ms: i64,
+    is_loaded: bool,
+}
+
+impl Window {
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn capacity(&self) -> usize {
+        self.buckets.len()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.len() >= self.capacity()
+    }
+
+    /// Whether it has the messages that were in the log when it was made.
+    pub(super) fn is_loaded(&self) -> bool {
+        self.is_loaded
+    }
+
+    /// How much of its length it really covers.
+    pub(super) fn held_ms(&self, now_ms: i64) -> i64 {
+        if self.is_loaded {
+            (now_ms - self.complete_since_ms).min(self.length_ms).max(0)
+        } else {
+            0
+        }
+    }
+
+    fn bucket_of(&self, hash: u64) -> usize {
+        hash as usize & self.capacity().saturating_sub(1)
+    }
+
+    /// The index in the ring at which the chain for a hash begins.
+    pub(super) fn head(&self, hash: u64) -> Option<usize> {
+        self.index_of(*self.buckets.get(self.bucket_of(hash))?, self.len())
+    }
+
+    /// An old number may have come round again. Chains only lead downwards, so they end all the same.
+    fn index_of(&self, number: u32, below: usize) -> Option<usize> {
+        Some(number.wrapping_sub(self.first) as usize).filter(|index| *index < below)
+    }
+
+    /// Loads the first entry of a hash's chain into the processor's cache.
+    pub(super) fn prefetch_entry(&self, hash: u64) {
+        std::hint::black_box(self.head(hash).map(|index| self.entries[index].hash));
+    }
+
+    /// The log offsets of the messages with this hash, the newest first.
+    pub(super) fn find(&self, hash: u64) -> impl Iterator<Item = i64> {
+        std::iter::successors(self.head(hash), |index| {
+            self.index_of(self.entries[*index].previous, *index)
+        })
+        .map(|index| &self.entries[index])
+        .filter(move |entry| entry.hash == hash)
+        .map(|entry| entry.at)
+    }
+
+    /// A full window forgets its oldest entry for this one.
+    pub(super) fn push_newest(&mut self, entry: Entry) {
+        if self.capacity() == 0 {
+            return self.lacks_until(entry.stored_ms());
+        }
+        if self.is_full() {
+            self.forget_oldest();
+        }
+        self.entries.push_back(entry);
+        self.link(self.len() - 1);
+    }
+
+    /// Returns whether there was room. The entry is found after [`Window::finish_loading`].
+    pub(super) fn push_oldest(&mut self, entry: Entry) -> bool {
+        if self.is_full() {
+            self.lacks_until(entry.stored_ms());
+            return false;
+        }
+        self.entries.push_front(entry);
+        true
+    }
+
+    pub(super) fn finish_loading(&mut self) {
+        self.resize(self.capacity());
+        self.is_loaded = true;
+    }
+
+    /// Messages up to this time may have no entry.
+    pub(super) fn lacks_until(&mut self, time_ms: i64) {
+        self.complete_since_ms = self.complete_since_ms.max(time_ms);
+    }
+
+    /// Forgets the messages that are too old, or whose records are deleted.
+    pub(super) fn expire(&mut self, now_ms: i64, log_start: i64) {
+        let oldest_ms = now_ms - self.length_ms;
+        while self
+            .entries
+            .front()
+            .is_some_and(|entry| entry.stored_ms() <= oldest_ms || entry.at < log_start)
+        {
+            self.forget_oldest();
+        }
+    }
+
+    /// Keeps the newest entries that fit.
+    pub(super) fn resize(&mut self, capacity: usize) {
+        while self.len() > capacity {
+            self.forget_oldest();
+        }
+        self.entries.shrink_to(capacity);
+        self.entries.reserve_exact(capacity - self.len());
+        self.buckets = vec![self.first.wrapping_sub(1); capacity];
+        for index in 0..self.len() {
+            self.link(index);
+        }
+    }
+
+    fn link(&mut self, index: usize) {
+        let bucket = self.bucket_of(self.entries[index].hash);
+        let number = self.first.wrapping_add(index as u32);
+        self.entries[index].previous = std::mem::replace(&mut self.buckets[bucket], number);
+    }
+
+    fn forget_oldest(&mut self) {
+        if let Some(oldest) = self.entries.pop_front() {
+            self.first = self.first.wrapping_add(1);
+            self.lacks_until(oldest.stored_ms());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_finds_what_a_list_would_while_it_is_resized_and_its_numbers_wrap() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut window = Window {
+            first: u32::MAX - 500,
+            ..Window::default()
+        };
+        let mut list = Vec::new();
+        for at in 0..3000 {
+            if at % 100 == 50 {
+                window.resize(1 << rng.u8(..7));
+            }
+            let hash = rng.u64(..100);
+            window.push_newest(Entry::new(hash, at, 0));
+            list.insert(0, (hash, at));
+            list.truncate(window.capacity());
+            let wanted = rng.u64(..100);
+            let listed = list.iter().filter(|(hash, _)| *hash == wanted);
+            assert!(window.find(wanted).eq(listed.map(|(_, at)| *at)), "at {at}");
+        }
+    }
+}

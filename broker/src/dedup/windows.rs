@@ -1,0 +1,168 @@
+//! The windows of all topics, which share `maxDedupBytes`. At that limit the largest window gives way, so a busy topic does not
+//! shorten the window of a quiet one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::window::{Entry, SLOT_BYTES, Window};
+
+const LEAST_CAPACITY: usize = 16;
+
+#[derive(Debug, Default)]
+pub(super) struct Windows {
+    /// The loaded windows have the messages below this log offset.
+    pub(super) noted_below: i64,
+    by_topic: BTreeMap<String, Window>,
+    by_capacity: BTreeSet<(usize, String)>,
+    /// The sum of all capacities, and its limit.
+    slots: usize,
+    most_slots: usize,
+}
+
+impl Windows {
+    pub(super) fn get(&self, topic: &str) -> Option<&Window> {
+        self.by_topic.get(topic)
+    }
+
+    pub(super) fn get_mut(&mut self, topic: &str) -> Option<&mut Window> {
+        self.by_topic.get_mut(topic)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Window)> {
+        self.by_topic
+            .iter()
+            .map(|(topic, window)| (topic.as_str(), window))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_topic.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.slots * SLOT_BYTES
+    }
+
+    /// Keeps a window of the given length for exactly these topics. One that was loaded only in part begins anew.
+    pub(super) fn set_topics(&mut self, lengths_ms: BTreeMap<String, i64>) {
+        let is_obsolete =
+            |topic: &str, window: &Window| !lengths_ms.contains_key(topic) || !window.is_loaded();
+        for topic in self.topics_where(is_obsolete) {
+            self.resize(&topic, |_| 0);
+            self.by_topic.remove(&topic);
+        }
+        for (topic, length_ms) in lengths_ms {
+            self.by_topic.entry(topic).or_default().length_ms = length_ms;
+        }
+    }
+
+    pub(super) fn set_limit(&mut self, bytes: usize) {
+        self.most_slots = bytes / SLOT_BYTES;
+        while self.slots > self.most_slots && self.halve_largest(0) {}
+    }
+
+    /// Forgets old messages, and frees the memory of windows that are mostly empty.
+    pub(super) fn expire(&mut self, now_ms: i64, log_start: i64) {
+        for window in self.by_topic.values_mut() {
+            window.expire(now_ms, log_start);
+        }
+        let is_sparse =
+            |_: &str, window: &Window| window.capacity() > LEAST_CAPACITY.max(4 * window.len());
+        for topic in self.topics_where(is_sparse) {
+            self.resize(&topic, |capacity| capacity / 2);
+        }
+    }
+
+    pub(super) fn push_newest(&mut self, topic: &str, entry: Entry) {
+        if let Some(window) = self.grown_if_full(topic) {
+            window.push_newest(entry);
+        }
+    }
+
+    /// Returns whether there was room.
+    pub(super) fn push_oldest(&mut self, topic: &str, entry: Entry) -> bool {
+        self.grown_if_full(topic)
+            .is_some_and(|window| window.push_oldest(entry))
+    }
+
+    /// The window stays full if the limit is reached and no other one is much larger.
+    fn grown_if_full(&mut self, topic: &str) -> Option<&mut Window> {
+        let window = self.get(topic)?;
+        if window.is_full() {
+            let wanted = LEAST_CAPACITY.max(2 * window.capacity());
+            let fits = self.slots + wanted - window.capacity() <= self.most_slots;
+            if fits || self.halve_largest(wanted) {
+                self.resize(topic, |_| wanted);
+            }
+        }
+        self.get_mut(topic)
+    }
+
+    /// Does nothing and returns false unless some capacity is `above` this.
+    fn halve_largest(&mut self, above: usize) -> bool {
+        let largest = self
+            .by_capacity
+            .last()
+            .filter(|(capacity, _)| *capacity > above);
+        let Some((_, topic)) = largest.cloned() else {
+            return false;
+        };
+        self.resize(&topic, |capacity| capacity / 2);
+        true
+    }
+
+    fn resize(&mut self, topic: &str, new_capacity: impl FnOnce(usize) -> usize) {
+        let Some(window) = self.by_topic.get_mut(topic) else {
+            return;
+        };
+        let before = window.capacity();
+        let capacity = new_capacity(before);
+        window.resize(capacity);
+        self.slots = self.slots - before + capacity;
+        self.by_capacity.remove(&(before, topic.to_owned()));
+        if capacity > 0 {
+            self.by_capacity.insert((capacity, topic.to_owned()));
+        }
+    }
+
+    fn topics_where(&self, holds: impl Fn(&str, &Window) -> bool) -> Vec<String> {
+        let chosen = self.iter().filter(|(topic, window)| holds(topic, window));
+        chosen.map(|(topic, _)| topic.to_owned()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_window_gives_way_and_memory_stays_within_the_limit() {
+        let limit = 1024 * SLOT_BYTES;
+        let mut windows = Windows::default();
+        windows.set_limit(limit);
+        windows.set_topics(
+            ["busy", "quiet"]
+                .map(|topic| (topic.to_owned(), 60_000))
+                .into(),
+        );
+        for at in 1..=20_000 {
+            let topic = if at > 10_000 && at % 100 == 0 {
+                "quiet"
+            } else {
+                "busy"
+            };
+            windows.push_newest(topic, Entry::new(at as u64, at, 0));
+            assert!(windows.bytes() <= limit);
+        }
+        let lengths =
+            |windows: &Windows| Vec::from_iter(windows.iter().map(|(_, window)| window.len()));
+        assert_eq!(lengths(&windows), [512, 100]);
+        windows.set_limit(limit / 4);
+        assert_eq!(lengths(&windows), [128, 100]);
+        windows.expire(0, 20_000);
+        assert_eq!(lengths(&windows), [0, 1]);
+        windows.expire(61_000, 0);
+        assert_eq!(lengths(&windows), [0, 0]);
+        assert_eq!(windows.bytes(), limit / 16);
+        windows.set_topics(BTreeMap::new());
+        assert_eq!(windows.bytes(), 0);
+    }
+}

@@ -1,0 +1,43 @@
+//! Topics with `dedup.window`: how much of each window is held, and how many repeats were recognised.
+
+use std::fmt;
+
+use minimq_common::monitoring::Series;
+
+use crate::services::Broker;
+
+use super::count;
+
+pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+    let dedup = &broker.sends.dedup;
+    let windows = dedup.figures();
+    let mut family = series.family(
+        "minimq_dedup_window_seconds",
+        "Age up to which a repeat of any message is recognised",
+    )?;
+    for window in &windows {
+        family.add([("topic", &window.topic)], window.held_s)?;
+    }
+    drop(family);
+    let mut family = series.family(
+        "minimq_dedup_configured_seconds",
+        "The attribute dedup.window",
+    )?;
+    for window in &windows {
+        family.add([("topic", &window.topic)], window.wanted_s)?;
+    }
+    drop(family);
+    let mut family = series.family(
+        "minimq_dedup_duplicate_messages",
+        "Messages that were sent again, and not stored again",
+    )?;
+    for window in &windows {
+        family.add([("topic", &window.topic)], window.repeats)?;
+    }
+    drop(family);
+    series.one(
+        "minimq_dedup_memory_bytes",
+        "Memory that counts to maxDedupBytes",
+        count(dedup.bytes()),
+    )
+}

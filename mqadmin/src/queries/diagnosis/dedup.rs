@@ -1,0 +1,80 @@
+//! Finds topics with `dedup.window` that may store a repeated send twice.
+
+use std::collections::BTreeMap;
+
+use minimq_protocol::internal::dedup::{SHORT_WINDOW, WINDOW_ATTRIBUTE};
+use minimq_protocol::perm;
+
+use super::{Finding, Severity, finding};
+use crate::context::{Context, Place};
+
+/// Finds topics that take messages at several broker sets.
+pub(super) async fn examine(cx: &Context, masters: &[&Place], found: &mut Vec<Finding>) {
+    if masters.len() < 2 {
+        return;
+    }
+    let answers = cx
+        .all(masters, |place| cx.admin.full_topics(&place.addr))
+        .await;
+    // For each topic, its window at each set.
+    let mut topics = BTreeMap::<String, BTreeMap<&str, Option<String>>>::new();
+    for (place, answer) in masters.iter().zip(answers) {
+        for (name, topic) in answer.map(|all| all.topic_config_table).unwrap_or_default() {
+            if perm::is_writable(topic.perm) && topic.write_queue_nums > 0 {
+                let window = topic
+                    .extras
+                    .attributes
+                    .unwrap_or_default()
+                    .remove(WINDOW_ATTRIBUTE);
+                topics
+                    .entry(name)
+                    .or_default()
+                    .insert(&place.broker, window);
+            }
+        }
+    }
+    for (topic, sets) in topics {
+        if sets.len() < 2 || sets.values().all(Option::is_none) {
+            continue;
+        }
+        let names: Vec<&str> = sets.keys().copied().collect();
+        found.push(finding(
+            Severity::Warning,
+            "dedup on several sets",
+            format!("topic {topic} has dedup.window, and takes messages at {}", names.join(", ")),
+            "after a timeout, RocketMQ's classic producers try another broker set, which stores a duplicate; the proxy and mini-MQ's client stay with one set",
+            "if classic producers send to it, let them use a queue selector, or leave the topic writable at one set only (`mqadmin updateTopicPerm -p 4` at the others)",
+        ));
+        if sets.values().min() != sets.values().max() {
+            let windows: Vec<String> = sets
+                .iter()
+                .map(|(set, window)| format!("{} at {set}", window.as_deref().unwrap_or("none")))
+                .collect();
+            found.push(finding(
+                Severity::Warning,
+                "dedup windows differ",
+                format!("topic {topic}: {}", windows.join(", ")),
+                "whether a repeat is recognised depends on the set that gets it",
+                "give all sets the same with `mqadmin updateTopic --patch -c CLUSTER -a +dedup.window=SECONDS`",
+            ));
+        }
+    }
+}
+
+pub(super) fn short_windows(
+    broker: &str,
+    figures: &BTreeMap<String, String>,
+    found: &mut Vec<Finding>,
+) {
+    for (key, seconds) in figures {
+        if let Some(topic) = key.strip_prefix(SHORT_WINDOW) {
+            found.push(finding(
+                Severity::Warning,
+                "dedup window not held",
+                format!("topic {topic} at {broker}: {seconds} s"),
+                "a message that is sent again later than that is stored twice",
+                "raise maxDedupBytes, or fileReservedTime if the log is shorter than dedup.window; a window that was just made longer fills by itself",
+            ));
+        }
+    }
+}

@@ -1,0 +1,3 @@
+//! What only the crates of mini-MQ need. No promise covers it.
+
+pub mod dedup;
