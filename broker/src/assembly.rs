@@ -13,6 +13,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::archive_reads::ArchiveReads;
 use crate::archiver::Archiver;
 use crate::base::{Identity, Mutex, PeerTurns, Peers, Timings, account_of};
 use crate::catalog::{Catalog, Registration};
@@ -132,6 +133,13 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         })
     });
 
+    let archive_reads = Arc::new(ArchiveReads::new(
+        archive_place.clone(),
+        keys.archive.cache_bytes.0 as usize,
+        tables,
+        stopping.clone(),
+    ));
+    minimq_store::internal::attach_archive(&store, archive_reads.clone());
     let catalog = Arc::new(Catalog {
         config: config.clone(),
         identity: identity.clone(),
@@ -234,6 +242,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         identity: identity.clone(),
         store: store.clone(),
         log: log.clone(),
+        archive_reads: archive_reads.clone(),
         topics: tables.topics.clone(),
         groups: tables.groups.clone(),
         offsets: tables.offsets.clone(),
@@ -261,6 +270,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         clock: clock.clone(),
         store: store.clone(),
         log: log.clone(),
+        archive_reads: archive_reads.clone(),
         offsets: tables.offsets.clone(),
         registered_filters: tables.filters.clone(),
         clients: clients.clone(),
@@ -270,6 +280,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         filters: filters.clone(),
         held: held.clone(),
         quotas: quotas.clone(),
+        held_by_archive: AtomicUsize::new(0),
         held_by_quotas: AtomicUsize::new(0),
         pending_requests: pending_requests.clone(),
         old_reads: old_reads.clone(),
@@ -282,6 +293,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         clock: clock.clone(),
         store: store.clone(),
         log: log.clone(),
+        archive_reads: archive_reads.clone(),
         topics: tables.topics.clone(),
         groups: tables.groups.clone(),
         offsets: tables.offsets.clone(),
@@ -402,6 +414,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         positions,
         retention,
         archiver,
+        archive_reads,
         retries,
         filters,
         pulls,

@@ -53,6 +53,7 @@ impl Broker {
             .or_else(|| Some(Trouble::new(self.retention.trouble()?).waiting()))
             // All members share the archive. If its outage made them unready, it would stop every topic.
             .or_else(|| Some(Trouble::new(self.archiver.trouble()?).waiting()))
+            .or_else(|| Some(Trouble::new(self.archive_reads.failure()?).waiting()))
             // A filter server may be started only when its broker is ready.
             .or_else(|| Some(Trouble::new(self.filters.trouble()?).waiting()))
     }

@@ -11,6 +11,7 @@
 #![recursion_limit = "256"]
 #![forbid(unsafe_code)]
 
+mod archive_reads;
 mod archiver;
 mod arrivals;
 mod assembly;

@@ -14,6 +14,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::archive_reads::ArchiveReads;
 use crate::archiver::Archiver;
 use crate::base::{Identity, PeerTurns, Timings};
 use crate::catalog::{Catalog, Registration};
@@ -153,6 +154,7 @@ pub struct Broker {
     pub(crate) locking: Arc<Locking>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) archiver: Arc<Archiver>,
+    pub(crate) archive_reads: Arc<ArchiveReads>,
     pub(crate) retention: Arc<Retention>,
     pub(crate) retries: Arc<Retries>,
     pub(crate) filters: Arc<Filters>,

@@ -15,6 +15,7 @@ const ORDER: &[&str] = &[
     "log/journal",
     "log/slaves",
     "log",
+    "archive_reads",
     "clients",
     "quota",
     "catalog",

@@ -37,6 +37,8 @@ pub(crate) mod rank {
     /// A table that looks into a leaf: into one of its own items, or into another table.
     pub(crate) const TABLE: u8 = 8;
     pub(crate) const LEAF: u8 = 9;
+    /// The tables that say where an archived queue begins. The store's reader looks at them, and may be called under any lock.
+    pub(crate) const QUEUE_START: u8 = 10;
 }
 
 thread_local! {

@@ -24,6 +24,8 @@ minimq_common::config! {
         segment_bytes: ByteSize = ByteSize::mib(64), "archiveSegmentBytes", mutable, range(ByteSize(1 << 12)..=ByteSize(1 << 30));
         /// A smaller segment is copied when its oldest message has this age, ms, or half of `fileReservedTime`.
         delay_ms: i64 = 21_600_000, "archiveDelayMillis", mutable, range(0..=31_536_000_000);
+        /// Memory for archived messages that are being read. For full speed, allow 2 MiB for each queue that is read at once.
+        cache_bytes: ByteSize = ByteSize::mib(64), "archiveCacheBytes", range(ByteSize(1 << 22)..=ByteSize(1 << 36));
         /// What happens if the archive fails until the disk is full. `HOLD` refuses sends and loses nothing. `DROP` deletes the oldest
         /// log files, with the messages that the archive lacks.
         when_disk_full: WhenDiskFull = WhenDiskFull::Hold, "archiveWhenDiskFull", mutable;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use minimq_common::monitoring::Series;
 use minimq_protocol::name;
-use minimq_store::QueueOffset;
 use tokio::time::Instant;
 
 use crate::services::Broker;
@@ -123,10 +122,10 @@ fn places(broker: &Broker, topic: &str, group: &str, queues: i32, timely: bool) 
 
 /// How long the oldest of these messages waits, ms; 0 if there is none.
 fn oldest(broker: &Broker, topic: &str, first: impl Iterator<Item = (i32, i64)>) -> i64 {
-    let reader = broker.store.reader();
     let times = first.filter_map(|(queue_id, offset)| {
-        let time = reader.store_time(topic, queue_id, QueueOffset(offset));
-        time.ok().flatten()
+        broker
+            .archive_reads
+            .time_for_metrics(&broker.store, topic, queue_id, offset)
     });
     let now_ms = broker.clock.now_ms();
     times.min().map_or(0, |time| (now_ms - time).max(0))

@@ -6,7 +6,6 @@ use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{MessageQueue, ReceivedQueues};
 use minimq_protocol::header::GetConsumerListByGroupRequest;
-use minimq_store::QueueOffset;
 
 use crate::services::Broker;
 
@@ -37,9 +36,8 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
             };
             let stored =
                 broker
-                    .store
-                    .reader()
-                    .store_time(&topic, id, QueueOffset(one.oldest_offset));
+                    .archive_reads
+                    .time_for_tools(&broker.store, &topic, id, one.oldest_offset);
             one.oldest_timestamp = stored
                 .ok()
                 .flatten()

@@ -25,6 +25,7 @@ pub(super) fn send_back(
     let change = broker.retries.send_back(&SendBack {
         group: header.group,
         offset: header.offset,
+        likely_topic: header.origin_topic,
         delay_level: header.delay_level,
         max_reconsume_times: header
             .max_reconsume_times

@@ -128,6 +128,7 @@ impl Client {
             let number = self.model.get().delivered(group, &record);
             if manner == Manner::Careless && self.rng.u8(..4) == 0 {
                 let failed = SendBack {
+                    likely_topic: None,
                     group,
                     offset: record.physical_offset(),
                     delay_level: self.rng.i32(1..=2),

@@ -8,7 +8,7 @@ use minimq_archive::Segment;
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::name;
 
-use crate::base::RwLock;
+use crate::base::{RwLock, rank};
 use crate::config::BrokerConfig;
 
 use super::archive_change::{ArchiveEdit, Owner};
@@ -101,7 +101,7 @@ impl ArchivedTopic {
 
 /// The table. It is empty on a broker that has never archived a topic.
 #[derive(Debug, Default)]
-pub(crate) struct Archived(RwLock<Content>);
+pub(crate) struct Archived(RwLock<Content, { rank::QUEUE_START }>);
 
 #[derive(Debug, Default)]
 struct Content {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::{HashMap, RwLock};
+use crate::base::{HashMap, RwLock, rank};
 
 use super::change::Change;
 
@@ -34,7 +34,7 @@ impl Floor {
 
 /// The floors of the topics that have one.
 #[derive(Debug, Default)]
-pub(crate) struct Floors(RwLock<HashMap<String, Floor>>);
+pub(crate) struct Floors(RwLock<HashMap<String, Floor>, { rank::QUEUE_START }>);
 
 impl Floors {
     /// The log offset of a topic's floor; 0 if it has none.

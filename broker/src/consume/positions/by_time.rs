@@ -1,5 +1,6 @@
 //! Finds the exact boundary of a time in a queue. The store's own search returns the nearest message, as RocketMQ 4.x does.
 
+use minimq_store::internal::Seam;
 use minimq_store::{QueueOffset, StoreError};
 
 use super::Positions;
@@ -13,7 +14,12 @@ impl Positions {
         time_ms: i64,
     ) -> Result<i64, StoreError> {
         let reader = self.store.reader();
-        let mut low = reader.min_offset(topic, queue_id).get().max(0);
+        let seam = Seam::of(&self.store, topic, queue_id);
+        // Read first, because the cleaner may move the seam.
+        let mut low = seam.local().start.max(0);
+        if let Some(offset) = seam.archived_since(time_ms)? {
+            return Ok(offset);
+        }
         let mut high = reader.max_offset(topic, queue_id).get();
         while low < high {
             let middle = low + (high - low) / 2;

@@ -2,7 +2,8 @@
 
 use minimq_protocol::body::{ConsumeFromWhere, ReceivedQueue};
 use minimq_protocol::name;
-use minimq_store::{Blocking, GetRequest, NoFilter, QueueOffset};
+use minimq_store::internal::Seam;
+use minimq_store::{Blocking, GetRequest, NoFilter, QueueOffset, StoreError};
 
 use super::Positions;
 
@@ -77,31 +78,60 @@ impl Positions {
         Some(figures)
     }
 
-    /// Where a consumer without a stored offset starts, as `RebalancePushImpl` of 4.9.8 chooses it.
+    /// Where a consumer without a stored offset starts, as `RebalancePushImpl` of 4.9.8 chooses it. Metrics ask for this, so a time is
+    /// searched only in the local log.
     pub(crate) fn begin(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
+        self.begin_at_an_end(group, topic, queue_id)
+            .unwrap_or_else(|| {
+                let seam = Seam::of(&self.store, topic, queue_id);
+                let found = seam.nearest_local(self.clock.now_ms() - LOOK_BACK_MS);
+                found.unwrap_or_else(|_| seam.local().start)
+            })
+    }
+
+    /// As [`Positions::begin`], for an offset that is to be stored. May wait for the archive.
+    pub(crate) fn exact_begin(
+        &self,
+        group: &str,
+        topic: &str,
+        queue_id: i32,
+    ) -> Result<i64, StoreError> {
+        if let Some(offset) = self.begin_at_an_end(group, topic, queue_id) {
+            return Ok(offset);
+        }
+        let time = self.clock.now_ms() - LOOK_BACK_MS;
+        Ok(self
+            .store
+            .reader()
+            .offset_by_time(topic, queue_id, time)?
+            .get())
+    }
+
+    /// The start or the end of the queue. `None`: the consumer starts at a time.
+    fn begin_at_an_end(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let reader = self.store.reader();
         let min = reader.min_offset(topic, queue_id).get().max(0);
         if topic.starts_with(name::RETRY_PREFIX)
             || self.is_added_queue(group, topic, queue_id)
             || self.is_young(topic, queue_id)
         {
-            return min;
+            return Some(min);
         }
         match self.clients.from_where(group) {
-            Some(ConsumeFromWhere::ConsumeFromFirstOffset) => min,
-            Some(ConsumeFromWhere::ConsumeFromTimestamp) => {
-                let time = self.clock.now_ms() - LOOK_BACK_MS;
-                let found = reader.offset_by_time(topic, queue_id, time);
-                found.map_or(min, |offset| offset.get().max(min))
-            }
-            _ => reader.max_offset(topic, queue_id).get().max(0),
+            Some(ConsumeFromWhere::ConsumeFromFirstOffset) => Some(min),
+            Some(ConsumeFromWhere::ConsumeFromTimestamp) => None,
+            _ => Some(reader.max_offset(topic, queue_id).get().max(0)),
         }
     }
 
     /// Whether the whole queue is still in memory. A new group then starts at its first message.
     pub(crate) fn is_young(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
-        if reader.min_offset(topic, queue_id).get() > 0 {
+        let seam = Seam::of(&self.store, topic, queue_id);
+        // An archived queue may begin at 0 for years.
+        let begins_in_archive =
+            || seam.archived().is_some() && !matches!(seam.local_time(0), Ok(Some(_)));
+        if seam.local().start > 0 || begins_in_archive() {
             return false;
         }
         let first = GetRequest {

@@ -1,7 +1,8 @@
 //! Pulling (`PullMessageProcessor` of RocketMQ 4.9.8). `check` decides whether a pull is allowed and chooses its filter, `read` reads
 //! messages and answers, `held` keeps pulls that wait for messages, `wake` reads again for them, `old_reads` paces consumers that catch
-//! up, `limited` applies quotas, and `deployed` answers a group that has a deployed filter.
+//! up, `archived` waits for the archive, `limited` applies quotas, and `deployed` answers a group that has a deployed filter.
 
+mod archived;
 mod check;
 mod deployed;
 mod held;
@@ -20,6 +21,7 @@ use minimq_store::Store;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::archive_reads::ArchiveReads;
 use crate::base::Identity;
 use crate::catalog::Catalog;
 use crate::clients::{ClientRegistry, PendingRequests};
@@ -44,6 +46,7 @@ pub(crate) struct Pulls {
     pub(crate) clock: Clock,
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
+    pub(crate) archive_reads: Arc<ArchiveReads>,
     pub(crate) offsets: Arc<OffsetTable>,
     pub(crate) registered_filters: Arc<RegisteredFilters>,
     pub(crate) clients: Arc<ClientRegistry>,
@@ -53,6 +56,8 @@ pub(crate) struct Pulls {
     pub(crate) filters: Arc<Filters>,
     pub(crate) held: Arc<HeldPulls>,
     pub(crate) quotas: Arc<Quotas>,
+    /// How many pulls wait for the archive.
+    pub(crate) held_by_archive: AtomicUsize,
     /// How many pulls wait for a quota.
     pub(crate) held_by_quotas: AtomicUsize,
     pub(crate) pending_requests: Arc<PendingRequests>,

@@ -29,6 +29,8 @@ const LONGEST: Duration = Duration::from_millis(10);
 const CATCH_UP: i64 = 2;
 /// At most this many such bytes are saved up.
 const MOST_CREDIT: i64 = 4 << 20;
+/// What a byte from the archive counts, ns. Other threads fetch and unpack it, so its pull cannot measure that time.
+const ARCHIVED_BYTE_NS: u64 = 3;
 
 /// Pulls wait for the lock in the order of their arrival.
 pub(crate) type OldReads = Mutex<Budget>;
@@ -70,7 +72,8 @@ impl Plan {
         let reader = pulls.store.reader();
         config.broker.cold_data_flow_control_enable
             && since_ms.abs() < QUIET_MS
-            && reader.is_far_behind(&self.topic, self.queue_id, QueueOffset(self.offset))
+            && (reader.is_far_behind(&self.topic, self.queue_id, QueueOffset(self.offset))
+                || self.needs_archive(pulls))
     }
 
     pub(crate) async fn read_in_turn(self, pulls: Arc<Pulls>, responder: Responder) {
@@ -79,15 +82,26 @@ impl Plan {
         if let Some(rested) = rested.filter(|rested| *rested > Instant::now()) {
             tokio::time::sleep_until(rested).await;
         }
-        // Even a read that does not wait makes the kernel find memory for reading ahead, which can take milliseconds.
         let begun = Instant::now();
-        let plan = self.clone();
-        let shared = pulls.clone();
-        let reading = tokio::task::spawn_blocking(move || plan.read(&shared, Blocking::Refused));
-        let Ok(got) = reading.await else { return };
+        let is_archived = self.needs_archive(&pulls);
+        let got = if is_archived {
+            self.read(&pulls, Blocking::Refused)
+        } else {
+            // Even a read that does not wait makes the kernel find memory for reading ahead, which can take milliseconds.
+            let plan = self.clone();
+            let shared = pulls.clone();
+            let reading =
+                tokio::task::spawn_blocking(move || plan.read(&shared, Blocking::Refused));
+            let Ok(got) = reading.await else { return };
+            got
+        };
         let bytes = got.as_ref().map_or(0, |got| got.result.bytes);
+        let mut took = begun.elapsed();
+        if is_archived {
+            took = took.max(Duration::from_nanos(bytes as u64 * ARCHIVED_BYTE_NS));
+        }
         let threads = tokio::runtime::Handle::current().metrics().num_workers() as u32;
-        budget.end(bytes, (begun, begun.elapsed()), threads);
+        budget.end(bytes, (begun, took), threads);
         drop(budget);
         self.respond_or_read_from_disk(&pulls, responder, got);
     }

@@ -223,6 +223,9 @@ impl Plan {
     ) {
         match got {
             Ok(got) => self.respond(pulls, responder, got),
+            Err(ReadError::WouldBlock) if self.needs_archive(pulls) => {
+                self.respond_from_archive(pulls, responder)
+            }
             Err(ReadError::WouldBlock) => {
                 let pulls = pulls.clone();
                 tokio::task::spawn_blocking(move || self.read_and_respond(&pulls, responder));

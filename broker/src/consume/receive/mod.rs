@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `worker` | one task for each group and topic, which does their jobs in turn |
 //! | `take`, `settle` | its two kinds of work: handing out, and acknowledging or putting off |
+//! | `read` | reads its queues, from the log or from the archive |
 //! | `directory` | finds workers by group or topic |
 //! | `holders`, `sdk_clients` | the consumers whose messages are renewed, and whether they live |
 //! | `lost_answers` | takes back what has not reached its consumer |
@@ -16,6 +17,7 @@ mod directory;
 mod holders;
 mod lost_answers;
 mod priorities;
+mod read;
 mod retries;
 mod room;
 mod sdk_clients;
@@ -33,6 +35,7 @@ use minimq_remoting::Connection;
 use minimq_store::Store;
 use tokio_util::sync::CancellationToken;
 
+use crate::archive_reads::ArchiveReads;
 use crate::catalog::Catalog;
 use crate::clients::ClientRegistry;
 use crate::config::BrokerConfig;
@@ -60,6 +63,7 @@ pub(crate) struct Receives {
     pub(crate) clock: Clock,
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
+    pub(crate) archive_reads: Arc<ArchiveReads>,
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) groups: Arc<GroupTable>,
     pub(crate) offsets: Arc<OffsetTable>,

@@ -55,7 +55,7 @@ impl GroupWorker {
         ranges
             .into_iter()
             .flatten()
-            .filter_map(|(offset, count)| self.read(id, offset, count, &PullFilter::All).ok())
+            .filter_map(|(offset, count)| self.read(id, offset, count, &PullFilter::All).ok()?)
             .flat_map(|(messages, _)| messages)
             .filter(|message| self.parking(id, message).is_none())
             .filter_map(|message| priority_of(message.properties().get(property::PRIORITY)?))

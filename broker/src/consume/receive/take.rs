@@ -11,25 +11,22 @@ use minimq_common::acl::internal::Rights;
 use minimq_protocol::code::response;
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::{PropertiesBuf, name as property};
-use minimq_store::{Blocking, GetRequest, GetStatus, QueueOffset, ReadError};
 use tokio::time::Instant;
 
 use crate::base::{Refusal, may_block};
 use crate::consume::filters::NoVerdict;
 use crate::filter::PullFilter;
-use crate::filter::stored_bits::Wanted;
 use crate::quota::Grant;
 use crate::state::group_attributes::priority_factor;
 use crate::state::{MAX_QUEUES, Queue, Queues, Run, Step, Steps};
 
 use super::ConsumerConnection;
 use super::holders::Consumer;
+use super::read::{MOST_BYTES, Read, unreadable};
 use super::retries::{FIRST_RETRY_QUEUE, is_retry_queue, origin_of, parked_ms};
 use super::sdk_clients::SdkClient;
 use super::worker::GroupWorker;
 
-/// An answer is full with so many bytes.
-const MOST_BYTES: usize = 1 << 20;
 /// A search pauses after this time, so that acknowledgements are not held up.
 const SLICE: Duration = Duration::from_millis(20);
 /// With order, so many messages of a queue may wait behind an earlier one of their message group.
@@ -387,7 +384,8 @@ impl GroupWorker {
                     if from_beginning {
                         self.kept(id).start
                     } else {
-                        may_block(|| receives.positions.begin(group, topic, queue_id))
+                        may_block(|| receives.positions.exact_begin(group, topic, queue_id))
+                            .map_err(|error| unreadable(topic, queue_id, &error))?
                     }
                 }
             };
@@ -465,58 +463,18 @@ impl GroupWorker {
         Ok(())
     }
 
-    /// Messages from an offset on, and the offset after those that were looked at or are gone.
-    pub(super) fn read(
+    /// Reads for a search, which pauses at messages that are being loaded from the archive.
+    fn read_for(
         &self,
-        queue_id: i32,
+        search: &mut Search<'_>,
+        id: i32,
         offset: i64,
         max_count: usize,
         filter: &PullFilter,
-    ) -> Result<(Vec<MessageView>, i64), Refusal> {
-        let (topic, queue_id) = self.stored_as(queue_id);
-        let request = GetRequest {
-            topic,
-            queue_id,
-            offset: QueueOffset(offset),
-            max_count,
-            max_bytes: MOST_BYTES,
-        };
-        let mut records = Vec::new();
-        let begun = Instant::now();
-        let mut get = |blocking| {
-            self.receives.store.reader().get(
-                &request,
-                &mut Wanted::new(filter),
-                blocking,
-                &mut records,
-            )
-        };
-        let result = match get(Blocking::Refused) {
-            Err(ReadError::WouldBlock) => may_block(|| get(Blocking::Allowed)),
-            other => other,
-        };
-        let unreadable = |error: &dyn std::fmt::Display| {
-            Refusal::error(format!(
-                "queue {queue_id} of {topic} cannot be read: {error}"
-            ))
-        };
-        let result = result.map_err(|error| unreadable(&error))?;
-        self.receives
-            .stats
-            .store
-            .get_took(result.count, begun.elapsed());
-        // A new master may not show the last messages yet.
-        let is_shown = !matches!(
-            result.status,
-            GetStatus::OffsetOverflowBadly | GetStatus::NoMessageInQueue
-        );
-        let messages: Result<_, _> = records.into_iter().map(MessageView::parse).collect();
-        let next = if is_shown {
-            result.next_begin_offset.get().max(offset)
-        } else {
-            offset
-        };
-        Ok((messages.map_err(|error| unreadable(&error))?, next))
+    ) -> Result<Read, Refusal> {
+        let read = self.read(id, offset, max_count, filter)?;
+        search.batch.has_more |= read.is_none();
+        Ok(read.unwrap_or((Vec::new(), offset)))
     }
 
     /// Leaves the messages before the first one that the consumer may not get. Those of a further retry queue need no check, because
@@ -632,7 +590,8 @@ impl GroupWorker {
         run: Run,
     ) -> Result<(), NoVerdict> {
         let count = search.wanted().min(run.len as usize);
-        let (mut messages, next) = self.read(id, offsets.start, count, &PullFilter::All)?;
+        let (mut messages, next) =
+            self.read_for(search, id, offsets.start, count, &PullFilter::All)?;
         messages.retain(|message| offsets.contains(&message.queue_offset()));
         let found: Vec<_> = messages.iter().map(MessageView::queue_offset).collect();
         for offset in
@@ -697,7 +656,7 @@ impl GroupWorker {
             // With order, most of the messages that are read may have to wait.
             let count = if is_in_order { 32 } else { search.wanted() };
             let (mut messages, mut next) =
-                self.read(id, cursor, count.min(search.room as usize), filter)?;
+                self.read_for(search, id, cursor, count.min(search.room as usize), filter)?;
             let offsets: Vec<_> = messages.iter().map(MessageView::queue_offset).collect();
             self.keep_consumable(request, id, &mut messages)?;
             let filtered = self.filtered(id, messages).await?;

@@ -22,6 +22,7 @@ use crate::statistics::GetCache;
 use super::directory::Directory;
 use super::holders::{Consumer, Departure, Holder};
 use super::lost_answers::RecentAnswers;
+use super::read::ArchiveLoads;
 use super::retries::{FIRST_RETRY_QUEUE, is_retry_queue, parked_ms};
 use super::sdk_clients::SdkClients;
 use super::settle::{Handle, Outcome, Settlement, Settling};
@@ -205,6 +206,7 @@ impl Receives {
             holders: HashMap::default(),
             answers: RecentAnswers::default(),
             gets: GetCache::default(),
+            archive_loads: Mutex::default(),
         };
         tokio::spawn(worker.run());
     }
@@ -226,6 +228,7 @@ pub(super) struct GroupWorker {
     pub(super) holders: HashMap<u32, Holder>,
     pub(super) answers: RecentAnswers,
     pub(super) gets: GetCache,
+    pub(super) archive_loads: Mutex<ArchiveLoads>,
 }
 
 /// Also after a panic, the next request gets a new worker.
@@ -399,6 +402,7 @@ impl GroupWorker {
                 && self.holders.is_empty()
                 && !self.answers.waits_for_proxy();
             if has_more && !self.waiters.is_empty() {
+                self.wait_for_archive().await;
                 tokio::task::yield_now().await;
                 continue;
             }

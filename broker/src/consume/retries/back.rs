@@ -13,7 +13,7 @@ use crate::base::Refusal;
 use crate::catalog::retry_topic_flag;
 use crate::log::PendingChange;
 use crate::log::records::{
-    append_one, append_refusal, copy_of, delay_place, first_topic, message_at, with_properties,
+    append_one, append_refusal, copy_of, delay_place, first_topic, with_properties,
 };
 use crate::waiting::fits;
 
@@ -26,6 +26,8 @@ pub(crate) struct SendBack<'s> {
     pub(crate) group: &'s str,
     /// Where the message is in the log.
     pub(crate) offset: i64,
+    /// The topic in whose archive to look first.
+    pub(crate) likely_topic: Option<&'s str>,
     /// 0: by its attempts. Below 0: it becomes a dead letter.
     pub(crate) delay_level: i32,
     /// `None`: the group's limit.
@@ -87,7 +89,9 @@ impl Retries {
                 request.offset
             ))
         };
-        let message = message_at(&self.store, request.offset);
+        let message =
+            self.archive_reads
+                .message_at(&self.store, request.offset, request.likely_topic);
         let message = message
             .map_err(|error| missing(&format!(": {error}")))?
             .ok_or_else(|| missing(""))?;

@@ -36,6 +36,10 @@ fn run((start, end): (&i32, &i64)) -> Range<i64> {
     i64::from(*start)..*end
 }
 
+fn last_handled(stored: &Queues) -> Option<Range<i64>> {
+    stored.range(..ANCHOR).next_back().map(run)
+}
+
 impl<'b> Letters<'b> {
     fn of(retries: &'b Retries, group: &str) -> Result<Self, Refusal> {
         let topic = name::dlq_topic(group);
@@ -43,13 +47,16 @@ impl<'b> Letters<'b> {
         let end = reader.max_offset(&topic, 0).get().min(ANCHOR.into());
         let kept = reader.min_offset(&topic, 0).get().max(0)..end;
         let stored = retries.offsets.look(HANDLED_GROUP, &topic, |stored| {
-            let last = stored.range(..ANCHOR).next_back().map(run);
-            last.zip(stored.get(&ANCHOR).copied())
+            last_handled(stored).zip(stored.get(&ANCHOR).copied())
         });
         let last = match stored.flatten() {
             Some((last, anchor)) if !last.is_empty() => {
-                (log_offset(&retries.store, &topic, 0, last.end - 1)? == Some(anchor))
-                    .then_some(last)
+                let is_same_letter = match log_offset(&retries.store, &topic, 0, last.end - 1)? {
+                    Some(at) => at == anchor,
+                    // The archive has a hole where a letter was damaged.
+                    None => kept.contains(&(last.end - 1)),
+                };
+                is_same_letter.then_some(last)
             }
             _ => None,
         };
@@ -139,8 +146,14 @@ impl<'b> Letters<'b> {
     }
 }
 
-/// Whether a group's letter at this queue offset is kept and not handled.
+/// Whether a group's letter at this offset of the local queue is not handled.
 pub(super) fn is_open(retries: &Retries, group: &str, offset: i64) -> Result<bool, Refusal> {
+    let topic = name::dlq_topic(group);
+    let last = retries.offsets.look(HANDLED_GROUP, &topic, last_handled);
+    // The last handled letter may be archived, and the caller holds the journal's lock.
+    if last.flatten().is_none_or(|last| last.end <= offset) {
+        return Ok(true);
+    }
     Ok(!Letters::of(retries, group)?
         .open(&(offset..offset + 1))
         .is_empty())
@@ -193,12 +206,13 @@ impl Retries {
     fn redelivery<'g>(
         &self,
         group: &'g str,
-        (topic, queue_id, offset): Place<'_>,
+        (topic, queue_id, offset): Place<'g>,
     ) -> Result<SendBack<'g>, Refusal> {
         let gone = || Refusal::error(format!("{topic} has no message at offset {offset}"));
         Ok(SendBack {
             group,
             offset: log_offset(&self.store, topic, queue_id, offset)?.ok_or_else(gone)?,
+            likely_topic: Some(topic),
             delay_level: 1,
             max_reconsume_times: Some(i32::MAX),
             unit_mode: false,

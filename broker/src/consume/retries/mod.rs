@@ -10,6 +10,7 @@ use minimq_common::config::Config;
 use minimq_protocol::delay_level::DelayLevels;
 use minimq_store::Store;
 
+use crate::archive_reads::ArchiveReads;
 use crate::base::{Identity, Mutex, rank};
 use crate::catalog::Catalog;
 use crate::clients::ClientRegistry;
@@ -28,6 +29,7 @@ pub(crate) struct Retries {
     pub(crate) identity: Arc<Identity>,
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
+    pub(crate) archive_reads: Arc<ArchiveReads>,
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) groups: Arc<GroupTable>,
     pub(crate) offsets: Arc<OffsetTable>,

@@ -10,10 +10,11 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::properties::{Properties, name as property};
 use minimq_store::commit_log::scanner::LogScanner;
+use minimq_store::internal::Seam;
 use minimq_store::{AppendResult, PhysicalOffset, QueueOffset};
 
 use crate::base::{Mutex, Refusal, rank};
-use crate::log::records::{first_topic, log_offset, message_at, read_bytes};
+use crate::log::records::{first_topic, local_log_offset, message_at, read_bytes};
 
 use super::Retries;
 use super::dead_letters::is_open;
@@ -114,19 +115,19 @@ impl Recent {
     /// Reads the letters that were stored in another way, before the start, or by another master.
     fn catch_up(&mut self, retries: &Retries, topic: &str) -> Result<(), Refusal> {
         let store = &retries.store;
-        let reader = retries.store.reader();
         let end = store.log_store().next_queue_offset(topic, 0).get();
         if end < self.next {
             *self = Self::default();
         }
         // In this order, each letter is in the queue or in the rest of the log.
         let dispatched = store.dispatcher().position().get();
-        let shown =
-            reader.min_offset(topic, 0).get().max(self.next)..reader.max_offset(topic, 0).get();
+        // New letters must not wait for the archive.
+        let local = Seam::of(store, topic, 0).local();
+        let shown = local.start.max(self.next)..local.end;
         let mut found = Vec::new();
         let mut bytes = 0;
         for offset in shown.clone().rev().take(MOST_LETTERS) {
-            let at = log_offset(&retries.store, topic, 0, offset)?;
+            let at = local_log_offset(&retries.store, topic, 0, offset)?;
             if let Some(Ok(Some(letter))) = at.map(|at| message_at(&retries.store, at)) {
                 found.push(entry(&letter));
                 bytes += letter.size();
@@ -255,7 +256,7 @@ impl Retries {
         // No change of the handled ranges is half applied meanwhile.
         let _writer = self.log.writer()?;
         Ok(at >= self.store.dispatcher().position().get()
-            || log_offset(&self.store, letter.topic(), 0, offset)? == Some(at)
+            || local_log_offset(&self.store, letter.topic(), 0, offset)? == Some(at)
                 && is_open(self, group, offset)?)
     }
 }

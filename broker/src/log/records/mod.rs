@@ -12,6 +12,7 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
 use minimq_store::consume_queue::entry::entries;
+use minimq_store::internal::Seam;
 use minimq_store::{
     AppendError, AppendMessage, AppendOutcome, Appended, Author, Blocking, LogRead, PhysicalOffset,
     ReadError, RoomTicket, Store, StoreError,
@@ -179,8 +180,34 @@ pub(crate) fn is_below_floor(store: &Store, message: &MessageView) -> bool {
     message.physical_offset() < minimq_store::internal::floor(store, message.topic())
 }
 
-/// Where in the log a message of a queue is.
+/// Where in the log a message of a queue is, or was before it was archived. May wait for the disk or the archive.
 pub(crate) fn log_offset(
+    store: &Store,
+    topic: &str,
+    queue_id: i32,
+    offset: i64,
+) -> Result<Option<i64>, Refusal> {
+    match local_log_offset(store, topic, queue_id, offset)? {
+        None => Ok(archived_message(store, topic, queue_id, offset)?
+            .map(|message| message.physical_offset())),
+        at => Ok(at),
+    }
+}
+
+fn archived_message(
+    store: &Store,
+    topic: &str,
+    queue_id: i32,
+    offset: i64,
+) -> Result<Option<MessageView>, Refusal> {
+    let record = Seam::of(store, topic, queue_id).archived_record(offset);
+    let record =
+        record.map_err(|error| Refusal::error(format!("{topic} cannot be read: {error}")))?;
+    Ok(record.and_then(|record| MessageView::parse(record.bytes).ok()))
+}
+
+/// As [`log_offset`], without the archive.
+pub(crate) fn local_log_offset(
     store: &Store,
     topic: &str,
     queue_id: i32,
@@ -199,18 +226,20 @@ pub(crate) fn log_offset(
     Ok(entries(&bytes).next().map(|entry| entry.physical_offset))
 }
 
-/// The message at an offset of a queue. May wait for the disk.
+/// The message at an offset of a queue. May wait for the disk or the archive.
 pub(crate) fn message_in_queue(
     store: &Store,
     topic: &str,
     queue_id: i32,
     offset: i64,
 ) -> Result<Option<MessageView>, Refusal> {
-    let Some(at) = log_offset(store, topic, queue_id, offset)? else {
-        return Ok(None);
-    };
-    message_at(store, at)
-        .map_err(|error| Refusal::error(format!("{topic} cannot be read: {error}")))
+    let unreadable = |error| Refusal::error(format!("{topic} cannot be read: {error}"));
+    if let Some(at) = local_log_offset(store, topic, queue_id, offset)?
+        && let Some(message) = message_at(store, at).map_err(unreadable)?
+    {
+        return Ok(Some(message));
+    }
+    archived_message(store, topic, queue_id, offset)
 }
 
 /// The topic to which a message was originally sent, before it came to a retry topic.

@@ -17,7 +17,7 @@ use minimq_store::{Blocking, PhysicalOffset};
 
 use crate::base::{Refusal, may_block};
 use crate::consume::receive::MOST_ACKNOWLEDGED;
-use crate::log::records::{log_offset, message_at};
+use crate::log::records::log_offset;
 use crate::services::Broker;
 
 /// How long a request waits until a message that was just sent is in its queue.
@@ -31,9 +31,11 @@ pub(super) fn require(
     command: &Command,
 ) -> Result<(), Refusal> {
     let message = match command.code {
-        request::VIEW_MESSAGE_BY_ID => {
-            read(broker, command.header::<ViewMessageRequest>()?.offset)?
-        }
+        request::VIEW_MESSAGE_BY_ID => read(
+            broker,
+            command,
+            command.header::<ViewMessageRequest>()?.offset,
+        )?,
         request::CONSUME_MESSAGE_DIRECTLY => {
             let id = command
                 .ext
@@ -41,11 +43,11 @@ pub(super) fn require(
                 .unwrap_or_default()
                 .parse::<OffsetId>();
             let id = id.map_err(|error| Refusal::error(error.to_string()))?;
-            read(broker, id.physical_offset)?
+            read(broker, command, id.physical_offset)?
         }
         request::CONSUMER_SEND_MSG_BACK => {
             let header: ConsumerSendMsgBackRequest<'_> = command.header()?;
-            let message = read(broker, header.offset)?;
+            let message = read(broker, command, header.offset)?;
             // No consumer has got a message that still waits in an internal topic.
             rights.require([level.on_topic(message.topic())])?;
             message
@@ -106,11 +108,16 @@ fn missing(at: i64, why: &str) -> Refusal {
 }
 
 /// A missing message is refused here: by the time that the handler looks, another account's message may have that offset.
-fn read(broker: &Broker, at: i64) -> Result<MessageView, Refusal> {
+fn read(broker: &Broker, command: &Command, at: i64) -> Result<MessageView, Refusal> {
     wait_for_copy(broker, at);
-    may_block(|| message_at(&broker.store, at))
-        .map_err(|error| missing(at, &format!(": {error}")))?
-        .ok_or_else(|| missing(at, ""))
+    let likely_topic = command.ext.get("originTopic").or(command.ext.get("topic"));
+    may_block(|| {
+        broker
+            .archive_reads
+            .message_at(&broker.store, at, likely_topic)
+    })
+    .map_err(|error| missing(at, &format!(": {error}")))?
+    .ok_or_else(|| missing(at, ""))
 }
 
 /// A former master may have passed the send on, and has yet to copy the message from its successor.
@@ -136,15 +143,13 @@ fn is_in_its_queue(broker: &Broker, message: &MessageView) -> Result<bool, Refus
     let offset = message.queue_offset();
     wait_for_dispatch(broker, at);
     let queue = broker.store.queues().get(topic, message.queue_id());
-    let Some(queue) =
-        queue.filter(|queue| (queue.min_offset()..queue.max_offset()).contains(&offset))
-    else {
-        return Ok(false);
-    };
+    let queue = queue.filter(|queue| (queue.min_offset()..queue.max_offset()).contains(&offset));
     let mut bytes = Vec::new();
-    let entry = match queue.read(offset, 1, &mut bytes, Blocking::Refused) {
-        Ok(_) => entries(&bytes).next().map(|entry| entry.physical_offset),
-        Err(_) => may_block(|| log_offset(&broker.store, topic, message.queue_id(), offset))?,
+    let is_in_memory =
+        queue.is_some_and(|queue| queue.read(offset, 1, &mut bytes, Blocking::Refused).is_ok());
+    let entry = match entries(&bytes).next().filter(|_| is_in_memory) {
+        Some(entry) => Some(entry.physical_offset),
+        None => may_block(|| log_offset(&broker.store, topic, message.queue_id(), offset))?,
     };
     Ok(entry == Some(at))
 }

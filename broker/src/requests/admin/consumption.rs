@@ -14,7 +14,6 @@ use minimq_protocol::header::{
     GetConsumeStatsInBroker, GetConsumeStatsRequest, GetTopicStatsInfoRequest,
     QueryCorrectionOffsetRequest,
 };
-use minimq_store::QueueOffset;
 
 use crate::base::Refusal;
 use crate::services::Broker;
@@ -31,8 +30,9 @@ pub(super) fn topic_missing(topic: &str) -> Refusal {
 
 /// When message `offset` of a queue was stored, ms; `None` if that is not known.
 pub(super) fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i64) -> Option<i64> {
-    let reader = broker.store.reader();
-    let time = reader.store_time(topic, queue_id, QueueOffset(offset));
+    let time = broker
+        .archive_reads
+        .time_for_tools(&broker.store, topic, queue_id, offset);
     time.inspect_err(
         |error| tracing::warn!(topic, queue_id, offset, %error, "a store time cannot be read"),
     )

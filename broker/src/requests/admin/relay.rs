@@ -12,7 +12,6 @@ use minimq_remoting::CallError;
 
 use crate::base::Refusal;
 use crate::clients::Member;
-use crate::log::records::message_at;
 use crate::services::Broker;
 
 use super::super::context::RequestContext;
@@ -102,8 +101,13 @@ fn relay(
         if let Some(at) = message {
             forwarded.ext.set("brokerName", &broker.identity.name);
             let reading = broker.clone();
-            match tokio::task::spawn_blocking(move || message_at(&reading.store, at)).await {
+            let read = move || reading.archive_reads.message_at(&reading.store, at, None);
+            match tokio::task::spawn_blocking(read).await {
                 Ok(Ok(Some(message))) => forwarded.body = message.into_raw(),
+                Ok(Err(error)) => {
+                    let remark = format!("the message at offset {at} cannot be read: {error}");
+                    return responder.refuse(response::SYSTEM_ERROR, &remark);
+                }
                 _ => {
                     let remark = format!("there is no message at offset {at}");
                     return responder.refuse(response::SYSTEM_ERROR, &remark);

@@ -4,6 +4,7 @@ mod audit;
 mod collected;
 mod forward;
 mod session;
+mod turns;
 
 use std::sync::Arc;
 
@@ -132,14 +133,14 @@ impl RequestContext<'_, '_> {
     }
 
     /// Runs `work` on the blocking pool, within the limit for administration requests, and answers when it is done. For
-    /// requests that read files or search tables. The work must not wait for another server.
+    /// requests that read files or search tables. The work must not wait for another server, except the archive.
     pub(crate) fn slow<A: Into<PendingResponse>>(
         &mut self,
         request: Command,
         work: impl FnOnce(&Arc<Broker>, &Command) -> Result<A, Refusal> + Send + 'static,
     ) {
         self.slow_boxed(
-            self.broker.admin_permits.clone(),
+            turns::turns_for(self.broker, &request),
             request,
             Box::new(|broker, request| work(broker, request).map(A::into)),
         );

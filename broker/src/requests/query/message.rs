@@ -1,15 +1,17 @@
 //! Messages by key and by offset in the log: codes 12 and 33.
 
+use std::io;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use minimq_archive::KeyQuery;
 use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::code::response;
 use minimq_protocol::header::{QueryMessageRequest, QueryMessageResponse, ViewMessageRequest};
 use minimq_protocol::{Command, MessageView};
+use minimq_store::{QueryResult, StoreError};
 
 use crate::base::Refusal;
-use crate::log::records::message_at;
 use crate::services::Broker;
 
 use super::super::context::{Handled, success};
@@ -33,6 +35,8 @@ pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
         header.end_timestamp,
     );
     let mut found = found.map_err(|e| Refusal::error(format!("the index cannot be read: {e}")))?;
+    let older = archived(broker, &header, max, &found)?;
+    found.records.splice(..0, older);
     // A record of any other topic may have the same hash.
     found.records.retain(|record| {
         MessageView::parse(record.clone()).is_ok_and(|message| {
@@ -53,6 +57,47 @@ pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     Ok(success(request)
         .with_header(&answer_header)
         .with_body(joined(&found.records)))
+}
+
+/// The archived records that fill up what the index has found to `max`.
+fn archived(
+    broker: &Broker,
+    header: &QueryMessageRequest<'_>,
+    max: usize,
+    local: &QueryResult,
+) -> Result<Vec<Bytes>, Refusal> {
+    let has_id = |record: &Bytes| {
+        MessageView::parse(record.clone()).is_ok_and(|message| {
+            message.topic() == header.topic && message.unique_key() == Some(header.key)
+        })
+    };
+    // The copies of one message are close in time. Searching the whole archive for more is not worth its requests.
+    if local.records.iter().any(has_id) {
+        return Ok(Vec::new());
+    }
+    let max = max.min(usize::try_from(broker.config.get().store.max_msgs_num_batch).unwrap_or(0));
+    // The cleaner may have deleted a file since the index was read.
+    let log_start = broker.store.log().min_offset().get();
+    let end = local
+        .physical_offsets
+        .iter()
+        .copied()
+        .fold(log_start, i64::min);
+    let query = KeyQuery {
+        key: header.key,
+        times: header.begin_timestamp..=header.end_timestamp,
+        log: 0..end,
+        max: max.saturating_sub(local.records.len()),
+    };
+    match broker.archive_reads.with_key(header.topic, query) {
+        // The limit of segments cuts an answer short, as the limit of messages does.
+        Err(StoreError::Io { source, .. })
+            if source.kind() == io::ErrorKind::QuotaExceeded && !local.records.is_empty() =>
+        {
+            Ok(Vec::new())
+        }
+        found => found.map_err(|error| Refusal::error(error.to_string())),
+    }
 }
 
 /// The records one after the other, oldest first. If they are too many, only the newest.
@@ -79,7 +124,10 @@ pub(crate) fn view(broker: &Arc<Broker>, request: &Command) -> Handled {
             header.offset
         ))
     };
-    let message = message_at(&broker.store, header.offset);
+    let message =
+        broker
+            .archive_reads
+            .message_at(&broker.store, header.offset, request.ext.get("topic"));
     let message = message
         .map_err(|error| missing(&format!(": {error}")))?
         .filter(|message| !broker.retention.hides(message))

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 
 use bytes::Bytes;
 
+use super::archived::Seam;
 use super::blocks::Span;
 use super::{Limits, Reader};
 use crate::consume_queue::entry::{ENTRY_LEN, entries};
@@ -12,7 +13,7 @@ use crate::consume_queue::{Blocking, ConsumeQueue, ExtUnit, QueueEntry, ReadErro
 use crate::offset::{PhysicalOffset, QueueOffset};
 
 /// Maximum number of entries that one call reads, unless more messages are wanted.
-const MAX_SCANNED: usize = 800;
+pub(super) const MAX_SCANNED: usize = 800;
 /// A call that has [`USUAL_COUNT`] messages ends when they lie in more parts of the log than this. The consumers of queues that are
 /// mixed in the log then stay near each other, and find the blocks that the others have read.
 const MOST_SPANS: usize = 16;
@@ -114,7 +115,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`ReadError::WouldBlock`] if something must be read from disk and `blocking` does not allow it. Then `out` is
-    /// unchanged, but the filter may have been called. When the disk fails.
+    /// unchanged, but the filter may have been called. When the disk or the archive fails.
     pub fn get(
         &self,
         request: &GetRequest<'_>,
@@ -125,17 +126,21 @@ impl Reader {
         let before = out.len();
         let queue = self.queues.get(request.topic, request.queue_id);
         let mut scratch = ENTRIES.take();
-        let result = match &queue {
-            Some(queue) => self.get_from(queue, request, filter, blocking, &mut scratch, out),
-            None => Ok(self.nothing(request, (0, 0), GetStatus::NoMessageInQueue, 0)),
-        };
+        let result = self.get_from(
+            queue.as_deref(),
+            request,
+            filter,
+            blocking,
+            &mut scratch,
+            out,
+        );
         ENTRIES.set(scratch);
         result.inspect_err(|_| out.truncate(before))
     }
 
     fn get_from(
         &self,
-        queue: &ConsumeQueue,
+        queue: Option<&ConsumeQueue>,
         request: &GetRequest<'_>,
         filter: &mut dyn MessageFilter,
         blocking: Blocking,
@@ -143,7 +148,14 @@ impl Reader {
         out: &mut Vec<Bytes>,
     ) -> Result<GetResult, ReadError> {
         let offset = request.offset.get();
-        let (min, max) = (queue.min_offset(), queue.max_offset());
+        let seam = self.seam(request.topic, request.queue_id);
+        let queue = queue.filter(|queue| queue.max_offset() > 0);
+        let local = queue.map_or_else(
+            || seam.local(),
+            |queue| queue.min_offset()..queue.max_offset(),
+        );
+        let min = seam.start(local.start);
+        let max = local.end;
         let range = (min, max);
         if max == 0 {
             return Ok(self.nothing(request, range, GetStatus::NoMessageInQueue, 0));
@@ -157,6 +169,13 @@ impl Reader {
         if offset > max {
             return Ok(self.nothing(request, range, GetStatus::OffsetOverflowBadly, max));
         }
+        if offset < local.start {
+            return seam.get(request, filter, blocking, out);
+        }
+        let Some(queue) = queue else {
+            // The queue has got its first message during this call.
+            return Ok(self.nothing(request, range, GetStatus::OffsetOverflowOne, offset));
+        };
         let scanned = match filter.matches_all() {
             // The entry after the last message tells how far the consumer is behind.
             true => request.max_count.max(1).saturating_add(1),
@@ -164,6 +183,9 @@ impl Reader {
         };
         queue.read(offset, scanned, scratch, blocking)?;
         if scratch.is_empty() {
+            if seam.archive_with(offset).is_some() {
+                return seam.get(request, filter, blocking, out);
+            }
             let per_file = queue.entries_per_file();
             return Ok(self.nothing(
                 request,
@@ -174,6 +196,9 @@ impl Reader {
         }
         let mut scan = Scan {
             reader: self,
+            seam,
+            first: offset,
+            needs_archive: false,
             limits: self.limits(),
             queue,
             blocking,
@@ -189,6 +214,9 @@ impl Reader {
             bytes: 0,
         };
         let passed = scan.run(scratch, filter, out)?;
+        if passed == 0 && scan.needs_archive {
+            return seam.get(request, filter, blocking, out);
+        }
         if passed == 0 {
             // As if the queue ended here.
             return Ok(self.nothing(request, range, GetStatus::OffsetOverflowOne, offset));
@@ -240,6 +268,11 @@ impl Reader {
 /// The state of one call that found entries.
 struct Scan<'a> {
     reader: &'a Reader,
+    seam: Seam<'a>,
+    /// The queue offset of the first entry.
+    first: i64,
+    /// Whether it has stopped at a message that only the archive may have.
+    needs_archive: bool,
     limits: Limits,
     queue: &'a ConsumeQueue,
     blocking: Blocking,
@@ -273,6 +306,9 @@ impl Scan<'_> {
             }
             self.last_seen = Some(entry.physical_offset);
             if entry.physical_offset < self.removed_before || entry.is_filler() {
+                if self.stops_for_archive(number) {
+                    return Ok(number);
+                }
                 continue;
             }
             if self.is_full(&entry) {
@@ -284,6 +320,9 @@ impl Scan<'_> {
             let at = entry.physical_offset;
             let rest = bytes.get((number + 1) * ENTRY_LEN..).unwrap_or_default();
             let Some(record) = self.record(&entry, rest)? else {
+                if self.stops_for_archive(number) {
+                    return Ok(number);
+                }
                 if at < self.reader.log.min_offset().get() {
                     self.removed_before = self.reader.log.next_file_start(PhysicalOffset(at)).get();
                 }
@@ -298,6 +337,12 @@ impl Scan<'_> {
             out.push(record);
         }
         Ok(bytes.len() / ENTRY_LEN)
+    }
+
+    /// Called for an entry whose record the log lacks. The cleaner deletes a log file before it raises the minimums of the queues.
+    fn stops_for_archive(&mut self, number: usize) -> bool {
+        self.needs_archive = self.seam.archive_with(self.first + number as i64).is_some();
+        self.needs_archive
     }
 
     /// The record of an entry, which the entries `rest` follow.

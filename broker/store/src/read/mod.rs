@@ -3,6 +3,7 @@
 //! | module | what |
 //! |---|---|
 //! | [`get`] | messages of a queue from an offset on, with limits and filters |
+//! | `archived` | the seam between a queue and its older messages in an archive |
 //! | `record` | a record of the log, from memory or from disk |
 //! | `query` | messages by key |
 //! | `blocks` | blocks of the log that were read last |
@@ -11,13 +12,14 @@
 //! Nothing here waits for the disk unless the caller allows it. [`ReadError::WouldBlock`] asks the caller to repeat the
 //! call where waiting is allowed. Not here: long polls, permissions and statistics, which belong to the broker.
 
+pub(crate) mod archived;
 mod blocks;
 pub mod get;
 mod pool;
 mod query;
 mod record;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -49,6 +51,7 @@ pub struct Reader {
     pool: Arc<BufferPool>,
     blocks: RecentBlocks,
     limits: RwLock<Limits>,
+    archive: OnceLock<Arc<dyn archived::Archive>>,
 }
 
 /// Limits for the result of one call.
@@ -97,6 +100,7 @@ impl Reader {
             damage,
             pool: Arc::default(),
             blocks: RecentBlocks::default(),
+            archive: OnceLock::new(),
         }
     }
 
@@ -119,21 +123,14 @@ impl Reader {
     /// The offset of the first readable message of a queue; 0 if the queue does not exist.
     #[must_use]
     pub fn min_offset(&self, topic: &str, queue_id: i32) -> QueueOffset {
-        QueueOffset(
-            self.queues
-                .get(topic, queue_id)
-                .map_or(0, |q| q.min_offset()),
-        )
+        let seam = self.seam(topic, queue_id);
+        QueueOffset(seam.start(seam.local().start))
     }
 
     /// The offset that the next message of a queue will get; 0 if the queue does not exist.
     #[must_use]
     pub fn max_offset(&self, topic: &str, queue_id: i32) -> QueueOffset {
-        QueueOffset(
-            self.queues
-                .get(topic, queue_id)
-                .map_or(0, |q| q.max_offset()),
-        )
+        QueueOffset(self.seam(topic, queue_id).local().end)
     }
 
     /// Whether the message at `offset` is old, and many follow it in its queue. Never waits for the disk, and says no if it
@@ -158,50 +155,35 @@ impl Reader {
     /// The offset of the message that was stored at `timestamp`, or of the nearest one.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When the disk or the archive fails.
     pub fn offset_by_time(
         &self,
         topic: &str,
         queue_id: i32,
         timestamp: i64,
     ) -> Result<QueueOffset, StoreError> {
-        let Some(queue) = self.queues.get(topic, queue_id) else {
-            return Ok(QueueOffset(0));
-        };
-        let log_min = self.log.min_offset().get();
-        let mut time_of = |at, _| self.time_at(at).ok().flatten();
-        queue
-            .offset_by_time(timestamp, log_min, &mut time_of)
+        self.seam(topic, queue_id)
+            .nearest(timestamp)
             .map(QueueOffset)
     }
 
     /// Store time of the message `offset` of a queue, ms; `None` if it does not exist.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When the disk or the archive fails.
     pub fn store_time(
         &self,
         topic: &str,
         queue_id: i32,
         offset: QueueOffset,
     ) -> Result<Option<i64>, StoreError> {
-        let Some(queue) = self
-            .queues
-            .get(topic, queue_id)
-            .filter(|q| offset.get() >= q.min_offset())
-        else {
-            return Ok(None);
-        };
-        match queue.entry(offset.get())? {
-            Some(entry) if !entry.is_filler() => self.time_at(entry.physical_offset),
-            _ => Ok(None),
-        }
+        self.seam(topic, queue_id).time(offset.get())
     }
 
     /// Store time of the first message of a queue, ms; `None` if it has none.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When the disk or the archive fails.
     pub fn earliest_time(&self, topic: &str, queue_id: i32) -> Result<Option<i64>, StoreError> {
         self.store_time(topic, queue_id, self.min_offset(topic, queue_id))
     }

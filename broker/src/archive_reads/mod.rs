@@ -1,0 +1,237 @@
+//! Reads archived messages. The store's reader calls this service for the offsets that its queues lack.
+//!
+//! | module | what |
+//! |---|---|
+//! | `waits` | how threads wait for the archive, and for how long |
+//! | `search` | messages by log offset and by key |
+//! | `times` | store times for statistics, which must not depend on the archive |
+
+mod search;
+mod times;
+mod waits;
+
+use std::io;
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use minimq_archive::{Block, Entry, Figures, Place, Reader, Topic};
+use minimq_store::internal::{Archive, ArchivedRecord};
+use minimq_store::{Blocking, GetRequest, ReadError, StoreError};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::base::Mutex;
+use crate::state::{Archived, Floors, Tables};
+
+use waits::Waits;
+pub(crate) use waits::unanswered;
+
+/// How long a request waits for the archive. The read goes on afterwards, and the next attempt finds its result in the cache.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The service. It holds no store, because the store holds it.
+#[derive(Debug)]
+pub(crate) struct ArchiveReads {
+    /// `None` without `archiveLocation`.
+    reader: Option<Reader>,
+    archived: Arc<Archived>,
+    floors: Arc<Floors>,
+    stopping: CancellationToken,
+    waits: Waits,
+    statistics: Mutex<times::Allowance>,
+}
+
+impl ArchiveReads {
+    pub(crate) fn new(
+        place: Option<Place>,
+        cache_bytes: usize,
+        tables: &Tables,
+        stopping: CancellationToken,
+    ) -> Self {
+        Self {
+            reader: place.map(|place| Reader::new(place, cache_bytes)),
+            archived: tables.archived.clone(),
+            floors: tables.floors.clone(),
+            stopping,
+            waits: Waits::default(),
+            statistics: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn figures(&self) -> Figures {
+        self.reader
+            .as_ref()
+            .map(Reader::figures)
+            .unwrap_or_default()
+    }
+
+    /// Why a recent read has failed.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.reader.as_ref()?.failure()
+    }
+
+    /// Waits, without a thread, until a consumer's read at this offset finds its messages in memory.
+    pub(crate) async fn load(
+        &self,
+        topic: &str,
+        queue_id: i32,
+        offset: i64,
+        until: Instant,
+    ) -> io::Result<()> {
+        // A cache that is far too small could otherwise keep a caller loading for ever.
+        if Instant::now() >= until {
+            return Err(unanswered());
+        }
+        let loading = self.unless_stopping(self.stream_from(topic, queue_id, offset));
+        let loaded = tokio::time::timeout_at(until, loading).await;
+        loaded.map_err(|_| unanswered())?.map(drop)
+    }
+
+    async fn unless_stopping<T>(&self, read: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        tokio::select! {
+            biased;
+            result = read => result,
+            () = self.stopping.cancelled() => Err(io::Error::other("the broker is stopping")),
+        }
+    }
+
+    /// Waits for a read on this thread.
+    fn wait<T>(
+        &self,
+        patience: Duration,
+        read: impl Future<Output = io::Result<T>>,
+    ) -> Result<T, StoreError> {
+        let progress = || self.figures().read_bytes;
+        self.waits
+            .wait(patience, progress, self.unless_stopping(read))
+            .map_err(failed)
+    }
+
+    fn reader(&self) -> io::Result<&Reader> {
+        self.reader.as_ref().ok_or_else(|| {
+            io::Error::other("these messages are archived, but this broker has no archiveLocation: set it, and restart the broker")
+        })
+    }
+
+    async fn stream_from(
+        &self,
+        name: &str,
+        queue_id: i32,
+        offset: i64,
+    ) -> io::Result<Option<Arc<Block>>> {
+        let segments = &self.archived.segments(name);
+        self.reader()?
+            .stream_from(Topic { name, segments }, queue_id, offset)
+            .await
+    }
+
+    async fn block_from(
+        &self,
+        name: &str,
+        queue_id: i32,
+        offset: i64,
+    ) -> io::Result<Option<Arc<Block>>> {
+        let segments = &self.archived.segments(name);
+        self.reader()?
+            .block_from(Topic { name, segments }, queue_id, offset)
+            .await
+    }
+
+    async fn record_in_queue(
+        &self,
+        topic: &str,
+        queue_id: i32,
+        offset: i64,
+    ) -> io::Result<Option<ArchivedRecord>> {
+        let Some(block) = self.block_from(topic, queue_id, offset).await? else {
+            return Ok(None);
+        };
+        let entry = block
+            .entries_from(offset)
+            .first()
+            .filter(|entry| entry.offset == offset);
+        Ok(entry.map(|entry| record_of(&block, entry)))
+    }
+}
+
+impl Archive for ArchiveReads {
+    fn offsets(&self, topic: &str, queue_id: i32) -> Range<i64> {
+        let listed = self
+            .archived
+            .look(topic, |entry| entry.queues.get(&queue_id).cloned());
+        match listed.flatten() {
+            Some(offsets) => offsets.start.max(self.floors.first(topic, queue_id))..offsets.end,
+            None => 0..0,
+        }
+    }
+
+    fn scan(
+        &self,
+        request: &GetRequest<'_>,
+        blocking: Blocking,
+        visit: &mut dyn FnMut(ArchivedRecord) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        let offset = request.offset.get();
+        let read = async {
+            // The broker's own looks at a single message ask for one byte.
+            if request.max_bytes > 1 {
+                self.stream_from(request.topic, request.queue_id, offset)
+                    .await
+            } else {
+                self.block_from(request.topic, request.queue_id, offset)
+                    .await
+            }
+        };
+        let block = match blocking {
+            Blocking::Allowed => self.wait(PATIENCE, read)?,
+            Blocking::Refused => read
+                .now_or_never()
+                .ok_or(ReadError::WouldBlock)?
+                .map_err(failed)?,
+        };
+        if let Some(block) = block {
+            let mut entries = block.entries_from(offset).iter();
+            let _ = entries.try_for_each(|entry| visit(record_of(&block, entry)));
+        }
+        Ok(())
+    }
+
+    fn record(
+        &self,
+        topic: &str,
+        queue_id: i32,
+        offset: i64,
+    ) -> Result<Option<ArchivedRecord>, StoreError> {
+        self.wait(PATIENCE, self.record_in_queue(topic, queue_id, offset))
+    }
+
+    fn first_since(
+        &self,
+        name: &str,
+        queue_id: i32,
+        time_ms: i64,
+    ) -> Result<Option<i64>, StoreError> {
+        let segments = &self.archived.segments(name);
+        self.wait(PATIENCE, async {
+            self.reader()?
+                .first_since(Topic { name, segments }, queue_id, time_ms)
+                .await
+        })
+    }
+}
+
+fn record_of(block: &Block, entry: &Entry) -> ArchivedRecord {
+    ArchivedRecord {
+        offset: entry.offset,
+        log_offset: entry.log_offset,
+        stored_ms: entry.stored_ms,
+        bytes: block.record(entry),
+    }
+}
+
+/// A failure of the archive, as the store's reader reports it.
+pub(crate) fn failed(error: io::Error) -> StoreError {
+    StoreError::io("the archive", "read", error)
+}

@@ -1,0 +1,303 @@
+//! The seam between a queue and its older messages in an archive. The log is asked first, and the archive for what the log lacks.
+//!
+//! A failure of the archive is always an error. Any other answer would move a consumer past messages that still exist.
+
+use std::fmt::Debug;
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minimq_protocol::hash::tags_code;
+use minimq_protocol::message::RecordRef;
+
+use super::get::MAX_SCANNED;
+use super::{GetRequest, GetResult, GetStatus, MessageFilter, Reader};
+use crate::consume_queue::{Blocking, ReadError};
+use crate::error::StoreError;
+use crate::offset::QueueOffset;
+use crate::store::Store;
+
+/// A message in the archive.
+#[derive(Debug)]
+pub struct ArchivedRecord {
+    /// Its offset in its queue.
+    pub offset: i64,
+    /// The offset that it had in the log.
+    pub log_offset: i64,
+    /// Its store time.
+    pub stored_ms: i64,
+    /// The record, as the log had it.
+    pub bytes: Bytes,
+}
+
+/// Has the messages that the log has dropped.
+pub trait Archive: Debug + Send + Sync {
+    /// The offsets that it has of a queue, perhaps with holes. Never waits.
+    fn offsets(&self, topic: &str, queue_id: i32) -> Range<i64>;
+
+    /// Shows `visit` the messages from the request's offset on. It may stop after any of them.
+    ///
+    /// # Errors
+    /// [`ReadError::WouldBlock`] if the first is not in memory and `blocking` does not allow waiting. When the archive fails.
+    fn scan(
+        &self,
+        request: &GetRequest<'_>,
+        blocking: Blocking,
+        visit: &mut dyn FnMut(ArchivedRecord) -> ControlFlow<()>,
+    ) -> Result<(), ReadError>;
+
+    /// The message at an offset of a queue. May wait.
+    ///
+    /// # Errors
+    /// When the archive fails.
+    fn record(
+        &self,
+        topic: &str,
+        queue_id: i32,
+        offset: i64,
+    ) -> Result<Option<ArchivedRecord>, StoreError>;
+
+    /// The offset at which a queue reaches a time; `None` if all archived messages are older. May wait.
+    ///
+    /// # Errors
+    /// When the archive fails.
+    fn first_since(
+        &self,
+        topic: &str,
+        queue_id: i32,
+        time_ms: i64,
+    ) -> Result<Option<i64>, StoreError>;
+}
+
+/// Lets the store's reader reach into an archive. Only the first call counts.
+pub fn attach_archive(store: &Store, archive: Arc<dyn Archive>) {
+    store.reader().archive.get_or_init(|| archive);
+}
+
+/// One queue, for callers that must tell its local part from its archived part.
+#[derive(Clone, Copy, Debug)]
+pub struct Seam<'a> {
+    reader: &'a Reader,
+    topic: &'a str,
+    queue_id: i32,
+}
+
+impl Reader {
+    pub(super) fn seam<'a>(&'a self, topic: &'a str, queue_id: i32) -> Seam<'a> {
+        Seam {
+            reader: self,
+            topic,
+            queue_id,
+        }
+    }
+}
+
+impl<'a> Seam<'a> {
+    /// Of a queue, which need not exist.
+    #[must_use]
+    pub fn of(store: &'a Store, topic: &'a str, queue_id: i32) -> Self {
+        store.reader().seam(topic, queue_id)
+    }
+
+    /// The offsets that the archive has, if any. The log may still have some of them.
+    #[must_use]
+    pub fn archived(self) -> Option<Range<i64>> {
+        let offsets = self
+            .reader
+            .archive
+            .get()?
+            .offsets(self.topic, self.queue_id);
+        (!offsets.is_empty()).then_some(offsets)
+    }
+
+    /// The offsets that the local queue has. A store without that queue has none, at the archive's end.
+    #[must_use]
+    pub fn local(self) -> Range<i64> {
+        match self.reader.queues.get(self.topic, self.queue_id) {
+            Some(queue) if queue.max_offset() > 0 => queue.min_offset()..queue.max_offset(),
+            _ => self
+                .archived()
+                .map_or(0..0, |archived| archived.end..archived.end),
+        }
+    }
+
+    /// Whether only the archive has an offset.
+    #[must_use]
+    pub fn needs_archive(self, offset: i64) -> bool {
+        offset < self.local().start && self.archive_with(offset).is_some()
+    }
+
+    /// The archive, if it covers an offset.
+    pub(super) fn archive_with(self, offset: i64) -> Option<&'a dyn Archive> {
+        let archive = self.reader.archive.get()?;
+        self.archived()?.contains(&offset).then_some(&**archive)
+    }
+
+    /// The queue's first offset, given that of its local part.
+    pub(super) fn start(self, local_start: i64) -> i64 {
+        if local_start == 0 {
+            return 0;
+        }
+        self.archived()
+            .map_or(local_start, |archived| archived.start.min(local_start))
+    }
+
+    /// The archive's message at an offset. May wait for the archive.
+    ///
+    /// # Errors
+    /// When the archive fails.
+    pub fn archived_record(self, offset: i64) -> Result<Option<ArchivedRecord>, StoreError> {
+        match self.archive_with(offset) {
+            Some(archive) => archive.record(self.topic, self.queue_id, offset),
+            None => Ok(None),
+        }
+    }
+
+    /// As [`Reader::store_time`], without the archive.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn local_time(self, offset: i64) -> Result<Option<i64>, StoreError> {
+        let queue = self.reader.queues.get(self.topic, self.queue_id);
+        let Some(queue) = queue.filter(|queue| offset >= queue.min_offset()) else {
+            return Ok(None);
+        };
+        match queue.entry(offset)? {
+            Some(entry) if !entry.is_filler() => self.reader.time_at(entry.physical_offset),
+            _ => Ok(None),
+        }
+    }
+
+    pub(super) fn time(self, offset: i64) -> Result<Option<i64>, StoreError> {
+        match self.local_time(offset)? {
+            None => Ok(self.archived_record(offset)?.map(|record| record.stored_ms)),
+            time => Ok(time),
+        }
+    }
+
+    /// The offset at which the queue reaches a time. `None`: that is in its local part. May wait for the archive.
+    ///
+    /// # Errors
+    /// When the disk or the archive fails.
+    pub fn archived_since(self, time_ms: i64) -> Result<Option<i64>, StoreError> {
+        let (Some(archive), Some(archived)) = (self.reader.archive.get(), self.archived()) else {
+            return Ok(None);
+        };
+        let local = self.local();
+        let first_ms = self.local_time(local.start)?;
+        if first_ms.is_some_and(|first_ms| first_ms < time_ms || local.start <= archived.start) {
+            return Ok(None);
+        }
+        let end = if first_ms.is_some() {
+            local.start
+        } else {
+            local.end
+        };
+        let found = archive.first_since(self.topic, self.queue_id, time_ms)?;
+        Ok(found.map(|offset| offset.max(archived.start).min(end)))
+    }
+
+    /// As [`Reader::offset_by_time`], without the archive.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn nearest_local(self, time_ms: i64) -> Result<i64, StoreError> {
+        let start = self.local().start;
+        let Some(queue) = self.reader.queues.get(self.topic, self.queue_id) else {
+            return Ok(start);
+        };
+        let log_min = self.reader.log.min_offset().get();
+        let mut time_of = |at, _| self.reader.time_at(at).ok().flatten();
+        Ok(queue
+            .offset_by_time(time_ms, log_min, &mut time_of)?
+            .max(start))
+    }
+
+    pub(super) fn nearest(self, time_ms: i64) -> Result<i64, StoreError> {
+        // The log first: what the cleaner deletes during that search is then found in the archive.
+        let local = self.nearest_local(time_ms)?;
+        let later = match self.archived_since(time_ms)? {
+            Some(offset) => offset,
+            None if self.needs_archive(local - 1) => local,
+            None => return Ok(local),
+        };
+        let later_ms = self.time(later)?;
+        if later_ms.is_some_and(|later_ms| later_ms <= time_ms) {
+            return Ok(later);
+        }
+        let is_earlier_nearer = self.time(later - 1)?.is_some_and(|earlier_ms| {
+            later_ms
+                .is_none_or(|later_ms| time_ms.abs_diff(earlier_ms) <= time_ms.abs_diff(later_ms))
+        });
+        Ok(later - i64::from(is_earlier_nearer))
+    }
+
+    /// As [`Reader::get`], for an offset within the queue that the log lacks.
+    pub(super) fn get(
+        self,
+        request: &GetRequest<'_>,
+        filter: &mut dyn MessageFilter,
+        blocking: Blocking,
+        out: &mut Vec<Bytes>,
+    ) -> Result<GetResult, ReadError> {
+        let offset = request.offset.get();
+        let local = self.local();
+        let start = self.start(local.start);
+        // Unless the archive has more, the consumer steps over a hole. `OffsetTooSmall` would make it drop what it has fetched.
+        let after_hole = if offset < start {
+            start
+        } else {
+            local.start.max(offset + 1)
+        };
+        let mut result = GetResult {
+            status: GetStatus::NoMatchedMessage,
+            next_begin_offset: QueueOffset(after_hole),
+            min_offset: QueueOffset(start),
+            max_offset: QueueOffset(local.end),
+            count: 0,
+            bytes: 0,
+            behind_bytes: 0,
+            suggest_pulling_from_slave: false,
+        };
+        // Not `archive_with`: a floor that has risen since `start` was read must not look like a hole up to the local part.
+        let has_more = offset >= start
+            && self
+                .archived()
+                .is_some_and(|archived| offset < archived.end);
+        let Some(archive) = self.reader.archive.get().filter(|_| has_more) else {
+            return Ok(result);
+        };
+        // The records are in memory by the time that they are counted.
+        let limits = self.reader.limits();
+        let max_count = request.max_count.min(limits.memory_count);
+        let max_bytes = request.max_bytes.min(limits.memory_bytes);
+        let log_end = self.reader.log.max_offset().get();
+        let mut unscanned = MAX_SCANNED.max(max_count);
+        archive.scan(request, blocking, &mut |record| {
+            let is_full = result.count > 0
+                && (result.count >= max_count || result.bytes + record.bytes.len() > max_bytes);
+            if is_full || unscanned == 0 || record.offset >= local.end {
+                return ControlFlow::Break(());
+            }
+            unscanned -= 1;
+            result.next_begin_offset = QueueOffset(record.offset + 1);
+            result.behind_bytes = log_end - record.log_offset;
+            if passes(filter, &record.bytes) {
+                result.status = GetStatus::Found;
+                result.count += 1;
+                result.bytes += record.bytes.len();
+                out.push(record.bytes);
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(result)
+    }
+}
+
+fn passes(filter: &mut dyn MessageFilter, record: &[u8]) -> bool {
+    if filter.matches_all() {
+        return true;
+    }
+    let tags = RecordRef::parse_slice(record).map(|record| tags_code(record.tags()));
+    filter.matches_entry(tags.ok(), None) && filter.matches_record(record)
+}
