@@ -139,6 +139,15 @@ pub(crate) fn count_as(number: impl ToString, one: &str, several: &str) -> Strin
     format!("{number} {words}")
 }
 
+/// `36 hours`, `30 days`.
+pub(crate) fn hours(hours: i64) -> String {
+    if hours > 0 && hours % 24 == 0 {
+        count(hours / 24, "day")
+    } else {
+        count(hours, "hour")
+    }
+}
+
 /// `1.5 GiB`.
 pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];

@@ -75,6 +75,13 @@ pub(crate) fn duration(text: &str) -> Result<std::time::Duration, String> {
         .ok_or_else(|| format!("\"{text}\" is not a length of time: use 500ms, 90s, 1h30m or 300d"))
 }
 
+/// A [`duration`] that is one or more whole hours.
+pub(crate) fn whole_hours(text: &str) -> Option<u128> {
+    let hour = std::time::Duration::from_secs(3600).as_nanos();
+    let length = duration(text).ok()?.as_nanos();
+    (length > 0 && length.is_multiple_of(hour)).then_some(length / hour)
+}
+
 /// As [`moment`], for resetting offsets. These requests have a special value for the end.
 pub(crate) fn reset_target(text: &str) -> Result<i64, String> {
     if is_now(text) {

@@ -96,6 +96,7 @@ impl Audit {
         }
         let mut scanner = LogScanner::over(log.clone(), self.position);
         let scanned = scanner.each(confirmed, |record| {
+            model.floors.read(record);
             self.check_numbering(record);
             check_content(record, model);
             let at = record.physical_offset();
@@ -161,6 +162,7 @@ impl Audit {
                 continue;
             };
             self.compare_queue_ends(host);
+            super::floors::check_queues(host.broker());
             let own = content_of(journal.tables());
             let epochs = host.broker().store.log_store().epochs();
             let epoch = epochs.map(|own| own.last_epoch(PhysicalOffset(at + 1)));

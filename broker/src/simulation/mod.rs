@@ -7,6 +7,7 @@
 //! | `host` | one broker with its own clock, disk and runtime |
 //! | `network` | what a broker reaches of the others and of the name servers |
 //! | `producers`, `consumers`, `operators` | the work |
+//! | `floors` | purges, and their invariants |
 //! | `faults` | what goes wrong |
 //! | `model` | what clients were told, and the invariants |
 //! | `audit` | reads the confirmed log, and compares the members |
@@ -17,6 +18,7 @@
 mod audit;
 mod consumers;
 mod faults;
+mod floors;
 mod host;
 mod model;
 mod network;

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::message::MessageView;
 
+use super::floors::FloorModel;
+
 /// The first is never deleted, and is of type PRIORITY.
 pub(super) const TOPICS: [&str; 2] = ["Kept", "Deleted"];
 
@@ -86,6 +88,7 @@ pub(super) struct Model {
     pub(super) questions: Vec<Question>,
     /// How often each topic was deleted in the confirmed log.
     pub(super) deletions: BTreeMap<&'static str, usize>,
+    pub(super) floors: FloorModel,
     /// How often an operator has tried to delete a topic.
     pub(super) deletions_begun: usize,
     /// Some member has deleted its log below this offset.
@@ -140,12 +143,14 @@ impl Model {
     /// The first thing that has to happen and has not.
     pub(super) fn missing(&self) -> Option<String> {
         let mut messages = self.messages.iter().enumerate();
-        messages.find_map(|(number, message)| {
-            Some(format!(
-                "message {number} {}: {message:?}",
-                self.lack_of(number, message)?
-            ))
-        })
+        messages
+            .find_map(|(number, message)| {
+                Some(format!(
+                    "message {number} {}: {message:?}",
+                    self.lack_of(number, message)?
+                ))
+            })
+            .or_else(|| self.floors.missing())
     }
 
     fn lack_of(&self, number: usize, message: &Message) -> Option<String> {
@@ -166,7 +171,10 @@ impl Model {
         let lacks = |group: &&str| {
             let has_expired =
                 *message.retried_at.get(group).unwrap_or(&arrived_at) < self.expired_below;
+            let is_purged = !message.retried_at.contains_key(group)
+                && arrived_at < self.floors.below(message.topic);
             !message.finished_by.contains(group)
+                && !is_purged
                 && !has_expired
                 && (*group != FILTERED || passes_filter(number))
         };

@@ -19,6 +19,7 @@ use super::{Client, Request, Work};
 /// The kinds of work, and how often each is chosen.
 pub(super) const WORK: &[(Work, usize)] = &[
     (change_topic, 1),
+    (super::floors::purge, 1),
     (change_group, 1),
     (replay_dead_letters, 1),
     (deploy_filter, 1),

@@ -112,6 +112,11 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::DELETE_SUBSCRIPTIONGROUP, &["groupName"]),
     (request::GET_CONSUME_STATS, &["consumerGroup"]),
     (request::DELETE_TOPIC_IN_BROKER, &["topic"]),
+    (request::PURGE_TOPIC, &["topic", "before"]),
+    (request::GET_ARCHIVE_STATUS, &[]),
+    (request::VERIFY_ARCHIVE, &[]),
+    (request::ADOPT_ARCHIVE, &[]),
+    (request::FIND_ARCHIVE_ORPHANS, &[]),
     (
         request::INVOKE_BROKER_TO_RESET_OFFSET,
         &["topic", "group", "timestamp"],

@@ -11,6 +11,7 @@ mod damaged_journal;
 mod dead_letters;
 mod delays;
 mod epochs;
+mod floors;
 mod in_sync;
 mod journal;
 mod journal_failover;

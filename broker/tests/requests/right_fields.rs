@@ -366,6 +366,12 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
             0,
         ),
         (with(DELETE_SUBSCRIPTIONGROUP, &[("groupName", "G2")]), 0),
+        (of_topic(GET_ARCHIVE_STATUS), 0),
+        // This broker has no archive.
+        (of_topic(VERIFY_ARCHIVE), 1),
+        (Command::request(ADOPT_ARCHIVE), 1),
+        (Command::request(FIND_ARCHIVE_ORPHANS), 1),
+        (of_topic(PURGE_TOPIC), 0),
         (of_topic(DELETE_TOPIC_IN_BROKER), 0),
     ]
 }

@@ -125,11 +125,11 @@ fn with(code: i32, fields: &[(&str, &str)]) -> Command {
         })
 }
 
-fn by_offset(at: i64) -> Command {
+pub(super) fn by_offset(at: i64) -> Command {
     with(VIEW_MESSAGE_BY_ID, &[("offset", &at.to_string())])
 }
 
-fn by_key(topic: &str) -> Command {
+pub(super) fn by_key(topic: &str) -> Command {
     with(
         QUERY_MESSAGE,
         &[("topic", topic), ("key", "k"), ("maxNum", "9")],

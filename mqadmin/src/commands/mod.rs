@@ -41,6 +41,7 @@ mod quotas;
 pub(crate) mod ranking;
 pub(crate) mod receiving;
 pub(crate) mod replication;
+mod retention;
 pub(crate) mod sending;
 pub(crate) mod shape;
 pub(crate) mod statistics;
@@ -81,6 +82,7 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static CommandSpec>)> {
             ],
         ),
         family("Topics", &[topics::COMMANDS, allocation::COMMANDS]),
+        family("Retention and the archive", &[retention::COMMANDS]),
         family(
             "Consumer and producer groups",
             &[

@@ -41,7 +41,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             optional(
                 'a',
                 "attributes",
-                "Changes such as +message.type=FIFO or -message.type, several with ,",
+                "Changes such as +reserve.time=30d or -message.type, several with ,",
             ),
             long(
                 "patch",
@@ -205,15 +205,27 @@ fn changed(cx: &Context, base: TopicConfig, all: bool) -> Result<TopicConfig, Fa
     Ok(topic)
 }
 
+/// Checks changes of attributes, and turns a `reserve.time` such as `30d` into the hours that brokers take.
+fn with_hours(changes: &str) -> Result<String, Failure> {
+    const KEY: &str = "+reserve.time";
+    let parsed = attribute_changes(changes).map_err(Failure::Usage)?;
+    let Some(time) = parsed.get(KEY).filter(|time| time.parse::<i64>().is_err()) else {
+        return Ok(changes.to_owned());
+    };
+    let hours = crate::when::whole_hours(time).ok_or_else(|| {
+        Failure::Usage(format!(
+            "the attribute reserve.time is {time}, it must be one or more whole hours: use 36, 36h, 30d or 52w"
+        ))
+    })?;
+    Ok(changes.replace(&format!("{KEY}={time}"), &format!("{KEY}={hours}")))
+}
+
 async fn update(cx: &Context) -> Outcome {
     let name = cx.text("topic")?;
     let patch = cx.flag("patch");
     let whole = changed(cx, TopicConfig::new(name), true)?;
-    let changes = cx.optional("attributes");
-    changes
-        .map(attribute_changes)
-        .transpose()
-        .map_err(Failure::Usage)?;
+    let changes = cx.optional("attributes").map(with_hours).transpose()?;
+    let changes = changes.as_deref();
     let mut brokers = cx.brokers().await?;
     if cx.flag("existing") {
         let route = cx.admin.topic_route(name).await?.data;

@@ -18,6 +18,7 @@ mod quotas;
 mod reading;
 mod replication;
 mod results;
+mod retention;
 mod roster;
 mod samples;
 mod search;

@@ -95,6 +95,8 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     groups.sort_by_cached_key(|group| (Reverse(behind(group)), group.clone()));
     let lists = ["name", "groups", "queues"];
     let (groups, other_groups) = part_below(Some("groups"), &groups, fields, "/topic", &lists);
+    let (retention, of_archives) = super::retention::section(cx, topic).await?;
+    missing.extend(of_archives);
     let total = Total::of(&stats);
     let places = cx.places(None).await?;
     let queues: Vec<_> = stats.offset_table.iter().collect();
@@ -132,6 +134,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
                 groups.iter().map(|group| vec![group_link(group), html! { (behind(group).map_or("–".to_owned(), number)) }])))
         }
         (other_groups)
+        (retention)
         h2 #queues { "Queues" }
         (table(&[Column::Text("Queue"), Column::Number("First offset"), Column::Number("Next offset"), Column::Whole("Last message")], queues))
         (other_queues)

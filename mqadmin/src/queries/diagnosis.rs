@@ -1,6 +1,7 @@
 //! Finds the problems of a cluster, and says why they matter and what to do.
 
 mod dedup;
+mod archive;
 mod deployed;
 mod group_settings;
 mod groups;
@@ -101,6 +102,7 @@ pub(crate) async fn look(cx: &Context) -> Result<Diagnosis, Failure> {
     let alive = brokers(cx, &places, apart, &mut found).await;
     replicas::absent(cx, &places, &mut found).await;
     replicas::accounts(cx, &alive, &mut found).await;
+    archive::examine(cx, &alive, &mut found).await;
     filter_servers(cx, &places, &mut found).await;
     own_figures(cx, &alive, &mut found).await;
     quotas::examine(cx, &alive, &places, &mut found).await;

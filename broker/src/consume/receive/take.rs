@@ -450,14 +450,29 @@ impl GroupWorker {
         for &id in ids {
             let (topic, queue_id) = self.stored_as(id);
             let floor = self.receives.positions.floor_offset(topic, queue_id);
-            let ends = self.queue(id, |queue| {
-                let gone = queue.pending_below(floor);
-                gone.map(|(offsets, _)| (id, Step::End(offsets)))
-                    .collect::<Vec<_>>()
+            let gone = self.queue(id, |queue| {
+                Vec::from_iter(queue.pending_below(floor).map(|(offsets, _)| offsets))
             });
-            if let Some(ends) = ends.filter(|ends| !ends.is_empty()) {
-                // The topic may have been deleted meanwhile.
-                self.write(Steps(ends), || floors.first(topic, queue_id) >= floor)?;
+            let gone = gone.unwrap_or_default();
+            let count: u64 = gone
+                .iter()
+                .map(|offsets| offsets.end.abs_diff(offsets.start))
+                .sum();
+            let steps = Steps(
+                gone.into_iter()
+                    .map(|offsets| (id, Step::End(offsets)))
+                    .collect(),
+            );
+            // The topic may have been deleted meanwhile.
+            if count > 0
+                && self
+                    .write(steps, || floors.first(topic, queue_id) >= floor)?
+                    .is_some()
+            {
+                self.receives
+                    .workers
+                    .lost
+                    .fetch_add(count, Ordering::Relaxed);
             }
         }
         Ok(())

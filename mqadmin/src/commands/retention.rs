@@ -1,0 +1,316 @@
+//! Purges topics, and shows and tends the archives of brokers.
+
+use minimq_protocol::body::{ArchiveOrphans, ArchiveStatus, TopicRetention};
+use serde_json::json;
+
+use super::internals::chosen;
+use crate::columns::{Cell, Column, json_rows, same, shown};
+use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional, required};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::report::{Colour, Report};
+use crate::text;
+
+const BROKER: Opt = optional(
+    'b',
+    "brokerAddr",
+    "The broker, name or host:port; without -b and -c: all",
+);
+const CLUSTER: Opt = optional('c', "clusterName", "All masters of this cluster");
+const MASTER: Opt = required('b', "brokerAddr", "The master, name or host:port");
+const TOPIC: Opt = optional('t', "topic", "Only this topic");
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "purgeTopic",
+        about: "Remove a topic's messages, and keep its groups and offsets",
+        example: "purgeTopic -t Orders --before -7d",
+        options: &[
+            required('t', "topic", "The topic"),
+            long(
+                "before",
+                Kind::Optional,
+                "Only the messages that were stored before this time",
+            ),
+            BROKER,
+            CLUSTER,
+        ],
+        danger: Some("removes the messages for all groups, also from the archive"),
+        run: |cx| Box::pin(purge(cx)),
+    },
+    CommandSpec {
+        name: "archiveStatus",
+        about: "Show how far back topics reach, and whether the archive works",
+        example: "archiveStatus -t Orders",
+        options: &[TOPIC, BROKER, CLUSTER],
+        danger: None,
+        run: |cx| Box::pin(status(cx)),
+    },
+    CommandSpec {
+        name: "archiveVerify",
+        about: "Read the archive, and list the segments that are missing or damaged",
+        example: "archiveVerify -b broker-a",
+        options: &[TOPIC, BROKER, CLUSTER],
+        danger: None,
+        run: |cx| Box::pin(verify(cx)),
+    },
+    CommandSpec {
+        name: "archiveAdopt",
+        about: "Make a restored broker the owner of its archive",
+        example: "archiveAdopt -b broker-a",
+        options: &[MASTER],
+        danger: Some(
+            "takes the archive from its present owner, and lets this broker delete from it",
+        ),
+        run: |cx| Box::pin(adopt(cx)),
+    },
+    CommandSpec {
+        name: "archiveOrphans",
+        about: "List the objects in the archive that a broker does not use",
+        example: "archiveOrphans -b broker-a",
+        options: &[MASTER],
+        danger: None,
+        run: |cx| Box::pin(list_orphans(cx)),
+    },
+    CommandSpec {
+        name: "archiveClean",
+        about: "Delete the objects that archiveOrphans lists",
+        example: "archiveClean -b broker-a",
+        options: &[MASTER],
+        danger: Some("deletes the objects in the archive that this broker does not use"),
+        run: |cx| Box::pin(remove_orphans(cx)),
+    },
+];
+
+/// The brokers that the options select. With `-t`, only those that have the topic.
+async fn brokers(cx: &Context) -> Result<Vec<String>, Failure> {
+    let (Some(topic), None) = (cx.optional("topic"), cx.optional("brokerAddr")) else {
+        let brokers = chosen(cx).await?;
+        if brokers.is_empty() {
+            return Err(Failure::Unreached("no master is registered".to_owned()));
+        }
+        return Ok(brokers);
+    };
+    let mut masters = cx.masters(cx.optional("clusterName")).await?;
+    let route = cx.admin.topic_route(topic).await?;
+    masters.retain(|master| route.each_broker().any(|(name, _)| name == master.broker));
+    if masters.is_empty() {
+        let why = format!(
+            "none of these masters has topic {topic}: `mqadmin topicRoute -t {topic} -l` shows its brokers"
+        );
+        return Err(if cx.reach.unreached_count() > 0 {
+            Failure::Unreached(why)
+        } else {
+            Failure::NotFound(why)
+        });
+    }
+    Ok(masters.into_iter().map(|master| master.addr).collect())
+}
+
+async fn purge(cx: &Context) -> Outcome {
+    let topic = cx.text("topic")?;
+    let before = cx.time("before")?;
+    if before.is_some_and(|before| before < 0) {
+        return Err(Failure::Usage(
+            "--before is earlier than 1970: give a time such as -1h or -1d".to_owned(),
+        ));
+    }
+    let brokers = brokers(cx).await?;
+    let (done, missing) = cx
+        .each(&brokers, |addr| cx.admin.purge_topic(addr, topic, before))
+        .await?;
+    let counts = done
+        .iter()
+        .map(|(addr, count)| json!({ "addr": addr, "messages": count }));
+    let lines = done.iter().map(|(addr, count)| {
+        format!(
+            "{addr}: purged {} of topic {topic}",
+            text::count(count, "message")
+        )
+    });
+    let json = json!({ "topic": topic, "before": before, "brokers": Vec::from_iter(counts) });
+    Ok(Report::new(json).lines(lines).missing(missing))
+}
+
+fn size(bytes: i64) -> String {
+    text::size(bytes.unsigned_abs())
+}
+
+fn time(ms: Option<i64>) -> Cell {
+    shown(ms, ms.map_or("-".to_owned(), text::time_or_na))
+}
+
+const COLUMNS: &[Column<TopicRetention>] = &[
+    ("#Topic", "topic", |one| same(one.topic.as_str())),
+    ("#Keeps", "hours", |one| {
+        shown(one.hours, text::hours(one.hours))
+    }),
+    ("", "archived", |one| same(one.is_archived)),
+    ("#On Disk Since", "localFirst", |one| {
+        time(one.local_first_ms)
+    }),
+    ("#In Archive Since", "archiveFirst", |one| {
+        time(one.archive_first_ms)
+    }),
+    ("", "archiveLast", |one| time(one.archive_last_ms)),
+    ("#Segments", "segments", |one| same(one.segments)),
+    ("#Archived", "messages", |one| same(one.messages)),
+    ("#Size", "bytes", |one| shown(one.bytes, size(one.bytes))),
+    ("#Waiting", "waitingMessages", |one| {
+        same(one.waiting_messages)
+    }),
+    ("", "waitingSince", |one| time(one.waiting_since_ms)),
+    ("#Lost", "lostMessages", |one| {
+        same(one.lost_messages).colour_row_if(one.lost_messages > 0, Colour::Red)
+    }),
+];
+
+async fn status(cx: &Context) -> Outcome {
+    let brokers = brokers(cx).await?;
+    let (told, missing) = cx
+        .each(&brokers, |addr| {
+            cx.admin.archive_status(addr, cx.optional("topic"))
+        })
+        .await?;
+    let mut report = Report::default();
+    let mut json = Vec::new();
+    for (addr, status) in &told {
+        report = add_status(report, addr, status);
+        json.push(json!({
+            "addr": addr,
+            "location": status.location,
+            "readOnly": status.is_read_only,
+            "trouble": status.trouble,
+            "heldBytes": status.held_bytes,
+            "localHours": status.local_hours,
+            "topics": json_rows(&status.topics, COLUMNS),
+        }));
+    }
+    Ok(report.with_json(json.into()).missing(missing))
+}
+
+fn add_status(report: Report, addr: &str, status: &ArchiveStatus) -> Report {
+    let archive = match &status.location {
+        Some(location) if status.is_read_only => format!("archive in {location} (read-only)"),
+        Some(location) => format!("archive in {location}"),
+        None => "no archive (archiveLocation)".to_owned(),
+    };
+    let heading = format!(
+        "{addr}: {} on disk, {archive}",
+        text::hours(status.local_hours)
+    );
+    let mut report = report.painted(Colour::Bold, heading);
+    if let Some(trouble) = &status.trouble {
+        report = report.painted(Colour::Red, format!("TROUBLE: {trouble}"));
+    }
+    if status.held_bytes > 0 {
+        let held = format!(
+            "{} of old log files wait for the archive.",
+            size(status.held_bytes)
+        );
+        report = report.painted(Colour::Yellow, held);
+    }
+    if status.topics.is_empty() {
+        return report.line("No topic has a reserve.time.");
+    }
+    report.columns(&status.topics, COLUMNS)
+}
+
+async fn verify(cx: &Context) -> Outcome {
+    let brokers = brokers(cx).await?;
+    let (told, missing) = cx
+        .each(&brokers, |addr| {
+            cx.admin.verify_archive(addr, cx.optional("topic"))
+        })
+        .await?;
+    let mut report = Report::default();
+    let mut json = Vec::new();
+    for (addr, check) in &told {
+        report = report.line(format!(
+            "{addr}: checked {} with {} ({}), {}",
+            text::count(check.segments, "segment"),
+            text::count(check.messages, "message"),
+            size(check.bytes),
+            text::count(check.faults.len(), "fault"),
+        ));
+        let mut faults = Vec::new();
+        for fault in &check.faults {
+            report = report.painted(Colour::Red, format!("  {}: {}", fault.object, fault.reason));
+            faults.push(json!({ "object": fault.object, "reason": fault.reason }));
+        }
+        if !faults.is_empty() {
+            report = report.partly(format!(
+                "the archive of {addr} has {}: put the objects back from a copy, or give them up with `mqadmin purgeTopic --before`",
+                text::count(faults.len(), "fault")
+            ));
+        }
+        json.push(json!({
+            "addr": addr,
+            "sound": faults.is_empty(),
+            "segments": check.segments,
+            "messages": check.messages,
+            "bytes": check.bytes,
+            "faults": faults,
+        }));
+    }
+    Ok(report.with_json(json.into()).missing(missing))
+}
+
+async fn adopt(cx: &Context) -> Outcome {
+    let addr = cx.broker_addr(cx.text("brokerAddr")?).await?;
+    let adopted = cx.admin.adopt_archive(&addr).await?;
+    let json = json!({
+        "addr": addr,
+        "added": adopted.added,
+        "dropped": adopted.dropped,
+        "skippedTopics": adopted.skipped_topics,
+    });
+    let skipped = adopted.skipped_topics.iter().map(|topic| {
+        format!("the segments of topic {topic} are left as orphans: to read them, set its reserve.time and repeat this command")
+    });
+    let line = format!(
+        "{addr} owns its archive: {} added, {} no longer there",
+        text::count(adopted.added, "segment"),
+        adopted.dropped
+    );
+    Ok(Report::new(json).line(line).with_warnings(skipped))
+}
+
+async fn list_orphans(cx: &Context) -> Outcome {
+    let addr = cx.broker_addr(cx.text("brokerAddr")?).await?;
+    Ok(orphans_report(
+        &addr,
+        "found",
+        &cx.admin.archive_orphans(&addr).await?,
+    ))
+}
+
+async fn remove_orphans(cx: &Context) -> Outcome {
+    let addr = cx.broker_addr(cx.text("brokerAddr")?).await?;
+    Ok(orphans_report(
+        &addr,
+        "deleted",
+        &cx.admin.remove_archive_orphans(&addr).await?,
+    ))
+}
+
+fn orphans_report(addr: &str, done: &str, orphans: &ArchiveOrphans) -> Report {
+    let objects = orphans
+        .objects
+        .iter()
+        .map(|object| json!({ "name": object.name, "bytes": object.bytes }));
+    let json = json!({ "addr": addr, "count": orphans.count, "bytes": orphans.bytes, "objects": Vec::from_iter(objects) });
+    let lines = orphans
+        .objects
+        .iter()
+        .map(|object| format!("  {} ({})", object.name, size(object.bytes)));
+    let unlisted = orphans.count.saturating_sub(orphans.objects.len() as i64);
+    Report::new(json)
+        .line(format!(
+            "{addr}: {done} {} ({})",
+            text::count(orphans.count, "orphan"),
+            size(orphans.bytes)
+        ))
+        .lines(lines)
+        .lines((unlisted > 0).then(|| format!("  and {unlisted} more")))
+}

@@ -1,0 +1,106 @@
+//! Finds archives that do not work or have gaps, and topics whose time differs between brokers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minimq_protocol::body::ArchiveStatus;
+
+use super::{Finding, Severity, UNWELL, finding};
+use crate::context::{Context, Place};
+use crate::text;
+
+pub(super) async fn examine(cx: &Context, alive: &[&Place], found: &mut Vec<Finding>) {
+    let answers = cx
+        .all(alive, |place| cx.admin.archive_status(&place.addr, None))
+        .await;
+    let mut masters = Vec::new();
+    for (place, answer) in alive.iter().zip(answers) {
+        // Brokers of RocketMQ and of earlier releases have no archive.
+        let Ok(status) = answer else { continue };
+        trouble(place, &status, found);
+        if place.id == 0 {
+            found.extend(gaps(place, &status));
+            masters.push((*place, status));
+        }
+    }
+    different_times(cx, &masters, found).await;
+}
+
+fn trouble(place: &Place, status: &ArchiveStatus, found: &mut Vec<Finding>) {
+    let Some(trouble) = &status.trouble else {
+        return;
+    };
+    let who = format!("{} ({}) at {}", place.broker, place.id, place.addr);
+    // The broker's health has the same reason, without a remedy.
+    found.retain(|one| !(one.kind == UNWELL && one.what == who && one.reason == *trouble));
+    let (kind, remedy) = if status.is_read_only {
+        (
+            "archive not adopted",
+            format!(
+                "if no other broker uses this archive any more, run `mqadmin archiveAdopt -b {}`",
+                place.broker
+            ),
+        )
+    } else {
+        (
+            "archive failing",
+            "see that every member of the set can read and write archiveLocation before its disk fills up; `mqadmin archiveStatus` shows what waits".to_owned(),
+        )
+    };
+    found.push(finding(Severity::Error, kind, who, trouble, remedy));
+}
+
+fn gaps(place: &Place, status: &ArchiveStatus) -> impl Iterator<Item = Finding> {
+    let incomplete = status.topics.iter().filter(|topic| topic.lost_messages > 0);
+    incomplete.map(|topic| {
+        finding(
+            Severity::Warning,
+            "gap in the archive",
+            format!("topic {} at {}: {}", topic.topic, place.broker, text::count(topic.lost_messages, "message")),
+            "they were damaged or had left the log before they could be archived, so readers skip them",
+            "with archiveWhenDiskFull=HOLD, a broker keeps its log until it is archived; a backup may still have the messages",
+        )
+    })
+}
+
+async fn different_times(
+    cx: &Context,
+    masters: &[(&Place, ArchiveStatus)],
+    found: &mut Vec<Finding>,
+) {
+    let mut times: BTreeMap<(&str, &str), BTreeMap<&str, i64>> = BTreeMap::new();
+    for (place, status) in masters {
+        for topic in &status.topics {
+            let of_topic = times.entry((&place.cluster, &topic.topic)).or_default();
+            of_topic.insert(&place.broker, topic.hours);
+        }
+    }
+    if masters.len() < 2 || times.is_empty() {
+        return;
+    }
+    // A broker does not list a topic that lacks the attribute there.
+    let tables = cx
+        .all(masters, |(place, _)| cx.admin.topic_configs(&place.addr))
+        .await;
+    for ((cluster, topic), mut hours) in times {
+        for ((place, status), table) in masters.iter().zip(&tables) {
+            let has_topic = table
+                .as_ref()
+                .is_ok_and(|table| table.topic_config_table.contains_key(topic));
+            if has_topic && place.cluster == cluster {
+                hours.entry(&place.broker).or_insert(status.local_hours);
+            }
+        }
+        if BTreeSet::from_iter(hours.values()).len() > 1 {
+            let each = hours
+                .iter()
+                .map(|(broker, hours)| format!("{} at {broker}", text::hours(*hours)));
+            found.push(finding(
+                Severity::Warning,
+                "retention differs",
+                format!("topic {topic}: {}", Vec::from_iter(each).join(", ")),
+                "how long a message is kept depends on the broker that gets it",
+                format!("`mqadmin updateTopic -c {cluster} -t {topic} --existing --patch -a +reserve.time=TIME` sets one time"),
+            ));
+        }
+    }
+}
