@@ -365,7 +365,7 @@ async fn messages_expire_and_are_purged_on_a_full_disk() {
     time.manual.set_ms(time.start + 2 * HOUR);
     send(&broker, 0).await;
     let space = disk.space(broker.folder.path()).unwrap();
-    disk.set_capacity(space.total - space.free);
+    disk.set_capacity(Some(space.total - space.free));
     let filler = send_request("Other", &[], &"x".repeat(9000));
     while broker.call(filler.clone()).await.code == 0 {}
     time.manual.set_ms(time.start + 3 * HOUR);
@@ -373,7 +373,7 @@ async fn messages_expire_and_are_purged_on_a_full_disk() {
     until_async("the expiry", async || min().await == 1).await;
     done(&broker, purge("T")).await;
     assert_eq!(min().await, 2);
-    disk.set_capacity(space.total);
+    disk.set_capacity(None);
     broker.stop().await;
 }
 

@@ -240,7 +240,7 @@ async fn verify(cx: &Context) -> Outcome {
         }
         if !faults.is_empty() {
             report = report.partly(format!(
-                "the archive of {addr} has {}: put the objects back from a copy, or give them up with `mqadmin purgeTopic --before`",
+                "the archive of {addr} has {}: put the objects back from a copy, or give their messages up: delete them, and run `mqadmin archiveAdopt`",
                 text::count(faults.len(), "fault")
             ));
         }
@@ -266,7 +266,7 @@ async fn adopt(cx: &Context) -> Outcome {
         "skippedTopics": adopted.skipped_topics,
     });
     let skipped = adopted.skipped_topics.iter().map(|topic| {
-        format!("the segments of topic {topic} are left as orphans: to read them, set its reserve.time and repeat this command")
+        format!("the segments of topic {topic} are left as orphans: to read them, create it with its reserve.time and repeat this command")
     });
     let line = format!(
         "{addr} owns its archive: {} added, {} no longer there",

@@ -14,7 +14,7 @@ use minimq_store::internal::Seam;
 use minimq_store::{AppendResult, PhysicalOffset, QueueOffset};
 
 use crate::base::{Mutex, Refusal, rank};
-use crate::log::records::{first_topic, local_log_offset, message_at, read_bytes};
+use crate::log::records::{first_topic, is_below_floor, local_log_offset, message_at, read_bytes};
 
 use super::Retries;
 use super::dead_letters::is_open;
@@ -245,7 +245,10 @@ impl Retries {
         let bytes = read_bytes(&self.store, known.place.clone())?;
         let record = bytes.and_then(|bytes| MessageView::parse(bytes).ok());
         Ok(record.filter(|letter| {
-            letter.body_crc_holds() && letter.topic() == topic && entry(letter) == *known
+            letter.body_crc_holds()
+                && letter.topic() == topic
+                && entry(letter) == *known
+                && !is_below_floor(&self.store, letter)
         }))
     }
 
