@@ -49,11 +49,11 @@ impl Broker {
                     .trouble(&name_servers_of(&self.config.get()))
             })
             .map(Trouble::new)
-            // Producers and consumers are served all the same.
-            .or_else(|| Some(Trouble::new(self.retention.trouble()?).waiting()))
             // All members share the archive. If its outage made them unready, it would stop every topic.
             .or_else(|| Some(Trouble::new(self.archiver.trouble()?).waiting()))
             .or_else(|| Some(Trouble::new(self.archive_reads.failure()?).waiting()))
+            // Producers and consumers are served all the same.
+            .or_else(|| Some(Trouble::new(self.retention.trouble()?).waiting()))
             // A filter server may be started only when its broker is ready.
             .or_else(|| Some(Trouble::new(self.filters.trouble()?).waiting()))
     }

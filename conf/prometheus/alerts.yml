@@ -100,6 +100,19 @@ groups:
         annotations:
           summary: "The filter {{ $labels.class_name }} of group {{ $labels.consumer_group }} fails on messages of {{ $labels.topic }}"
 
+      - alert: MinimqArchiveFails
+        expr: minimq_archive_failing > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Broker {{ $labels.node_id }} cannot use its archive, so its disk may fill up; mqadmin archiveStatus says why"
+
+      - alert: MinimqArchiveLosesMessages
+        expr: delta(minimq_archive_lost_messages[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages have left the log of {{ $labels.node_id }} without reaching its archive; mqadmin archiveStatus names the topics"
+
       - alert: MinimqDamagedRecords
         expr: minimq_damaged_parts > 0
         labels: {severity: warning}

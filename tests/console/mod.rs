@@ -8,5 +8,6 @@ mod guards;
 mod overview;
 mod pages;
 mod remedies;
+mod retention;
 pub(crate) mod scene;
 mod settings;

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Runs the interoperability suites against our own binaries: clusters on free ports, in temporary folders.
-# against-ours.sh [GROUP...], a group being main, one, acl, tls, filter, pairs or failover (all of them); the binaries must be built (cargo build --bins).
+# against-ours.sh [GROUP...], a group being main, one, acl, tls, filter, pairs, archive or failover (all of them); the binaries must be built (cargo build --bins).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 bin=$PWD/${BIN:-target/debug}
 groups=("$@")
-[ ${#groups[@]} -gt 0 ] || groups=(main one acl tls filter pairs failover)
+[ ${#groups[@]} -gt 0 ] || groups=(main one acl tls filter pairs archive failover)
 
 root=$(mktemp -d)
 stop_all() {
@@ -15,6 +15,7 @@ stop_all() {
     [ -f "$file" ] || continue
     local pid; pid=$(cat "$file")
     kill "$pid" 2>/dev/null || true
+    kill -CONT "$pid" 2>/dev/null || true # a suite may have ended while it had stopped the process
     for _ in $(seq 200); do kill -0 "$pid" 2>/dev/null || break; sleep 0.05; done
     rm -f "$file"
   done
@@ -161,11 +162,15 @@ for group in "${groups[@]}"; do
         done
       done
       ;;
+    archive)
+      source tests/interop/archive.sh
+      archive
+      ;;
     failover)
       source tests/interop/failover.sh
       failover
       ;;
-    *) echo "no group $group: main, one, acl, tls, filter, pairs or failover"; exit 1 ;;
+    *) echo "no group $group: main, one, acl, tls, filter, pairs, archive or failover"; exit 1 ;;
   esac
   stop_all
 done

@@ -63,9 +63,9 @@ for client in $clients; do
   jvm=(-Duser.home="$scratch" -Drocketmq.client.logRoot="$scratch/logs")
   [ "$client" = "${client%-rocketmq}" ] || jvm+=(-Drocketmq.serialize.type=ROCKETMQ)
   case $client in
-    java4) version=$java4 suites_of="$both mqadmin filter blocked deployed" ;;
+    java4) version=$java4 suites_of="$both mqadmin filter archive blocked deployed" ;;
     java4-rocketmq) version=$java4 suites_of="$both mqadmin filter" jvm+=(-Drocketmq.message.compressType=LZ4) ;;
-    java5*) version=$java5 suites_of="$both mqadmin timer blocked deployed pop" jvm+=(-Drocketmq.message.compressType=ZSTD) ;;
+    java5*) version=$java5 suites_of="$both mqadmin timer archive blocked deployed pop" jvm+=(-Drocketmq.message.compressType=ZSTD) ;;
     go) version=go suites_of="basic transaction sql request-reply trace acl tls failover deployed $pair" ;;
     ours) version=ours suites_of=$pair ;;
     *) echo "no such client: $client"; exit 2 ;;

@@ -28,6 +28,7 @@ mod one_queue;
 mod overview;
 mod receiving;
 mod replicas;
+pub(crate) mod retention;
 mod servers;
 pub(crate) mod service;
 mod shapes;

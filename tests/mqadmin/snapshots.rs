@@ -221,6 +221,7 @@ fn every_command_prints_its_snapshot_and_the_documented_json() {
     drop(lab);
     stores(&mut book, &data.join("broker-a"));
     damage(&mut book, &data);
+    retention(&mut book, &path("archived"));
     accounts(&mut book);
     users(&mut book);
     book.close();
@@ -814,6 +815,33 @@ fn damage(book: &mut Book, data: &Path) {
         Kept::Loose,
         &["queryMsgByOffset -t Snap -b broker-a -i 0 -o 1"],
     );
+}
+
+fn retention(book: &mut Book, data: &Path) {
+    let lab = super::retention::with_archive(data);
+    book.know(&lab);
+    let segment = &super::retention::segments(data)[0];
+    let leave_orphan = || std::fs::write(segment.with_file_name("stray"), "four").unwrap();
+    leave_orphan();
+    book.take(
+        Kept::Loose,
+        &[
+            "archiveStatus",
+            "archiveVerify",
+            "archiveAdopt -b broker-a",
+            "archiveOrphans -b broker-a",
+        ],
+    );
+    book.text(Kept::Steady, "archiveClean -b broker-a");
+    leave_orphan();
+    book.json(&["archiveClean", "-b", "broker-a"]);
+    std::fs::write(segment, "damaged").unwrap();
+    book.json(&["archiveVerify"]);
+    book.take(
+        Kept::Steady,
+        &["purgeTopic -t T --before -7d", "purgeTopic -t T"],
+    );
+    book.refused("purgeTopic -t T --before 7d");
 }
 
 fn accounts(book: &mut Book) {

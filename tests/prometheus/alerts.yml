@@ -35,6 +35,8 @@ tests:
       - {series: 'rocketmq_storage_dispatch_behind_bytes', values: '4096x60'}
       - {series: 'minimq_filter_failures_total', values: '3x60'}
       - {series: 'minimq_damaged_parts', values: '0x60'}
+      - {series: 'minimq_archive_failing', values: '0x60'}
+      - {series: 'minimq_archive_lost_messages', values: '4x60'}
       - {series: 'process_open_fds{job="minimq-broker"}', values: '100x60'}
       - {series: 'process_max_fds{job="minimq-broker"}', values: '1000x60'}
     promql_expr_test:
@@ -71,6 +73,8 @@ tests:
       - {series: 'minimq_nameserver_leaderless{instance="n:5558"}', values: '1x60'}
       - {series: 'process_open_fds{job="minimq-broker"}', values: '900x60'}
       - {series: 'process_max_fds{job="minimq-broker"}', values: '1000x60'}
+      - {series: 'minimq_archive_failing', values: '0x58 1 1'}
+      - {series: 'minimq_archive_lost_messages', values: '0x30 9x30'}
       - {series: 'minimq_metrics_series_left_out', values: '5x60'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -89,6 +93,8 @@ tests:
           - {labels: '{alertname="MinimqSendsSlow"}', value: 1}
           - {labels: '{alertname="MinimqDispatchBehind"}', value: 1}
           - {labels: '{alertname="MinimqFilterFails"}', value: 1}
+          - {labels: '{alertname="MinimqArchiveFails"}', value: 1}
+          - {labels: '{alertname="MinimqArchiveLosesMessages"}', value: 1}
           - {labels: '{alertname="MinimqDamagedRecords"}', value: 1}
           - {labels: '{alertname="MinimqNameServerLeaderless"}', value: 1}
           - {labels: '{alertname="MinimqFewFilesLeft"}', value: 1}

@@ -13,8 +13,6 @@
 //! Each step may be the last before a crash or a failover, so their order is fixed. An object is complete before the journal lists it.
 //! The log is released, and an object is deleted, only when the record that allows it is on disk and confirmed.
 
-#![allow(dead_code)]
-
 mod adopt;
 mod backlog;
 mod build;
@@ -48,6 +46,7 @@ use crate::state::{ArchiveEdit, Archived, ArchivedTopic, Owner, asked_hours};
 use backlog::Backlog;
 
 pub(crate) use hold::Hold;
+pub(crate) use status::TopicStatus;
 
 const HOUR_MS: i64 = 3_600_000;
 /// Time limit for a request that carries few bytes.

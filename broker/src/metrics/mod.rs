@@ -4,6 +4,7 @@
 //!
 //! A further part of the broker gets a file here with a function in [`PARTS`].
 
+mod archive;
 mod clients;
 mod consumers;
 mod dedup;
@@ -37,6 +38,7 @@ const PARTS: &[Part] = &[
     quotas::figures,
     store::figures,
     store::stages,
+    archive::figures,
     timers::figures,
     replication::figures,
 ];

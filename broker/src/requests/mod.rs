@@ -3,6 +3,7 @@
 
 pub(crate) mod access;
 mod admin;
+mod archive;
 mod assignment;
 mod clients;
 mod context;

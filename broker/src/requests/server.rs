@@ -16,9 +16,9 @@ use crate::services::Broker;
 use super::clients::consumer_group_left;
 use super::context::RequestContext;
 use super::{
-    access, admin, assignment, clients, filter_servers, filters, groups, heartbeat, locks, offsets,
-    one_queue, pull, query, quotas, receive, received_queues, replication, reset, retries, sdk,
-    send, statistics, timers, topics, transactions, users, withdrawal,
+    access, admin, archive, assignment, clients, filter_servers, filters, groups, heartbeat, locks,
+    offsets, one_queue, pull, query, quotas, receive, received_queues, replication, reset, retries,
+    sdk, send, statistics, timers, topics, transactions, users, withdrawal,
 };
 
 /// The broker as a service.
@@ -242,6 +242,10 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::GET_MIXED_SUBSCRIPTIONS => cx.slow_as(command, admin::mixed_subscriptions),
         request::BEGIN_BACKUP => cx.slow_with(Peer::Slaves, command, admin::backup::begin),
         request::READ_LOG => cx.slow(command, admin::backup::read_log),
+        request::GET_ARCHIVE_STATUS => cx.slow_as(command, archive::status),
+        request::VERIFY_ARCHIVE => cx.slow_with(Peer::Archive, command, archive::verify),
+        request::ADOPT_ARCHIVE => cx.slow_with(Peer::Archive, command, archive::adopt),
+        request::FIND_ARCHIVE_ORPHANS => cx.slow_with(Peer::Archive, command, archive::orphans),
         request::GET_HELD_PULLS => cx.slow_as(command, admin::held_pulls),
         request::GET_QUEUE_LOCKS => cx.slow_as(command, admin::queue_locks),
         request::ELECT_MASTER => replication::elect_master(cx, command),

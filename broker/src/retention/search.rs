@@ -14,6 +14,14 @@ use super::Retention;
 impl Retention {
     /// The floor at the first message that was stored at or after a time. It names no queue if it would hide nothing.
     pub(super) fn floor_at(&self, topic: &str, time_ms: i64) -> Result<Floor, Refusal> {
+        // An archive that is younger than the time need not be asked.
+        let segments = self.log.tables().archived.segments(topic);
+        if segments
+            .first()
+            .is_some_and(|first| first.first_ms >= time_ms)
+        {
+            return Ok(Floor::default());
+        }
         // Read first, so that the queues have every message below it.
         let dispatched = self.store.dispatcher().position();
         let mut below = dispatched.min(self.store.log().dispatch_limit()).get();

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use minimq_archive::{Condition, Place, Simulated};
 use minimq_protocol::body::{ArchiveStatus, ConsumeStats};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::TRANSACTION_COMMIT;
@@ -374,6 +375,64 @@ async fn messages_expire_and_are_purged_on_a_full_disk() {
     done(&broker, purge("T")).await;
     assert_eq!(min().await, 2);
     disk.set_capacity(None);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_expire_inside_a_segment_and_a_stalled_archive_delays_no_other_topic() {
+    let mut time = Time::new();
+    let objects = Simulated::default();
+    time.environment.archive = Some(Place::simulated(&objects));
+    let broker = time
+        .broker(&[&RETENTION[..], &["archiveLocation=simulated"]].concat())
+        .await;
+    let old = send(&broker, 0).await;
+    time.manual.set_ms(time.start + DAY);
+    send(&broker, 0).await;
+    done(&broker, topic_with("T", "+reserve.time=240")).await;
+    let written = end(&broker);
+    fill(&broker).await;
+    time.manual.set_ms(time.start + 5 * DAY);
+    clean(&broker, written).await;
+    assert_eq!(kept(&broker, 0).await, 0..2);
+    done(&broker, topic_with("Short", "+reserve.time=1")).await;
+    let short = Half::of(&broker.send("Short", &[], "local").await).physical;
+
+    objects.set(Condition::Stalled);
+    time.manual.set_ms(time.start + 10 * DAY + HOUR);
+    until_async("the local expiry", async || {
+        broker.call(by_offset(short)).await.code != 0
+    })
+    .await;
+    assert_eq!(kept(&broker, 0).await, 0..2);
+    objects.set(Condition::Working);
+    until_async("the expiry in the archive", async || {
+        kept(&broker, 0).await == (1..2)
+    })
+    .await;
+    assert_eq!(offsets(&broker, by_key("T")).await, [1]);
+    assert_ne!(broker.call(by_offset(old)).await.code, 0);
+
+    objects.set(Condition::Failing);
+    assert_eq!(number(&broker, purge("T"), "count").await, 1);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_clock_that_was_set_back_purges_no_young_message() {
+    let time = Time::new();
+    let broker = time.broker(&[]).await;
+    broker.create_topic("T", 2).await;
+    for (ms, queue_id) in [(0, 0), (2 * HOUR, 1), (1, 0), (2, 0)] {
+        time.manual.set_ms(time.start + ms);
+        send(&broker, queue_id).await;
+    }
+    assert_eq!(
+        number(&broker, purge_before(time.start + HOUR), "count").await,
+        1
+    );
+    assert_eq!(kept(&broker, 0).await, 1..3);
+    assert_eq!(kept(&broker, 1).await, 0..1);
     broker.stop().await;
 }
 

@@ -1,7 +1,7 @@
 //! Finds the problems of a cluster, and says why they matter and what to do.
 
-mod dedup;
 mod archive;
+mod dedup;
 mod deployed;
 mod group_settings;
 mod groups;

@@ -52,8 +52,9 @@ fn is_audited(command: &Command) -> bool {
         | request::HANDLE_DEAD_LETTERS => true,
         // It changes nothing, but hands out the passwords.
         request::AUTH_LIST_USER => command.ext.contains("reveal"),
-        // A backup has one line, for its beginning.
+        // A backup and a check of the archive each have one line, for their beginning.
         request::READ_LOG => false,
+        request::VERIFY_ARCHIVE => !command.ext.contains("after"),
         code => BROKER_ADMIN_CODES.contains(&code),
     }
 }

@@ -255,6 +255,26 @@ fn fill(queues: &ConsumeQueues, numbers: Range<i64>) {
 }
 
 #[test]
+fn a_floor_hides_late_entries_too_and_deletes_no_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let queues = loaded(&small_config(folder.path()));
+    queues.set_floor("t", 1_500).unwrap();
+    fill(&queues, 0..20);
+    let queue = queues.get_or_create("t", 0);
+    assert_eq!(queue.min_offset(), 15);
+    // The entries in between become filler.
+    fill(&queues, 30..40);
+    for (floor, first) in [(1_900, 19), (2_500, 20), (3_001, 31), (4_000, 40)] {
+        queues.set_floor("t", floor).unwrap();
+        assert_eq!(queue.min_offset(), first);
+    }
+    assert_eq!(queue.clean(0).unwrap(), 0);
+    // The first message of a later topic of this name.
+    queue.push(&record("t", 0, 0, 5_000, 100), &[]).unwrap();
+    assert_eq!(queue.min_offset()..queue.max_offset(), 0..1);
+}
+
+#[test]
 fn entries_are_readable_before_they_are_written_and_across_files() {
     let folder = tempfile::tempdir().unwrap();
     let mut config = small_config(folder.path());

@@ -35,6 +35,7 @@ public final class Interop {
             case "failover": new Failover(checks).run(); break;
             case "transaction": new Features(checks).transaction(); break;
             case "timer": new Timers(checks).run(); break;
+            case "archive": new Archive(checks).run(); break;
             case "blocked": new Blocked(checks).run(); break;
             case "deployed": new Features(checks).deployed(); break;
             case "pop": new Pop(checks).run(); break;

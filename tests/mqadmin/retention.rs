@@ -1,0 +1,297 @@
+//! `reserve.time`, `purgeTopic`, and what operators see of the archive.
+
+use std::path::{Path, PathBuf};
+
+use minimq::ClusterBuilder;
+use serde_json::Value;
+
+use super::backup::{bodies, fill, plain, start};
+use super::support::{Lab, WAIT, bare, commit};
+
+/// A broker whose topic T has the message `old` in the archive, and still in its log.
+pub(crate) fn with_archive(data: &Path) -> Lab {
+    let lab = start(archiving(), data);
+    lab.topic("T", 1);
+    lab.ok("updateTopic -c DefaultCluster -t T --patch -a +reserve.time=30d");
+    lab.ok("send T old -k first");
+    until_archived(&lab, 1);
+    lab
+}
+
+fn archiving() -> ClusterBuilder {
+    plain()
+        .set("archiveDelayMillis", "0")
+        .set("flushCommitLogLeastPages", "0")
+        .set("deleteCommitLogFilesInterval", "0")
+        .set("metricsExporterType", "PROM")
+}
+
+/// The objects of T, the oldest first.
+pub(super) fn segments(data: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(data.join("archive/DefaultCluster/broker-a/T"));
+    let mut paths = Vec::from_iter(
+        entries
+            .into_iter()
+            .flatten()
+            .map(|entry| entry.unwrap().path()),
+    );
+    paths.sort();
+    paths
+}
+
+fn status(lab: &Lab) -> Value {
+    lab.json("archiveStatus -t T")[0].take()
+}
+
+fn until_archived(lab: &Lab, messages: i64) {
+    WAIT.until("the upload", || {
+        let topic = &status(lab)["topics"][0];
+        topic["messages"] == messages && topic["waitingMessages"] == 0
+    });
+}
+
+/// Lets the log drop all that T has.
+pub(crate) fn leave_the_disk(lab: &Lab) {
+    lab.topic("Filler", 1);
+    fill(lab, "Filler", 4);
+    lab.ok("updateBrokerConfig -b broker-a -k fileReservedTime -v 0");
+    lab.ok("updateBrokerConfig -b broker-a -k cleanResourceInterval -v 100");
+    WAIT.until("the deletion of old log files", || {
+        lab.ok("deleteExpiredCommitLog -b broker-a");
+        status(lab)["topics"][0]["localFirst"].is_null()
+    });
+}
+
+fn metric(lab: &Lab, name: &str) -> f64 {
+    let value = lab.cluster.metrics().iter().find_map(|address| {
+        let mut answer = ureq::get(format!("http://{address}/metrics"))
+            .call()
+            .unwrap();
+        let page = answer.body_mut().read_to_string().unwrap();
+        let line = page
+            .lines()
+            .find(|line| line.starts_with(&format!("{name}{{")))?;
+        line.rsplit(' ').next()?.parse().ok()
+    });
+    value.unwrap_or_else(|| panic!("no series {name}"))
+}
+
+fn diagnosis(lab: &Lab) -> String {
+    lab.line("clusterDiagnose --stuck 1").out
+}
+
+#[test]
+fn a_time_is_given_as_people_type_it_and_should_be_the_same_on_all_brokers() {
+    let lab = Lab::start(&[], 2);
+    lab.topic("T", 1);
+    let update = "updateTopic -b broker-a -t T --patch -a +message.type=NORMAL,+reserve.time";
+    for (typed, hours) in [
+        ("5", 5),
+        ("36h", 36),
+        ("120m", 2),
+        ("1d12h", 36),
+        ("52w", 8736),
+        ("30d", 720),
+    ] {
+        let told = lab.ok(&format!("{update}={typed}"));
+        assert!(told.contains(&format!("reserve.time={hours}}}")), "{told}");
+    }
+    for wrong in [
+        "90m",
+        "0d",
+        "-3d",
+        "1.5",
+        "1y",
+        "soon",
+        "99999999999999999999",
+    ] {
+        let told = lab.fails(&format!("{update}={wrong}"), 1);
+        assert!(told.contains(&format!("reserve.time is {wrong}")), "{told}");
+    }
+    let found = diagnosis(&lab);
+    assert!(
+        found.contains("topic T: 30 days at broker-a, 3 days at broker-b"),
+        "{found}"
+    );
+    lab.ok("updateTopic -c DefaultCluster -t T --existing --patch -a +reserve.time=30d");
+    assert!(!diagnosis(&lab).contains("retention differs"));
+}
+
+#[test]
+fn a_purge_reaches_the_brokers_that_have_the_topic() {
+    let lab = Lab::start(&[], 2);
+    lab.topic("T", 1);
+    lab.ok("send T a b -b broker-a -i 0");
+    lab.ok("send T c -b broker-b -i 0");
+    lab.stored("T", 3);
+    commit(&lab, "G", "T", 1);
+    lab.ok("purgeTopic -t T --dry-run");
+    lab.ok("purgeTopic -t T --before -1h");
+    for (wrong, status) in [
+        ("-t T --before 7d", 1),
+        ("-t T --before -1", 1),
+        ("-t Unknown", 5),
+        ("-t T -c Unknown", 5),
+        ("-t TBW102", 3),
+    ] {
+        lab.fails(&format!("purgeTopic {wrong}"), status);
+    }
+    assert_eq!(bodies(&lab, "T").len(), 3);
+    let purged = &lab.json("purgeTopic -t T")["brokers"];
+    assert!(
+        purged[0]["messages"] == 2 && purged[1]["messages"] == 1,
+        "{purged}"
+    );
+    lab.ok("send T d -b broker-a -i 0");
+    lab.stored("T", 4);
+    assert_eq!(bodies(&lab, "T"), [(2, "d".to_owned())]);
+
+    lab.ok("updateTopic -b broker-b -t Solo");
+    let purged = lab.json("purgeTopic -c DefaultCluster -t Solo");
+    assert_eq!(purged["brokers"][0]["addr"], lab.broker(1));
+}
+
+#[test]
+fn a_purge_is_exact_inside_a_segment_and_frees_the_archive() {
+    let data = tempfile::tempdir().unwrap();
+    let lab = start(archiving(), data.path());
+    lab.topic("T", 1);
+    lab.ok("send T old -k same");
+    let between = minimq_common::clock::Clock::system().now_ms() + 1;
+    lab.stored("T", 1);
+    lab.ok("send T young -k same");
+    lab.ok("updateTopic -c DefaultCluster -t T --patch -a +reserve.time=30d");
+    until_archived(&lab, 2);
+    leave_the_disk(&lab);
+    assert_eq!(bodies(&lab, "T").len(), 2);
+    assert!(metric(&lab, "minimq_archive_read_bytes_total") > 0.0);
+
+    assert!(
+        lab.ok(&format!("purgeTopic -t T --before {between}"))
+            .contains("purged 1 message ")
+    );
+    drop(lab);
+    let lab = start(archiving(), data.path());
+    assert_eq!(bodies(&lab, "T"), [(1, "young".to_owned())]);
+    assert_eq!(
+        lab.json("queryMsgByKey -t T -k same")
+            .as_array()
+            .unwrap()
+            .len(),
+        1
+    );
+    assert!(status(&lab)["topics"][0]["archiveFirst"].as_i64() >= Some(between));
+    assert!(lab.ok("purgeTopic -t T").contains("purged 1 message "));
+    WAIT.until("the deletion of the objects", || {
+        segments(data.path()).is_empty()
+    });
+}
+
+#[test]
+fn an_outage_shows_in_the_status_the_diagnosis_and_the_metrics() {
+    let data = tempfile::tempdir().unwrap();
+    let lab = with_archive(data.path());
+    let size = segments(data.path())[0].metadata().unwrap().len();
+    assert_eq!(status(&lab)["topics"][0]["bytes"], size);
+    assert_eq!(metric(&lab, "minimq_archive_size_bytes"), size as f64);
+    assert_eq!(metric(&lab, "minimq_archive_failing"), 0.0);
+
+    let archive = data.path().join("archive");
+    let away = data.path().join("away");
+    std::fs::rename(&archive, &away).unwrap();
+    lab.ok("send T waits");
+    WAIT.until("the trouble", || {
+        status(&lab)["trouble"].is_string()
+            && metric(&lab, "minimq_archive_waiting_messages") == 1.0
+    });
+    assert!(lab.ok("archiveStatus").contains("TROUBLE"));
+    assert_eq!(metric(&lab, "minimq_archive_failing"), 1.0);
+    let found = diagnosis(&lab);
+    assert!(
+        found.contains("ERROR archive failing") && !found.contains("cannot do its job"),
+        "{found}"
+    );
+
+    std::fs::rename(&away, &archive).unwrap();
+    until_archived(&lab, 2);
+    WAIT.until("the end of the trouble", || {
+        status(&lab)["trouble"].is_null()
+    });
+}
+
+#[test]
+fn a_damaged_segment_is_named_and_can_be_given_up() {
+    let data = tempfile::tempdir().unwrap();
+    let lab = with_archive(data.path());
+    lab.ok("send T sound");
+    until_archived(&lab, 2);
+    leave_the_disk(&lab);
+    assert_eq!(lab.json("archiveVerify")[0]["messages"], 2);
+    let first = &segments(data.path())[0];
+    let is_named = || {
+        let run = lab.line("archiveVerify -t T");
+        assert!(
+            run.status == 4
+                && run
+                    .out
+                    .contains(first.file_name().unwrap().to_str().unwrap()),
+            "{run:?}"
+        );
+    };
+    let mut bytes = std::fs::read(first).unwrap();
+    bytes[40] ^= 1;
+    std::fs::write(first, bytes).unwrap();
+    is_named();
+    std::fs::remove_file(first).unwrap();
+    is_named();
+    assert_eq!(lab.json("archiveAdopt -b broker-a")["dropped"], 1);
+    assert_eq!(lab.json("archiveVerify")[0]["sound"], true);
+    assert_eq!(bodies(&lab, "T"), [(1, "sound".to_owned())]);
+    lab.fails("archiveVerify -b broker-a -t Unknown", 5);
+}
+
+#[test]
+fn a_restored_broker_deletes_orphans_only_after_an_adoption() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let old = folder.path().join("old");
+    let lab = with_archive(&old);
+    lab.ok(&format!("backup {} -b broker-a", path("backup")));
+    drop(lab);
+    let orphan = segments(&old)[0].with_file_name("stray");
+    std::fs::write(&orphan, "four").unwrap();
+    assert_eq!(
+        bare(&format!(
+            "restore {} {}",
+            path("backup"),
+            path("new/broker-a")
+        ))
+        .status,
+        0
+    );
+    let lab = start(
+        archiving().set("archiveLocation", &path("old/archive")),
+        &folder.path().join("new"),
+    );
+    WAIT.until("the diagnosis", || {
+        diagnosis(&lab).contains("`mqadmin archiveAdopt -b broker-a`")
+    });
+    lab.ok("archiveAdopt -b broker-a --dry-run");
+    assert_eq!(status(&lab)["readOnly"], true);
+    assert!(
+        lab.fails("archiveClean -b broker-a", 3)
+            .contains("archiveAdopt")
+    );
+
+    lab.ok("archiveAdopt -b broker-a");
+    assert_eq!(status(&lab)["readOnly"], false);
+    assert_eq!(
+        lab.json("archiveOrphans -b broker-a")["objects"][0]["name"],
+        "T/stray"
+    );
+    lab.ok("archiveClean -b broker-a --dry-run");
+    assert!(orphan.exists());
+    assert_eq!(lab.json("archiveClean -b broker-a")["bytes"], 4);
+    assert!(!orphan.exists());
+    assert_eq!(lab.json("archiveVerify")[0]["messages"], 1);
+}
