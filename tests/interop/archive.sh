@@ -14,6 +14,7 @@ s3_server() {
     -master.volumeSizeLimitMB=200 -volume.max=30 -volume.minFreeSpace=0 -volume.preStopSeconds=0 -master.peers=none \
     -filer.localSocket=filer.sock -s3.localSocket=s3.sock "${ports[@]}") >"$root/s3/weed.log" 2>&1 &
   echo $! >"$root/s3/weed.pid"
+  disown
   curl --silent --fail --noproxy '*' --retry 120 --retry-delay 1 --retry-all-errors --output /dev/null \
     --upload-file "$root/s3/s3.json" "http://127.0.0.1:$(($1 + 6))/buckets/archive/probe"
   wait_for "$1" "$root/s3/weed.log"
@@ -36,4 +37,6 @@ archive() {
   # Only a change at run time shortens the cleaner's first minute.
   "$bin/mqadmin" updateBrokerConfig -n "$namesrv" -b broker-a -k cleanResourceInterval -v 100 >/dev/null
   CLIENTS=${CLIENTS:-java4 java5} OPTIONS="mqadmin=$bin/mqadmin s3pid=$(cat "$root/s3/weed.pid")" suites archive
+  # An orderly stop takes long, and its data is of no further use.
+  kill -KILL "$(cat "$root/s3/weed.pid")"
 }

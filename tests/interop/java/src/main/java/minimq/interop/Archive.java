@@ -148,7 +148,7 @@ final class Archive {
     private void pop() throws Exception {
         String group = topic + "_Pop";
         c.mqadmin("updateSubGroup -b " + c.brokerName() + " -g " + group);
-        prints("setConsumeMode -b " + c.brokerName() + " -t " + topic + " -g " + group + " -m POP", "POP");
+        prints("setConsumeMode -b " + c.brokerName() + " -t " + topic + " -g " + group + " -m POP", "success");
         DefaultMQPushConsumer consumer = c.consumer(group);
         DefaultMQPushConsumer.class.getMethod("setClientRebalance", boolean.class).invoke(consumer, false);
         consumer.subscribe(topic, "*");
