@@ -17,6 +17,7 @@ mod mqadmin;
 mod namesrv;
 mod prometheus;
 mod proxy;
+mod quotas;
 mod readme;
 mod released;
 mod replication;

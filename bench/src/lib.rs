@@ -37,6 +37,8 @@ pub mod proxy;
 #[doc(hidden)]
 pub mod pull;
 #[doc(hidden)]
+pub mod quotas;
+#[doc(hidden)]
 pub mod receive;
 pub mod replication;
 #[doc(hidden)]

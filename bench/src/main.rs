@@ -29,6 +29,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         Mode::Timers(load) => return minimq_bench::timers::run(&load),
         Mode::Receive(load) => return minimq_bench::receive::run(&load),
         Mode::Proxy(load) => return minimq_bench::proxy::run(&load),
+        Mode::Quotas(load) => return minimq_bench::quotas::run(&load),
         Mode::Pairs(pairs) => return minimq_bench::pairs::run(&pairs),
         Mode::Jetstream(load) => {
             let reports = minimq_bench::jetstream::run(&load)?.map(|report| report.to_json());

@@ -52,6 +52,8 @@ pub enum Mode {
     Receive(ReceiveOptions),
     /// Measures sends and receives through a proxy, also beside that of RocketMQ 5.
     Proxy(ProxyOptions),
+    /// Measures quotas: how exact they are, an account beside one that floods, and what they cost.
+    Quotas(QuotasOptions),
 }
 
 /// Options of `append-echo`.
@@ -276,6 +278,29 @@ pub struct PairsOptions {
     /// Load before it that is not counted.
     #[arg(long, default_value = "0.5", value_parser = seconds)]
     pub warmup: Duration,
+}
+
+/// Options of `quotas`.
+#[derive(Debug, Args)]
+pub struct QuotasOptions {
+    /// The program mqbroker.
+    #[arg(long)]
+    pub broker: PathBuf,
+    /// An mqbroker of a release without quotas, to compare with.
+    #[arg(long)]
+    pub before: Option<PathBuf>,
+    /// Where stores are made and removed again.
+    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    pub folder: PathBuf,
+    /// The quota in messages per second. A flood has ten times as many.
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(10..=100_000))]
+    pub quota: u32,
+    /// How often each comparison is measured.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rounds: u32,
+    /// Length of each measured part of a comparison.
+    #[arg(long, default_value = "2", value_parser = seconds)]
+    pub seconds: Duration,
 }
 
 /// Options of `suite`.

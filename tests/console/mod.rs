@@ -7,6 +7,7 @@ mod finding;
 mod guards;
 mod overview;
 mod pages;
+mod quotas;
 mod remedies;
 mod retention;
 pub(crate) mod scene;

@@ -884,6 +884,15 @@ fn users(book: &mut Book) {
     book.refused(create);
     book.refused("updateUser -b broker-a -u shop");
     book.refused("getUser -u nobody");
+    book.take(
+        Kept::Steady,
+        &[
+            "updateAccountQuota -b broker-a -u billing -a +send.rate=500,+consume.rate=200",
+            "quotaStatus",
+            "quotaStatus -b broker-a",
+        ],
+    );
+    book.refused("updateAccountQuota -b broker-a -u billing -a +send.rat=500");
     book.refused("createAcl -b broker-a -s User:billing -r Orders -a Sub -d Allow");
     book.refused("aclCheck billing Read Topic:Orders -b broker-a");
     book.take(

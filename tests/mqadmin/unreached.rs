@@ -24,6 +24,7 @@ const FOR_MASTERS: &[&str] = &[
     "groupList",
     "heldPulls -c DefaultCluster",
     "filterVersions",
+    "quotaStatus",
     "timerList -t T",
     "purgeTopic -t T --before beginning",
     "archiveStatus",

@@ -13,6 +13,7 @@ mod network;
 mod options;
 mod priorities;
 mod programs;
+mod quotas;
 mod receiving;
 mod rights;
 mod sdk;

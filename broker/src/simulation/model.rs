@@ -102,6 +102,9 @@ pub(super) struct Model {
     /// The highest setting of a group that was confirmed, and that was tried.
     pub(super) setting_confirmed: i64,
     pub(super) setting_tried: i64,
+    /// The same for the quota of an account.
+    pub(super) quota_confirmed: i64,
+    pub(super) quota_tried: i64,
     /// Who relies on the lock, and until which tick.
     pub(super) lock_holder: Option<(&'static str, u32)>,
     /// The tick at which each client has last unlocked.

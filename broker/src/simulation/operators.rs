@@ -21,6 +21,7 @@ pub(super) const WORK: &[(Work, usize)] = &[
     (change_topic, 1),
     (super::floors::purge, 1),
     (change_group, 1),
+    (change_account_quota, 1),
     (replay_dead_letters, 1),
     (deploy_filter, 1),
     (set_offset_beyond_end, 1),
@@ -190,6 +191,31 @@ fn change_group(mut client: Client) -> Request {
             );
             let mut model = client.model.get();
             model.setting_confirmed = model.setting_confirmed.max(setting);
+        }
+    })
+}
+
+/// Raises the quota of an account. A master has each quota that was confirmed, or a later one.
+fn change_account_quota(client: Client) -> Request {
+    Box::pin(async move {
+        let table = &client.broker.log.tables().account_quotas;
+        let found = table.limit("tenant", "send.rate").unwrap_or(0);
+        let confirmed = client.model.get().quota_confirmed;
+        client.model.get().quota_tried += 1;
+        let quota = client.model.get().quota_tried;
+        let changes = attribute_changes(&format!("+send.rate={quota}")).unwrap();
+        let change = client.unchanged_if_refused("a quota", || {
+            client.broker.quotas.change_account("tenant", &changes)
+        });
+        if let Ok(change) = change
+            && change.wait(&client.broker.log).await.is_ok()
+        {
+            assert!(
+                found >= confirmed,
+                "the master had the quota {found}, though {confirmed} was confirmed"
+            );
+            let mut model = client.model.get();
+            model.quota_confirmed = model.quota_confirmed.max(quota);
         }
     })
 }

@@ -23,6 +23,7 @@ mod other_clients;
 mod positions;
 mod promotion;
 mod queries;
+mod quotas;
 mod receiving;
 mod refusals;
 mod registration;
