@@ -185,3 +185,16 @@ async fn consumers_with_uploaded_and_deployed_filters_use_their_own_quotas() {
         "{quotas:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tool_does_not_take_a_used_up_quota_for_the_end_of_a_queue() {
+    let (lab, client) = start(1, "+send.rate=1000").await;
+    lab.ok("updateSubGroup -c DefaultCluster -g TOOLS_CONSUMER --attributes +consume.rate=1");
+    let producer = patient_producer(&client).await;
+    let queue = producer.send(Message::new("T", "x")).await.unwrap().queue;
+    lab.stored("T", 1);
+    let admin = client.admin();
+    for pulled in join_all((0..4).map(|_| admin.pull(&queue, "*", 0, 1))).await {
+        assert_eq!(pulled.unwrap().messages.len(), 1);
+    }
+}

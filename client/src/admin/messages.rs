@@ -16,6 +16,7 @@ use minimq_protocol::header::{
 use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
+use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{name, sys_flag};
 
 use super::{Admin, body, header};
@@ -248,7 +249,7 @@ impl Admin {
         .await
     }
 
-    /// Pulls from a queue (11). Nothing is committed.
+    /// Pulls from a queue (11). Nothing is committed. Waits for as long as a quota holds messages back.
     pub async fn pull_as(&self, wanted: PullRequest<'_>) -> Result<PulledMessages> {
         let queue = wanted.queue;
         let addr = self
@@ -275,12 +276,15 @@ impl Admin {
             max_msg_bytes: None,
             bname: Some(&queue.broker_name),
         };
-        let request = Command::request_with(request::PULL_MESSAGE, &header_sent);
-        let answer = self
-            .core
-            .remoting
-            .call(&addr, request, self.timeout * 2 + wanted.hold)
-            .await?;
+        let timeout = self.timeout * 2 + wanted.hold;
+        let answer = loop {
+            let request = Command::request_with(request::PULL_MESSAGE, &header_sent);
+            let answer = self.core.remoting.call(&addr, request, timeout).await?;
+            // The broker has held the pull in vain. The caller would conclude that there are no messages.
+            if RefusalKind::of(&answer) != Some(RefusalKind::Quota) {
+                break answer;
+            }
+        };
         let status = match answer.code {
             response::SUCCESS => PullStatus::Found,
             response::PULL_NOT_FOUND => PullStatus::NothingNew,

@@ -6,6 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use minimq_common::acl::internal::Caller;
+use minimq_protocol::Command;
+use minimq_protocol::refusal::{self, RefusalKind};
 use minimq_remoting::Responder;
 use minimq_store::{Blocking, GetResult, GetStatus, QueueOffset};
 use tokio::time::{Instant, sleep_until};
@@ -53,6 +55,9 @@ impl Plan {
         pulls.held_by_quotas.fetch_add(1, Ordering::SeqCst);
         let is_granted = self.wait_for_quota(&pulls, &responder).await;
         pulls.held_by_quotas.fetch_sub(1, Ordering::SeqCst);
+        if let Err(denied) = self.rights.require(self.needed_rights()) {
+            return responder.refuse(denied.code(), &denied.remark());
+        }
         if let Err(refusal) = self.check_again(&pulls, responder.connection().peer()) {
             return responder.refuse(refusal.code, &refusal.remark);
         }
@@ -69,7 +74,9 @@ impl Plan {
             result: found,
             records: Vec::new(),
         };
-        self.respond_if_allowed(&pulls, responder, nothing);
+        let (code, header) = self.answer(&pulls, &pulls.config.to_arc(), &nothing);
+        let answer = Command::response(responder.request(), code).with_header(&header);
+        responder.respond(answer.with_ext(refusal::FIELD, RefusalKind::Quota.name()));
     }
 
     /// Returns false if the pull cannot wait any longer.
