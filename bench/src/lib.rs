@@ -14,6 +14,8 @@ pub mod cold;
 #[doc(hidden)]
 pub mod consume;
 #[doc(hidden)]
+pub mod dedup;
+#[doc(hidden)]
 pub mod e2e;
 #[doc(hidden)]
 pub mod echo;
@@ -26,6 +28,8 @@ mod grpc;
 pub mod jetstream;
 #[doc(hidden)]
 pub mod measure;
+#[doc(hidden)]
+pub mod numbered;
 #[doc(hidden)]
 pub mod options;
 #[doc(hidden)]

@@ -24,6 +24,8 @@ fn run(options: Options) -> anyhow::Result<()> {
             return server.run(&AtomicBool::new(false));
         }
         Mode::Suite(suite) => return minimq_bench::suite::run(&suite),
+        Mode::Dedup(load) => return minimq_bench::dedup::run(&load),
+        Mode::Numbered(load) => return minimq_bench::numbered::run(&load),
         Mode::Filter(load) => return filter::run(&load),
         Mode::Replication(load) => return replication::run(&load),
         Mode::Timers(load) => return minimq_bench::timers::run(&load),

@@ -42,6 +42,10 @@ pub enum Mode {
     E2e(E2eOptions),
     /// Sends at a fixed rate while a consumer reads old messages.
     Cold(ColdOptions),
+    /// Measures sends to a topic with dedup.window and to one beside it, in turn with plain sends.
+    Dedup(crate::dedup::DedupOptions),
+    /// Sends numbered messages with the client crate, up to each number in the input, for tests/interop/dedup.sh.
+    Numbered(crate::numbered::NumberedOptions),
     /// Measures a filter server with a broker.
     Filter(FilterOptions),
     /// Measures a master with and without a slave, and how fast a new slave has all.
@@ -151,6 +155,9 @@ pub struct SendOptions {
     /// option, the next request follows each answer.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub rate: Option<u32>,
+    /// Numbers the bodies, which need 8 bytes for that, so that a topic with dedup.window stores every message.
+    #[arg(long, conflicts_with_all = ["batch", "account"])]
+    pub distinct: bool,
     /// Connects with TLS, and accepts any certificate.
     #[arg(long)]
     pub tls: bool,
@@ -168,6 +175,7 @@ impl SendOptions {
             batch: 1,
             topics: 1,
             rate: None,
+            distinct: false,
             tls: false,
             account: Vec::new(),
         }
@@ -503,7 +511,7 @@ fn other_server(text: &str) -> Result<OtherServer, String> {
     })
 }
 
-fn seconds(text: &str) -> Result<Duration, String> {
+pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
     let wrong = || format!("\"{text}\" is no number of seconds, like 5 or 0.2");
     let seconds: f64 = text.parse().map_err(|_| wrong())?;
     Duration::try_from_secs_f64(seconds).map_err(|_| wrong())

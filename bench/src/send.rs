@@ -3,7 +3,8 @@
 //! sent.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::ops::RangeFrom;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, bail};
 use minimq_protocol::code::response;
@@ -34,12 +35,19 @@ pub struct Senders {
     /// Template of the next request: queues and topics take turns.
     turn: usize,
     batch: u64,
+    /// With `--distinct`: the numbers for the next bodies.
+    numbers: Option<RangeFrom<u64>>,
 }
 
 impl Senders {
     /// Creates the topics and connects.
     pub fn connect(load: &SendOptions) -> anyhow::Result<Self> {
         let common = &load.common;
+        if load.distinct && common.size < size_of::<u64>() {
+            bail!("--distinct needs a --size of at least 8");
+        }
+        // Above the numbers of earlier runs.
+        let first_number = UNIX_EPOCH.elapsed()?.as_nanos() as u64;
         let requests = Requests {
             serialize: common.headers.into(),
             queues: common.queues,
@@ -91,6 +99,7 @@ impl Senders {
             templates,
             turn: 0,
             batch: u64::from(load.batch),
+            numbers: load.distinct.then_some(first_number..),
         })
     }
 
@@ -127,7 +136,7 @@ impl Senders {
         if let Some(began) = sender.began.get_mut(request as usize) {
             *began = meant;
         }
-        match stamp {
+        match stamp.or_else(|| self.numbers.as_mut()?.next()) {
             Some(stamp) => template.put_stamped(request, stamp, &mut sender.peer.output),
             None => template.put(request, &mut sender.peer.output),
         }

@@ -43,6 +43,30 @@ fn is_sound(line: &str, report: &Report) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_topic_with_a_window_stores_every_message_only_of_a_distinct_load() {
+    use crate::dedup::{ONCE, create_topic_with_window};
+
+    let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
+    let mut broker = LocalBroker::start(Keys::broker(folder.path())).await;
+    create_topic_with_window(broker.addr()).unwrap();
+    let load = async |more: &str| {
+        let report = run(&format!(
+            "send --addr {} --topic {ONCE} --queues 1 --size 8{more}",
+            broker.addr()
+        ));
+        broker.settle().await;
+        (
+            report.messages as i64,
+            broker.state().store.reader().max_offset(ONCE, 0).get(),
+        )
+    };
+    assert_eq!(load("").await.1, 1);
+    let (sent, stored) = load(" --distinct").await;
+    assert!(stored > sent, "{stored} of {sent}");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_mode_loads_a_broker() {
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
     let keys = Keys::broker(folder.path()).set("mappedFileSizeCommitLog", 32 << 20);

@@ -6,6 +6,7 @@ mod connecting;
 mod consumer_settings;
 mod consuming;
 mod daily;
+mod dedup;
 mod ends;
 mod examples;
 mod faults;

@@ -7,6 +7,7 @@ mod backup;
 mod backup_s3;
 mod brokers;
 mod dead_letters;
+mod dedup;
 pub(crate) mod deployed;
 mod diagnosis;
 mod effect;

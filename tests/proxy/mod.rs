@@ -4,6 +4,7 @@
 mod access;
 mod attempts;
 mod changes;
+mod dedup;
 mod failures;
 mod limits;
 mod memory;

@@ -30,7 +30,7 @@ use minimq_store::Store;
 use crate::base::{Mutex, rank};
 use crate::log::Log;
 use crate::log::slaves::Slaves;
-use crate::state::attributes::DEDUP_WINDOW;
+use crate::state::attributes::{DEDUP_WINDOW, RESERVE_TIME};
 use crate::waiting::Waiting;
 
 pub(crate) use append::{Skip, Skipped};
@@ -96,11 +96,24 @@ impl Dedup {
         let figures = windows.iter().map(|(topic, window)| WindowFigures {
             topic: topic.to_owned(),
             wanted_s: window.length_ms / 1000,
-            held_s: window.held_ms(now_ms) / 1000,
+            held_s: (window.held_ms(now_ms) / 1000).min(self.kept_s(topic)),
             is_loaded: window.is_loaded(),
             repeats: window.repeats,
         });
         figures.collect()
+    }
+
+    /// A message that has expired makes no send a repeat.
+    fn kept_s(&self, topic: &str) -> i64 {
+        let hours = self
+            .log
+            .tables()
+            .topics
+            .read_extras(topic, |extras| RESERVE_TIME.number_in(&extras.attributes));
+        hours
+            .flatten()
+            .filter(|hours| *hours > 0)
+            .map_or(i64::MAX, |hours| hours.saturating_mul(3600))
     }
 
     /// The memory that counts to `maxDedupBytes`.

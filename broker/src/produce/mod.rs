@@ -85,11 +85,7 @@ impl Sends {
     }
 
     /// Stores messages under one hold of the append lock. Waits for a while if the log has no room yet.
-    pub(crate) async fn append_all(
-        &self,
-        messages: &[AppendMessage<'_>],
-        outcomes: &mut Vec<AppendOutcome>,
-    ) {
+    async fn append_all(&self, messages: &[AppendMessage<'_>], outcomes: &mut Vec<AppendOutcome>) {
         loop {
             let rest = messages.get(outcomes.len()..).unwrap_or_default();
             if rest.is_empty() {

@@ -6,7 +6,7 @@ use minimq_protocol::message::MessageView;
 
 use super::floors::FloorModel;
 
-/// The first is never deleted, and is of type PRIORITY.
+/// The first is never deleted, has `dedup.window`, and is of type PRIORITY.
 pub(super) const TOPICS: [&str; 2] = ["Kept", "Deleted"];
 
 pub(super) const PULLING: &str = "Pulling";
@@ -69,6 +69,16 @@ pub(super) struct Message {
     pub(super) retried_at: BTreeMap<&'static str, i64>,
 }
 
+/// What a producer sends in each attempt.
+#[derive(Clone)]
+pub(super) struct SendRequest {
+    pub(super) number: usize,
+    pub(super) topic: &'static str,
+    pub(super) is_half: bool,
+    pub(super) properties: String,
+    pub(super) body: String,
+}
+
 /// The half message, or the copy of one, about which a broker asks.
 pub(super) struct Question {
     pub(super) number: usize,
@@ -86,6 +96,8 @@ pub(super) struct Model {
     /// Timers that may be recalled, with their handles.
     pub(super) timers: Vec<(usize, String)>,
     pub(super) questions: Vec<Question>,
+    /// The sends to the topic with `dedup.window` that a broker has stored, each with the lowest log offset that it was given.
+    pub(super) repeatable: Vec<(SendRequest, i64)>,
     /// How often each topic was deleted in the confirmed log.
     pub(super) deletions: BTreeMap<&'static str, usize>,
     pub(super) floors: FloorModel,

@@ -69,7 +69,8 @@ impl Client {
         };
         let mut topic = FullTopic::from(topic);
         if name == TOPICS[0] {
-            topic.extras.attributes = attribute_changes("+message.type=PRIORITY").ok();
+            topic.extras.attributes =
+                attribute_changes("+dedup.window=3600,+message.type=PRIORITY").ok();
         }
         self.unchanged_if_refused("a topic", || self.broker.catalog.set_topics(vec![topic]))
     }

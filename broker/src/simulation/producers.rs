@@ -1,5 +1,6 @@
 //! Sends of all kinds, recalls, and the ends of transactions.
 
+use futures_util::FutureExt;
 use minimq_protocol::header::{
     EndTransactionRequest, RecallMessageRequest, SendMessageRequest, TRANSACTION_COMMIT,
     TRANSACTION_ROLLBACK,
@@ -14,12 +15,13 @@ use crate::produce::SendMessage;
 use crate::transaction::{EndOutcome, Producers};
 
 use super::host::LEVELS_MS;
-use super::model::{Message, Model, Outcome, Question, TOPICS, number_of};
+use super::model::{Message, Model, Outcome, Question, SendRequest, TOPICS, number_of};
 use super::{Client, Request, Shared, Work};
 
 /// The kinds of work, and how often each is chosen.
 pub(super) const WORK: &[(Work, usize)] = &[
     (send, 2),
+    (send_again, 3),
     (send_with_level, 2),
     (send_with_priority, 2),
     (send_timer, 2),
@@ -56,21 +58,21 @@ impl Client {
             properties.push(name, value);
         }
         let body = format!("message {number}{}", " ".repeat(self.rng.usize(..400)));
-        let header = SendMessageRequest {
-            producer_group: GROUP,
+        let request = SendRequest {
+            number,
             topic,
-            queue_id: -1,
-            sys_flag: if is_half {
-                message_flag::TRANSACTION_PREPARED
-            } else {
-                0
-            },
-            born_timestamp: self.broker.clock.now_ms(),
-            properties: Some(properties.as_str()),
-            ..SendMessageRequest::default()
+            is_half,
+            properties: properties.into_string(),
+            body,
         };
         let durability = self.broker.log.begin_change();
-        let stored = self.store(number, header, body.as_bytes()).await;
+        let stored = self.store(&request).await;
+        if let Some(stored) = stored.filter(|_| topic == TOPICS[0]) {
+            self.model
+                .get()
+                .repeatable
+                .push((request, stored.physical_offset.get()));
+        }
         let outcome = match &stored {
             Some(stored)
                 if durability
@@ -84,7 +86,10 @@ impl Client {
             None => Outcome::Refused,
         };
         let mut model = self.model.get();
-        model.messages[number].sent = outcome;
+        // A repeat may have been acknowledged meanwhile.
+        if outcome != Outcome::Unknown {
+            model.messages[number].sent = outcome;
+        }
         let added = format!("{added:?}");
         model.note(format!(
             "message {number} for {topic} with {added:.80} at {}: {outcome:?}",
@@ -93,12 +98,27 @@ impl Client {
         Some((number, stored?)).filter(|_| outcome == Outcome::Acknowledged)
     }
 
-    async fn store(
-        &self,
-        number: usize,
-        header: SendMessageRequest<'_>,
-        body: &[u8],
-    ) -> Option<AppendResult> {
+    async fn store(&self, request: &SendRequest) -> Option<AppendResult> {
+        let SendRequest {
+            number,
+            topic,
+            is_half,
+            ..
+        } = *request;
+        let body = request.body.as_bytes();
+        let header = SendMessageRequest {
+            producer_group: GROUP,
+            topic,
+            queue_id: -1,
+            sys_flag: if is_half {
+                message_flag::TRANSACTION_PREPARED
+            } else {
+                0
+            },
+            born_timestamp: self.broker.clock.now_ms(),
+            properties: Some(&request.properties),
+            ..SendMessageRequest::default()
+        };
         let config = self.broker.config.to_arc();
         let mut planner = self
             .broker
@@ -133,15 +153,49 @@ impl Client {
                 properties,
             );
             let mut model = self.model.get();
-            model.messages[number].due_ms = due_ms;
-            model.timers.push((number, handle.unwrap()));
+            let message = &mut model.messages[number];
+            if message.due_ms == 0 {
+                message.due_ms = due_ms;
+                model.timers.push((number, handle.unwrap()));
+            } else if message.sent != Outcome::Acknowledged {
+                // Either attempt may be the one that stays, with its own time and handle.
+                message.due_ms = message.due_ms.min(due_ms);
+                model.timers.retain(|(other, _)| *other != number);
+            }
         }
         let mut messages = Vec::new();
-        planner.messages(&plan, &scratch, &mut messages);
+        let plans = [((), plan)];
+        planner.messages(&plans[0].1, &scratch, &mut messages);
         let mut outcomes = Vec::new();
-        self.broker.sends.append_all(&messages, &mut outcomes).await;
+        self.broker
+            .sends
+            .append_planned(&plans, &messages, &mut outcomes)
+            .await;
         self.broker.store.dispatch_appended();
         outcomes.pop()?.ok()
+    }
+
+    /// A send that must not be stored a second time, with its index in the model.
+    fn choose_repeat(&mut self) -> Option<(usize, SendRequest)> {
+        let store = &self.broker.store;
+        let kept_from =
+            minimq_store::internal::floor(store, TOPICS[0]).max(store.log().min_offset().get());
+        let wants_unknown = self.rng.bool();
+        let model = self.model.get();
+        let sends = model
+            .repeatable
+            .iter()
+            .enumerate()
+            .rev()
+            .filter(|(_, (request, at))| {
+                let message = &model.messages[request.number];
+                let is_taken_back = message.commits == Some(false) || message.recall.is_some();
+                *at >= kept_from
+                    && !is_taken_back
+                    && (!wants_unknown || message.sent == Outcome::Unknown)
+            });
+        let (index, (request, _)) = sends.take(self.rng.usize(1..20)).last()?;
+        Some((index, request.clone()))
     }
 
     /// Commits or rolls back, as the producer has decided. Stock producers do not read the answer.
@@ -197,6 +251,36 @@ impl Client {
 
 pub(super) fn send(mut client: Client) -> Request {
     Box::pin(async move { _ = client.send(Message::default(), &[]).await })
+}
+
+/// Repeats a recent send, above all one whose outcome is unknown. The audit fails if the message reaches its topic twice, and the
+/// model if the repeat is acknowledged and the message is missing.
+fn send_again(mut client: Client) -> Request {
+    Box::pin(async move {
+        let Some((index, request)) = client.choose_repeat() else {
+            return;
+        };
+        let durability = client.broker.log.begin_change();
+        // It does not wait for the window, since the first copy could expire meanwhile.
+        let Some(stored) = client.store(&request).now_or_never().flatten() else {
+            return;
+        };
+        let at = stored.physical_offset.get();
+        let number = request.number;
+        {
+            let mut model = client.model.get();
+            model.note(format!("message {number} is sent again, and is at {at}"));
+            let (_, lowest) = &mut model.repeatable[index];
+            *lowest = at.min(*lowest);
+        }
+        if durability
+            .wait(&client.broker.log, stored.end().get())
+            .await
+            .is_ok()
+        {
+            client.model.get().messages[number].sent = Outcome::Acknowledged;
+        }
+    })
 }
 
 fn send_with_level(mut client: Client) -> Request {

@@ -9,6 +9,7 @@ mod copies;
 mod costs;
 mod damaged_journal;
 mod dead_letters;
+mod dedup;
 mod delays;
 mod epochs;
 mod floors;

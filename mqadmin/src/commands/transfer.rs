@@ -247,7 +247,7 @@ async fn check_window(cx: &Context, topic: &str) -> Result<(), Failure> {
     };
     if lacks_window {
         return Err(Failure::Usage(format!(
-            "--dedup-id needs a topic with {WINDOW_ATTRIBUTE}: set it with `mqadmin updateTopic -c CLUSTER -t {topic} -a +{WINDOW_ATTRIBUTE}=120`"
+            "--dedup-id needs a topic with {WINDOW_ATTRIBUTE}: set it with `mqadmin updateTopic -c CLUSTER -t {topic} -a +{WINDOW_ATTRIBUTE}=120`, and add --patch if the topic exists"
         )));
     }
     Ok(())

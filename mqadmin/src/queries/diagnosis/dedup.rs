@@ -73,7 +73,7 @@ pub(super) fn short_windows(
                 "dedup window not held",
                 format!("topic {topic} at {broker}: {seconds} s"),
                 "a message that is sent again later than that is stored twice",
-                "raise maxDedupBytes, or fileReservedTime if the log is shorter than dedup.window; a window that was just made longer fills by itself",
+                "raise maxDedupBytes, or fileReservedTime or reserve.time if these are shorter than dedup.window; a window that was just made longer fills by itself",
             ));
         }
     }

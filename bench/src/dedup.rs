@@ -1,0 +1,111 @@
+//! What `dedup.window` costs the topic that has it, and the other topics of the broker.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use minimq_protocol::SerializeType;
+
+use crate::frames::Requests;
+use crate::measure::Report;
+use crate::options::seconds;
+use crate::peer::call_once;
+use crate::suite::{Folder, Server, cells, run_line, spread};
+use crate::tell;
+
+/// The topic with a window.
+pub(crate) const ONCE: &str = "BenchOnce";
+
+/// Options of `dedup`.
+#[derive(Debug, Args)]
+pub struct DedupOptions {
+    /// The program mqbroker.
+    #[arg(long)]
+    broker: PathBuf,
+    /// Another mqbroker for the first row, such as that of a release without deduplication.
+    #[arg(long)]
+    baseline: Option<PathBuf>,
+    /// Where stores are made and removed again.
+    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    folder: PathBuf,
+    /// How often each row is measured.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
+    /// Length of each measured part.
+    #[arg(long, default_value = "2", value_parser = seconds)]
+    seconds: Duration,
+}
+
+/// Its name, whether the broker has a topic with a window, and the topic that is sent to.
+const ROWS: [(&str, bool, &str); 3] = [
+    ("no topic has a window", false, "Bench"),
+    ("another topic has a window", true, "Bench"),
+    ("the topic has a window", true, ONCE),
+];
+
+pub(crate) fn create_topic_with_window(broker: SocketAddr) -> anyhow::Result<()> {
+    let requests = Requests {
+        serialize: SerializeType::Json,
+        queues: 1,
+        size: 0,
+    };
+    call_once(
+        broker,
+        &requests
+            .create_topic(ONCE)
+            .with_ext("attributes", "+dedup.window=120"),
+    )
+    .map(drop)
+}
+
+fn measure(
+    options: &DedupOptions,
+    program: &Path,
+    has_window: bool,
+    topic: &str,
+) -> anyhow::Result<Report> {
+    let broker = Server::broker(program, Folder(options.folder.join("broker")), &[])?;
+    if has_window {
+        create_topic_with_window(broker.addr)?;
+    }
+    let line = format!(
+        "minimq-bench send --distinct --topic {topic} --addr {} --pid {} --warmup 0.5 --seconds {}",
+        broker.addr,
+        broker.pid(),
+        options.seconds.as_secs_f64()
+    );
+    Ok(run_line(&line, None)?.0)
+}
+
+/// Measures the rows in turn, each on a new broker, and prints a table.
+pub fn run(options: &DedupOptions) -> anyhow::Result<()> {
+    let mut reports = ROWS.map(|_| Vec::new());
+    for round in 0..usize::from(options.rounds) {
+        for row in (0..ROWS.len()).map(|turn| (round + turn) % ROWS.len()) {
+            let (_, has_window, topic) = ROWS[row];
+            let baseline = options.baseline.as_ref().filter(|_| !has_window);
+            reports[row].push(measure(
+                options,
+                baseline.unwrap_or(&options.broker),
+                has_window,
+                topic,
+            )?);
+        }
+    }
+    tell(format_args!(
+        "| send 1 KiB, 8×32 | % of the first | 1000 messages/s | CPU s a million | p50 µs | p99 µs | p99.9 µs |\n|---|---|---|---|---|---|---|"
+    ))?;
+    for ((name, ..), own) in ROWS.iter().zip(&reports) {
+        let shares = own
+            .iter()
+            .zip(&reports[0])
+            .map(|(own, first)| own.rate() / first.rate() * 100.0);
+        tell(format_args!(
+            "| {name} | {} | {} |",
+            spread(shares.collect(), 1),
+            cells(own)
+        ))?;
+    }
+    Ok(())
+}

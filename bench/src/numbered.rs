@@ -1,0 +1,103 @@
+//! Sends numbered messages with the client crate, for `tests/interop/dedup.sh`. Only the client's own attempts repeat a message.
+//!
+//! Each line of the input is a number. The program then sends the messages up to that one. It prints `busy` when a quarter of them
+//! are confirmed, and `done` when all are. It fails if a send does.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use clap::Args;
+use minimq_client::{Client, Message, SendStatus};
+use tokio::task::JoinSet;
+
+use crate::tell;
+
+/// Options of `numbered`.
+#[derive(Debug, Args)]
+pub struct NumberedOptions {
+    /// The name servers.
+    namesrv: String,
+    /// The topic that gets every message.
+    topic: String,
+    /// The topic that gets some of them too.
+    control_topic: String,
+    /// It gets one in so many.
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    control_every: u64,
+    /// Messages that wait for their answers at one time.
+    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+    in_flight: u16,
+}
+
+/// Runs until the input ends.
+pub fn run(options: &NumberedOptions) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()?;
+    runtime.block_on(send_as_told(options))
+}
+
+async fn send_as_told(options: &NumberedOptions) -> anyhow::Result<()> {
+    let client = Client::connect(&options.namesrv).await?;
+    let producer = client
+        .producer("Numbered")
+        .timeout(Duration::from_secs(120))
+        .attempt_timeout(Duration::from_secs(10))
+        .retries(1000)
+        .retry_if_unconfirmed(true)
+        .build()
+        .await?;
+    let mut first = 0;
+    for line in std::io::stdin().lines() {
+        let end: u64 = line?.parse()?;
+        let mut unsent = first..end;
+        let mut sends = JoinSet::new();
+        for confirmed in first..end {
+            for number in unsent
+                .by_ref()
+                .take(usize::from(options.in_flight) - sends.len())
+            {
+                let message = |topic| Message::new(topic, format!("rust {number}"));
+                let control = number
+                    .is_multiple_of(options.control_every)
+                    .then(|| message(&options.control_topic));
+                sends.spawn(send_both(
+                    producer.clone(),
+                    message(&options.topic),
+                    control,
+                ));
+            }
+            if let Some(sent) = sends.join_next().await {
+                sent??;
+            }
+            if confirmed == first + (end - first) / 4 {
+                tell(format_args!("busy"))?;
+            }
+        }
+        tell(format_args!("done"))?;
+        first = end;
+    }
+    Ok(())
+}
+
+/// Sends at the same time, so that both meet the same faults.
+async fn send_both(
+    producer: minimq_client::Producer,
+    message: Message,
+    control: Option<Message>,
+) -> anyhow::Result<()> {
+    let producer = &producer;
+    let send = |message: Option<Message>| async move {
+        if let Some(message) = message {
+            let receipt = producer.send(message).await?;
+            ensure!(
+                receipt.status == SendStatus::Stored,
+                "not confirmed: {receipt:?}"
+            );
+        }
+        Ok(())
+    };
+    let (sent, control_sent) = tokio::join!(send(Some(message)), send(control));
+    sent.and(control_sent)
+}

@@ -1,0 +1,588 @@
+//! Topics with `dedup.window`: a repeat is stored once, and nothing else is taken for one.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use minimq_broker::Environment;
+use minimq_common::temporary::TemporaryFolder;
+use minimq_protocol::Command;
+use minimq_protocol::batch::BatchRecord;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::crc::body_crc;
+use minimq_protocol::header::{
+    CreateTopicRequest, SendMessageRequest, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK, TROUBLE,
+};
+use minimq_protocol::refusal::RefusalKind;
+use minimq_store::io::{Operation, SimulatedDisk};
+use minimq_testkit::wait::until_async;
+
+use super::copies::{NameServer, SLAVE, end, has_all};
+use super::in_sync::{Slave, in_sync};
+use super::promotion::{elect, texts};
+use super::support::{Harness, TIMEOUT, new_client, send_request};
+use super::timers::{RETENTION, Time, clean, fill, recall};
+use super::transactions::{self, GROUP, Half};
+
+const WINDOW: &str = "+dedup.window=600";
+
+async fn set_attributes(broker: &Harness, topic: &str, attributes: &str) -> Command {
+    let header = CreateTopicRequest {
+        topic,
+        default_topic: "TBW102",
+        read_queue_nums: 2,
+        write_queue_nums: 2,
+        perm: 6,
+        topic_filter_type: "SINGLE_TAG",
+        attributes: Some(attributes),
+        ..Default::default()
+    };
+    broker
+        .call(Command::request_with(
+            request::UPDATE_AND_CREATE_TOPIC,
+            &header,
+        ))
+        .await
+}
+
+/// A broker whose topic T has a window.
+async fn start(time: &Time, settings: &[&str]) -> Harness {
+    let broker = time.broker(settings).await;
+    assert_eq!(set_attributes(&broker, "T", WINDOW).await.code, 0);
+    broker
+}
+
+fn keyed(key: &str, body: &str) -> Command {
+    send_request("T", &[("UNIQ_KEY", key)], body)
+}
+
+fn with_field(mut request: Command, name: &str, value: &str) -> Command {
+    request.ext.remove(name);
+    request.with_ext(name, value)
+}
+
+/// A batch of messages, each with its unique key and its body. An empty key is none.
+fn batch(shared: &str, messages: &[(&str, &str)]) -> Command {
+    let mut body = Vec::new();
+    for (key, text) in messages {
+        let properties = if key.is_empty() {
+            String::new()
+        } else {
+            format!("UNIQ_KEY\u{1}{key}")
+        };
+        let record = BatchRecord {
+            flag: 0,
+            body: text.as_bytes(),
+            properties: properties.as_bytes(),
+        };
+        record.encode(&mut body).unwrap();
+    }
+    let header = SendMessageRequest {
+        producer_group: "PG",
+        topic: "T",
+        default_topic: "TBW102",
+        properties: Some(shared),
+        batch: true,
+        ..Default::default()
+    };
+    Command::request_with(request::SEND_MESSAGE, &header).with_body(body)
+}
+
+/// On a busy machine, a broker may need longer to read its log than it lets a send wait.
+async fn send(broker: &Harness, request: &Command) -> Command {
+    until_async("the window", async || {
+        let answer = broker.call(request.clone()).await;
+        (RefusalKind::of(&answer) != Some(RefusalKind::ReadingLog)).then_some(answer)
+    })
+    .await
+}
+
+fn ids(answer: &Command) -> [Option<&str>; 4] {
+    ["msgId", "queueId", "queueOffset", "recallHandle"].map(|field| answer.ext.get(field))
+}
+
+async fn is_new(broker: &Harness, request: &Command) -> Command {
+    let answer = send(broker, request).await;
+    assert_eq!(
+        (answer.code, answer.ext.get("placements")),
+        (0, None),
+        "{request:?}: {answer:?}"
+    );
+    answer
+}
+
+async fn repeats(broker: &Harness, request: &Command, first: &Command) {
+    let answer = send(broker, request).await;
+    assert_eq!(
+        (answer.code, answer.ext.get("duplicate")),
+        (0, Some("true")),
+        "{request:?}: {answer:?}"
+    );
+    assert_eq!(ids(&answer), ids(first));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeat_within_the_window_gets_the_ids_of_the_first_copy() {
+    let time = Time::new();
+    let broker = start(&time, &[]).await;
+    let first = is_new(&broker, &keyed("K", "a")).await;
+    repeats(
+        &broker,
+        &with_field(keyed("K", "a"), "queueId", "1"),
+        &first,
+    )
+    .await;
+    time.at(600_000, &broker).await;
+    repeats(&broker, &keyed("K", "a"), &first).await;
+    assert_eq!(time.at(600_001, &broker).await, ["a"]);
+    let second = is_new(&broker, &keyed("K", "a")).await;
+    repeats(&broker, &keyed("K", "a"), &second).await;
+
+    set_attributes(&broker, "T", "-dedup.window").await;
+    is_new(&broker, &keyed("K", "a")).await;
+    assert_eq!(time.at(600_001, &broker).await, ["a"; 3]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_same_key_and_body_or_the_same_dedup_id_make_a_repeat() {
+    let broker = start(&Time::new(), &[]).await;
+    set_attributes(&broker, "Other", WINDOW).await;
+    assert_eq!(body_crc(b"plumless"), body_crc(b"buckeroo"));
+    let with_id = |id, key, body| send_request("T", &[("DEDUP_ID", id), ("UNIQ_KEY", key)], body);
+    let different = [
+        with_id("K", "K", "plumless"),
+        with_id("L", "K", "plumless"),
+        keyed("K", "plumless"),
+        keyed("K", "buckeroo"),
+        keyed("K", "other"),
+        keyed("L", "plumless"),
+        send_request("Other", &[("UNIQ_KEY", "K")], "plumless"),
+    ];
+    let mut firsts = Vec::new();
+    for request in &different {
+        firsts.push(is_new(&broker, request).await);
+    }
+    for (request, first) in different.iter().zip(&firsts) {
+        repeats(&broker, request, first).await;
+    }
+    repeats(
+        &broker,
+        &with_id("K", "another key", "another body"),
+        &firsts[0],
+    )
+    .await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retries_replays_and_messages_without_an_id_are_never_repeats() {
+    let broker = start(&Time::new(), &[]).await;
+    let key = ("UNIQ_KEY", "K");
+    is_new(&broker, &keyed("K", "a")).await;
+    for request in [
+        send_request("T", &[], "a"),
+        send_request("T", &[key, ("RETRY_TOPIC", "T")], "a"),
+        with_field(keyed("K", "a"), "reconsumeTimes", "1"),
+        send_request("%RETRY%G", &[key, ("DELAY", "3")], "a"),
+        send_request("Plain", &[key, ("REAL_TOPIC", "T")], "a"),
+    ] {
+        is_new(&broker, &request).await;
+        is_new(&broker, &request).await;
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_attributes_are_refused_by_name() {
+    let broker = Harness::start(&[]).await;
+    for (topic, attribute, named) in [
+        ("T", "+dedup.windows=5", "dedup.windows"),
+        ("T", "+dedup.window=2m", "dedup.window is 2m"),
+        ("T", "+dedup.window=0", "from 1 to 604800"),
+        ("T", "+dedup.window=604801", "from 1 to 604800"),
+        ("%RETRY%G", WINDOW, "cannot have dedup.window"),
+        ("%DLQ%G", WINDOW, "cannot have dedup.window"),
+    ] {
+        let answer = set_attributes(&broker, topic, attribute).await;
+        assert!(
+            answer.code != 0 && answer.remark().contains(named),
+            "{answer:?}"
+        );
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repeats_in_one_read_and_on_other_connections_are_stored_once() {
+    // The log needs several files, so appends wait for room.
+    let broker = start(&Time::new(), &RETENTION).await;
+    is_new(&broker, &keyed("first", "a")).await;
+    let clients = [(); 4].map(|()| new_client().0);
+    let mut calls = Vec::new();
+    for number in 0..600 {
+        let request = keyed(&(number / 2 % 100).to_string(), &"x".repeat(4000));
+        for client in &clients {
+            calls.push(client.call(&broker.addr, request.clone(), TIMEOUT));
+        }
+    }
+    let answers: Vec<_> = join_all(calls)
+        .await
+        .into_iter()
+        .map(Result::unwrap)
+        .collect();
+    assert!(answers.iter().all(|answer| answer.code == 0));
+    assert_eq!(BTreeSet::from_iter(answers.iter().map(ids)).len(), 100);
+    broker.broker.settle().await;
+    assert_eq!(transactions::max(&broker, "T"), 101);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_is_judged_message_by_message() {
+    let time = Time::new();
+    let broker = start(&time, &[]).await;
+    is_new(&broker, &with_field(keyed("B", "b"), "queueId", "1")).await;
+    let mixed = batch(
+        "",
+        &[
+            ("A", "plumless"),
+            ("B", "b"),
+            ("A", "buckeroo"),
+            ("A", "plumless"),
+            ("B", "b"),
+            ("C", "c"),
+        ],
+    );
+    let first = send(&broker, &mixed).await;
+    assert_eq!(
+        first.ext.get("placements"),
+        Some("0:0,1:0:B,0:1,0:0:A,1:0:B,0:2")
+    );
+    assert!(!first.ext.contains("duplicate"));
+    repeats(&broker, &mixed, &first).await;
+    assert_eq!(time.at(0, &broker).await, ["plumless", "buckeroo", "c"]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_id_of_a_whole_batch_does_not_merge_its_messages() {
+    let time = Time::new();
+    let mut broker = start(&time, &[]).await;
+    for shared in ["UNIQ_KEY\u{1}K", "DEDUP_ID\u{1}K"] {
+        let request = batch(shared, &[("", "a"); 3]);
+        let first = is_new(&broker, &request).await;
+        broker = broker.restart().await;
+        repeats(&broker, &request, &first).await;
+    }
+    assert_eq!(time.at(0, &broker).await, ["a"; 6]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_timer_or_a_level_comes_once_and_a_recalled_timer_can_be_sent_again() {
+    let time = Time::new();
+    let mut broker = start(&time, &[]).await;
+    let timer = |key| send_request("T", &[("UNIQ_KEY", key), ("TIMER_DELAY_MS", "9000")], key);
+    let recalled = is_new(&broker, &timer("again")).await;
+    broker.broker.settle().await;
+    let handle = recalled.ext.get("recallHandle").unwrap();
+    assert_eq!(broker.call(recall("T", handle)).await.code, 0);
+    let level = send_request("T", &[("UNIQ_KEY", "L"), ("DELAY", "2")], "level");
+    let mut sent = Vec::new();
+    for request in [level, timer("timer"), timer("again")] {
+        sent.push((is_new(&broker, &request).await, request));
+    }
+    for ms in [1000, 6000, 10_000, 11_000] {
+        time.at(ms, &broker).await;
+        for (first, request) in &sent {
+            repeats(&broker, request, first).await;
+        }
+        broker = broker.restart().await;
+    }
+    assert_eq!(time.at(60_000, &broker).await, ["level", "timer", "again"]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_half_message_counts_unless_it_was_rolled_back() {
+    let time = Time::new();
+    let broker = start(&time, &[]).await;
+    let half = |key| {
+        send_request(
+            "T",
+            &[
+                ("TRAN_MSG", "true"),
+                ("PGROUP", GROUP),
+                ("UNIQ_KEY", key),
+                ("DEDUP_ID", "order"),
+            ],
+            "a",
+        )
+    };
+    let finish = async |broker: &Harness, sent: &Command, how| {
+        let ended = broker
+            .call(transactions::end(&Half::of(sent), GROUP, how))
+            .await;
+        assert_eq!(ended.code, 0, "{ended:?}");
+        broker.broker.settle().await;
+    };
+    let first = is_new(&broker, &half("U1")).await;
+    repeats(&broker, &half("U1"), &first).await;
+    let rival = send(&broker, &half("U2")).await;
+    assert_eq!(rival.code, response::ILLEGAL_OPERATION, "{rival:?}");
+    finish(&broker, &first, TRANSACTION_ROLLBACK).await;
+
+    let second = is_new(&broker, &half("U1")).await;
+    let broker = broker.restart().await;
+    for key in ["U1", "U1", "U2"] {
+        broker.broker.settle().await;
+        repeats(&broker, &half(key), &second).await;
+        finish(&broker, &second, TRANSACTION_COMMIT).await;
+    }
+    assert_eq!(time.at(0, &broker).await, ["a"]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_crash_exactly_the_messages_in_the_log_count() {
+    let settings = ["mappedFileSizeConsumeQueue=2000"];
+    let broker = start(&Time::new(), &settings).await;
+    let mut sent = Vec::new();
+    for number in 0..1200 {
+        let request = with_field(
+            keyed(&number.to_string(), "a"),
+            "queueId",
+            ["0", "1", "1"][number % 3],
+        );
+        sent.push((is_new(&broker, &request).await, request));
+    }
+    let kept = end(&broker);
+    is_new(&broker, &keyed("cut", "a")).await;
+    let broker = broker.cut_at(kept + 20, &settings).await;
+    is_new(&broker, &keyed("cut", "a")).await;
+    for (first, request) in &sent {
+        repeats(&broker, request, first).await;
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_write_leaves_no_entry_and_a_full_disk_still_knows_repeats() {
+    let disk = SimulatedDisk::new();
+    let mut time = Time::new();
+    time.environment.disk = Arc::new(disk.clone());
+    let broker = start(
+        &time,
+        &["diskSpaceWarningLevelRatio=90", "maxMessageSize=1024"],
+    )
+    .await;
+    let first = is_new(&broker, &keyed("A", "a")).await;
+    let reserve = |bytes| {
+        disk.set_reserved(bytes);
+        broker.broker.store.cleaner().check_disks();
+    };
+    reserve(1 << 40);
+    let mixed = batch("", &[("A", "a"), ("B", "b"), ("B", "b")]);
+    for request in [keyed("B", "b"), keyed("B", "b"), mixed] {
+        assert_eq!(
+            RefusalKind::of(&send(&broker, &request).await),
+            Some(RefusalKind::DiskFull)
+        );
+    }
+    repeats(&broker, &keyed("A", "a"), &first).await;
+    reserve(0);
+    is_new(&broker, &keyed("B", "b")).await;
+
+    let with_id = |body: &str| broker.call(send_request("T", &[("DEDUP_ID", "C")], body));
+    let (large, small) = tokio::join!(biased; with_id(&"c".repeat(2000)), with_id("c"));
+    assert_eq!((large.code, small.code), (response::MESSAGE_ILLEGAL, 0));
+    assert_eq!(time.at(0, &broker).await, ["a", "b", "c"]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeat_is_confirmed_only_when_the_disk_has_the_first_copy() {
+    let disk = SimulatedDisk::new();
+    let mut environment = Environment::default();
+    environment.disk = Arc::new(disk.clone());
+    let settings = ["flushDiskType=SYNC_FLUSH", "syncFlushTimeout=200"];
+    let broker = Harness::start_as(environment, TemporaryFolder::new().unwrap(), &settings).await;
+    set_attributes(&broker, "T", WINDOW).await;
+    disk.hold_syncs(true);
+    let first = send(&broker, &keyed("A", "a")).await;
+    let second = send(&broker, &keyed("A", "a")).await;
+    disk.hold_syncs(false);
+    assert_eq!([first.code, second.code], [response::FLUSH_DISK_TIMEOUT; 2]);
+    broker.broker.store.log_store().flush().unwrap();
+    repeats(&broker, &keyed("A", "a"), &first).await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_window_that_cannot_be_read_stops_only_its_topic_and_the_broker_says_so() {
+    let disk = SimulatedDisk::new();
+    let mut time = Time::new();
+    time.environment.disk = Arc::new(disk.clone());
+    let broker = time.broker(&RETENTION).await;
+    let first = is_new(&broker, &keyed("A", "a")).await;
+    fill(&broker).await;
+    let broker = broker.restart().await;
+    broker.broker.settle().await;
+    let io_error = rustix::io::Errno::IO.raw_os_error();
+    disk.fail(Operation::Read, "commitlog/00000000000000000000", io_error);
+    set_attributes(&broker, "T", WINDOW).await;
+    let (refused, other) = tokio::join!(
+        broker.call(keyed("A", "a")),
+        broker.call(send_request("Other", &[], "x"))
+    );
+    assert_eq!(
+        (RefusalKind::of(&refused), other.code),
+        (Some(RefusalKind::ReadingLog), 0)
+    );
+    let has_trouble = async || {
+        broker
+            .figures()
+            .await
+            .get(TROUBLE)
+            .is_some_and(|why| why.contains("dedup.window"))
+    };
+    until_async("the trouble", &has_trouble).await;
+    disk.heal();
+    repeats(&broker, &keyed("A", "a"), &first).await;
+    until_async("its end", async || !has_trouble().await).await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeat_is_confirmed_only_when_the_slaves_have_the_first_copy() {
+    let master = Harness::start(&[
+        "brokerRole=SYNC_MASTER",
+        "slaveTimeout=100",
+        "haMaxTimeSlaveNotCatchup=600000",
+    ])
+    .await;
+    set_attributes(&master, "T", WINDOW).await;
+    for _ in 0..2 {
+        assert_eq!(
+            send(&master, &keyed("A", "a")).await.code,
+            response::SLAVE_NOT_AVAILABLE
+        );
+    }
+    let mut slave = Slave::join(&master, 1).await;
+    slave.receive(end(&master)).await;
+    slave.acknowledge().await;
+    in_sync(&master, 1).await;
+    let hasty = send_request("T", &[("UNIQ_KEY", "B"), ("WAIT", "false")], "b");
+    is_new(&master, &hasty).await;
+    for request in [keyed("B", "b"), batch("", &[("B", "b"), ("A", "a")])] {
+        assert_eq!(
+            send(&master, &request).await.code,
+            response::FLUSH_SLAVE_TIMEOUT
+        );
+    }
+    assert_eq!(send(&master, &keyed("A", "a")).await.code, 0);
+    slave.receive(end(&master)).await;
+    slave.acknowledge().await;
+    until_async("the confirmation", async || {
+        send(&master, &keyed("B", "b")).await.code == 0
+    })
+    .await;
+    until_async("both messages", async || {
+        texts(&master, "T").await == ["a", "b"]
+    })
+    .await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_master_knows_what_its_predecessor_has_stored() {
+    let (_server, name_server) = NameServer::default().start();
+    let master = start(&Time::new(), &[&name_server]).await;
+    let before = is_new(&master, &keyed("A", "before the slave")).await;
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
+    in_sync(&master, 1).await;
+    let last = is_new(&master, &keyed("B", "last")).await;
+    has_all(&slave, &master).await;
+    assert_eq!(
+        RefusalKind::of(&send(&slave, &keyed("B", "last")).await),
+        Some(RefusalKind::NotMaster)
+    );
+    let _ports = master.lose().await;
+    let elected = elect(&slave, true).await;
+    assert_eq!(elected.code, 0, "{elected:?}");
+    repeats(&slave, &keyed("B", "last"), &last).await;
+    repeats(&slave, &keyed("A", "before the slave"), &before).await;
+    slave.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_that_was_deleted_purged_or_cleaned_away_does_not_count() {
+    let mut broker = start(&Time::new(), &RETENTION).await;
+    let message = keyed("K", "a");
+    is_new(&broker, &message).await;
+    for restarts in [false, true] {
+        for code in [request::DELETE_TOPIC_IN_BROKER, request::PURGE_TOPIC] {
+            broker.broker.settle().await;
+            assert_eq!(
+                broker
+                    .call(Command::request(code).with_ext("topic", "T"))
+                    .await
+                    .code,
+                0
+            );
+            set_attributes(&broker, "T", WINDOW).await;
+            if restarts {
+                broker = broker.restart().await;
+            }
+            let first = is_new(&broker, &message).await;
+            repeats(&broker, &message, &first).await;
+        }
+    }
+    broker.stop().await;
+
+    let time = Time::new();
+    let broker = start(&time, &RETENTION).await;
+    set_attributes(&broker, "T", "+dedup.window=604800,+reserve.time=1").await;
+    until_async(
+        "a window no longer than the messages are kept",
+        async || {
+            broker
+                .figures()
+                .await
+                .get("dedupShortWindow@T")
+                .is_some_and(|held| held == "3600")
+        },
+    )
+    .await;
+    set_attributes(&broker, "T", "-reserve.time").await;
+    is_new(&broker, &message).await;
+    let stored = end(&broker);
+    fill(&broker).await;
+    time.at(4 * 86_400_000, &broker).await;
+    clean(&broker, stored).await;
+    is_new(&broker, &message).await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn at_the_limit_of_memory_the_newest_messages_count_and_the_broker_says_how_old_they_are() {
+    let time = Time::new();
+    // Room for 128 messages.
+    let mut broker = start(&time, &["maxDedupBytes=4096"]).await;
+    let mut sent = Vec::new();
+    for second in 0..200 {
+        time.manual.set_ms(time.start + 1000 * second);
+        let request = keyed(&second.to_string(), "a");
+        sent.push((is_new(&broker, &request).await, request));
+    }
+    for _ in 0..2 {
+        for (first, request) in &sent[72..] {
+            repeats(&broker, request, first).await;
+        }
+        assert_eq!(broker.figures().await["dedupShortWindow@T"], "127");
+        broker = broker.restart().await;
+    }
+    is_new(&broker, &sent[71].1).await;
+    broker.stop().await;
+}
