@@ -171,14 +171,12 @@ fn a_backup_under_load_has_every_acknowledged_message_and_is_as_large_as_they_ar
     );
 }
 
+/// SeaweedFS with the bucket `backups`, on eight ports of which S3 has the first.
 #[cfg(feature = "s3")]
-#[test]
-#[ignore = "needs the program `weed` of SeaweedFS"]
-fn a_backup_goes_to_s3() {
-    let folder = tempfile::tempdir().unwrap();
+pub(super) fn s3_server(folder: &Path, first: u16) -> minimq_testkit::Program {
     let account = r#"{"identities":[{"name":"a","credentials":[{"accessKey":"key","secretKey":"secret"}],"actions":["Admin"]}]}"#;
-    std::fs::write(folder.path().join("s3.json"), account).unwrap();
-    let (mut weed, first) = (Command::new("weed"), minimq_testkit::ports::free(8));
+    std::fs::write(folder.join("s3.json"), account).unwrap();
+    let mut weed = Command::new("weed");
     weed.args([
         "server",
         "-s3",
@@ -204,14 +202,24 @@ fn a_backup_goes_to_s3() {
             format!("-{part}.port.grpc={}", port + 1),
         ]);
     }
-    weed.current_dir(folder.path());
-    let _weed = minimq_testkit::Program::spawn_in(weed, folder.path());
+    weed.current_dir(folder);
+    let server = minimq_testkit::Program::spawn_in(weed, folder);
     let bucket = format!("http://127.0.0.1:{}/buckets/backups/probe", first + 6);
     let patiently = minimq_testkit::wait::Within::seconds(120);
     patiently.until("a bucket", || ureq::put(&bucket).send("x").is_ok());
     patiently.until("its S3 port", || {
         std::net::TcpStream::connect(("127.0.0.1", first)).is_ok()
     });
+    server
+}
+
+#[cfg(feature = "s3")]
+#[test]
+#[ignore = "needs the program `weed` of SeaweedFS"]
+fn a_backup_goes_to_s3() {
+    let folder = tempfile::tempdir().unwrap();
+    let first = minimq_testkit::ports::free(8);
+    let _weed = s3_server(folder.path(), first);
     let run = |line: &str, secret: &str| {
         let mut command = tool();
         command.env_clear().envs([

@@ -1,6 +1,8 @@
 //! `mqadmin` through its program against clusters of ours: text, JSON, exit status, and what it says when something fails.
 
 mod access;
+#[cfg(feature = "s3")]
+mod archive_s3;
 mod attributes;
 mod backup;
 #[cfg(feature = "s3")]

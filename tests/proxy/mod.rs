@@ -2,6 +2,7 @@
 #![cfg(feature = "proxy")]
 
 mod access;
+mod archive;
 mod attempts;
 mod changes;
 mod dedup;

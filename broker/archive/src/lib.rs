@@ -20,6 +20,3 @@ pub use place::s3_client;
 pub use place::{Condition, Object, Place, Simulated, Upload, folder};
 pub use read::{Figures, KeyQuery, Reader, Topic};
 pub use segment::{Block, Description, Entry, Segment, SegmentWriter, describe, verify};
-
-#[cfg(test)]
-mod tests;

@@ -214,6 +214,13 @@ impl Archive for ArchiveReads {
         time_ms: i64,
     ) -> Result<Option<i64>, StoreError> {
         let segments = &self.archived.segments(name);
+        // Consumers ask whether a queue began after some time, and start at its end if they get no answer.
+        if segments
+            .first()
+            .is_some_and(|first| time_ms <= first.first_ms)
+        {
+            return Ok(Some(self.offsets(name, queue_id).start));
+        }
         self.wait(PATIENCE, async {
             self.reader()?
                 .first_since(Topic { name, segments }, queue_id, time_ms)

@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use minimq_archive::{Segment, SegmentWriter};
 use minimq_protocol::message::RecordRef;
-use minimq_store::internal::QueueCursor;
+use minimq_store::internal::{QueueCursor, sparse_records};
 use minimq_store::{PhysicalOffset, StoreError};
 
 use crate::base::Refusal;
@@ -163,7 +163,7 @@ impl Archiver {
                 bytes += length;
             }
             room = room.saturating_sub(bytes);
-            let records = self.store.reader().records(&places)?;
+            let records = sparse_records(&self.store, &places)?;
             for ((record, (index, offset)), (at, _)) in records.into_iter().zip(owners).zip(places)
             {
                 let share = &mut shares[index];

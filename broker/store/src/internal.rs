@@ -6,6 +6,7 @@ pub use crate::io::simulated::{disk_after_kill, disk_without_threads};
 pub use crate::mend::{Patch, cut_at_first_hole, is_torn_by_power_cut, lost_journal_end, mend};
 pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, numbered_topics};
 pub use crate::read::archived::{Archive, ArchivedRecord, Seam, attach_archive};
+pub use crate::read::sparse::sparse_records;
 pub use crate::sizes::shorter_log_files;
 pub use crate::store::{do_background_work, unused_topics};
 pub use crate::verify::verify_and_show;

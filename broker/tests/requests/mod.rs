@@ -4,6 +4,7 @@ mod access;
 mod addresses;
 mod administration;
 mod answers;
+mod archive_reads;
 mod catching_up;
 mod copies;
 mod costs;

@@ -321,6 +321,7 @@ async fn with_any_id(cx: &Context, id: &str) -> Result<Delivery, Failure> {
     let found = cx
         .all(&topics, |topic| cx.admin.message_by_unique_id(topic, id))
         .await;
+    let (found, failed): (Vec<_>, Vec<_>) = found.into_iter().partition(Result::is_ok);
     // Messages wait in the system's topics before they reach their own.
     let first = found.into_iter().flatten().flatten().min_by_key(|message| {
         (
@@ -328,6 +329,13 @@ async fn with_any_id(cx: &Context, id: &str) -> Result<Delivery, Failure> {
             message.stored_ms(),
         )
     });
+    // Other failures are usual here, such as a topic that the account may not read.
+    let mut failed = failed.into_iter().filter_map(Result::err);
+    if first.is_none()
+        && let Some(outage) = failed.find(|error| error.to_string().contains("the archive: "))
+    {
+        return Err(outage.into());
+    }
     first.ok_or_else(|| match id.parse::<OffsetId>() {
         Ok(_) => error.into(),
         Err(_) => Failure::NotFound(format!(

@@ -140,7 +140,7 @@ impl Place {
     }
 
     /// Reads exactly these bytes of an object that must exist.
-    pub(crate) async fn read(&self, name: &str, range: Range<u64>) -> io::Result<Bytes> {
+    pub async fn read(&self, name: &str, range: Range<u64>) -> io::Result<Bytes> {
         if range.is_empty() {
             return Ok(Bytes::new());
         }

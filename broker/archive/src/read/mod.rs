@@ -5,6 +5,7 @@ mod cache;
 mod loader;
 mod search;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -16,9 +17,6 @@ use self::loader::{Loader, Opened};
 pub use self::search::KeyQuery;
 use crate::place::Place;
 use crate::segment::{Block, Segment};
-
-/// A search steps over fewer lost segments in a row than this.
-const MOST_LOST: usize = 8;
 
 /// What a topic has in the archive.
 #[derive(Clone, Copy, Debug)]
@@ -132,8 +130,8 @@ impl Reader {
         Ok(None)
     }
 
-    /// Bisects the segments from `low` on for the first in which a queue ends after an offset. A segment that is lost or damaged fails
-    /// the search only if it may have that offset.
+    /// Bisects the segments from `low` on for the first in which a queue ends after an offset. It steps around lost
+    /// and damaged segments, unless they may have that offset.
     async fn first_ending_after(
         &self,
         topic: Topic<'_>,
@@ -142,35 +140,44 @@ impl Reader {
         offset: i64,
     ) -> io::Result<Option<(usize, Opened)>> {
         let mut high = topic.segments.len();
-        let mut found = Ok(None);
+        let mut found = None;
         while low < high {
-            let middle = low + (high - low) / 2;
-            let mut lost = None;
-            let mut sound = None;
-            for number in (middle..high).take(MOST_LOST) {
-                match self.loader.open(topic.name, &topic.segments[number]).await {
-                    Ok(opened) => {
-                        sound = Some((number, opened));
-                        break;
-                    }
-                    Err(error) if is_loss(&error) => lost = lost.or(Some(error)),
-                    Err(error) => return Err(error),
-                }
+            let (number, opened) = self.open_any(topic, low..high).await?;
+            if opened.index.end_of(queue_id) <= offset {
+                low = number + 1;
+            } else if opened.index.begins_by(queue_id, offset) {
+                return Ok(Some((number, opened)));
+            } else {
+                high = number;
+                found = Some((number, opened));
             }
-            match sound {
-                Some((number, opened)) if opened.index.end_of(queue_id) <= offset => {
-                    low = number + 1
-                }
-                Some((number, opened)) if opened.index.begins_by(queue_id, offset) => {
-                    return Ok(Some((number, opened)));
-                }
-                later => {
-                    high = middle;
-                    found = lost.map_or(Ok(later), Err);
+        }
+        Ok(found)
+    }
+
+    /// Opens the middle one of these segments. If that is lost, it tries others at doubling distances, up to both ends.
+    async fn open_any(
+        &self,
+        topic: Topic<'_>,
+        numbers: Range<usize>,
+    ) -> io::Result<(usize, Opened)> {
+        let open = |number: usize| self.loader.open(topic.name, &topic.segments[number]);
+        let middle = numbers.start.midpoint(numbers.end);
+        let loss = match open(middle).await {
+            Err(error) if is_loss(&error) => error,
+            opened => return Ok((middle, opened?)),
+        };
+        for doublings in 0..=numbers.len().ilog2() {
+            let later = (middle + (1 << doublings)).min(numbers.end - 1);
+            let earlier = middle.saturating_sub(1 << doublings).max(numbers.start);
+            for number in [later, earlier] {
+                match open(number).await {
+                    Err(error) if is_loss(&error) => {}
+                    opened => return Ok((number, opened?)),
                 }
             }
         }
-        found
+        Err(loss)
     }
 }
 

@@ -221,6 +221,9 @@ impl<'a> Seam<'a> {
             None if self.needs_archive(local - 1) => local,
             None => return Ok(local),
         };
+        if later <= self.start(self.local().start) {
+            return Ok(later);
+        }
         let later_ms = self.time(later)?;
         if later_ms.is_some_and(|later_ms| later_ms <= time_ms) {
             return Ok(later);

@@ -5,6 +5,7 @@
 //! | [`get`] | messages of a queue from an offset on, with limits and filters |
 //! | `archived` | the seam between a queue and its older messages in an archive |
 //! | `record` | a record of the log, from memory or from disk |
+//! | `sparse` | scattered records, without the blocks around them |
 //! | `query` | messages by key |
 //! | `blocks` | blocks of the log that were read last |
 //! | `pool` | buffers for bytes read from disk |
@@ -18,6 +19,7 @@ pub mod get;
 mod pool;
 mod query;
 mod record;
+pub(crate) mod sparse;
 
 use std::sync::{Arc, OnceLock};
 

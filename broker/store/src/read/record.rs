@@ -67,7 +67,12 @@ fn is_whole(bytes: &[u8], at: i64) -> bool {
 
 impl Reader {
     /// Returns the bytes of the log from `at` on: all that are in memory, otherwise up to `len` from the file.
-    fn span_at(&self, at: i64, len: usize, blocking: Blocking) -> Result<Span, ReadError> {
+    pub(super) fn span_at(
+        &self,
+        at: i64,
+        len: usize,
+        blocking: Blocking,
+    ) -> Result<Span, ReadError> {
         let place = PhysicalOffset(at);
         let bytes = match self.log.hot_span(place) {
             Some(bytes) => bytes,

@@ -1,0 +1,68 @@
+//! A folder and the simulated place behave alike. The tests of the programs use S3.
+
+use bytes::Bytes;
+use minimq_archive::{Condition, Place, Simulated};
+
+async fn names(place: &Place, folder: &str) -> Vec<String> {
+    let objects = place.list(folder).await.unwrap();
+    objects.into_iter().map(|object| object.name).collect()
+}
+
+#[tokio::test]
+async fn objects_appear_whole_and_stay_within_their_place() {
+    let folder = tempfile::tempdir().unwrap();
+    let root = folder.path().join("archive");
+    for whole in [
+        Place::simulated(&Simulated::default()),
+        Place::open(root.to_str().unwrap()).unwrap(),
+    ] {
+        let place = whole.within("b");
+        assert_eq!(place.get("marker").await.unwrap(), None);
+        assert!(names(&place, "").await.is_empty());
+        assert!(!root.exists(), "reading makes no folder");
+        assert!(place.put_new("marker", "1".into()).await.unwrap());
+        assert!(!place.put_new("marker", "2".into()).await.unwrap());
+        assert_eq!(place.get("marker").await.unwrap().unwrap(), "1");
+        whole.put("b2/other", "3".into()).await.unwrap();
+
+        let mut upload = place.upload("T/long");
+        for byte in 0..3 {
+            upload.write(vec![byte; 5 << 20].into()).await.unwrap();
+        }
+        assert_eq!(place.get("T/long").await.unwrap(), None);
+        upload.finish().await.unwrap();
+        let border = 10 << 20;
+        assert_eq!(
+            *place.read("T/long", border - 1..border + 1).await.unwrap(),
+            [1, 2]
+        );
+        assert!(place.get("T/long").await.is_err(), "it is not small");
+        assert_eq!(names(&place, "").await, ["T/long", "marker"]);
+        assert_eq!(names(&place, "T").await, ["T/long"]);
+        for _ in 0..2 {
+            place.delete("T/long").await.unwrap();
+        }
+        assert!(place.delete("../b2/other").await.is_err());
+        assert_eq!(names(&whole, "").await, ["b/marker", "b2/other"]);
+    }
+}
+
+#[tokio::test]
+async fn an_upload_cannot_be_finished_after_a_failed_part() {
+    let objects = Simulated::default();
+    let mut upload = Place::simulated(&objects).upload("long");
+    let part = Bytes::from(vec![0; 9 << 20]);
+    upload.write(part.clone()).await.unwrap();
+    objects.set(Condition::Failing);
+    assert!(upload.write(part).await.is_err());
+    objects.set(Condition::Working);
+    assert!(upload.finish().await.is_err());
+    assert!(objects.names().is_empty());
+}
+
+#[test]
+fn a_wrong_location_is_refused() {
+    for given in ["", "ftp://archive", "s3://", "s3://bucket/a/../b"] {
+        assert!(Place::open(given).is_err(), "{given}");
+    }
+}
