@@ -53,7 +53,6 @@ impl Retention {
     pub(crate) async fn keep_expiring(self: Arc<Self>, tier: Tier) {
         let work = async {
             loop {
-                tokio::time::sleep(TICK).await;
                 if self.log.config().is_slave() {
                     self.rounds.lock().clear();
                 } else if self.is_round_due(tier) {
@@ -61,6 +60,7 @@ impl Retention {
                     // It fails only if the runtime ends.
                     let _ = in_thread(move || retention.expire(tier)).await;
                 }
+                tokio::time::sleep(TICK).await;
             }
         };
         self.stopping.run_until_cancelled(work).await;

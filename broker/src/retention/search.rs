@@ -29,21 +29,26 @@ impl Retention {
         for queue in self.store.queues().of_topic(topic) {
             let id = queue.queue_id();
             let start = self.start_of(topic, id);
+            let mut end = start;
             let mut first = self.message_from(topic, id, start)?;
             if first
                 .as_ref()
                 .is_some_and(|first| first.store_timestamp() < time_ms)
             {
-                let end = self.positions.first_since(topic, id, time_ms)?;
+                end = self.positions.first_since(topic, id, time_ms)?;
                 first = self.message_from(topic, id, end)?;
-                old.push((id, start..end));
             }
+            old.push((id, start..end));
             below = first.map_or(below, |kept| below.min(kept.physical_offset()));
         }
+        // A slave may still have messages that this log has dropped.
+        let log_begins_ms = self.store.reader().earliest_time_of_all()?;
+        let are_dropped_old = log_begins_ms.is_some_and(|begins_ms| begins_ms < time_ms)
+            && self.store.log().min_offset().get() <= below;
         let mut firsts = BTreeMap::new();
         for (id, offsets) in old {
             let first = self.first_above(topic, id, offsets.clone(), below)?;
-            if first > offsets.start {
+            if first > offsets.start || are_dropped_old && first > self.floors.first(topic, id) {
                 firsts.insert(id, first);
             }
         }

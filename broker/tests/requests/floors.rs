@@ -264,6 +264,36 @@ async fn a_new_slave_has_the_same_floors_and_moves_them_when_it_is_master() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_expire_on_a_slave_whose_master_has_dropped_them() {
+    let time = Time::new();
+    let (_server, name_server) = NameServer::default().start();
+    let master = time
+        .broker(&[&RETENTION[..], &[&name_server]].concat())
+        .await;
+    let slave = time
+        .broker(&[
+            SLAVE[0],
+            SLAVE[1],
+            FILES,
+            "fileReservedTime=999",
+            &name_server,
+        ])
+        .await;
+    let old = send(&master, 0).await;
+    until_async("the message", async || kept(&slave, 0).await == (0..1)).await;
+    fill(&master).await;
+    until_async("the copy", async || end(&slave) == end(&master)).await;
+    time.manual.set_ms(time.start + 4 * DAY);
+    clean(&master, old).await;
+    assert_eq!(kept(&slave, 0).await, 0..1);
+    time.manual.set_ms(time.start + 5 * DAY);
+    done(&master, topic_with("T", "+reserve.time=1")).await;
+    until_async("the expiry", async || kept(&slave, 0).await == (1..1)).await;
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_that_is_made_again_shows_its_own_messages_and_no_purged_one() {
     let broker = Harness::start(&[]).await;
     send(&broker, 0).await;
