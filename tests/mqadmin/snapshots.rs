@@ -46,6 +46,7 @@ const ELSEWHERE: &[&str] = &[
     "message/0: .bodyHex",
     "queryMsgById/4: ",
     "replica/",
+    "send/0: .duplicates",
 ];
 
 /// How an output is masked before it is compared.
