@@ -246,8 +246,10 @@ impl Appending<'_, '_> {
         for (_, candidate, window) in &searches {
             std::hint::black_box(window.head(candidate.hash));
         }
-        for (_, candidate, window) in &searches {
-            window.prefetch_entry(candidate.hash);
+        for depth in 0..2 {
+            for (_, candidate, window) in &searches {
+                window.prefetch_entry(candidate.hash, depth);
+            }
         }
         let mut matches = Vec::new();
         for (index, candidate, window) in searches {

@@ -89,9 +89,14 @@ impl Window {
         Some(number.wrapping_sub(self.first) as usize).filter(|index| *index < below)
     }
 
-    /// Loads the first entry of a hash's chain into the processor's cache.
-    pub(super) fn prefetch_entry(&self, hash: u64) {
-        std::hint::black_box(self.head(hash).map(|index| self.entries[index].hash));
+    /// Loads the entry at this depth of a hash's chain into the processor's cache.
+    pub(super) fn prefetch_entry(&self, hash: u64, depth: usize) {
+        let mut index = self.head(hash);
+        for _ in 0..depth {
+            index = index.and_then(|index| self.index_of(self.entries[index].previous, index));
+        }
+        // The whole entry, since it may lie in two cache lines.
+        std::hint::black_box(index.map(|index| self.entries[index]));
     }
 
     /// The log offsets of the messages with this hash, the newest first.
