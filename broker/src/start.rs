@@ -154,8 +154,10 @@ impl Broker {
         let peers = RemotePeers(broker.client.clone());
         let mut attachment_check =
             AttachmentCheck::new(broker.config.clone(), broker.filters.clone(), peers);
-        attachment_check.compare().await;
-        let other_master = broker.replication.other_master().await;
+        let (_, other_master) = tokio::join!(
+            attachment_check.compare(),
+            broker.replication.other_master()
+        );
         for addr in &listeners.addrs {
             ha::port::request_release(*addr).await;
         }

@@ -628,3 +628,56 @@ accounts:
         assert_eq!(ask(module.clone()).code == 0, is_shown);
     }
 }
+
+#[test]
+fn a_late_broker_that_may_not_see_a_filter_says_so() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("plain_acl.yml");
+    let accounts = "accounts:
+- {accessKey: the-admin, secretKey: the-secret, admin: true}
+- {accessKey: the-broker, secretKey: the-secret}
+";
+    std::fs::write(&file, accounts).unwrap();
+    let builder = Cluster::builder()
+        .brokers(2)
+        .set("aclEnable", "true")
+        .set("aclFile", file.to_str().unwrap())
+        .set("accessKey", "the-broker")
+        .set("secretKey", "the-secret");
+    let runtime = runtime();
+    let lab = Lab {
+        cluster: runtime.block_on(builder.start()).unwrap(),
+    };
+    let keys = minimq_testkit::Keys::filter_server(lab.broker(0))
+        .with(["accessKey=the-admin", "secretKey=the-secret"]);
+    let _server = minimq_testkit::Program::start(keys.command(env!("CARGO_BIN_EXE_mqfiltersrv")));
+    let admin = |line: &str| {
+        lab.line(&format!(
+            "{line} --access-key the-admin --secret-key the-secret"
+        ))
+    };
+    let module = folder.path().join("f.wat");
+    std::fs::write(&module, DIVISIBLE).unwrap();
+    admin("updateTopic -c DefaultCluster -t T");
+    runtime
+        .block_on(lab.cluster.stop_role(Role::Broker(1)))
+        .unwrap();
+    WAIT.until("the attachment at one broker", || {
+        admin(&format!("filterDeploy f {}", module.display()));
+        admin("filterAttach f -g G -t T --param by=2")
+            .out
+            .contains("broker-a")
+    });
+
+    runtime
+        .block_on(lab.cluster.start_role(Role::Broker(1)))
+        .unwrap();
+    let is_reported = || {
+        admin("clusterDiagnose")
+            .out
+            .contains("may get unfiltered messages")
+    };
+    WAIT.until("its trouble", is_reported);
+    admin("filterDetach -g G -t T");
+    WAIT.until("the end of its trouble", || !is_reported());
+}

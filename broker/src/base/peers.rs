@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use minimq_protocol::body::DataVersion;
+use minimq_protocol::body::{BrokerData, DataVersion};
 use minimq_protocol::header::{
     HandOverRequest, QueryDataVersionRequest, RegisterBrokerRequest, ReportMemberRequest,
     ReportMemberResponse, UnRegisterBrokerRequest,
@@ -100,8 +100,8 @@ pub(crate) trait Peers: Send + Sync {
         own: DataVersion,
     ) -> Call<bool>;
 
-    /// The addresses of the brokers with this name, by `brokerId`.
-    fn members(&self, server: Target<'_>, name: &str) -> Call<BTreeMap<i64, String>>;
+    /// The broker sets that a name server knows, by name.
+    fn broker_sets(&self, server: Target<'_>) -> Call<BTreeMap<String, BrokerData>>;
 
     /// `None`: the answer cannot be read.
     fn report(

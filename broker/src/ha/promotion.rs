@@ -51,9 +51,13 @@ pub(crate) async fn members_of_set(
 ) -> BTreeMap<i64, String> {
     let calls = name_servers
         .iter()
-        .map(|server| peers.members(Target::new(server, NAME_SERVER_TIMEOUT), name));
+        .map(|server| peers.broker_sets(Target::new(server, NAME_SERVER_TIMEOUT)));
     let answers = futures_util::future::join_all(calls).await;
-    answers.into_iter().flatten().flatten().collect()
+    answers
+        .into_iter()
+        .filter_map(|sets| sets.ok()?.remove(name))
+        .flat_map(|set| set.broker_addrs)
+        .collect()
 }
 
 /// The state that another broker of the set reports.

@@ -12,6 +12,7 @@ use crate::base::Refusal;
 use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, success};
+use super::outgoing::HIDDEN_ATTACHMENTS;
 
 /// Code 31030.
 pub(super) fn deploy(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
@@ -42,8 +43,7 @@ pub(super) fn detach(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
 }
 
 /// The attachments that a caller may see. Without a right on the cluster, it sees only the versions of the filters that these use.
-fn visible(broker: &Broker, rights: &Rights) -> DeployedFilters {
-    let mut body = broker.deployed.to_body();
+fn visible(mut body: DeployedFilters, rights: &Rights) -> DeployedFilters {
     body.attached
         .retain(|one| rights.sees(&one.attachment.group, &one.attachment.topic));
     if !rights.allows([Level::Inspect.on_cluster()]) {
@@ -59,7 +59,14 @@ fn visible(broker: &Broker, rights: &Rights) -> DeployedFilters {
 
 /// Code 31034.
 pub(crate) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
-    let mut body = visible(broker, rights);
+    let all = broker.deployed.to_body();
+    let total = all.attached.len();
+    let mut body = visible(all, rights);
+    let mut answer = success(request);
+    let hidden = total - body.attached.len();
+    if hidden > 0 {
+        answer.ext.push(HIDDEN_ATTACHMENTS, &hidden.to_string());
+    }
     // Notes may quote messages, so they are only for those who may read these. They would also outgrow a frame.
     let wanted = request
         .ext
@@ -71,7 +78,7 @@ pub(crate) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> 
             one.log = Vec::new();
         }
     }
-    Ok(success(request).with_body(body.to_wire()))
+    Ok(answer.with_body(body.to_wire()))
 }
 
 /// Code 31035.
@@ -79,7 +86,7 @@ pub(crate) fn module(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     let FilterVersionRequest { name, version } = request.header()?;
     let inspect = [Level::Inspect.on_cluster()];
     let is_visible = || {
-        visible(broker, rights)
+        visible(broker.deployed.to_body(), rights)
             .versions
             .iter()
             .any(|one| one.name == name)

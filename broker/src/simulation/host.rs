@@ -23,7 +23,7 @@ use crate::services::Broker;
 
 use super::consumers::SimulatedFilterServer;
 use super::model::Model;
-use super::network::{Network, SimulatedPeers};
+use super::network::{Network, SET, SimulatedPeers};
 use super::producers::SimulatedProducers;
 use super::{Request, Shared, TICK};
 
@@ -34,7 +34,7 @@ pub(super) const LOG_FILE_SIZE: u64 = 16 << 10;
 pub(super) const LEVELS_MS: [i64; 3] = [1_000, 2_000, 20_000];
 
 const KEYS: [(&str, &str); 16] = [
-    ("brokerName", "a"),
+    ("brokerName", SET),
     ("brokerRole", "SYNC_MASTER"),
     ("enableControllerMode", "true"),
     ("minInSyncReplicas", "2"),

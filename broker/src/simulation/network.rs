@@ -15,7 +15,7 @@ use minimq_common::internal::UnidentifiedConnections;
 use minimq_namesrv::consensus::Brokers;
 use minimq_namesrv::consensus::state::{BrokerSet, Change, Command as Decision, Sets};
 use minimq_protocol::Command;
-use minimq_protocol::body::DataVersion;
+use minimq_protocol::body::{BrokerData, DataVersion};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     HandOverRequest, HandOverResponse, QueryDataVersionRequest, RegisterBrokerRequest,
@@ -34,6 +34,8 @@ use super::{MEMBERS, Shared};
 
 /// Stands for all name servers in [`Network::apart`].
 pub(super) const NAME_SERVERS: usize = MEMBERS;
+/// The name of the only broker set.
+pub(super) const SET: &str = "a";
 
 #[derive(Default)]
 pub(super) struct Network {
@@ -204,11 +206,15 @@ impl Peers for SimulatedPeers {
         at_once(Err(no_answer()))
     }
 
-    fn members(&self, _: Target<'_>, _: &str) -> Call<BTreeMap<i64, String>> {
+    fn broker_sets(&self, _: Target<'_>) -> Call<BTreeMap<String, BrokerData>> {
         let others = (0..MEMBERS).filter(|id| *id != self.own);
-        at_once(Ok(others
-            .map(|id| (id as i64, format!("broker:{id}")))
-            .collect()))
+        let set = BrokerData {
+            broker_addrs: others
+                .map(|id| (id as i64, format!("broker:{id}")))
+                .collect(),
+            ..BrokerData::default()
+        };
+        at_once(Ok([(SET.to_owned(), set)].into()))
     }
 
     fn report(

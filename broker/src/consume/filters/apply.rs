@@ -202,6 +202,7 @@ impl Filters {
         }
         self.missing
             .explain(|_| true)
+            .or_else(|| self.missing.explain_hidden())
             .or_else(|| self.lack_of_server())
     }
 

@@ -1,7 +1,7 @@
 //! The attachments that other broker sets have and this one lacks, because it was away or has joined later. Their groups wait here.
 //! A copy would be unsafe: the other set may be the one that has missed a detachment, and its filter would then drop wanted messages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use minimq_protocol::body::FilterAttachment;
@@ -18,6 +18,8 @@ pub(crate) struct MissingAttachments {
     by_set: RwLock<BySet>,
     /// Spares pulls the lock.
     has_any: AtomicBool,
+    /// The sets that have more attachments than this broker, but do not show them to its account.
+    hiding_sets: RwLock<BTreeSet<String>>,
 }
 
 impl MissingAttachments {
@@ -53,6 +55,9 @@ impl MissingAttachments {
 
     /// Cause and remedy for the first attachment that `is_meant`. That must take no lock.
     pub(super) fn explain(&self, is_meant: impl Fn(&FilterAttachment) -> bool) -> Option<String> {
+        if !self.has_any() {
+            return None;
+        }
         self.by_set.read().iter().find_map(|(set, attachments)| {
             let attachment = attachments.iter().find(|one| is_meant(one))?;
             let FilterAttachment { group, topic, .. } = attachment;
@@ -63,15 +68,38 @@ impl MissingAttachments {
             ))
         })
     }
+
+    /// Cause and remedy if this broker lacks an attachment, but cannot tell which group must wait.
+    pub(super) fn explain_hidden(&self) -> Option<String> {
+        self.hiding_sets.read().first().map(|set| {
+            format!(
+                "a filtered group may get unfiltered messages here, because {set} applies filters that this broker lacks and may not see. \
+                 Repeat `mqadmin filterAttach`, and give this broker an admin account in accessKey and secretKey"
+            )
+        })
+    }
 }
 
 impl Filters {
     /// Notes the attachments of another broker set. Returns whether this broker has one for each of their groups and topics.
-    pub(crate) fn compare_with(&self, set: &str, mut attachments: Vec<FilterAttachment>) -> bool {
+    /// Of the `hidden` ones, only the number can be compared.
+    pub(crate) fn compare_with(
+        &self,
+        set: &str,
+        mut attachments: Vec<FilterAttachment>,
+        hidden: usize,
+    ) -> bool {
+        let visible = attachments.len();
         attachments.retain(|one| self.deployed.attached(&one.group, &one.topic).is_none());
-        let has_all = attachments.is_empty();
+        let shared = visible - attachments.len();
+        let lacks_hidden = self.deployed.all_attached().len().saturating_sub(shared) < hidden;
+        if lacks_hidden {
+            self.missing.hiding_sets.write().insert(set.to_owned());
+        } else {
+            self.missing.hiding_sets.write().remove(set);
+        }
         self.missing
             .change(|by_set| _ = by_set.insert(set.to_owned(), attachments));
-        has_all
+        shared == visible && !lacks_hidden
     }
 }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use minimq_common::config::Config;
 use minimq_protocol::code::response;
 
-use crate::base::{PeerError, Target, name_servers_of};
+use crate::base::{PeerError, Peers, Target, name_servers_of};
 use crate::catalog::Registration;
 use crate::config::BrokerConfig;
 use crate::consume::filters::Filters;
@@ -66,7 +66,7 @@ impl AttachmentCheck {
         let answers = join_all(calls).await;
         for (set, answer) in sets.keys().zip(answers) {
             let is_settled = match answer {
-                Ok(attachments) => self.filters.compare_with(set, attachments),
+                Ok(found) => self.filters.compare_with(set, found.visible, found.hidden),
                 // RocketMQ and the first releases have no deployed filters.
                 Err(PeerError::Refused {
                     code: response::REQUEST_CODE_NOT_SUPPORTED,
@@ -94,7 +94,7 @@ impl AttachmentCheck {
         sets.keys().all(|set| self.settled.contains(set))
     }
 
-    /// The address of one member of each, by the name of the set.
+    /// The address of each set's master, or else of a slave, by the name of the set.
     async fn unsettled_sets(&self) -> BTreeMap<String, String> {
         let servers = name_servers_of(&self.config.get());
         let calls = servers.iter().map(|server| {
@@ -105,6 +105,7 @@ impl AttachmentCheck {
         let known = answers.into_iter().flatten().flatten();
         known
             .filter(|(set, _)| !self.settled.contains(set))
+            .filter_map(|(name, set)| Some((name, set.broker_addrs.into_values().next()?)))
             .collect()
     }
 }

@@ -7,13 +7,15 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use minimq_protocol::Command;
-use minimq_protocol::body::{ClusterInfo, FullGroup, SubscriptionGroupConfig};
+use minimq_protocol::body::{FullGroup, SubscriptionGroupConfig};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{DescribeForSdkRequest, GROUP_SETTINGS, SdkCaller};
 use minimq_remoting::Client;
 
-use crate::base::{Refusal, name_servers_of};
+use crate::base::{Peers, Refusal, Target, name_servers_of};
 use crate::catalog::Catalog;
+
+use super::peers::RemotePeers;
 
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,17 +46,14 @@ pub(crate) async fn copy_missing_group(
 async fn other_sets(catalog: &Catalog, client: &Client) -> Vec<String> {
     let config = catalog.config.to_arc();
     let servers = name_servers_of(&config);
-    let request = Command::request(request::GET_BROKER_CLUSTER_INFO);
+    let peers = RemotePeers(client.clone());
     let mut answers: FuturesUnordered<_> = servers
         .iter()
-        .map(|server| client.call(server, request.clone(), NAME_SERVER_TIMEOUT))
+        .map(|server| peers.broker_sets(Target::new(server, NAME_SERVER_TIMEOUT)))
         .collect();
     let own_name = &config.broker.broker_name;
     while let Some(answer) = answers.next().await {
-        let info = answer
-            .ok()
-            .and_then(|answer| ClusterInfo::from_json(&answer.body).ok());
-        let mut sets = info.unwrap_or_default().broker_addr_table;
+        let mut sets = answer.unwrap_or_default();
         // A name server that does not know this set has just started.
         if let Some(own) = sets.remove(own_name) {
             return sets

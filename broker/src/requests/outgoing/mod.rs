@@ -12,5 +12,6 @@ pub(crate) use attachments::AttachmentCheck;
 pub(crate) use filter_servers::ConnectedFilterServers;
 pub(crate) use group_settings::copy_missing_group;
 pub(crate) use notices::send_notices;
+pub(super) use peers::HIDDEN_ATTACHMENTS;
 pub(crate) use peers::RemotePeers;
 pub(crate) use producers::ConnectedProducers;

@@ -8,7 +8,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
-use minimq_protocol::body::{ClusterInfo, DataVersion, DeployedFilters, FilterAttachment, KvTable};
+use minimq_protocol::body::{
+    BrokerData, ClusterInfo, DataVersion, DeployedFilters, FilterAttachment, KvTable,
+};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     CANNOT_WRITE, HandOverRequest, HandOverResponse, MASTER_EPOCH, QueryDataVersionRequest,
@@ -21,39 +23,36 @@ use tokio::net::TcpStream;
 
 use crate::base::{Call, LogStream, MasterTable, PeerError, Peers, Registered, Target};
 
+/// A field of the answer to request 31034: how many attachments were left out, because the caller may not see them.
+pub(in crate::requests) const HIDDEN_ATTACHMENTS: &str = "hiddenAttachments";
+
 /// The servers that this client reaches.
 pub(crate) struct RemotePeers(pub(crate) Client);
 
-impl RemotePeers {
-    /// The name of each broker set that a name server knows, with the address of its master, or else of a slave.
-    pub(super) fn broker_sets(&self, server: Target<'_>) -> Call<Vec<(String, String)>> {
-        self.call(
-            server,
-            Command::request(request::GET_BROKER_CLUSTER_INFO),
-            |answer| {
-                let info = ClusterInfo::from_json(&answer.body)
-                    .map_err(|error| refused(&answer, error))?;
-                let sets = info.broker_addr_table.into_iter();
-                Ok(sets
-                    .filter_map(|(name, set)| Some((name, set.broker_addrs.into_values().next()?)))
-                    .collect())
-            },
-        )
-    }
+/// The deployed filters that another broker applies.
+pub(super) struct Attachments {
+    pub(super) visible: Vec<FilterAttachment>,
+    /// How many more there are, which this broker's account may not see.
+    pub(super) hidden: usize,
+}
 
-    /// The deployed filters that another broker applies.
-    pub(super) fn attachments(&self, broker: Target<'_>) -> Call<Vec<FilterAttachment>> {
+impl RemotePeers {
+    pub(super) fn attachments(&self, broker: Target<'_>) -> Call<Attachments> {
         self.call(
             broker,
             Command::request(request::GET_DEPLOYED_FILTERS),
             |answer| {
                 let filters = DeployedFilters::from_json(&answer.body)
                     .map_err(|error| refused(&answer, error))?;
-                Ok(filters
-                    .attached
-                    .into_iter()
-                    .map(|one| one.attachment)
-                    .collect())
+                let hidden = answer.ext.get(HIDDEN_ATTACHMENTS);
+                Ok(Attachments {
+                    visible: filters
+                        .attached
+                        .into_iter()
+                        .map(|one| one.attachment)
+                        .collect(),
+                    hidden: hidden.and_then(|count| count.parse().ok()).unwrap_or(0),
+                })
             },
         )
     }
@@ -149,15 +148,15 @@ impl Peers for RemotePeers {
         })
     }
 
-    fn members(&self, server: Target<'_>, name: &str) -> Call<BTreeMap<i64, String>> {
-        let name = name.to_owned();
+    fn broker_sets(&self, server: Target<'_>) -> Call<BTreeMap<String, BrokerData>> {
         self.call(
             server,
             Command::request(request::GET_BROKER_CLUSTER_INFO),
-            move |answer| {
-                let mut info = ClusterInfo::from_json(&answer.body).unwrap_or_default();
-                let set = info.broker_addr_table.remove(&name);
-                Ok(set.into_iter().flat_map(|set| set.broker_addrs).collect())
+            |answer| {
+                let info = ClusterInfo::from_json(&answer.body);
+                Ok(info
+                    .map_err(|error| refused(&answer, error))?
+                    .broker_addr_table)
             },
         )
     }
