@@ -690,5 +690,11 @@ async fn timers_are_counted_while_they_wait_and_when_they_end() {
             == [[2.0], [1.0], [1.0]]
     })
     .await;
+    let first_of_its_level = Message::new("Orders", "x").delay_level(18);
+    producer.send(first_of_its_level).await.unwrap();
+    figures_show(&cluster.metrics()[1], |text| {
+        values(text, "minimq_delayed_messages", &[]) == [1.0]
+    })
+    .await;
     client.shutdown().await;
 }

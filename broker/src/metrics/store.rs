@@ -6,10 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use minimq_common::monitoring::Series;
-use minimq_protocol::name;
 use minimq_store::io::Space;
 
 use crate::services::Broker;
+use crate::waiting::WaitQueue;
 
 use super::{count, flag};
 
@@ -108,13 +108,10 @@ fn delayed(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         "minimq_delayed_messages",
         "Messages that wait for their time",
     )?;
-    for (level, offset) in broker.delay.to_wrapper().offset_table {
-        let max = broker
-            .store
-            .reader()
-            .max_offset(name::SCHEDULE_TOPIC, level - 1);
+    for (level, queue) in WaitQueue::levels(&broker.store) {
+        let waiting = queue.waiting(broker.log.tables());
         let level = level.to_string();
-        family.add([("level", &level)], (max.get() - offset).max(0))?;
+        family.add([("level", &level)], (waiting.end - waiting.start).max(0))?;
     }
     Ok(())
 }
