@@ -190,6 +190,7 @@ pub fn run(options: &TimersOptions) -> anyhow::Result<()> {
          sends beside them: p99 ms | failed |\n|---|---|---|---|---|---|---|---|---|",
         options.burst
     ))?;
+    let has_failed = own.iter().any(|[.., failures]| *failures > 0.0);
     let also = options.also.as_ref().map(|also| (&*also.name, other));
     for (name, rounds) in [("mini-MQ", own)].into_iter().chain(also) {
         let cell = |at: usize| {
@@ -203,5 +204,9 @@ pub fn run(options: &TimersOptions) -> anyhow::Result<()> {
             (0..8).map(cell).collect::<Vec<_>>().join(" | ")
         ))?;
     }
+    anyhow::ensure!(
+        !has_failed,
+        "sends beside the burst have failed: see the last column"
+    );
     many(options, start()?)
 }
