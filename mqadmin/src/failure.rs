@@ -13,6 +13,9 @@ pub(crate) enum Failure {
     /// The requested item does not exist.
     #[error("{0}")]
     NotFound(String),
+    /// The requested item may be at a broker set that was not reached.
+    #[error("{0} (not all broker sets could be asked)")]
+    NotFoundSoFar(String),
     /// There is no broker to ask.
     #[error("{0}")]
     Unreached(String),
@@ -46,12 +49,21 @@ impl Failure {
         }
     }
 
-    /// 1: wrong usage, 2: no server reached, 3: refused, 5: not found.
+    /// The failure of a command that has not reached all broker sets. It cannot know that an item does not exist.
+    pub(crate) fn at_reached_sets(self) -> Self {
+        match self {
+            Self::NotFound(text) => Self::NotFoundSoFar(text),
+            other => other,
+        }
+    }
+
+    /// 1: wrong usage, 2: no server reached, 3: refused, 4: done in part, 5: not found.
     pub(crate) fn status(&self) -> u8 {
         match self {
             Self::ReaderGone => 0,
             Self::Usage(_) | Self::Declined(_) => 1,
             Self::NotFound(_) => 5,
+            Self::NotFoundSoFar(_) => 4,
             Self::Unreached(_) => 2,
             Self::Refused(_) => 3,
             Self::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound => 5,

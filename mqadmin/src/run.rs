@@ -146,13 +146,14 @@ fn execute(spec: &'static CommandSpec, matches: ArgMatches, form: Form) -> Resul
         let cx = connect(form, matches, &tls).await?;
         let outcome = outcome_of(spec, &cx).await;
         // A command that has failed has no report that could name them.
-        for set in cx.reach.take_unreached() {
+        let unreached = cx.reach.take_unreached();
+        for set in &unreached {
             warn(&format!("mqadmin {}: {set}", spec.name));
         }
         for master in cx.admin.masters_without_slave() {
             warn(&format!("mqadmin {}: warning: {master} has no slave in sync, so the change is on that broker only", spec.name));
         }
-        outcome
+        outcome.map_err(|failure| if unreached.is_empty() { failure } else { failure.at_reached_sets() })
     });
     // Do not wait for threads that read standard input.
     runtime.shutdown_background();

@@ -141,6 +141,10 @@ fn a_set_that_has_left_is_named_until_it_is_back_or_forgotten() {
         &lab,
         &[
             "consume T",
+            "consumeMessage -t T",
+            "topicList --sort size",
+            "queryMsgByKey -t T -k other",
+            "getConsumerConfig -g Other",
             "printMsg -t T",
             "findMessages T",
             "topicStatus -t T",
@@ -149,9 +153,10 @@ fn a_set_that_has_left_is_named_until_it_is_back_or_forgotten() {
             "deadLetterReplay -g G --all",
         ],
     );
+    let run = lab.line("clusterDiagnose --check");
     assert!(
-        lab.fails("getConsumerConfig -g Other", 5)
-            .contains("broker-b was not reached")
+        run.status == 4 && run.out.contains("no broker of broker-b"),
+        "{run:?}"
     );
 
     let is_complete = || lab.line("groupList").status == 0;

@@ -283,6 +283,9 @@ async fn consume(cx: &Context) -> Outcome {
     let queue_id: Option<i32> = cx.optional_number("queueId")?;
     let offset: Option<i64> = cx.optional_number("offset")?;
     let group = cx.text("consumerGroup")?;
+    if broker.is_none() {
+        cx.expect_sets_of(topic).await?;
+    }
     let route = cx.admin.topic_route(topic).await?;
     let wanted = |queue: &&MessageQueue| {
         broker.is_none_or(|name| queue.broker_name == name)

@@ -6,11 +6,13 @@ use crate::columns::{same, shown};
 use crate::command::Outcome;
 use crate::context::Context;
 use crate::queries::ranking::{Order, topics};
+use crate::reach::Needs;
 use crate::report::Report;
 use crate::text;
 
 /// `topicList --sort`.
 pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) -> Outcome {
+    cx.expect_all_sets(Needs::AnyMember).await?;
     // Each request has its own time limit.
     let (list, missing) = topics(cx, names, order, Duration::from_secs(3600)).await;
     let report = Report::default().columns(

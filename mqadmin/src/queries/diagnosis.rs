@@ -18,7 +18,7 @@ use minimq_protocol::perm;
 
 use super::health::Health;
 use super::pairs;
-use crate::context::{Context, Place};
+use crate::context::{Context, Place, places};
 use crate::failure::{Failure, needs_account};
 use crate::text;
 
@@ -95,9 +95,12 @@ fn finding(
 pub(crate) async fn look(cx: &Context) -> Result<Diagnosis, Failure> {
     let apart = cx.number_in("clock", 1..=86_400i64)?;
     let stuck = Duration::from_secs(cx.number_in("stuck", 1..=3_600u64)?);
-    let places = cx.places(cx.optional("clusterName")).await?;
+    let cluster = cx.optional("clusterName");
+    let info = cx.admin.cluster_info_with_absent_sets().await?;
+    let places = places(&info, cluster)?;
     let (mut found, of_proxies) = tokio::join!(name_servers(cx), proxies::examine(cx));
     found.extend(of_proxies);
+    replicas::without_members(&info, cluster, &mut found);
     replicas::without_master(&places, &mut found);
     let alive = brokers(cx, &places, apart, &mut found).await;
     replicas::absent(cx, &places, &mut found).await;

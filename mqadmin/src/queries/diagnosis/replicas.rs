@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_common::acl::DIGEST_FIELD;
 use minimq_protocol::Command;
+use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::code::{request, response};
 
 use super::{Finding, Severity, finding};
@@ -30,6 +31,24 @@ impl Told<'_> {
     /// Master and slaves have one name in one cluster.
     fn set(&self) -> (&str, &str) {
         (&self.place.cluster, &self.place.broker)
+    }
+}
+
+/// Finds the sets that have left one cluster or any, and that the name server still remembers.
+pub(super) fn without_members(info: &ClusterInfo, cluster: Option<&str>, found: &mut Vec<Finding>) {
+    let sets = info
+        .cluster_addr_table
+        .iter()
+        .filter(|(name, _)| cluster.is_none_or(|wanted| wanted == *name))
+        .flat_map(|(_, sets)| sets);
+    for set in sets.filter(|set| !info.broker_addr_table.contains_key(*set)) {
+        found.push(finding(
+            Severity::Error,
+            "broker set away",
+            format!("no broker of {set} is registered"),
+            "consumers cannot get the messages that it stores",
+            "start its brokers; if it has left for good, the name servers forget it after absentBrokerKeepTime",
+        ));
     }
 }
 
