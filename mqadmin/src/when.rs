@@ -9,6 +9,9 @@ use minimq_protocol::time_zone;
 /// Value in requests for resetting offsets that means "the end of the queue".
 pub(crate) const LATEST: i64 = -1;
 
+/// As milliseconds, these numbers lie in the first months of 1970. Whoever types one means seconds, or a date such as 20261228.
+const NOT_MILLISECONDS: std::ops::Range<i64> = 19_700_101..10_000_000_000;
+
 /// The machine's time zone. If `TZ` has an unknown value, prints one warning and uses UTC.
 pub(crate) fn zone() -> TimeZone {
     static SAID: Once = Once::new();
@@ -106,7 +109,7 @@ fn read(text: &str, now: &Zoned) -> Option<i64> {
         _ if text.contains('#') => return stock(text, now),
         _ => {
             if let Ok(ms) = text.parse() {
-                return Some(ms).filter(|ms| *ms >= LATEST);
+                return Some(ms).filter(|ms| *ms >= LATEST && !NOT_MILLISECONDS.contains(ms));
             }
             // Spans count only into the past, because no message was stored in the future. 13:00:05 is a time of day.
             if let Ok(span) = text.parse::<Span>()
@@ -182,6 +185,8 @@ mod tests {
             "someday",
             "",
             "-90",
+            "1766466005",
+            "20261228",
             "2h",
             "2026-13-01",
             "25:00",

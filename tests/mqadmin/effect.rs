@@ -179,3 +179,34 @@ fn attaching_a_filter_says_when_no_broker_knows_the_group() {
         false
     );
 }
+
+#[test]
+fn queues_that_no_group_has_read_are_kept() {
+    let lab = Lab::shared();
+    lab.topic("NeverRead", 4);
+    lab.ok("send NeverRead x -b broker-a -i 2");
+    lab.stored("NeverRead", 1);
+    let error = lab.fails("updateTopic -b broker-a -t NeverRead -r 2 -w 2", 3);
+    assert!(error.contains("queue 2 of NeverRead"), "{error}");
+    lab.ok("updateTopic -b broker-a -t NeverRead -r 3 -w 3");
+}
+
+#[test]
+fn a_priority_needs_a_topic_that_delivers_by_priority() {
+    let lab = Lab::shared();
+    lab.topic("NoPriorities", 4);
+    for topic in ["NoPriorities", "NoPrioritiesYet"] {
+        let error = lab.fails(&format!("send {topic} x --priority 3"), 1);
+        assert!(error.contains("message.type=PRIORITY"), "{error}");
+    }
+}
+
+#[test]
+fn a_consumer_whose_output_fails_leaves_its_message_to_the_next_run() {
+    let lab = Lab::shared();
+    lab.topic("Unwritten", 1);
+    lab.ok("send Unwritten kept -b broker-a");
+    let consume = "consume Unwritten -g UnwrittenG -c 1 --idle 20 --each body";
+    lab.fails(&format!("{consume} -f no/such/file"), 5);
+    assert_eq!(lab.ok(consume), "kept\n");
+}

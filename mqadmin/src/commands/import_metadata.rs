@@ -184,6 +184,9 @@ async fn import(cx: &Context) -> Outcome {
     );
     let line = match failures.len() {
         0 => format!("imported at {at}; {all}"),
+        count if count == brokers.len() * (topics.len() + groups.len()) => {
+            format!("nothing was imported at {at}; {all}, refusals: {count}")
+        }
         count => format!("imported only in part at {at}; {all}, refusals: {count}"),
     };
     missing.extend(failures.into_iter().take(TOLD));

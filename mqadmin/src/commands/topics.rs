@@ -220,6 +220,41 @@ fn with_hours(changes: &str) -> Result<String, Failure> {
     Ok(changes.replace(&format!("{KEY}={time}"), &format!("{KEY}={hours}")))
 }
 
+/// Refuses to take queues with messages from a topic that no group has read yet. Brokers protect only the groups that they know.
+async fn keep_unread_queues(
+    cx: &Context,
+    topic: &TopicConfig,
+    addrs: &[String],
+) -> Result<(), Failure> {
+    let name = &topic.topic_name;
+    let Ok(route) = cx.admin.topic_route(name).await else {
+        return Ok(());
+    };
+    let is_chosen = |broker: &str| {
+        route.data.broker_datas.iter().any(|set| {
+            set.broker_name == broker && set.broker_addrs.values().any(|addr| addrs.contains(addr))
+        })
+    };
+    let dropped: Vec<_> = route
+        .readable
+        .iter()
+        .filter(|queue| queue.queue_id >= topic.read_queue_nums && is_chosen(&queue.broker_name))
+        .collect();
+    if dropped.is_empty() || !cx.admin.groups_of_topic(name).await?.is_empty() {
+        return Ok(());
+    }
+    for queue in dropped {
+        if cx.admin.min_offset(queue).await? < cx.admin.max_offset(queue).await? {
+            return Err(Failure::Refused(format!(
+                "queue {} of {name} at {} holds messages that no group has read: lower --writeQueueNums first, and --readQueueNums when \
+                 they are consumed. `mqadmin purgeTopic` gives them up",
+                queue.queue_id, queue.broker_name
+            )));
+        }
+    }
+    Ok(())
+}
+
 async fn update(cx: &Context) -> Outcome {
     let name = cx.text("topic")?;
     let patch = cx.flag("patch");
@@ -236,6 +271,9 @@ async fn update(cx: &Context) -> Outcome {
                 "none of these brokers has topic {name}: `mqadmin topicRoute -t {name} -l` shows those that do"
             )));
         }
+    }
+    if !patch || cx.was_given("readQueueNums") {
+        keep_unread_queues(cx, &whole, &brokers).await?;
     }
     let (done, missing) = cx
         .each(&brokers, |addr| {

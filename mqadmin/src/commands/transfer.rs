@@ -4,7 +4,9 @@ use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use minimq_client::admin::Expression;
-use minimq_client::{Delivery, Filter, Message, MessageQueue, SendStatus, StartFrom};
+use minimq_client::{
+    Delivery, Error, Filter, Message, MessageQueue, PullConsumer, SendStatus, StartFrom,
+};
 use minimq_common::internal::escape_line;
 use minimq_protocol::internal::dedup::{DEDUP_ID, WINDOW_ATTRIBUTE};
 use serde_json::json;
@@ -267,6 +269,30 @@ fn priority_of(cx: &Context) -> Result<Option<u16>, Failure> {
     cx.number_in("priority", 0..=u16::MAX).map(Some)
 }
 
+/// Only a topic of the type PRIORITY delivers by priority. An account that sends may lack the right to read the type.
+async fn check_priority_topic(cx: &Context, topic: &str) -> Result<(), Failure> {
+    let has_priorities = match cx.admin.brokers_of(topic).await {
+        Err(Error::TopicNotFound { .. }) => false,
+        brokers => {
+            let brokers = brokers?;
+            let tables = cx
+                .all(&brokers, |(_, addr)| cx.admin.full_topics(addr))
+                .await;
+            tables
+                .iter()
+                .flatten()
+                .filter_map(|table| table.topic_config_table.get(topic))
+                .all(|known| known.extras.message_type() == Some("PRIORITY"))
+        }
+    };
+    if has_priorities {
+        return Ok(());
+    }
+    Err(Failure::Usage(format!(
+        "--priority has no effect on the order of delivery in {topic}: give the topic `updateTopic -a +message.type=PRIORITY`"
+    )))
+}
+
 impl<'g> Common<'g> {
     fn of(cx: &'g Context) -> Result<Self, Failure> {
         Ok(Self {
@@ -400,6 +426,9 @@ async fn send(cx: &Context) -> Outcome {
     }
     if cx.optional("dedup-id").is_some() {
         check_window(cx, topic).await?;
+    }
+    if input.common.priority.is_some() {
+        check_priority_topic(cx, topic).await?;
     }
     let queue_id: Option<i32> = cx.optional_number("qid")?;
     let queue = match (cx.optional("broker"), queue_id) {
@@ -688,6 +717,23 @@ async fn consume(cx: &Context) -> Outcome {
         0.0 => Duration::MAX,
         seconds => Duration::from_secs_f64(seconds),
     };
+    // Also after a failure the consumer must shut down, or its queue locks would block the next run.
+    let copied = copy_until_idle(&consumer, &selection, &mut output, idle).await;
+    let failing = consumer.failing().into_iter().filter(|_| !output.is_full());
+    let failing = Vec::from_iter(failing.map(|(queue, error)| {
+        format!("queue {} of {}: {error}", queue.queue_id, queue.broker_name)
+    }));
+    consumer.shutdown().await;
+    copied?;
+    Ok(output.finish(cx)?.missing(failing))
+}
+
+async fn copy_until_idle(
+    consumer: &PullConsumer,
+    selection: &Selection<'_>,
+    output: &mut Output<'_>,
+    idle: Duration,
+) -> Result<(), Failure> {
     let mut last = Instant::now();
     while !output.is_full() && last.elapsed() < idle {
         for message in consumer.poll(Duration::from_millis(200)).await? {
@@ -703,10 +749,5 @@ async fn consume(cx: &Context) -> Outcome {
         }
         consumer.commit().await?;
     }
-    let failing = consumer.failing().into_iter().filter(|_| !output.is_full());
-    let failing = Vec::from_iter(failing.map(|(queue, error)| {
-        format!("queue {} of {}: {error}", queue.queue_id, queue.broker_name)
-    }));
-    consumer.shutdown().await;
-    Ok(output.finish(cx)?.missing(failing))
+    Ok(())
 }
