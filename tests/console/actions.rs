@@ -20,7 +20,7 @@ async fn a_topic_is_created_once_and_gets_a_message() {
     ];
     let (asked, done) = console.act("/create-topic", &fields).await;
     assert!(
-        asked.contains("mqadmin updateTopic --topic=Fresh"),
+        asked.contains("mqadmin updateTopic --topic=Fresh") && asked.contains(" -n "),
         "{asked}"
     );
     done.says("Done. Topic Fresh was created on 2 brokers.");

@@ -375,7 +375,7 @@ impl Action {
                 a.button href=(self.back(fields)) { "Cancel" }
             }
             p.dim { "The same command in a shell:" }
-            pre tabindex="0" { "mqadmin " (line) }
+            pre tabindex="0" { "mqadmin " (line) " -n " (quoted(&site.cx.admin.name_servers().join(";"))) }
         })
     }
 

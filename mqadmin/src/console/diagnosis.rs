@@ -97,10 +97,19 @@ fn begin(site: &Rc<Site>) {
     });
 }
 
+/// The text before and after the first place where a name is not part of a longer one.
+fn split_at_name<'t>(text: &'t str, name: &str) -> Option<(&'t str, &'t str)> {
+    text.match_indices(name)
+        .map(|(at, _)| (&text[..at], &text[at + name.len()..]))
+        .find(|(before, after)| {
+            !before.ends_with(char::is_alphanumeric) && !after.starts_with(char::is_alphanumeric)
+        })
+}
+
 /// The text of a finding, with a link to its group.
 fn what(one: &Finding) -> Markup {
     let group = one.group.as_deref();
-    match group.and_then(|group| Some((group, one.what.split_once(group)?))) {
+    match group.and_then(|group| Some((group, split_at_name(&one.what, group)?))) {
         Some((group, (before, after))) => html! { (before) (group_link(group)) bdi { (after) } },
         None => html! { bdi { (one.what) } },
     }
