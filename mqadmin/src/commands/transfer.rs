@@ -8,6 +8,7 @@ use minimq_client::{
     Delivery, Error, Filter, Message, MessageQueue, PullConsumer, SendStatus, StartFrom,
 };
 use minimq_common::internal::escape_line;
+use minimq_protocol::body::TopicExtras;
 use minimq_protocol::internal::dedup::{DEDUP_ID, WINDOW_ATTRIBUTE};
 use serde_json::json;
 
@@ -226,28 +227,31 @@ async fn check_level(cx: &Context, level: i32) -> Result<(), Failure> {
     }
 }
 
+/// Whether a topic is known to lack a setting at one of its brokers. An account that sends may lack the right to read settings.
+async fn topic_lacks(cx: &Context, topic: &str, has_setting: fn(&TopicExtras) -> bool) -> bool {
+    let brokers = match cx.admin.brokers_of(topic).await {
+        Ok(brokers) => brokers,
+        Err(error) => return matches!(error, Error::TopicNotFound { .. }),
+    };
+    let tables = cx
+        .all(&brokers, |(_, addr)| cx.admin.full_topics(addr))
+        .await;
+    tables
+        .iter()
+        .flatten()
+        .filter_map(|table| table.topic_config_table.get(topic))
+        .any(|known| !has_setting(&known.extras))
+}
+
 /// A topic without a window would take the id, and store every repeat.
 async fn check_window(cx: &Context, topic: &str) -> Result<(), Failure> {
-    let lacks_window = match cx.admin.topic_route(topic).await {
-        Ok(route) => {
-            let addrs: Vec<&str> = route.each_broker().map(|(_, addr)| addr).collect();
-            let tables = cx.all(&addrs, |addr| cx.admin.full_topics(addr)).await;
-            // An account that sends may lack the right to read settings.
-            let mut settings = tables
-                .into_iter()
-                .flatten()
-                .filter_map(|mut table| table.topic_config_table.remove(topic));
-            settings.any(|topic| {
-                !topic
-                    .extras
-                    .attributes
-                    .unwrap_or_default()
-                    .contains_key(WINDOW_ATTRIBUTE)
-            })
-        }
-        Err(error) => matches!(error, minimq_client::Error::TopicNotFound { .. }),
+    let has_window = |extras: &TopicExtras| {
+        extras
+            .attributes
+            .as_ref()
+            .is_some_and(|all| all.contains_key(WINDOW_ATTRIBUTE))
     };
-    if lacks_window {
+    if topic_lacks(cx, topic, has_window).await {
         return Err(Failure::Usage(format!(
             "--dedup-id needs a topic with {WINDOW_ATTRIBUTE}: set it with `mqadmin updateTopic -c CLUSTER -t {topic} -a +{WINDOW_ATTRIBUTE}=120`, and add --patch if the topic exists"
         )));
@@ -269,23 +273,12 @@ fn priority_of(cx: &Context) -> Result<Option<u16>, Failure> {
     cx.number_in("priority", 0..=u16::MAX).map(Some)
 }
 
-/// Only a topic of the type PRIORITY delivers by priority. An account that sends may lack the right to read the type.
 async fn check_priority_topic(cx: &Context, topic: &str) -> Result<(), Failure> {
-    let has_priorities = match cx.admin.brokers_of(topic).await {
-        Err(Error::TopicNotFound { .. }) => false,
-        brokers => {
-            let brokers = brokers?;
-            let tables = cx
-                .all(&brokers, |(_, addr)| cx.admin.full_topics(addr))
-                .await;
-            tables
-                .iter()
-                .flatten()
-                .filter_map(|table| table.topic_config_table.get(topic))
-                .all(|known| known.extras.message_type() == Some("PRIORITY"))
-        }
-    };
-    if has_priorities {
+    if !topic_lacks(cx, topic, |extras| {
+        extras.message_type() == Some("PRIORITY")
+    })
+    .await
+    {
         return Ok(());
     }
     Err(Failure::Usage(format!(
