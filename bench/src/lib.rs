@@ -10,6 +10,8 @@
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]
+pub mod archive;
+#[doc(hidden)]
 pub mod cold;
 #[doc(hidden)]
 pub mod consume;
@@ -28,6 +30,7 @@ mod grpc;
 pub mod jetstream;
 #[doc(hidden)]
 pub mod measure;
+mod noise;
 #[doc(hidden)]
 pub mod numbered;
 #[doc(hidden)]
@@ -42,6 +45,7 @@ pub mod proxy;
 pub mod pull;
 #[doc(hidden)]
 pub mod quotas;
+mod ratios;
 #[doc(hidden)]
 pub mod receive;
 pub mod replication;

@@ -50,6 +50,8 @@ pub enum Mode {
     Filter(FilterOptions),
     /// Measures a master with and without a slave, and how fast a new slave has all.
     Replication(ReplicationOptions),
+    /// Measures the archive: sends, reading from a folder and from S3, and memory and start as it grows.
+    Archive(crate::archive::ArchiveOptions),
     /// Measures timed messages: lateness, sends, a burst, and very many that wait.
     Timers(TimersOptions),
     /// Measures receiving and acknowledging single messages, also beside RocketMQ 5 and NATS JetStream.
@@ -158,6 +160,9 @@ pub struct SendOptions {
     /// Numbers the bodies, which need 8 bytes for that, so that a topic with dedup.window stores every message.
     #[arg(long, conflicts_with_all = ["batch", "account"])]
     pub distinct: bool,
+    /// Sends random bodies, which do not compress.
+    #[arg(long, conflicts_with_all = ["batch", "account", "distinct"])]
+    pub random: bool,
     /// Connects with TLS, and accepts any certificate.
     #[arg(long)]
     pub tls: bool,
@@ -176,6 +181,7 @@ impl SendOptions {
             topics: 1,
             rate: None,
             distinct: false,
+            random: false,
             tls: false,
             account: Vec::new(),
         }

@@ -9,9 +9,9 @@ use anyhow::ensure;
 
 use crate::measure::Report;
 use crate::options::PairsOptions;
+use crate::ratios::{Line, figures, in_turn, tell_header, tell_line};
 use crate::replication::{log_end, sorted_names};
-use crate::suite::{Folder, Server, run_line, spread};
-use crate::tell;
+use crate::suite::{Folder, Server, run_line};
 
 /// Old messages of 1 KiB.
 const MESSAGES: u64 = 1_000_000;
@@ -19,9 +19,6 @@ const MESSAGES: u64 = 1_000_000;
 const MOST_MEMORY: u64 = 600 << 20;
 pub(crate) const ACCOUNTS: &str =
     "accounts:\n  - accessKey: BenchAccount\n    secretKey: bench-secret\n    admin: true\n";
-
-/// A line of the table: what is measured, what it is compared with, and their figures in each round.
-type Line = (&'static str, &'static str, Vec<[f64; 2]>);
 
 /// A broker under test.
 struct Bench<'o> {
@@ -60,24 +57,6 @@ impl<'o> Bench<'o> {
     }
 }
 
-/// Measures `one(0)` and `one(1)` in each round. They take turns to go first.
-fn in_turn<T>(
-    options: &PairsOptions,
-    mut one: impl FnMut(usize) -> anyhow::Result<T>,
-) -> anyhow::Result<Vec<[T; 2]>> {
-    let round = |round: u32| {
-        let first = round as usize % 2;
-        let mut pair = [one(first)?, one(1 - first)?];
-        pair.rotate_left(first);
-        Ok(pair)
-    };
-    (0..options.rounds).map(round).collect()
-}
-
-fn figures<T>(pairs: &[[T; 2]], of: impl Fn(&T) -> f64) -> Vec<[f64; 2]> {
-    pairs.iter().map(|pair| pair.each_ref().map(&of)).collect()
-}
-
 fn large_pulls(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
     let lines = [
         ("pulls of 1,024, k/s", 1024, 1),
@@ -89,7 +68,7 @@ fn large_pulls(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
         bench.load(&format!("pull --prefill {MESSAGES} --batch {batch}"))?;
         let drain =
             |which| bench.thousands(&format!("pull --prefill 0 --max {}", [max, 32][which]));
-        Ok((name, "pulls of 32", in_turn(options, drain)?))
+        Ok((name, "pulls of 32", in_turn(options.rounds, drain)?))
     };
     lines.into_iter().map(line).collect()
 }
@@ -118,7 +97,7 @@ fn catching_up(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
         let pull = "pull --topic BenchCold --max 256 --prefill";
         let (filled, _) = bench.load(&format!("{pull} {MESSAGES} --batch {batch}"))?;
         let len = log_end(bench.broker.addr)?;
-        let pairs = in_turn(options, |which| {
+        let pairs = in_turn(options.rounds, |which| {
             if which == 0 {
                 return bench.thousands(&format!("{pull} 0"));
             }
@@ -134,7 +113,7 @@ fn catching_up(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
 fn beside_old_reads(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
     let bench = Bench::start(options, &[])?;
     bench.load(&format!("cold --alone --prefill {MESSAGES}"))?;
-    let pairs = in_turn(options, |which| {
+    let pairs = in_turn(options.rounds, |which| {
         let cold = "cold --max 256 --prefill 0";
         if which == 0 {
             let (sends, read) = bench.load(cold)?;
@@ -162,7 +141,7 @@ fn signed_over_tls(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
     let file = folder.0.join("plain_acl.yml");
     std::fs::write(&file, ACCOUNTS)?;
     let file = format!("aclFile={}", file.display());
-    let pairs = in_turn(options, |which| match which {
+    let pairs = in_turn(options.rounds, |which| match which {
         0 => Bench::start(options, &["aclEnable=true", &file])?
             .thousands("send --tls --account BenchAccount bench-secret"),
         _ => Bench::start(options, &[])?.thousands("send"),
@@ -185,19 +164,9 @@ pub fn run(options: &PairsOptions) -> anyhow::Result<()> {
         true => [catching_up, beside_old_reads],
         false => [large_pulls, signed_over_tls],
     };
-    tell(format_args!(
-        "| load | figure | compared with | figure | ratio |\n|---|---|---|---|---|"
-    ))?;
+    tell_header()?;
     for group in groups {
-        for (name, other, pairs) in group(options)? {
-            let all =
-                |of: fn(&[f64; 2]) -> f64, digits| spread(pairs.iter().map(of).collect(), digits);
-            let (own, others) = (all(|[own, _]| *own, 0), all(|[_, other]| *other, 0));
-            let ratio = all(|[own, other]| own / other, 2);
-            tell(format_args!(
-                "| {name} | {own} | {other} | {others} | {ratio} |"
-            ))?;
-        }
+        group(options)?.into_iter().try_for_each(tell_line)?;
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ use crate::frames::Requests;
 use crate::measure::{Meter, Report};
 use crate::options::{PullOptions, QuotasOptions, SendOptions};
 use crate::peer::call_once;
+use crate::ratios::in_turn;
 use crate::send::{Schedule, Senders};
 use crate::suite::{Folder, Server, spread};
 use crate::timers::sends;
@@ -159,14 +160,7 @@ fn compare(
     what: &str,
     figure: impl Fn(bool) -> anyhow::Result<f64>,
 ) -> anyhow::Result<()> {
-    let mut rounds = Vec::new();
-    for round in 0..options.rounds {
-        let mut pair = [0.0; 2];
-        for is_changed in [round % 2 == 0, round % 2 != 0] {
-            pair[usize::from(is_changed)] = figure(is_changed)?;
-        }
-        rounds.push(pair);
-    }
+    let rounds = in_turn(options.rounds, |which| figure(which == 1))?;
     let cell = |of: fn(&[f64; 2]) -> f64| spread(rounds.iter().map(of).collect(), 1);
     tell(format_args!(
         "| {what} | {} → {}: {} % |",

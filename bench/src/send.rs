@@ -12,6 +12,7 @@ use minimq_remoting::{Credentials, RequestSigner};
 
 use crate::frames::{FIRST_OPAQUE, Requests, Template, glance};
 use crate::measure::{Meter, Report};
+use crate::noise::Noise;
 use crate::options::{Common, SendOptions};
 use crate::peer::{Peer, Poller, call_once, call_once_with_tls};
 
@@ -35,6 +36,7 @@ pub struct Senders {
     /// Template of the next request: queues and topics take turns.
     turn: usize,
     batch: u64,
+    noise: Option<Noise>,
     /// With `--distinct`: the numbers for the next bodies.
     numbers: Option<RangeFrom<u64>>,
 }
@@ -98,6 +100,7 @@ impl Senders {
             senders,
             templates,
             turn: 0,
+            noise: load.random.then(|| Noise::new(common.size)),
             batch: u64::from(load.batch),
             numbers: load.distinct.then_some(first_number..),
         })
@@ -139,6 +142,9 @@ impl Senders {
         match stamp.or_else(|| self.numbers.as_mut()?.next()) {
             Some(stamp) => template.put_stamped(request, stamp, &mut sender.peer.output),
             None => template.put(request, &mut sender.peer.output),
+        }
+        if let Some(noise) = &mut self.noise {
+            noise.replace_body(&mut sender.peer.output);
         }
         self.turn = (turn + 1) % self.templates.len();
         true

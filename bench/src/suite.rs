@@ -180,6 +180,15 @@ impl Server {
         folder: Folder,
         settings: &[&str],
     ) -> anyhow::Result<Self> {
+        Self::start(Self::broker_command(program, &folder, settings)?, folder)
+    }
+
+    /// Also creates the folder.
+    pub(crate) fn broker_command(
+        program: &Path,
+        folder: &Folder,
+        settings: &[&str],
+    ) -> anyhow::Result<Command> {
         folder.create()?;
         let mut command = Command::new(program);
         for pair in [
@@ -195,7 +204,7 @@ impl Server {
         for pair in settings {
             command.args(["--set", pair]);
         }
-        Self::start(command, folder)
+        Ok(command)
     }
 
     fn measured(options: &SuiteOptions, sync: bool) -> anyhow::Result<Self> {
