@@ -6,8 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use minimq_common::acl::internal::Caller;
-use minimq_protocol::Command;
+use minimq_protocol::header::PullMessageResponse;
 use minimq_protocol::refusal::{self, RefusalKind};
+use minimq_protocol::{ExtFields, FieldSink, Header, HeaderError};
 use minimq_remoting::Responder;
 use minimq_store::{Blocking, GetResult, GetStatus, QueueOffset};
 use tokio::time::{Instant, sleep_until};
@@ -20,6 +21,20 @@ use super::read::Got;
 
 /// Even a pull that does not wait for messages waits so long for its quota. Its consumer would otherwise ask again at once.
 const SHORTEST_HOLD: Duration = Duration::from_secs(1);
+
+/// The header of a pull that comes back empty because of a quota.
+struct HeldByQuota(PullMessageResponse);
+
+impl<'a> Header<'a> for HeldByQuota {
+    fn decode(ext: &'a ExtFields) -> Result<Self, HeaderError> {
+        PullMessageResponse::decode(ext).map(Self)
+    }
+
+    fn write(&self, sink: &mut impl FieldSink) {
+        self.0.write(sink);
+        sink.put(refusal::FIELD, RefusalKind::Quota.name());
+    }
+}
 
 impl Plan {
     /// Reserves what was read. Returns whether the consumer may have all of it now.
@@ -75,8 +90,7 @@ impl Plan {
             records: Vec::new(),
         };
         let (code, header) = self.answer(&pulls, &pulls.config.to_arc(), &nothing);
-        let answer = Command::response(responder.request(), code).with_header(&header);
-        responder.respond(answer.with_ext(refusal::FIELD, RefusalKind::Quota.name()));
+        responder.respond_head(code, None, Some(&HeldByQuota(header)), &[]);
     }
 
     /// Returns false if the pull cannot wait any longer.
