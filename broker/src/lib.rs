@@ -4,7 +4,7 @@
 //!
 //! 0. `base`, `config`, `statistics`, `filter` and `state`, which has the tables;
 //! 1. `log`, through which every change goes;
-//! 2. the services: `clients`, `catalog`, `waiting`, `transaction`, `produce` and `consume`;
+//! 2. the services: `clients`, `catalog`, `waiting`, `transaction`, `produce`, `consume`, `retention` and `archiver`;
 //! 3. `ha` and `registration`;
 //! 4. `requests`, which calls the handler of each request code;
 //! 5. `start`, which starts and stops a broker, and what it needs for that.

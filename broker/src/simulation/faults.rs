@@ -1,5 +1,6 @@
 //! What goes wrong, and how it ends.
 
+use minimq_archive::Condition;
 use minimq_protocol::message::{Verdict, VerifyBody, check};
 use minimq_store::io::Disk;
 
@@ -246,6 +247,7 @@ pub(super) fn fill_disk_until_cleaned(world: &mut World) {
 
 pub(super) fn mend_all(world: &mut World) {
     world.note("all faults end".to_owned());
+    world.model.get().archive.objects.set(Condition::Working);
     world.network.get().heal();
     world.model.get().is_filter_server_away = false;
     for host in &mut world.hosts {

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fastrand::Rng;
+use minimq_archive::Place;
 use minimq_common::clock::{Clock, ManualTime};
 use minimq_common::config::{Config, Sources};
 use minimq_protocol::delay_level::DelayLevels;
@@ -14,6 +15,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::archiver::open_place;
 use crate::assembly::{Others, Parts, assemble};
 use crate::base::{Environment, Identity, client_of};
 use crate::config::BrokerConfig;
@@ -33,7 +35,9 @@ pub(super) const LOG_FILE_SIZE: u64 = 16 << 10;
 /// The delays of the levels. The last one outlasts several log files.
 pub(super) const LEVELS_MS: [i64; 3] = [1_000, 2_000, 20_000];
 
-const KEYS: [(&str, &str); 16] = [
+const KEYS: [(&str, &str); 18] = [
+    ("archiveSegmentBytes", "4096"),
+    ("archiveDelayMillis", "2000"),
     ("brokerName", SET),
     ("brokerRole", "SYNC_MASTER"),
     ("enableControllerMode", "true"),
@@ -157,6 +161,7 @@ impl Host {
         let environment = Environment {
             clock: self.clock.clone(),
             disk: Arc::new(self.disk.clone()),
+            archive: Some(Place::simulated(&self.model.get().archive.objects)),
             ..Environment::default()
         };
         let peers = Arc::new(SimulatedPeers {
@@ -185,7 +190,7 @@ impl Host {
             started_ms: self.clock.now_ms(),
             delay_levels: DelayLevels::parse(&keys.store.message_delay_level).unwrap(),
             access: None,
-            archive_place: None,
+            archive_place: open_place(&keys, &environment).unwrap(),
             client: client_of(&keys).unwrap(),
             config,
             role_files,

@@ -9,12 +9,14 @@
 //! | `producers`, `consumers`, `operators` | the work |
 //! | `floors` | purges, and their invariants |
 //! | `faults` | what goes wrong |
+//! | `archive` | outages of the archive, and its invariants |
 //! | `model` | what clients were told, and the invariants |
 //! | `audit` | reads the confirmed log, and compares the members |
 //!
 //! A seed chooses the kinds of work and faults, and their order. `MINIMQ_SEEDS=100..200` says which seeds are run,
 //! `MINIMQ_HISTORY` how many events a failure shows, and `MINIMQ_BROKER_LOG=1` prints what the brokers log.
 
+mod archive;
 mod audit;
 mod consumers;
 mod faults;
@@ -96,6 +98,7 @@ impl World {
     fn new(seed: u64, model: Shared<Model>) -> Self {
         fastrand::seed(seed);
         SIMULATED.set(Some(Duration::from_secs(100)));
+        model.get().archive.is_used = seed % 2 == 1;
         let network = Shared::new(Network::default());
         let mut hosts: Vec<Host> = (0..MEMBERS)
             .map(|id| Host::new(id, network.clone(), model.clone()))
@@ -192,9 +195,11 @@ impl World {
                 fault(self);
             }
             faults::mend_by_chance(self);
+            archive::disturb_by_chance(self);
             self.tick();
         }
         self.finish();
+        archive::finish(self);
     }
 
     /// Ends all faults, and consumes until each group has had every message.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minimq_protocol::message::MessageView;
 
 use super::floors::FloorModel;
+use super::archive::ArchiveModel;
 
 /// The first is never deleted, has `dedup.window`, and is of type PRIORITY.
 pub(super) const TOPICS: [&str; 2] = ["Kept", "Deleted"];
@@ -90,6 +91,7 @@ pub(super) struct Question {
 pub(super) struct Model {
     pub(super) ticks: u32,
     pub(super) history: Vec<String>,
+    pub(super) archive: ArchiveModel,
     pub(super) is_set_up: bool,
     pub(super) is_filter_server_away: bool,
     pub(super) messages: Vec<Message>,
@@ -132,6 +134,7 @@ impl Model {
 
     pub(super) fn expire_below(&mut self, offset: i64) {
         self.expired_below = self.expired_below.max(offset);
+        self.archive.check(offset);
     }
 
     pub(super) fn deletions_of(&self, topic: &str) -> usize {

@@ -72,6 +72,10 @@ impl Client {
             topic.extras.attributes =
                 attribute_changes("+dedup.window=3600,+message.type=PRIORITY").ok();
         }
+        if self.model.get().archive.is_used {
+            let attributes = topic.extras.attributes.get_or_insert_default();
+            attributes.insert("+reserve.time".to_owned(), "720".to_owned());
+        }
         self.unchanged_if_refused("a topic", || self.broker.catalog.set_topics(vec![topic]))
     }
 
