@@ -83,7 +83,7 @@ impl Archiver {
         self.write_owner(id, Tenure::Marked).await?;
         self.until_safe().await?;
         self.check_owner().await?;
-        self.note_round(None);
+        self.show_failure(None);
         tracing::warn!(%place, adopted.added, adopted.dropped, "archive adopted on request");
         Ok(adopted)
     }

@@ -60,13 +60,12 @@ impl Archiver {
     /// Reads the marker, and refuses unless this broker may change the archive.
     pub(super) async fn check_owner(&self) -> Result<(), Refusal> {
         let place = self.place()?;
-        let owner = self.archived.owner();
         let marker = self.read_marker().await?;
-        let is_restored = |owner: Owner| {
-            owner.tenure == Tenure::Restored || self.is_leading() && self.restored_file().exists()
-        };
+        // In this order, since the file is removed after the journal has the fact.
+        let has_file = !self.config.get().is_slave() && self.restored_file().exists();
+        let owner = self.archived.owner();
         let why = match (owner, marker) {
-            (Some(owner), _) if is_restored(owner) => format!(
+            (Some(owner), _) if has_file || owner.tenure == Tenure::Restored => format!(
                 "this broker was restored from a backup, and only reads {place}. If the original broker is gone for good, run `mqadmin \
                  archiveAdopt`"
             ),

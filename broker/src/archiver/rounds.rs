@@ -39,7 +39,8 @@ impl Archiver {
             } else {
                 PAUSE
             };
-            self.note_round(failure);
+            self.findings.lock().failures += u64::from(failure.is_some());
+            self.show_failure(failure);
         }
     }
 
@@ -84,7 +85,7 @@ impl Archiver {
     }
 
     /// Of several failures in a row, only the first is logged.
-    pub(super) fn note_round(&self, failure: Option<Refusal>) {
+    pub(super) fn show_failure(&self, failure: Option<Refusal>) {
         let failure = failure.map(|refusal| refusal.remark.into_owned());
         let mut findings = self.findings.lock();
         match (&findings.failure, &failure) {
@@ -92,7 +93,6 @@ impl Archiver {
             (Some(_), None) => tracing::info!("the archive no longer fails"),
             _ => {}
         }
-        findings.failures += u64::from(failure.is_some());
         findings.failure = failure;
     }
 }

@@ -49,8 +49,14 @@ impl Archiver {
             let _turn = self.turn.lock().await;
             self.check_owner().await?;
             self.delete_unlisted(uploads).await;
-            // A fault of one topic does not stop the others.
-            outcome = outcome.and(self.upload(topic, uploads).await);
+            match self.upload(topic, uploads).await {
+                // A fault of one topic does not stop the others, and health does not wait for them.
+                Err(refusal) if !refusal.is_transient() => {
+                    self.show_failure(Some(refusal.clone()));
+                    outcome = Err(refusal);
+                }
+                uploaded => uploaded?,
+            }
         }
         if uploads.unlisted.is_some() {
             let _turn = self.turn.lock().await;
