@@ -126,6 +126,31 @@ async fn messages_survive_a_restart_on_the_same_folder() {
     assert_eq!(pulled.code, response::SUCCESS, "{}", pulled.remark());
 }
 
+#[tokio::test]
+async fn a_cluster_has_an_archive_in_its_data_folder() {
+    let cluster = Cluster::builder().start().await.unwrap();
+    let client = Client::new(ClientConfig::default()).unwrap();
+    let topic = minimq_protocol::header::CreateTopicRequest {
+        topic: "Long",
+        default_topic: "TBW102",
+        read_queue_nums: 1,
+        write_queue_nums: 1,
+        perm: 6,
+        topic_filter_type: "SINGLE_TAG",
+        topic_sys_flag: None,
+        order: false,
+        attributes: Some("+reserve.time=8760"),
+    };
+    let create = Command::request_with(request::UPDATE_AND_CREATE_TOPIC, &topic);
+    let created = call(&client, &cluster.brokers()[0], create).await;
+    assert_eq!(created.code, response::SUCCESS, "{}", created.remark());
+    let marker = cluster
+        .data()
+        .join("archive/DefaultCluster/broker-a/owner.id");
+    WAIT.until_async("the marker", async || marker.exists())
+        .await;
+}
+
 /// Starts `minimq`. Returns it with its start message.
 fn minimq(arguments: &[&str]) -> (Program, String) {
     let mut command = Process::new(env!("CARGO_BIN_EXE_minimq"));

@@ -5,6 +5,7 @@ mod addresses;
 mod administration;
 mod answers;
 mod archive_reads;
+mod archiving;
 mod catching_up;
 mod copies;
 mod costs;
