@@ -109,7 +109,11 @@ impl Client {
         let mut plan = broker
             .pulls
             .begin(&request, &mut GetCache::default(), &config)?;
-        let mut got = plan.read(&broker.pulls, Blocking::Allowed).unwrap();
+        let mut got = match plan.read(&broker.pulls, Blocking::Allowed) {
+            // The archive fails, or the block is not loaded yet.
+            Err(_) if self.model.get().archive.is_used => return Ok(()),
+            got => got.unwrap(),
+        };
         if plan.needs_verdicts(&broker.pulls, &got) {
             got = plan.read_until_kept(&broker.pulls, got).await?;
         }
@@ -128,7 +132,7 @@ impl Client {
             let number = self.model.get().delivered(group, &record);
             if manner == Manner::Careless && self.rng.u8(..4) == 0 {
                 let failed = SendBack {
-                    likely_topic: None,
+                    likely_topic: Some(topic),
                     group,
                     offset: record.physical_offset(),
                     delay_level: self.rng.i32(1..=2),

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::message::MessageView;
 
-use super::floors::FloorModel;
 use super::archive::ArchiveModel;
+use super::floors::FloorModel;
 
 /// The first is never deleted, has `dedup.window`, and is of type PRIORITY.
 pub(super) const TOPICS: [&str; 2] = ["Kept", "Deleted"];
@@ -187,8 +187,10 @@ impl Model {
                 .then(|| "never reaches its topic".to_owned());
         };
         let lacks = |group: &&str| {
-            let has_expired =
-                *message.retried_at.get(group).unwrap_or(&arrived_at) < self.expired_below;
+            let has_expired = match message.retried_at.get(group) {
+                Some(retried_at) => *retried_at < self.expired_below,
+                None => !self.archive.is_used && arrived_at < self.expired_below,
+            };
             let is_purged = !message.retried_at.contains_key(group)
                 && arrived_at < self.floors.below(message.topic);
             !message.finished_by.contains(group)
