@@ -10,7 +10,7 @@ mod repair;
 
 use std::sync::Arc;
 
-use minimq_store::{PhysicalOffset, RecoveryProgress, Store, StoreConfig, StoreError, internal};
+use minimq_store::{RecoveryProgress, Store, StoreConfig, StoreError, internal};
 
 use crate::base::{Environment, Peers, StartError};
 use crate::config::BrokerConfig;
@@ -132,10 +132,6 @@ impl Opener<'_> {
         let journal = Journal::open(log, Tables::empty(filters.into()))?;
         if !journal.is_source() && journal.log().exports.are_own()? {
             journal.expect_snapshot();
-        }
-        if !journal.tables().archived.is_unused() {
-            // The cleaner runs already, and only a running broker finds out what the archive lacks.
-            store.cleaner().keep_from(Some(PhysicalOffset(0)));
         }
         Ok(Opened { store, journal })
     }

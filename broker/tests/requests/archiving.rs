@@ -299,7 +299,7 @@ async fn delays_timers_and_open_transactions_outlive_a_short_log_and_are_archive
     done(&broker, set_topic("T", MONTH)).await;
     done(&broker, set_topic(transactions::TX, MONTH)).await;
     broker.send("T", &[("DELAY", "1")], "0").await;
-    broker.send("T", &[("TIMER_DELAY_SEC", "7200")], "1").await;
+    broker.send("T", &[("TIMER_DELAY_SEC", "7000")], "1").await;
     let half = transactions::half(&broker, &[]).await;
     leave_log(&broker).await;
     done(

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use minimq_protocol::body::ArchiveAdoption;
+use minimq_protocol::message::split_records;
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::backup::{Restoring, catalogue};
 
@@ -56,8 +57,13 @@ fn lose_journal(config: &Path) {
     for file in config.with_file_name("commitlog").read_dir().unwrap() {
         let path = file.unwrap().path();
         let mut bytes = std::fs::read(&path).unwrap();
-        while let Some(at) = memchr::memmem::find(&bytes, JOURNAL_TOPIC.as_bytes()) {
-            bytes[at] = b'X';
+        let original = bytes::Bytes::from(bytes.clone());
+        let place = |part: &[u8]| part.as_ptr().addr() - original.as_ptr().addr();
+        let records = split_records(original.clone()).map_while(Result::ok);
+        for record in records.filter(|record| record.topic() == JOURNAL_TOPIC) {
+            // It becomes a message of another topic, without the origin that precedes the length of its body.
+            bytes[place(record.topic().as_bytes())] = b'X';
+            bytes[place(record.body()) - 12..][..8].fill(0);
         }
         std::fs::write(path, bytes).unwrap();
     }
