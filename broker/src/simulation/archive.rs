@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use minimq_archive::{Condition, Segment, Simulated};
 use minimq_protocol::message::RecordRef;
+use minimq_store::commit_log::scanner::LogScanner;
 
 use crate::log::journal::is_journal_record;
 use crate::log::journal::record::changes_in;
+use crate::services::Broker;
 use crate::state::{ArchiveEdit, Change};
 
 use super::model::TOPICS;
@@ -18,6 +20,8 @@ use super::{Client, MOST_QUIET_TICKS, Request, World};
 pub(super) struct ArchiveModel {
     pub(super) is_used: bool,
     pub(super) objects: Simulated,
+    /// The log is read up to here.
+    position: i64,
     /// The topics of the messages that only the log has, by log offset.
     waiting: BTreeMap<i64, String>,
     listed: Vec<(String, Segment)>,
@@ -25,8 +29,21 @@ pub(super) struct ArchiveModel {
 }
 
 impl ArchiveModel {
-    /// Takes the next confirmed record.
-    pub(super) fn read(&mut self, record: &RecordRef<'_>) {
+    /// Reads further than the audit does. A full disk can stop the queues, and a confirmed segment releases the log all the same.
+    pub(super) fn read_log(&mut self, master: &Broker) {
+        let log = master.store.log();
+        let confirmed = log.dispatch_limit().get();
+        if confirmed > self.position {
+            let scanned = LogScanner::over(log.clone(), self.position).each(confirmed, |record| {
+                self.read(record);
+                Ok(())
+            });
+            scanned.unwrap();
+            self.position = confirmed;
+        }
+    }
+
+    fn read(&mut self, record: &RecordRef<'_>) {
         if self.is_used && TOPICS.contains(&record.topic()) {
             self.waiting
                 .insert(record.physical_offset(), record.topic().to_owned());

@@ -99,7 +99,6 @@ impl Audit {
             model.floors.read(record);
             self.check_numbering(record);
             check_content(record, model);
-            model.archive.read(record);
             let at = record.physical_offset();
             self.last = Some((at..at + record.size() as i64, record.raw().to_vec()));
             Ok(())

@@ -127,6 +127,7 @@ impl World {
         if let Some(master) = self.master() {
             let master = self.hosts[master].broker().clone();
             self.audit.read_log(&master, &mut self.model.get());
+            self.model.get().archive.read_log(&master);
         }
         if self.ticks.is_multiple_of(20) {
             self.audit.compare_tables(&self.hosts);
