@@ -109,6 +109,7 @@ fn is_superseded(finding: &Finding, overview: &Overview) -> bool {
         (kind, _) => matches!(
             kind,
             "address not reached"
+                | "broker set away"
                 | "cannot do its job"
                 | "dead letters"
                 | "name server away"
