@@ -69,6 +69,7 @@ impl Dedup {
         if Identity::of(&first) != Some(identity)
             || self.clock.now_ms() - record.store_timestamp() > window_ms
             || self.store.is_deleted(identity.topic, PhysicalOffset(at))
+            || self.log.is_purged(&record)
             || self.is_taken_back(&record, identity)?
         {
             return Ok(None);

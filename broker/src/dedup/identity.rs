@@ -2,6 +2,7 @@
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
+use minimq_protocol::batch;
 use minimq_protocol::crc::body_crc;
 use minimq_protocol::internal::dedup::DEDUP_ID;
 use minimq_protocol::message::MessageView;
@@ -17,11 +18,16 @@ pub(crate) const BATCH_INDEX: &str = "DEDUP_BATCH_INDEX";
 /// A message in one of these counts for the topic that it waits for.
 pub(super) const WAITING_TOPICS: [&str; 3] = [SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC];
 
-/// Whether these properties give a message an identity.
-pub(crate) fn has_id(properties: Properties<'_>) -> bool {
-    properties
-        .iter()
-        .any(|(name, _)| [DEDUP_ID, property::UNIQ_KEY].contains(&name))
+/// Whether any message of a batch takes its id from the `shared` properties.
+pub(crate) fn needs_batch_index(shared: Properties<'_>, body: &[u8]) -> bool {
+    let lacks_own_id = |record: batch::BatchRecord<'_>| {
+        Properties::from_bytes(record.properties)
+            .get(DEDUP_ID)
+            .is_none()
+    };
+    shared.get(DEDUP_ID).is_some()
+        || shared.get(property::UNIQ_KEY).is_some()
+            && batch::records(body).map_while(Result::ok).any(lacks_own_id)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

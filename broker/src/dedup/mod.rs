@@ -34,7 +34,7 @@ use crate::state::attributes::{DEDUP_WINDOW, RESERVE_TIME};
 use crate::waiting::Waiting;
 
 pub(crate) use append::{Skip, Skipped};
-pub(crate) use identity::{BATCH_INDEX, has_id};
+pub(crate) use identity::{BATCH_INDEX, needs_batch_index};
 
 /// Recognises repeated sends.
 pub(crate) struct Dedup {

@@ -21,6 +21,7 @@ mod import;
 pub(crate) mod journal;
 mod keeper;
 mod old_files;
+mod purged;
 pub(crate) mod records;
 pub(crate) mod slaves;
 

@@ -473,7 +473,9 @@ impl Planner<'_> {
             ));
         }
         // An id of the whole batch must not make its messages repeats of each other.
-        if plan.dedup_window_ms.is_some() && dedup::has_id(Properties::new(&shared)) {
+        if plan.dedup_window_ms.is_some()
+            && dedup::needs_batch_index(Properties::new(&shared), plan.body)
+        {
             plan.is_numbered = true;
             for index in 0..plan.count {
                 let added = [cluster, (dedup::BATCH_INDEX, &format!("{index:08}"))];

@@ -13,16 +13,12 @@ use std::sync::Arc;
 
 use minimq_common::clock::Clock;
 use minimq_protocol::code::response;
-use minimq_protocol::properties::name as property;
-use minimq_protocol::{MessageView, name};
 use minimq_store::{PhysicalOffset, Store, internal};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::{Mutex, Refusal};
 use crate::catalog::Catalog;
 use crate::consume::positions::Positions;
-use crate::log::journal::first_half;
-use crate::log::records::is_below_floor;
 use crate::log::{Log, PendingChange};
 use crate::state::{Floor, Floors, TopicTable};
 
@@ -92,23 +88,5 @@ impl Retention {
 
     fn start_of(&self, topic: &str, queue_id: i32) -> i64 {
         self.store.reader().min_offset(topic, queue_id).get()
-    }
-
-    /// Whether a search by id or key must not show a record. The id that the sender of a delayed or transactional message gets is
-    /// that of a record in an internal queue. That record goes with its topic, unless it still waits.
-    pub(crate) fn hides(&self, message: &MessageView) -> bool {
-        let tables = self.log.tables();
-        let offset = message.queue_offset();
-        let has_waited = match message.topic() {
-            name::SCHEDULE_TOPIC => {
-                tables.delay.offset(message.queue_id().saturating_add(1)) > Some(offset)
-            }
-            name::TIMER_TOPIC => offset >= 0 && tables.timers.contains(offset),
-            name::TRANS_HALF_TOPIC => tables.ended.contains(first_half(message)),
-            _ => return is_below_floor(&self.store, message),
-        };
-        let topic = message.properties().get(property::REAL_TOPIC);
-        has_waited
-            && topic.is_some_and(|topic| message.physical_offset() < self.floors.below(topic))
     }
 }

@@ -63,12 +63,16 @@ fn with_field(mut request: Command, name: &str, value: &str) -> Command {
 
 /// A batch of messages, each with its unique key and its body. An empty key is none.
 fn batch(shared: &str, messages: &[(&str, &str)]) -> Command {
+    batch_with("UNIQ_KEY", shared, messages)
+}
+
+fn batch_with(key_property: &str, shared: &str, messages: &[(&str, &str)]) -> Command {
     let mut body = Vec::new();
     for (key, text) in messages {
         let properties = if key.is_empty() {
             String::new()
         } else {
-            format!("UNIQ_KEY\u{1}{key}")
+            format!("{key_property}\u{1}{key}")
         };
         let record = BatchRecord {
             flag: 0,
@@ -585,4 +589,44 @@ async fn at_the_limit_of_memory_the_newest_messages_count_and_the_broker_says_ho
     }
     is_new(&broker, &sent[71].1).await;
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_key_of_a_whole_batch_does_not_hide_the_ids_of_its_messages() {
+    let time = Time::new();
+    let broker = start(&time, &[]).await;
+    for messages in [[("A", "a"), ("B", "b")], [("B", "b"), ("C", "c")]] {
+        send(
+            &broker,
+            &batch_with("DEDUP_ID", "UNIQ_KEY\u{1}K", &messages),
+        )
+        .await;
+    }
+    assert_eq!(time.at(0, &broker).await, ["a", "b", "c"]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiting_message_counts_until_it_is_delivered_and_purged() {
+    for wait in [("DELAY", "1"), ("TIMER_DELAY_MS", "1000")] {
+        let time = Time::new();
+        let broker = start(&time, &[]).await;
+        let purge = async || {
+            let request = Command::request(request::PURGE_TOPIC).with_ext("topic", "T");
+            assert_eq!(broker.call(request).await.code, 0);
+        };
+        let message = send_request("T", &[wait, ("DEDUP_ID", "order")], "a");
+        let first = is_new(&broker, &message).await;
+        is_new(&broker, &keyed("K", "raises the floor")).await;
+        purge().await;
+        repeats(&broker, &message, &first).await;
+        time.at(5000, &broker).await;
+        until_async("the delivery", async || {
+            broker.broker.store.reader().max_offset("T", 0).get() == 2
+        })
+        .await;
+        purge().await;
+        is_new(&broker, &message).await;
+        broker.stop().await;
+    }
 }

@@ -1,0 +1,28 @@
+//! Which records that are still in the log no longer count as messages of their topics.
+
+use minimq_protocol::properties::name as property;
+use minimq_protocol::{MessageView, name};
+
+use super::Log;
+use super::journal::first_half;
+use super::records::is_below_floor;
+
+impl Log {
+    /// Whether a record's message has expired or was purged. The id that the sender of a delayed or transactional message gets is
+    /// that of a record in an internal queue. That record goes with its topic, unless it still waits.
+    pub(crate) fn is_purged(&self, message: &MessageView) -> bool {
+        let tables = self.tables();
+        let offset = message.queue_offset();
+        let has_waited = match message.topic() {
+            name::SCHEDULE_TOPIC => {
+                tables.delay.offset(message.queue_id().saturating_add(1)) > Some(offset)
+            }
+            name::TIMER_TOPIC => offset >= 0 && tables.timers.contains(offset),
+            name::TRANS_HALF_TOPIC => tables.ended.contains(first_half(message)),
+            _ => return is_below_floor(&self.store, message),
+        };
+        let topic = message.properties().get(property::REAL_TOPIC);
+        has_waited
+            && topic.is_some_and(|topic| message.physical_offset() < tables.floors.below(topic))
+    }
+}
