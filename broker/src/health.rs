@@ -51,6 +51,7 @@ impl Broker {
             .map(Trouble::new)
             // All members share the archive. If its outage made them unready, it would stop every topic.
             .or_else(|| Some(Trouble::new(self.archiver.trouble()?).waiting()))
+            .or_else(|| Some(Trouble::new(self.archiver.damage()?).waiting()))
             .or_else(|| Some(Trouble::new(self.archive_reads.failure()?).waiting()))
             // Producers and consumers are served all the same.
             .or_else(|| Some(Trouble::new(self.retention.trouble()?).waiting()))

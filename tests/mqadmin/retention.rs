@@ -295,3 +295,21 @@ fn a_restored_broker_deletes_orphans_only_after_an_adoption() {
     assert!(!orphan.exists());
     assert_eq!(lab.json("archiveVerify")[0]["messages"], 1);
 }
+
+#[test]
+fn the_diagnosis_names_a_damaged_segment_until_it_is_put_back() {
+    let data = tempfile::tempdir().unwrap();
+    let lab = with_archive(data.path());
+    let path = &segments(data.path())[0];
+    let sound = std::fs::read(path).unwrap();
+    for (bytes, is_damaged) in [(&sound[1..], true), (&sound[..], false)] {
+        std::fs::write(path, bytes).unwrap();
+        assert_eq!(lab.line("archiveVerify").status != 0, is_damaged);
+        let found = lab.line("clusterDiagnose").out;
+        assert_eq!(
+            found.contains("is missing or damaged"),
+            is_damaged,
+            "{found}"
+        );
+    }
+}

@@ -56,6 +56,13 @@ impl Archiver {
         }
         let present: HashSet<String> = objects.iter().map(|object| object.name.clone()).collect();
         let mut unlisted = self.describe_by_topic(&self.unlisted(objects)).await?;
+        let is_beyond_the_log = |found: &Description| found.segment.to > self.log.end();
+        if self.is_list_lost() && unlisted.values().flatten().any(is_beyond_the_log) {
+            return Err(Refusal::error(format!(
+                "{place} has segments of another log, which this store cannot serve: restore a backup of that log, or give this broker \
+                 another archiveLocation"
+            )));
+        }
         for topic in self.archived.topics() {
             unlisted.entry(topic).or_default();
         }
@@ -189,13 +196,15 @@ impl Archiver {
         Ok(repair)
     }
 
+    fn is_list_lost(&self) -> bool {
+        self.archived
+            .owner()
+            .is_none_or(|owner| owner.tenure == Tenure::Claimed)
+    }
+
     /// Whether a segment lies in a part of this log's past that only the archive can have.
     fn is_wanted(&self, topic: &str, segment: &Segment, listed: &[Segment]) -> bool {
-        let is_list_lost = self
-            .archived
-            .owner()
-            .is_none_or(|owner| owner.tenure == Tenure::Claimed);
-        let is_of_this_topic = is_list_lost
+        let is_of_this_topic = self.is_list_lost()
             || listed
                 .first()
                 .is_some_and(|first| first.from <= segment.from);

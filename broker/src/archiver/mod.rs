@@ -29,7 +29,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_archive::Place;
+use minimq_archive::{Place, Segment};
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_protocol::refusal::RefusalKind;
@@ -81,6 +81,8 @@ pub(crate) struct Findings {
     /// Why the last round has failed.
     failure: Option<String>,
     failures: u64,
+    /// The segments that failed their last verification, each with its topic, by the name of the object.
+    damaged: BTreeMap<String, (String, Segment)>,
     uploaded_segments: u64,
     uploaded_bytes: u64,
 }

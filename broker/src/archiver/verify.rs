@@ -57,18 +57,41 @@ impl Archiver {
                     .read(LONG_CALL, minimq_archive::verify(place, &topic, segment))
                     .await?
                 {
-                    Ok(description) => verified.messages += description.messages,
+                    Ok(description) => {
+                        self.findings.lock().damaged.remove(&segment.name(&topic));
+                        verified.messages += description.messages;
+                    }
                     // It has expired meanwhile.
                     Err(_) if !self.archived.segments(&topic).contains(segment) => continue,
-                    Err(fault) => verified
-                        .faults
-                        .push((segment.name(&topic), fault.to_string())),
+                    Err(fault) => {
+                        let name = segment.name(&topic);
+                        self.findings
+                            .lock()
+                            .damaged
+                            .insert(name.clone(), (topic.clone(), *segment));
+                        verified.faults.push((name, fault.to_string()));
+                    }
                 }
                 verified.segments += 1;
                 verified.bytes += segment.length;
             }
         }
         Ok(verified)
+    }
+
+    /// Names a segment that has failed its last verification, and is still listed.
+    pub(crate) fn damage(&self) -> Option<String> {
+        loop {
+            let (topic, segment) = self.findings.lock().damaged.values().next()?.clone();
+            let name = segment.name(&topic);
+            if self.archived.segments(&topic).contains(&segment) {
+                return Some(format!(
+                    "the segment {name} of the archive is missing or damaged: put it back from a copy and run `mqadmin archiveVerify`. \
+                     While the log has its messages, `mqadmin consume --each json` can save them"
+                ));
+            }
+            self.findings.lock().damaged.remove(&name);
+        }
     }
 
     /// Names and lengths of the objects that the list lacks, such as an upload before a crash. Only the owner may `remove` them.

@@ -176,3 +176,17 @@ async fn an_empty_place_is_adopted_only_after_its_messages_are_given_up() {
     assert_eq!(numbers(&broker, "T").await, [4]);
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_store_cannot_make_orphans_of_the_archive_of_a_lost_one() {
+    let site = Site::new();
+    let lost = site.broker_with_archive(&[]).await;
+    send(&lost, 3..5).await;
+    leave_log(&lost).await;
+    lost.stop().await;
+    let empty = site.broker(&[]).await;
+    done(&empty, set_topic("T", MONTH)).await;
+    refused(&empty, adopt_request(), "segments of another log").await;
+    refused(&empty, orphans_request(true), "belongs to another store").await;
+    empty.stop().await;
+}
