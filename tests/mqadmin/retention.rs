@@ -313,3 +313,22 @@ fn the_diagnosis_names_a_damaged_segment_until_it_is_put_back() {
         );
     }
 }
+
+#[test]
+fn neither_an_import_nor_a_habit_from_kafka_shortens_the_time() {
+    let data = tempfile::tempdir().unwrap();
+    let lab = with_archive(data.path());
+    let folder = data.path().display();
+    lab.ok(&format!("exportMetadata -c DefaultCluster -f {folder}"));
+    let update = "updateTopic -c DefaultCluster -t T --patch -a +reserve.time";
+    lab.ok(&format!("{update}=36500d"));
+    let run = lab.line(&format!(
+        "importMetadata {folder}/metadata.json -c DefaultCluster"
+    ));
+    assert!(
+        run.status == 4 && run.err.contains("would become 720"),
+        "{run:?}"
+    );
+    assert!(lab.fails(&format!("{update}=-1"), 1).contains("for ever"));
+    assert_eq!(status(&lab)["topics"][0]["hours"], 876_000);
+}

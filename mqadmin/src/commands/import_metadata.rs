@@ -10,6 +10,7 @@ use super::metadata_check::check_entries;
 use crate::command::{CommandSpec, Outcome, optional, word};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::topics::reserve_hours;
 use crate::report::Report;
 use crate::text;
 
@@ -98,7 +99,7 @@ fn share(queues: &mut i32, masters: usize) {
     }
 }
 
-/// Refuses to take queues away from a topic, because consumers would no longer get their messages.
+/// Refuses to take queues away from a topic or to lower its `reserve.time`, because consumers would no longer get some messages.
 async fn set_topic(
     cx: &Context,
     addr: &str,
@@ -111,6 +112,13 @@ async fn set_topic(
             "it has {} at {addr}, and would get {}: if you mean that, use updateTopic",
             text::count(present.read_queue_nums, "queue"),
             topic.read_queue_nums
+        ));
+    }
+    if let Some((before, hours)) = present.and_then(reserve_hours).zip(reserve_hours(topic))
+        && hours.max(0) < before
+    {
+        return Err(format!(
+            "its reserve.time is {before} hours at {addr}, and would become {hours}: if you mean that, use updateTopic"
         ));
     }
     let set = cx.admin.create_full_topic(addr, topic).await;

@@ -14,7 +14,7 @@ use crate::command::{CommandSpec, Kind, Outcome, default, flag, long, optional, 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::ranking::Order;
-use crate::queries::topics::is_of_brokers;
+use crate::queries::topics::{is_of_brokers, reserve_hours};
 use crate::report::{Form, Report, warn};
 use crate::text;
 
@@ -255,6 +255,29 @@ async fn keep_unread_queues(
     Ok(())
 }
 
+/// In Kafka a retention of -1 keeps messages for ever, and in NATS one of 0 does. Here both would delete the topic's archive.
+async fn refuse_unlimited_time(cx: &Context, topic: &str, addrs: &[String]) -> Result<(), Failure> {
+    let changes = cx
+        .optional("attributes")
+        .and_then(|text| attribute_changes(text).ok());
+    let hours = changes.and_then(|changes| changes.get("+reserve.time")?.parse::<i64>().ok());
+    let Some(hours @ (-1 | 0)) = hours else {
+        return Ok(());
+    };
+    let tables = cx.all(addrs, |addr| cx.admin.full_topics(addr)).await;
+    let mut known = tables
+        .iter()
+        .flatten()
+        .filter_map(|table| table.topic_config_table.get(topic));
+    if known.any(|known| reserve_hours(known) > Some(0)) {
+        return Err(Failure::Usage(format!(
+            "reserve.time={hours} does not keep messages for ever, but only for fileReservedTime: give a long time such as 36500d, or \
+             remove the topic's own time with -a -reserve.time"
+        )));
+    }
+    Ok(())
+}
+
 async fn update(cx: &Context) -> Outcome {
     let name = cx.text("topic")?;
     let patch = cx.flag("patch");
@@ -272,6 +295,7 @@ async fn update(cx: &Context) -> Outcome {
             )));
         }
     }
+    refuse_unlimited_time(cx, name, &brokers).await?;
     if !patch || cx.was_given("readQueueNums") {
         keep_unread_queues(cx, &whole, &brokers).await?;
     }

@@ -1,5 +1,6 @@
 //! Tells the topics of brokers from those of users.
 
+use minimq_protocol::body::FullTopic;
 use minimq_protocol::name;
 
 use crate::context::Place;
@@ -12,4 +13,15 @@ pub(crate) fn is_of_brokers(topic: &str, places: &[Place]) -> bool {
         topic == place.broker || topic == place.cluster || reply == Some(&place.cluster)
     };
     name::is_system_topic(topic) || places.iter().any(named)
+}
+
+/// The attribute `reserve.time`, if it is set. Zero and -1 stand for the broker's own time.
+pub(crate) fn reserve_hours(topic: &FullTopic) -> Option<i64> {
+    topic
+        .extras
+        .attributes
+        .as_ref()?
+        .get("reserve.time")?
+        .parse()
+        .ok()
 }
