@@ -253,6 +253,8 @@ async fn a_new_slave_has_the_same_floors_and_moves_them_when_it_is_master() {
     send(&master, 0).await;
     until_async("the expiry", async || kept(&slave, 0).await == (2..3)).await;
     assert_eq!(offsets(&slave, by_key("T")).await, [2]);
+    let behind = slave.pull("T", 0, ("TAG", "*")).await;
+    assert_eq!(behind.ext.get("nextBeginOffset"), Some("2"));
     assert!(slave.call(purge("T")).await.remark().contains("master"));
 
     let _ports = master.lose().await;

@@ -153,10 +153,16 @@ impl Plan {
             (true, false) => normal,
         };
         let mut code = self.code_of(result.status);
+        let mut next_begin_offset = result.next_begin_offset.get();
         if code == response::PULL_OFFSET_MOVED {
             if config.is_slave() && !config.store.offset_check_in_slave {
                 code = response::PULL_RETRY_IMMEDIATELY;
                 suggested = normal;
+                // The master may still have what this slave lacks, but not what lies below the floor.
+                if result.status == GetStatus::OffsetTooSmall {
+                    next_begin_offset = next_begin_offset
+                        .max(pulls.positions.floor_offset(&self.topic, self.queue_id));
+                }
             } else if self.offset > result.max_offset.get() && pulls.log.awaits_messages() {
                 // The consumer keeps its offset, and tries again after a pause.
                 code = response::SERVICE_NOT_AVAILABLE;
@@ -166,7 +172,7 @@ impl Plan {
         }
         let header = PullMessageResponse {
             suggest_which_broker_id: suggested,
-            next_begin_offset: result.next_begin_offset.get(),
+            next_begin_offset,
             min_offset: result.min_offset.get(),
             max_offset: result.max_offset.get(),
         };
