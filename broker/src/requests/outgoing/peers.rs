@@ -24,7 +24,7 @@ use tokio::net::TcpStream;
 use crate::base::{Call, LogStream, MasterTable, PeerError, Peers, Registered, Target};
 
 /// A field of the answer to request 31034: how many attachments were left out, because the caller may not see them.
-pub(in crate::requests) const HIDDEN_ATTACHMENTS: &str = "hiddenAttachments";
+pub(crate) const HIDDEN_ATTACHMENTS: &str = "hiddenAttachments";
 
 /// The servers that this client reaches.
 pub(crate) struct RemotePeers(pub(crate) Client);
