@@ -20,6 +20,7 @@ use crate::suite::{Folder, Server, run_line};
 use prepare::{KEPT, SMALL_FILES, create_kept_topic, fill, fill_archive, status, until};
 
 const S3_DELAY: Duration = Duration::from_millis(30);
+const WARMUP_S: f64 = 0.5;
 const BODY_BYTES: f64 = 1024.0;
 
 /// Options of `archive`.
@@ -73,21 +74,22 @@ impl ArchiveOptions {
         Ok(broker)
     }
 
-    fn load(&self, addr: SocketAddr, load: &str) -> anyhow::Result<Report> {
+    /// Runs a load. Returns its report, and the megabytes of old bodies that were read each second beside it.
+    fn load(&self, addr: SocketAddr, load: &str) -> anyhow::Result<(Report, f64)> {
         let seconds = self.seconds.as_secs_f64();
-        Ok(run_line(
-            &format!("minimq-bench {load} --addr {addr} --warmup 0.5 --seconds {seconds}"),
-            None,
-        )?
-        .0)
+        let line =
+            format!("minimq-bench {load} --addr {addr} --warmup {WARMUP_S} --seconds {seconds}");
+        let (report, read) = run_line(&line, None)?;
+        Ok((
+            report,
+            read as f64 * BODY_BYTES / 1e6 / (WARMUP_S + seconds),
+        ))
     }
 
     /// Thousands of sends a second.
     fn send_rate(&self, addr: SocketAddr, topic: &str) -> anyhow::Result<f64> {
-        Ok(self
-            .load(addr, &format!("send --random --topic {topic}"))?
-            .rate()
-            / 1e3)
+        let (report, _) = self.load(addr, &format!("send --random --topic {topic}"))?;
+        Ok(report.rate() / 1e3)
     }
 
     /// Megabytes of bodies a second. Fails unless all messages come.
@@ -178,10 +180,15 @@ fn s3(options: &ArchiveOptions, server: SocketAddr) -> anyhow::Result<Vec<Line>>
     let drains = in_turn(options.rounds, |which| {
         options.drain_rate(brokers[which].addr, 1)
     })?;
-    let latencies = in_turn(options.rounds, |which| {
+    let beside_sends = in_turn(options.rounds, |which| {
         let load = ["cold --prefill 0", "cold --prefill 0 --alone"][which];
-        Ok(options.load(brokers[0].addr, load)?.micros(99.0))
+        options.load(brokers[0].addr, load)
     })?;
+    let latencies = figures(&beside_sends, |(sends, _)| sends.micros(99.0));
+    let rounds = beside_sends.iter().zip(&drains);
+    let paced = rounds
+        .map(|([(_, paced), _], [alone, _])| [*paced, *alone])
+        .collect();
     Ok(vec![
         (
             "one consumer from S3 with 30 ms a request, MB/s",
@@ -192,6 +199,11 @@ fn s3(options: &ArchiveOptions, server: SocketAddr) -> anyhow::Result<Vec<Line>>
             "p99 of 10,000 sends a second beside it, µs",
             "sends alone",
             latencies,
+        ),
+        (
+            "that consumer beside the sends, MB/s",
+            "the consumer alone",
+            paced,
         ),
     ])
 }

@@ -30,7 +30,7 @@ const CATCH_UP: i64 = 2;
 /// At most this many such bytes are saved up.
 const MOST_CREDIT: i64 = 4 << 20;
 /// What a byte from the archive counts, ns. Other threads fetch and unpack it, so its pull cannot measure that time.
-const ARCHIVED_BYTE_NS: u64 = 3;
+const ARCHIVED_BYTE_NS: u64 = 5;
 
 /// Pulls wait for the lock in the order of their arrival.
 pub(crate) type OldReads = Mutex<Budget>;
