@@ -5,14 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use minimq_protocol::SerializeType;
 
-use crate::frames::Requests;
 use crate::measure::Report;
 use crate::options::seconds;
-use crate::peer::call_once;
 use crate::suite::{Folder, Server, cells, run_line, spread};
 use crate::tell;
+use crate::topic::create_topic;
 
 /// The topic with a window.
 pub(crate) const ONCE: &str = "BenchOnce";
@@ -45,18 +43,7 @@ const ROWS: [(&str, bool, &str); 3] = [
 ];
 
 pub(crate) fn create_topic_with_window(broker: SocketAddr) -> anyhow::Result<()> {
-    let requests = Requests {
-        serialize: SerializeType::Json,
-        queues: 1,
-        size: 0,
-    };
-    call_once(
-        broker,
-        &requests
-            .create_topic(ONCE)
-            .with_ext("attributes", "+dedup.window=120"),
-    )
-    .map(drop)
+    create_topic(broker, ONCE, 1, "+dedup.window=120")
 }
 
 fn measure(

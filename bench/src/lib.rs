@@ -57,6 +57,7 @@ pub mod suite;
 mod tests;
 #[doc(hidden)]
 pub mod timers;
+mod topic;
 
 use std::io::{self, Write};
 

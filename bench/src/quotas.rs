@@ -5,11 +5,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::{Credentials, RequestSigner};
 
-use crate::frames::Requests;
 use crate::measure::{Meter, Report};
 use crate::options::{PullOptions, QuotasOptions, SendOptions};
 use crate::peer::call_once;
@@ -17,6 +16,7 @@ use crate::ratios::in_turn;
 use crate::send::{Schedule, Senders};
 use crate::suite::{Folder, Server, spread};
 use crate::timers::sends;
+use crate::topic::create_topic;
 use crate::{pull, send, tell};
 
 const ACCOUNTS: &str = "accounts:
@@ -31,21 +31,6 @@ const TICK: Duration = Duration::from_millis(1);
 
 fn start(options: &QuotasOptions, program: &Path, keys: &[&str]) -> anyhow::Result<Server> {
     Server::broker(program, Folder(options.folder.join("quotas")), keys)
-}
-
-fn limit_topic(addr: SocketAddr, topic: &str, attributes: &str) -> anyhow::Result<()> {
-    let requests = Requests {
-        serialize: SerializeType::Json,
-        queues: 8,
-        size: 0,
-    };
-    call_once(
-        addr,
-        &requests
-            .create_topic(topic)
-            .with_ext("attributes", attributes),
-    )
-    .map(drop)
 }
 
 /// Sends ten times the quota, whatever the broker answers.
@@ -86,7 +71,7 @@ fn exactness(options: &QuotasOptions) -> anyhow::Result<()> {
         ("Rate", "send.rate", quota),
         ("Bytes", "send.bytes", quota * BODY_BYTES),
     ] {
-        limit_topic(addr, topic, &format!("+{key}={limit}"))?;
+        create_topic(addr, topic, 8, &format!("+{key}={limit}"))?;
         let line = format!("--topic {topic} --size {BODY_BYTES}");
         let begun = Instant::now();
         tell_share(
@@ -149,7 +134,7 @@ fn neighbour(options: &QuotasOptions, line: &str, is_flooded: bool) -> anyhow::R
 /// Thousands of unsigned sends per second at a new broker, to a topic with these attributes.
 fn full_speed(options: &QuotasOptions, program: &Path, attributes: &str) -> anyhow::Result<f64> {
     let server = start(options, program, &[])?;
-    limit_topic(server.addr, "Bench", attributes)?;
+    create_topic(server.addr, "Bench", 8, attributes)?;
     let report = send::run(&measured(options, server.addr, "")?)?;
     Ok(report.without_failures()?.rate() / 1000.0)
 }

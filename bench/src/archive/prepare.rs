@@ -4,15 +4,15 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use minimq_protocol::Command;
 use minimq_protocol::body::{ArchiveStatus, KvTable, TopicRetention};
 use minimq_protocol::code::request;
-use minimq_protocol::{Command, SerializeType};
 
-use crate::frames::Requests;
 use crate::peer::call_once;
 use crate::replication::log_end;
 use crate::send;
 use crate::timers::sends;
+use crate::topic::create_topic;
 
 /// The topic with a long time. The load `cold` reads a topic of this name.
 pub(super) const KEPT: &str = "BenchCold";
@@ -22,18 +22,7 @@ const FILLER_MESSAGES: u64 = 40_000;
 const PATIENCE: Duration = Duration::from_secs(300);
 
 pub(super) fn create_kept_topic(broker: SocketAddr) -> anyhow::Result<()> {
-    let requests = Requests {
-        serialize: SerializeType::Json,
-        queues: 8,
-        size: 0,
-    };
-    call_once(
-        broker,
-        &requests
-            .create_topic(KEPT)
-            .with_ext("attributes", "+reserve.time=720"),
-    )
-    .map(drop)
+    create_topic(broker, KEPT, 8, "+reserve.time=720")
 }
 
 /// Returns how many messages were confirmed.

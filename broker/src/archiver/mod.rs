@@ -29,7 +29,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_archive::{Place, Segment};
+use minimq_archive::{Place, Segment, is_loss};
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_protocol::refusal::RefusalKind;
@@ -149,15 +149,9 @@ impl Archiver {
         limit: Duration,
         request: impl Future<Output = io::Result<T>>,
     ) -> Result<io::Result<T>, Refusal> {
-        let is_of_object = |error: &io::Error| {
-            matches!(
-                error.kind(),
-                io::ErrorKind::NotFound | io::ErrorKind::InvalidData
-            )
-        };
         let request = async {
             match request.await {
-                Err(error) if !is_of_object(&error) => Err(error),
+                Err(error) if !is_loss(&error) => Err(error),
                 answer => Ok(answer),
             }
         };

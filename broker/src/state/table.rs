@@ -64,18 +64,12 @@ impl<V: Item> Table<V> {
         name: &str,
         read: impl FnOnce(&V::Extras) -> R,
     ) -> Option<R> {
-        Some(read(&self.0.read().items.get(name)?.extras))
+        self.look(name, |entry| read(&entry.extras))
     }
 
     /// The sorted names of the items whose extras are wanted.
     pub(crate) fn names_with(&self, is_wanted: impl Fn(&V::Extras) -> bool) -> Vec<String> {
-        let table = self.0.read();
-        let wanted = table
-            .items
-            .iter()
-            .filter(|(_, entry)| is_wanted(&entry.extras));
-        let mut names: Vec<String> = wanted.map(|(name, _)| name.clone()).collect();
-        drop(table);
+        let mut names = self.names_where(|entry| is_wanted(&entry.extras));
         names.sort();
         names
     }

@@ -199,15 +199,7 @@ fn numbers(answer: &Command) -> Vec<i64> {
 }
 
 fn long_topic(topic: &str) -> Command {
-    Command::request(UPDATE_AND_CREATE_TOPIC)
-        .with_ext("topic", topic)
-        .with_ext("defaultTopic", "TBW102")
-        .with_ext("readQueueNums", "1")
-        .with_ext("writeQueueNums", "1")
-        .with_ext("perm", "6")
-        .with_ext("topicFilterType", "SINGLE_TAG")
-        .with_ext("order", "false")
-        .with_ext("attributes", "+reserve.time=720")
+    super::limits::create(topic).with_ext("attributes", "+reserve.time=720")
 }
 
 fn about_queue(code: i32) -> Command {

@@ -75,15 +75,7 @@ impl Site {
 }
 
 fn set_topic(topic: &str, attributes: &str) -> Command {
-    Command::request(request::UPDATE_AND_CREATE_TOPIC)
-        .with_ext("topic", topic)
-        .with_ext("defaultTopic", "TBW102")
-        .with_ext("readQueueNums", "1")
-        .with_ext("writeQueueNums", "1")
-        .with_ext("perm", "6")
-        .with_ext("topicFilterType", "SINGLE_TAG")
-        .with_ext("order", "false")
-        .with_ext("attributes", attributes)
+    super::limits::create(topic).with_ext("attributes", attributes)
 }
 
 fn set_key(pair: &'static str) -> Command {

@@ -11,7 +11,7 @@ async fn set(broker: &Harness, pair: String) {
     assert_eq!(broker.call(update).await.code, 0);
 }
 
-fn create(topic: &str) -> Command {
+pub(super) fn create(topic: &str) -> Command {
     Command::request(request::UPDATE_AND_CREATE_TOPIC)
         .with_ext("topic", topic)
         .with_ext("defaultTopic", "TBW102")

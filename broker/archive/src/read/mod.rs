@@ -182,7 +182,8 @@ impl Reader {
 }
 
 /// Whether an error concerns one object, and not the whole place.
-fn is_loss(error: &io::Error) -> bool {
+#[must_use]
+pub fn is_loss(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::NotFound | io::ErrorKind::InvalidData
