@@ -71,9 +71,7 @@ impl Frames {
     fn rewrite(&mut self, mut bytes: &mut [u8]) {
         loop {
             take(&mut bytes, &mut self.before);
-            for byte in take(&mut bytes, &mut self.block) {
-                self.field = self.field.next(byte);
-            }
+            self.field.rewrite(take(&mut bytes, &mut self.block));
             take(&mut bytes, &mut self.after);
             let Some(byte) = bytes.split_off_first_mut() else {
                 return;
@@ -182,6 +180,26 @@ impl Integer {
 }
 
 impl Field {
+    fn rewrite(&mut self, mut block: &mut [u8]) {
+        while let Some(byte) = block.split_off_first_mut() {
+            *self = self.next(byte);
+            // Of the other names and values, only the last byte changes the state.
+            if let Self::Name {
+                left,
+                expected: None,
+            }
+            | Self::Value {
+                left,
+                is_authority: false,
+            } = self
+            {
+                let skipped = block.len().min(*left - 1);
+                *left -= skipped;
+                block = &mut block[skipped..];
+            }
+        }
+    }
+
     fn next(self, byte: &mut u8) -> Self {
         match self {
             Self::Start => match *byte {

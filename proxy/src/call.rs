@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::HeaderMap;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{POLLING_TIMEOUT, SDK_CLIENT, SDK_WITHOUT_STREAM, SdkCaller};
-use minimq_protocol::{Command, version};
+use minimq_protocol::{Command, SerializeType, version};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::link::{ClientBinding, Link};
@@ -40,7 +40,7 @@ pub(crate) struct Call {
     pub(crate) namespace: String,
     peer: Arc<str>,
     /// The value of `x-mq-date-time` and its signature.
-    signed: Option<(String, String)>,
+    pub(crate) signed: Option<(String, String)>,
 }
 
 impl Call {
@@ -107,10 +107,13 @@ impl Call {
             date: self.signed.as_ref().map(|(date, _)| &**date),
             signature: self.signed.as_ref().map(|(_, signature)| &**signature),
         });
-        if !matches!(
+        if matches!(
             request.code,
             request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE
         ) {
+            // JSON would have to escape the separators of the properties.
+            request.serialize = SerializeType::Rocketmq;
+        } else {
             request.ext.push(SDK_CLIENT, &member.identity.client_id);
         }
         if request.code == request::HEART_BEAT && member.activity.lock().stream.is_none() {

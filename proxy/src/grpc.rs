@@ -138,9 +138,12 @@ async fn answer(
     let too_slow = |_| damaged(format!("it has not ended in {} s", time.as_secs_f64()));
     let (bytes, mut pending) = read.await.map_err(too_slow)??;
     let call = call?;
-    // Each task would be as large as the largest handler. The rare ones are boxed.
+    // Each call would be as large as the largest handler. So all are boxed but the acknowledgement, which is small.
     let frames = match method {
-        "SendMessage" => one(link, &send::send(&call, bytes, &mut pending).await?),
+        "SendMessage" => one(
+            link,
+            &Box::pin(send::send(&call, bytes, &mut pending)).await?,
+        ),
         "AckMessage" => {
             let response = settle::acknowledge(&call, decode(bytes)?, &mut pending).await?;
             return Ok((code_of(&response.status), one_if_room(link, &response)?));

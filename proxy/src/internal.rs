@@ -3,6 +3,7 @@
 use minimq_common::config::Config;
 
 pub use crate::command_line::{check, run_with_broker};
+pub use crate::executor::{CallExecutor, run_with_calls};
 pub use crate::grpc::METHODS;
 pub use crate::json_file::JsonFile;
 pub use crate::timings::Timings;

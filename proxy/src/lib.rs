@@ -4,7 +4,7 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | `server`, `link` | the port, and one connection at it |
+//! | `server`, `link`, `executor` | the port, one connection at it, and the task of its calls |
 //! | `proxy_protocol`, `authority` | what a connection passes before HTTP/2 reads it |
 //! | `grpc` | from an HTTP/2 request to its handler, and back |
 //! | `requests`, `compression`, `responses`, `memory` | the messages of a call as bytes, and the limit on them |
@@ -17,6 +17,7 @@
 //! | `presence` | what brokers are told about a client whose calls go to several proxies |
 //! | `place` | how long a client keeps its place, and the watch on its rights |
 //! | `discovery`, `send`, `receive`, `settle`, `telemetry` | the handlers |
+//! | `ack_batches` | acknowledgements that go to a broker together |
 //! | `message` | between a message of the protocol and a stored record |
 //! | `timings` | the periods and time limits that no key sets |
 //! | `health`, `metrics`, `reports` | its state, for balancers, Prometheus and name servers |
@@ -24,6 +25,7 @@
 #![forbid(unsafe_code)]
 #![warn(clippy::match_bool, clippy::from_iter_instead_of_collect)]
 
+mod ack_batches;
 mod authority;
 mod body_limit;
 mod call;
@@ -31,6 +33,7 @@ mod command_line;
 mod compression;
 mod config;
 mod discovery;
+mod executor;
 mod grpc;
 mod health;
 #[doc(hidden)]

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use minimq_common::internal::Charge;
 use minimq_remoting::{Stream, is_due};
 use parking_lot::Mutex;
@@ -21,6 +21,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use crate::authority::AnyAuthority;
+use crate::executor::{CallExecutor, run_with_calls};
 use crate::grpc;
 use crate::memory::{CALL_BYTES, CONNECTION_BYTES};
 use crate::place::Place;
@@ -98,7 +99,7 @@ pub(crate) async fn serve(
     {
         tracing::warn!(%peer, "{}", link.too_many());
     }
-    if let Err(error) = link.run(stream).await
+    if let Err(error) = run_with_calls(|executor| link.run(stream, executor)).await
         && link.calls.load(Ordering::Relaxed) == 0
         && is_due(
             &link.state.failure_logged,
@@ -122,6 +123,7 @@ impl Link {
     async fn run(
         self: &Arc<Self>,
         stream: TcpStream,
+        executor: CallExecutor,
     ) -> std::result::Result<(), Box<dyn Error + Send + Sync>> {
         let state = &self.state;
         let stopping = &self.state.stopping;
@@ -149,14 +151,14 @@ impl Link {
         else {
             return Ok(());
         };
-        // Boxed, because the future is large and would be copied several times on its way into a task.
+        // Boxed, because the future is large and would be copied several times on its way to the executor.
         let service = service_fn(|request| {
             grpc::serve(self.clone(), request)
                 .map(Ok::<_, Infallible>)
                 .boxed()
         });
         let mut connection = pin!(
-            http2::Builder::new(TokioExecutor::new())
+            http2::Builder::new(executor)
                 .timer(TokioTimer::new())
                 .keep_alive_interval(state.timings.ping)
                 .keep_alive_timeout(state.timings.ping)

@@ -11,6 +11,7 @@ use minimq_protocol::header::WATCH_RIGHTS;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::ack_batches::AckBatches;
 use crate::call::Call;
 use crate::link::Link;
 use crate::session::Identity;
@@ -20,6 +21,7 @@ use crate::status::{Refusal, Result, code};
 pub(crate) struct Place {
     link: Weak<Link>,
     pub(crate) identity: Identity,
+    pub(crate) ack_batches: AckBatches,
     /// The first broker that has accepted its account. Other brokers may have other accounts.
     known_at: OnceLock<Arc<str>>,
     is_admitted: AtomicBool,
@@ -43,6 +45,7 @@ impl Place {
         Arc::new(Self {
             link: Arc::downgrade(link),
             identity,
+            ack_batches: AckBatches::default(),
             known_at: OnceLock::new(),
             is_admitted: AtomicBool::new(false),
             withdrawal: watch::channel(None),

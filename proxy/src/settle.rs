@@ -10,6 +10,7 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::{Command, Language};
 
+use crate::ack_batches::Ack;
 use crate::call::Call;
 use crate::memory::Pending;
 use crate::status::{Refusal, Result, code, code_of, ok, success};
@@ -90,6 +91,29 @@ impl<'a> Receipt<'a> {
             .with_header(&header)
     }
 
+    async fn acknowledge(&self, call: &Call) -> Result<()> {
+        let ack = Ack {
+            group: &self.group,
+            topic: &self.topic,
+            handle: self.handle,
+            signed: &call.signed,
+            deadline: call.deadline,
+        };
+        let ask_for_batch = |request, deadline| async move {
+            let mut call = call.clone();
+            call.deadline = deadline;
+            call.ask_master(&self.topic, self.handle.broker_name, request)
+                .await
+                .ok()
+        };
+        if let Some(place) = &call.place
+            && place.ack_batches.acknowledge(ack, ask_for_batch).await
+        {
+            return Ok(());
+        }
+        Box::pin(self.ask(call, self.acknowledgement())).await
+    }
+
     /// Push consumers repeat a failed call without end, unless it says that the handle is invalid.
     async fn ask(&self, call: &Call, request: Command) -> Result<()> {
         let invalid = |why: &str| Refusal::new(code::INVALID_RECEIPT_HANDLE, why);
@@ -142,7 +166,7 @@ pub(crate) async fn acknowledge(
     let topic = &topic;
     let entries = join_all(entries.into_iter().map(|entry| async move {
         let result = match Receipt::new(call, group, topic, &entry.receipt_handle) {
-            Ok(receipt) => receipt.ask(call, receipt.acknowledgement()).await,
+            Ok(receipt) => receipt.acknowledge(call).await,
             Err(refusal) => Err(refusal),
         };
         AckResult {

@@ -1,5 +1,6 @@
 //! Simple consumers and push consumers.
 
+use futures_util::future::join_all;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{PullMessageRequest, SendMessageRequest};
@@ -458,5 +459,36 @@ async fn running_consumers_of_both_kinds_get_replayed_dead_letters() {
         );
         is_ok(&sdk.ack(group, &again).await);
         assert!(has_lag(0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_that_acknowledge_at_the_same_moment_get_their_own_results() {
+    let (_lab, sdk) = start(cluster()).await;
+    for _ in 0..12 {
+        sdk.send(message("T", "x")).await;
+    }
+    let mut messages = sdk.receive(&receive_request("G", "T"), 12).await;
+    let received = messages.clone();
+    messages.push(with(messages[0].clone(), |system| {
+        // A later offset, which was never handed out.
+        system.receipt_handle.as_mut().unwrap().push_str("999");
+    }));
+    let mut results = Vec::new();
+    for together in [&messages[..6], &messages[6..]] {
+        results.extend(join_all(together.iter().map(|one| sdk.ack("G", one))).await);
+    }
+    is(
+        &results.pop().unwrap(),
+        INVALID_RECEIPT_HANDLE,
+        "not in flight",
+    );
+    results.iter().for_each(is_ok);
+    for message in &received {
+        is(
+            &sdk.change("G", message, 0).await,
+            INVALID_RECEIPT_HANDLE,
+            "acknowledged",
+        );
     }
 }
