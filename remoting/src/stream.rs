@@ -35,7 +35,7 @@ impl AsyncRead for Stream {
             Self::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
             // A peer may close without TLS's own notice. All protocols here state their lengths, so a cut is noticed anyway.
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => match Pin::new(stream).poll_read(cx, buf) {
+            Self::Tls(stream) => match crate::tls::reading::poll_read(stream, cx, buf) {
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     Poll::Ready(Ok(()))
                 }
@@ -68,6 +68,10 @@ impl AsyncWrite for Stream {
             #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
         }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -4,12 +4,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use minimq_protocol::Command;
+use minimq_remoting::tls::Acceptor;
 use minimq_remoting::{
     CallError, Client, ClientAuth, ClientConfig, ClientTls, CloseReason, Limits, ServerConfig,
     ServerHandle, ServerTls, TlsMode,
 };
 use minimq_testkit::wait::until_async;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::common::*;
 
@@ -598,4 +601,43 @@ fn the_error_for_an_unreadable_file_names_a_command_that_converts_it() {
         run(&format!("{command}{more}"));
         assert_eq!(check(converted), Ok(()), "{command}");
     }
+}
+
+#[tokio::test]
+async fn bytes_arrive_whole_up_to_the_end_whatever_the_sizes_of_records_and_buffers() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    let sent: Vec<u8> = (0..4 << 20).map(|at: u32| (at % 251) as u8).collect();
+    let writing = async {
+        let socket = TcpStream::connect(addr).await.unwrap();
+        let mut stream = client(trusting_anybody())
+            .secure(&addr.to_string(), socket)
+            .await
+            .unwrap();
+        for part in sent.chunks(70_001) {
+            stream.write_all(&part[..1]).await.unwrap();
+            stream.write_all(&part[1..]).await.unwrap();
+        }
+        stream.shutdown().await.unwrap();
+        stream
+    };
+    let reading = async {
+        let acceptor = Acceptor::new(ServerTls::default()).unwrap().unwrap();
+        let (socket, _) = listener.accept().await.unwrap();
+        let mut stream = acceptor.accept(socket, TIMEOUT).await.unwrap();
+        let mut received = Vec::new();
+        for size in [32_768, 32_769, 49_151, 300_000, 32_768, 7, 20_000]
+            .into_iter()
+            .cycle()
+        {
+            let mut buffer = vec![0; size];
+            match stream.read(&mut buffer).await.unwrap() {
+                0 => break,
+                len => received.extend_from_slice(&buffer[..len]),
+            }
+        }
+        received
+    };
+    let (_stream, received) = tokio::join!(writing, reading);
+    assert!(received == sent);
 }

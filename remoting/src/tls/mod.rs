@@ -1,5 +1,6 @@
 //! TLS as in `TlsSystemConfig` of RocketMQ 4.9.8: the settings of servers and clients under their usual keys. `files`
 //! reads the PEM files, `verify` checks certificates; `server` and `client` decide which connections are encrypted.
+//! `reading` decrypts what has arrived.
 
 #[cfg(not(feature = "tls"))]
 mod absent;
@@ -7,6 +8,8 @@ mod absent;
 mod client;
 #[cfg(feature = "tls")]
 mod files;
+#[cfg(feature = "tls")]
+pub(crate) mod reading;
 #[cfg(feature = "tls")]
 mod server;
 #[cfg(feature = "tls")]
