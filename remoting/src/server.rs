@@ -290,8 +290,9 @@ impl<S: Service> Inner<S> {
     ) {
         match self.secure(&connection, stream).await {
             Ok(stream) => {
-                let task = Task::new(connection.clone(), self.service.clone(), stream);
-                task.run().await;
+                Task::new(connection.clone(), self.service.clone(), stream)
+                    .run()
+                    .await;
             }
             Err(reason) => {
                 tracing::debug!(peer = %connection.peer(), %reason, "connection ended before its first frame");

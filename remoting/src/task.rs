@@ -101,22 +101,28 @@ impl<S: Service> Task<S> {
     }
 
     /// Runs until the connection ends.
-    pub(crate) async fn run(mut self) {
-        let mut session = self.service.open(&self.connection);
-        // If the service panics, only this connection ends, and the service still learns of it.
-        let serving = AssertUnwindSafe(self.serve(&mut session)).catch_unwind();
-        let reason = serving
-            .await
-            .unwrap_or_else(|panic| panicked(&self.connection, &*panic));
-        let connection = self.connection;
-        self.io.farewell(&connection).await;
-        let is_drained = matches!(reason, CloseReason::Shutdown) && !connection.is_closed();
-        if is_drained && !connection.is_client() {
-            let _ = timeout(LINGER, self.io.linger()).await;
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "the future of an `async fn` has room for its arguments twice"
+    )]
+    pub(crate) fn run(mut self) -> impl Future<Output = ()> {
+        async move {
+            let mut session = self.service.open(&self.connection);
+            // If the service panics, only this connection ends, and the service still learns of it.
+            let serving = AssertUnwindSafe(self.serve(&mut session)).catch_unwind();
+            let reason = serving
+                .await
+                .unwrap_or_else(|panic| panicked(&self.connection, &*panic));
+            let connection = self.connection;
+            self.io.farewell(&connection).await;
+            let is_drained = matches!(reason, CloseReason::Shutdown) && !connection.is_closed();
+            if is_drained && !connection.is_client() {
+                let _ = timeout(LINGER, self.io.linger()).await;
+            }
+            connection.end(&reason);
+            drop(self.io);
+            self.service.closed(session, &connection, &reason);
         }
-        connection.end(&reason);
-        drop(self.io);
-        self.service.closed(session, &connection, &reason);
     }
 
     async fn serve(&mut self, session: &mut S::Session) -> CloseReason {

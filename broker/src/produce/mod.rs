@@ -95,10 +95,12 @@ impl Sends {
             else {
                 return;
             };
-            if tokio::time::timeout(ROOM_WAIT, wait_for_room(&self.store, ticket))
-                .await
-                .is_err()
-            {
+            // Boxed, because the task of every connection would otherwise have room for the timer.
+            let room = Box::pin(tokio::time::timeout(
+                ROOM_WAIT,
+                wait_for_room(&self.store, ticket),
+            ));
+            if room.await.is_err() {
                 // The store returns the same error, with path and reason, when its time limit is over.
                 let rest = messages.get(outcomes.len()..).unwrap_or_default();
                 may_block(|| self.store.append_blocking(rest, outcomes));

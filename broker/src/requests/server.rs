@@ -83,7 +83,8 @@ impl Service for BrokerService {
             transactions::end_collected(&self.broker, &mut session.ends, answers);
         }
         if !session.forwarded.is_empty() {
-            session.forwarded.pass_on(&self.broker, answers).await;
+            // Boxed, because the task of every connection would otherwise have room for this rare future.
+            Box::pin(session.forwarded.pass_on(&self.broker, answers)).await;
         }
     }
 

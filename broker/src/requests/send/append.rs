@@ -88,27 +88,30 @@ pub(crate) async fn append_collected(
     let mut planner = broker.sends.planner(&config, answers.connection().peer());
     let mut plans = emptied(std::mem::take(&mut collected.plans));
     let mut stored_before = Vec::new();
-    let mut quotas = QuotaCheck::new(broker, &mut collected.interrupted);
-    for request in &requests {
-        let planned = match request.message() {
-            Ok(message) if !quotas.admits(request, &message.header, answers) => continue,
-            Ok(message) => planner.plan(message, &mut scratch),
-            Err(error) => planner.check_master().and(Err(error.into())),
-        };
-        if let Ok(plan) = &planned {
-            quotas.charge(plan);
-        }
-        match planned {
-            Ok(plan) if plan.is_dead_letter => match earlier_letter(broker, &plan) {
-                Ok(Some(letter)) => stored_before.push(((request, plan), letter)),
-                Ok(None) => plans.push((request, plan)),
+    // The block keeps `quotas` out of the future, which is part of every connection's task.
+    {
+        let mut quotas = QuotaCheck::new(broker, &mut collected.interrupted);
+        for request in &requests {
+            let planned = match request.message() {
+                Ok(message) if !quotas.admits(request, &message.header, answers) => continue,
+                Ok(message) => planner.plan(message, &mut scratch),
+                Err(error) => planner.check_master().and(Err(error.into())),
+            };
+            if let Ok(plan) = &planned {
+                quotas.charge(plan);
+            }
+            match planned {
+                Ok(plan) if plan.is_dead_letter => match earlier_letter(broker, &plan) {
+                    Ok(Some(letter)) => stored_before.push(((request, plan), letter)),
+                    Ok(None) => plans.push((request, plan)),
+                    Err(refusal) => refuse(answers, request, &refusal),
+                },
+                Ok(plan) => plans.push((request, plan)),
                 Err(refusal) => refuse(answers, request, &refusal),
-            },
-            Ok(plan) => plans.push((request, plan)),
-            Err(refusal) => refuse(answers, request, &refusal),
+            }
         }
+        quotas.finish();
     }
-    quotas.finish();
     let mut messages = emptied(std::mem::take(&mut collected.messages));
     for (_, plan) in &plans {
         if plan.asks
