@@ -11,7 +11,21 @@ pub use crate::sizes::shorter_log_files;
 pub use crate::store::{do_background_work, unused_topics};
 pub use crate::verify::verify_and_show;
 
-use crate::{Store, StoreError};
+use crate::append::Notify;
+use crate::{AppendMessage, AppendOutcome, Appended, Author, Store, StoreError};
+
+/// Appends without waking the threads that follow the log. The caller must then call [`Store::dispatch_appended`].
+pub fn append_untold_as(
+    store: &Store,
+    author: Author<'_>,
+    messages: &[AppendMessage<'_>],
+    outcomes: &mut Vec<AppendOutcome>,
+) -> Appended {
+    store
+        .log_store()
+        .appender()
+        .append(author, messages, outcomes, Notify::ByCaller)
+}
 
 /// For how many more bytes of the log the disk had room when it was last looked at.
 #[must_use]

@@ -16,7 +16,7 @@ use minimq_store::{AppendMessage, Author, Blocking, PhysicalOffset, Store, Store
 
 use crate::base::{Mutex, Refusal, may_block};
 use crate::log::exports::Exports;
-use crate::log::records::{append_one, own_message, read_bytes};
+use crate::log::records::{append_and_dispatch, own_message, read_bytes};
 use crate::state::Change;
 
 use super::gap_notes::GapNotes;
@@ -276,7 +276,7 @@ impl JournalLog for StoreLog {
                 &properties,
             )
         };
-        let stored = append_one(&self.store, Author::Journal { deletes }, message);
+        let stored = append_and_dispatch(&self.store, Author::Journal { deletes }, message);
         let stored = stored.map_err(|error| Refusal::of_store(&self.store, &error))?;
         Ok(stored.physical_offset.get()..stored.end().get())
     }

@@ -12,7 +12,7 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
 use minimq_store::consume_queue::entry::entries;
-use minimq_store::internal::Seam;
+use minimq_store::internal::{Seam, append_untold_as};
 use minimq_store::{
     AppendError, AppendMessage, AppendOutcome, Appended, Author, Blocking, LogRead, PhysicalOffset,
     ReadError, RoomTicket, Store, StoreError,
@@ -128,6 +128,22 @@ pub(crate) fn append_one(
     append(store, author, &[message])
         .pop()
         .unwrap_or(Err(AppendError::Closed))
+}
+
+/// As [`append_one`], and enters the message into its queue on this thread. That costs less than waking the dispatch thread.
+pub(crate) fn append_and_dispatch(
+    store: &Store,
+    author: Author<'_>,
+    message: AppendMessage<'_>,
+) -> AppendOutcome {
+    let mut outcomes = Vec::with_capacity(1);
+    if let Appended::Waiting(_) =
+        append_untold_as(store, author, std::slice::from_ref(&message), &mut outcomes)
+    {
+        return append_one(store, author, message);
+    }
+    store.dispatch_appended();
+    outcomes.pop().unwrap_or(Err(AppendError::Closed))
 }
 
 /// The properties with some of them replaced or added.
