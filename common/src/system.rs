@@ -99,6 +99,13 @@ pub fn read_without_waiting(file: &File, buffer: &mut [u8], offset: u64) -> io::
     Err(ErrorKind::WouldBlock.into())
 }
 
+/// Doubles how far Linux reads ahead in this file. It is only a hint, so a failure is ignored.
+pub fn expect_sequential_reads(file: &File) {
+    on_linux!({
+        let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::Sequential);
+    });
+}
+
 /// Makes all files below a folder durable.
 pub fn sync_below(folder: &Path) -> io::Result<()> {
     on_linux!({ Ok(rustix::fs::syncfs(File::open(folder)?)?) });

@@ -4,8 +4,8 @@ use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Once};
 
 use parking_lot::RwLock;
 
@@ -27,6 +27,7 @@ pub(crate) struct LogFile {
     pub(crate) file: Arc<dyn DiskFile>,
     region: RwLock<Option<Arc<Region>>>,
     zeroed_to: AtomicI64,
+    advised: Once,
 }
 
 impl LogFile {
@@ -38,6 +39,7 @@ impl LogFile {
             file,
             region: RwLock::new(None),
             zeroed_to: AtomicI64::new(base),
+            advised: Once::new(),
         }
     }
 
@@ -94,6 +96,12 @@ impl LogFile {
     fn part(&self, from: i64, to: i64) -> Range<usize> {
         let within = |at: i64| usize::try_from(at.min(self.end()) - self.base).unwrap_or(0);
         within(from)..within(to)
+    }
+
+    /// Called before a consumer reads from the disk. A file that is only appended to keeps the usual read-ahead for its page faults.
+    pub(crate) fn expect_sequential_reads(&self) {
+        self.advised
+            .call_once(|| self.file.expect_sequential_reads());
     }
 
     /// Reads from log offset `at`. Returns fewer bytes only at the end of the file.

@@ -289,6 +289,7 @@ impl CommitLog {
             .unwrap_or(0)
             .min(buffer.len());
         let buffer = buffer.get_mut(..len).unwrap_or_default();
+        file.expect_sequential_reads();
         match Self::read_file(&file, at.get(), buffer, may_wait) {
             Ok(whole) => Ok(whole.then_some(len)),
             Err(error) => Err(StoreError::io(&file.path, "read", error)),

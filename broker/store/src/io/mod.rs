@@ -193,6 +193,10 @@ pub trait DiskFile: Debug + Send + Sync {
     /// The system's.
     fn read_at_nowait(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
+    /// Lets the system read further ahead when it notices that the file is read in order.
+    #[doc(hidden)]
+    fn expect_sequential_reads(&self) {}
+
     /// Writes all of `bytes`.
     ///
     /// # Errors

@@ -227,6 +227,10 @@ impl DiskFile for RealFile {
         system::read_without_waiting(&self.0, buffer, offset)
     }
 
+    fn expect_sequential_reads(&self) {
+        system::expect_sequential_reads(&self.0);
+    }
+
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.0.write_all_at(bytes, offset)
     }

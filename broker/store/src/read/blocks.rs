@@ -14,10 +14,13 @@ use parking_lot::Mutex;
 
 use super::pool::BUFFER_LEN;
 
-/// Length of a block. Blocks start at multiples of it.
-pub(super) const BLOCK_LEN: i64 = BUFFER_LEN as i64;
+/// A block is read with this much of the next one, so that the record on their border needs no read of its own.
+const OVERLAP: usize = 4096;
 
-/// Number of blocks that are kept: 16 MiB. Consumers of 8 queues that read as fast as they can are seldom further apart.
+/// Blocks start at multiples of this.
+pub(super) const BLOCK_LEN: i64 = (BUFFER_LEN - OVERLAP) as i64;
+
+/// Number of blocks that are kept: 17 MiB. Consumers of 8 queues that read as fast as they can are seldom further apart.
 /// With half as many, twice as many blocks are read.
 const KEPT: usize = 256;
 
@@ -116,8 +119,12 @@ mod tests {
             Some(span.get(at, len).unwrap()[0])
         };
         assert_eq!(found(BLOCK_LEN, 10), Some(1));
-        assert_eq!(found(3 * BLOCK_LEN - 10, 10), Some(2));
-        assert_eq!(found(3 * BLOCK_LEN - 10, 11), None, "only a part is there");
+        assert_eq!(found(3 * BLOCK_LEN - 10, OVERLAP + 10), Some(2));
+        assert_eq!(
+            found(3 * BLOCK_LEN - 10, OVERLAP + 11),
+            None,
+            "only a part is there"
+        );
         let later = 1 + KEPT as i64;
         assert_eq!(found(later * BLOCK_LEN, 10), None);
         blocks.keep(&block(later));

@@ -319,7 +319,12 @@ impl Scan<'_> {
             }
             let at = entry.physical_offset;
             let rest = bytes.get((number + 1) * ENTRY_LEN..).unwrap_or_default();
-            let Some(record) = self.record(&entry, rest)? else {
+            let record = match self.record(&entry, rest) {
+                // The caller would read all of these again on another thread.
+                Err(ReadError::WouldBlock) if self.count >= USUAL_COUNT => return Ok(number),
+                record => record?,
+            };
+            let Some(record) = record else {
                 if self.stops_for_archive(number) {
                     return Ok(number);
                 }

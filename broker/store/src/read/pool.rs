@@ -7,7 +7,7 @@ use memmap2::MmapMut;
 use parking_lot::Mutex;
 
 /// Length of a buffer that is kept. A longer one is only used once.
-pub(super) const BUFFER_LEN: usize = 64 * 1024;
+pub(super) const BUFFER_LEN: usize = 68 * 1024;
 
 /// Maximum number of buffers kept.
 const KEPT: usize = 64;
