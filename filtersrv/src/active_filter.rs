@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use minimq_filter_engine::internal::reads_bodies;
 use minimq_filter_engine::{Deployment, Filter, FilterContext, FilterHash, Instance};
 use minimq_protocol::body::FilterStats;
 use parking_lot::Mutex;
@@ -58,6 +59,7 @@ pub(crate) struct ActiveFilter {
     pub(crate) class_name: Arc<str>,
     /// `None` if a consumer has uploaded it.
     pub(crate) deployment: Option<Arc<Deployment>>,
+    pub(crate) reads_bodies: bool,
     filter: Arc<Filter>,
     slot: Slot,
     statistics: Mutex<Statistics>,
@@ -76,6 +78,7 @@ impl ActiveFilter {
             key,
             class_name,
             deployment: None,
+            reads_bodies: reads_bodies(&filter),
             filter,
             slot: Slot::default(),
             statistics: Mutex::default(),

@@ -10,6 +10,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
+use minimq_protocol::internal::verdicts::{IGNORES_BODIES, MOST_KEPT};
 use minimq_remoting::{Answers, ServerRequests};
 use parking_lot::Mutex;
 
@@ -152,11 +153,16 @@ async fn judge(state: &State, command: &Command) -> Result<Command, String> {
     if let Some(why) = filter.why_paused() {
         return Err(why);
     }
+    let most_kept = command
+        .ext
+        .get(MOST_KEPT)
+        .map_or(Ok(u64::MAX), str::parse)
+        .map_err(text)?;
     let mut permit = state.flow.begin(&filter.key.group)?;
     permit.hold(command.body.len())?;
     let batch = state
         .batches
-        .run(&filter, command.body.clone(), u64::MAX)
+        .run(&filter, command.body.clone(), most_kept)
         .await?;
     let failure = match batch.end {
         End::Failed {
@@ -175,6 +181,9 @@ async fn judge(state: &State, command: &Command) -> Result<Command, String> {
         failure: failure.as_deref(),
     };
     let lines = filter.deployment.iter().flat_map(|one| one.take_lines());
-    let answer = Command::response_to(command, response::SUCCESS).with_header(&header);
+    let mut answer = Command::response_to(command, response::SUCCESS).with_header(&header);
+    if !filter.reads_bodies {
+        answer.ext.push(IGNORES_BODIES, "true");
+    }
     Ok(answer.with_body(Vec::from_iter(lines).join("\n")))
 }

@@ -681,3 +681,43 @@ fn a_late_broker_that_may_not_see_a_filter_says_so() {
     admin("filterDetach -g G -t T");
     WAIT.until("the end of its trouble", || !is_reported());
 }
+
+#[test]
+fn a_filter_that_reads_a_body_or_its_length_gets_the_body_in_every_batch() {
+    let scene = Scene::start(Cluster::builder());
+    scene.send(A, 0..24);
+    let length = "(drop (call $read (i32.const 8) (i32.const 0))) (i32.load (i32.const 0))";
+    let copied = "(call $read (i32.const 0) (i32.const 0) (i32.const 1))";
+    for (import, parameters, verdict) in [
+        ("number", "i32 i32", length),
+        ("body", "i32 i32 i32", copied),
+    ] {
+        let module = format!(
+            r#"(module (import "minimq" "{import}" (func $read (param {parameters}) (result i32)))
+              (memory (export "memory") 1) (func (export "minimq_filter_abi_1"))
+              (func (export "filter") (result i32) {verdict}))"#
+        );
+        scene.deploy(import, &module);
+        scene
+            .lab
+            .ok(&format!("filterAttach {import} -g {import} -t T"));
+        assert_eq!(scene.gets(0, import, 24), Vec::from_iter(0..24));
+    }
+}
+
+#[test]
+fn messages_that_are_read_ahead_in_vain_are_neither_skipped_nor_counted_twice() {
+    let scene = Scene::start(Cluster::builder());
+    let even = || (0..20).map(|number| 2 * number);
+    scene.send(A, [1; 8].into_iter().chain(even()).chain([-1]));
+    scene.deploy("f", DIVISIBLE);
+    scene
+        .lab
+        .ok("filterAttach f -g G -t T --param by=2 --on-error drop");
+    assert_eq!(scene.gets(0, "G", 29), Vec::from_iter(even()));
+    let attached = &scene.lab.json("filterAttachments")[0];
+    assert_eq!(
+        [&attached["kept"], &attached["dropped"], &attached["failed"]],
+        [20, 8, 1]
+    );
+}

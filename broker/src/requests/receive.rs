@@ -135,12 +135,12 @@ fn respond(responder: Responder, invisible_time: i64, revive_qid: i32, batch: &R
         let id = queue[0].0;
         let all = queue.iter().map(|(_, offset)| *offset);
         starts.push(format!("0 {id} {}", all.clone().min().unwrap_or(0)));
-        offsets.push(format!(
-            "0 {id} {}",
-            all.map(|offset| offset.to_string())
-                .collect::<Vec<_>>()
-                .join(",")
-        ));
+        let mut list = format!("0 {id}");
+        for (number, offset) in all.enumerate() {
+            list.push(if number == 0 { ' ' } else { ',' });
+            list.push_str(itoa::Buffer::new().format(offset));
+        }
+        offsets.push(list);
     }
     let starts = starts.join(";");
     let offsets = offsets.join(";");

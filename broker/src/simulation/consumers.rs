@@ -414,6 +414,7 @@ impl FilterRunner for SimulatedFilterServer {
         &'a self,
         _: &'a Attached,
         messages: &'a [MessageView],
+        _: usize,
     ) -> BoxFuture<'a, Result<Evaluation, EvaluationError>> {
         Box::pin(async move {
             tokio::time::sleep(TICK).await;

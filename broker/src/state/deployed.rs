@@ -1,7 +1,7 @@
 //! The modules and attachments of deployed filters. Only the journal changes them.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -23,6 +23,10 @@ pub(crate) struct Attached {
     pub(crate) module: Bytes,
     /// Its field `attachment` stays empty.
     pub(crate) figures: Mutex<AttachedFilter>,
+    /// How many messages its last batch had for each one that it kept. At least 1.
+    pub(crate) read_per_kept: AtomicUsize,
+    /// Whether a filter server has said that the module needs no bodies.
+    pub(crate) ignores_bodies: AtomicBool,
     /// By the connection of a filter server.
     loading: Mutex<BTreeMap<u64, Weak<tokio::sync::Mutex<()>>>>,
 }
@@ -107,6 +111,8 @@ impl Deployed {
             attachment,
             module: found.map(|(_, module)| module).unwrap_or_default(),
             figures: Mutex::default(),
+            read_per_kept: AtomicUsize::new(1),
+            ignores_bodies: AtomicBool::new(false),
             loading: Default::default(),
         });
         self.change(|content| {

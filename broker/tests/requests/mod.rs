@@ -47,6 +47,7 @@ mod tls;
 mod transaction_crashes;
 mod transactions;
 mod users;
+mod verdicts;
 mod waiting;
 mod warnings;
 mod withdrawal;

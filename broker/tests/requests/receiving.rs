@@ -794,3 +794,29 @@ async fn the_limit_of_the_broker_counts_what_all_groups_have_in_flight() {
     assert_eq!(scene.at(0, &[]).await.len(), 4);
     scene.broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_queues_of_a_backlog_are_served_in_turn() {
+    let broker = Harness::start(&["brokerName=broker-a"]).await;
+    broker.create_topic("T", 4).await;
+    for number in 0..16 {
+        let send = send_request("T", &[], "x").with_ext("queueId", &(number % 4).to_string());
+        done(&broker, send).await;
+    }
+    broker.broker.settle().await;
+    // Renewing keeps the group's worker alive between the requests.
+    let one = pop(
+        "G",
+        "T",
+        &[
+            ("maxMsgNums", "1"),
+            ("invisibleTime", "600000"),
+            ("autoRenew", "true"),
+        ],
+    );
+    for number in 0..16 {
+        let answer = broker.call(one.clone()).await;
+        assert_eq!(records(&answer)[0].queue_offset(), number / 4);
+    }
+    broker.stop().await;
+}

@@ -44,7 +44,15 @@ fn deploy(name: &str) -> Command {
 async fn with_filter() -> (Harness, Arc<FilterServer>, Client) {
     let broker = Harness::start(&["brokerName=broker-a", "adminConcurrency=1"]).await;
     let server = Arc::new(FilterServer::default());
-    let client = Client::with_requests(ClientConfig::default(), server.clone()).unwrap();
+    broker.create_topic("T", 1).await;
+    broker.send("T", &[], "first").await;
+    let client = attach_filter(&broker, server.clone()).await;
+    (broker, server, client)
+}
+
+/// Registers a filter server, and gives group G a filter for T. The server is connected until the client is dropped.
+pub(super) async fn attach_filter(broker: &Harness, server: Arc<dyn ServerRequests>) -> Client {
+    let client = Client::with_requests(ClientConfig::default(), server).unwrap();
     let register = Command::request(request::REGISTER_FILTER_SERVER)
         .with_ext("filterServerAddr", "127.0.0.1:1")
         .with_ext(JUDGES, "true");
@@ -56,17 +64,15 @@ async fn with_filter() -> (Harness, Arc<FilterServer>, Client) {
             .code,
         0
     );
-    broker.create_topic("T", 1).await;
-    broker.send("T", &[], "first").await;
-    done(&broker, deploy("f")).await;
+    done(broker, deploy("f")).await;
     let attachment = r#"{"group":"G","topic":"T","name":"f","version":1,"onError":"fail"}"#;
     done(
-        &broker,
+        broker,
         Command::request(request::ATTACH_FILTER).with_body(attachment),
     )
     .await;
     broker.broker.settle().await;
-    (broker, server, client)
+    client
 }
 
 impl FilterServer {

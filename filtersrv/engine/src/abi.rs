@@ -51,6 +51,11 @@ pub(crate) fn reads_parameters(import: &str) -> bool {
     PARAMETER_FUNCTIONS.iter().any(|(name, ..)| *name == import)
 }
 
+/// `number` tells the lengths of the body and of the record.
+pub(crate) fn reads_body(import: &str) -> bool {
+    matches!(import, "body" | "number")
+}
+
 /// All imports that a filter may have, for messages.
 pub(crate) fn imports() -> String {
     let list = |functions: &[(&str, usize, bool)]| {

@@ -15,6 +15,8 @@ mod effort;
 mod engine;
 mod host;
 mod instance;
+#[doc(hidden)]
+pub mod internal;
 mod module;
 mod property_index;
 mod ticker;

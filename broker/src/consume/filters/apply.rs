@@ -1,5 +1,6 @@
 //! Asks a filter server which messages a deployed filter keeps, and applies the error policy of its attachment.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use minimq_protocol::body::FilterAttachment;
@@ -16,6 +17,8 @@ use super::{EvaluationError, Filters, NO_SERVER};
 
 /// After this time, the messages that are evaluated so far are enough.
 const ENOUGH: Duration = Duration::from_millis(500);
+/// Reading ahead for a filter stops at this many messages.
+const MOST_READ: usize = 1024;
 
 /// Why a message is not evaluated.
 pub(crate) enum NoVerdict {
@@ -43,6 +46,10 @@ fn topic_of(message: &MessageView) -> &str {
     first.flatten().unwrap_or(message.topic())
 }
 
+fn count_kept(verdicts: &[bool]) -> usize {
+    verdicts.iter().filter(|is_kept| **is_kept).count()
+}
+
 impl Filters {
     /// Whether messages of any topic must pass [`Filters::apply`] before the group gets them.
     pub(crate) fn concern(&self, group: &str) -> bool {
@@ -58,17 +65,34 @@ impl Filters {
         self.missing.concerns(group) || self.deployed.concerns(group) && is_filtered()
     }
 
-    /// Returns for the first messages whether the group gets them: for at least one, and usually for all.
+    /// How many messages of a topic to read, so that one round trip to a filter server probably keeps the `wanted` number.
+    pub(crate) fn count_to_read(&self, group: &str, topic: &str, wanted: usize) -> usize {
+        let Some(attached) = self.deployed.attached(group, topic) else {
+            return wanted;
+        };
+        let read_per_kept = attached.read_per_kept.load(Ordering::Relaxed);
+        wanted
+            .saturating_mul(read_per_kept)
+            .min(MOST_READ)
+            .max(wanted)
+    }
+
+    /// Returns for the first messages whether the group gets them: for at least one, and usually until `most_kept` are kept.
     pub(crate) async fn apply(
         &self,
         group: &str,
         messages: &[MessageView],
+        most_kept: usize,
     ) -> Result<Vec<bool>, NoVerdict> {
         let begun = Instant::now();
         let mut verdicts = Vec::with_capacity(messages.len());
         while verdicts.len() < messages.len() && (verdicts.is_empty() || begun.elapsed() < ENOUGH) {
+            let room = most_kept.max(1) - count_kept(&verdicts);
+            if room == 0 {
+                break;
+            }
             match self
-                .apply_to_one_topic(group, &messages[verdicts.len()..], &mut verdicts)
+                .apply_to_one_topic(group, &messages[verdicts.len()..], room, &mut verdicts)
                 .await
             {
                 Ok(()) => {}
@@ -85,6 +109,7 @@ impl Filters {
         &self,
         group: &str,
         messages: &[MessageView],
+        most_kept: usize,
         verdicts: &mut Vec<bool>,
     ) -> Result<(), NoVerdict> {
         let topic = topic_of(&messages[0]);
@@ -99,7 +124,7 @@ impl Filters {
             if let Some(why) = missing {
                 return Err(Refusal::error(why).into());
             }
-            verdicts.extend(messages.iter().map(|_| true));
+            verdicts.extend(messages.iter().take(most_kept).map(|_| true));
             return Ok(());
         };
         let refusal = |why: &str| {
@@ -109,20 +134,26 @@ impl Filters {
             ))
         };
         let now_ms = || self.clock.now_ms();
-        let answer = self.runner.evaluate(&attached, messages).await;
+        let answer = self.runner.evaluate(&attached, messages, most_kept).await;
         let now = self.deployed.attached(group, topic);
         if now.is_none_or(|now| now.attachment.id != attached.attachment.id) {
             return Ok(());
         }
-        let answer = answer.map_err(|error| match error {
+        let mut answer = answer.map_err(|error| match error {
             EvaluationError::NoServer(why) => NoVerdict::NoServer(refusal(&why)),
             EvaluationError::Refused(why) => NoVerdict::Refused(refusal(&why)),
         })?;
-        let evaluated = answer.verdicts.len();
-        let kept = answer.verdicts.iter().filter(|is_kept| **is_kept).count();
-        if !(1..=messages.len()).contains(&(evaluated + usize::from(answer.failure.is_some()))) {
+        if !(1..=messages.len())
+            .contains(&(answer.verdicts.len() + usize::from(answer.failure.is_some())))
+        {
             return Err(refusal("the filter server's answer does not fit the messages").into());
         }
+        answer.end_after_kept(most_kept);
+        let evaluated = answer.verdicts.len();
+        let kept = count_kept(&answer.verdicts);
+        attached
+            .read_per_kept
+            .store((evaluated / kept.max(1)).max(1), Ordering::Relaxed);
         verdicts.extend(answer.verdicts);
         let failure = answer.failure.map(|why| {
             let message = &messages[evaluated];

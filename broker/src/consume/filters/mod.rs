@@ -49,6 +49,17 @@ pub(crate) struct Evaluation {
     pub(crate) log: Bytes,
 }
 
+impl Evaluation {
+    /// Forgets what follows once this many messages are kept.
+    fn end_after_kept(&mut self, count: usize) {
+        let mut kept = (0..self.verdicts.len()).filter(|at| self.verdicts[*at]);
+        if let Some(last) = kept.nth(count - 1) {
+            self.verdicts.truncate(last + 1);
+            self.failure = None;
+        }
+    }
+}
+
 /// Why a batch was not evaluated.
 pub(crate) enum EvaluationError {
     NoServer(String),
@@ -60,10 +71,12 @@ pub(crate) trait FilterRunner: Send + Sync {
     /// Whether one is registered.
     fn is_available(&self) -> bool;
 
+    /// A filter server stops after `most_kept` kept messages, unless it is of an older release.
     fn evaluate<'a>(
         &'a self,
         attached: &'a Attached,
         messages: &'a [MessageView],
+        most_kept: usize,
     ) -> BoxFuture<'a, Result<Evaluation, EvaluationError>>;
 
     /// Gives a module to all of them, and waits on this thread. Returns whether one has taken it; an error if one refuses it.

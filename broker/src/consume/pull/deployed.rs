@@ -82,15 +82,43 @@ impl Plan {
         Ok(got)
     }
 
+    /// Adds the next messages to a full read if the filter will probably drop many. The limits on the bytes of an answer still hold.
+    fn read_ahead(&self, pulls: &Pulls, got: &mut Got) {
+        let count = pulls
+            .filters
+            .count_to_read(self.consumer(), &self.topic, self.max_count);
+        let has_more = got.result.next_begin_offset < got.result.max_offset;
+        if count == self.max_count || got.result.count < self.max_count || !has_more {
+            return;
+        }
+        let keys = &pulls.config.get().store;
+        let configured = keys
+            .max_transfer_bytes_on_message_in_memory
+            .min(keys.max_transfer_bytes_on_message_in_disk);
+        let max_bytes = self.max_bytes.min(configured as usize);
+        let rest = Self {
+            offset: got.result.next_begin_offset.get(),
+            max_count: count - self.max_count,
+            max_bytes: max_bytes.saturating_sub(got.result.bytes),
+            ..self.clone()
+        };
+        // The next pull waits for the disk, or reports an error. A read returns its first message whatever its size.
+        if let Ok(more) = rest.read(pulls, Blocking::Refused)
+            && (1..=rest.max_bytes).contains(&more.result.bytes)
+        {
+            got.result.next_begin_offset = more.result.next_begin_offset;
+            got.result.max_offset = more.result.max_offset;
+            got.records.extend(more.records);
+        }
+    }
+
     /// Leaves the messages that the group gets. The result ends before the first one that is not evaluated.
-    async fn filtered(
-        &self,
-        pulls: &Arc<Pulls>,
-        Got {
+    async fn filtered(&self, pulls: &Arc<Pulls>, mut got: Got) -> Result<Got, Refusal> {
+        self.read_ahead(pulls, &mut got);
+        let Got {
             mut result,
             records,
-        }: Got,
-    ) -> Result<Got, Refusal> {
+        } = got;
         let messages: Result<Vec<MessageView>, _> =
             records.into_iter().flat_map(split_records).collect();
         let messages = messages
@@ -100,7 +128,10 @@ impl Plan {
             pulls.journal_applied.store(length, Ordering::SeqCst);
         }
         pulls.log.journal.refuse_with_gap()?;
-        let verdicts = pulls.filters.apply(self.consumer(), &messages).await?;
+        let verdicts = pulls
+            .filters
+            .apply(self.consumer(), &messages, self.max_count)
+            .await?;
         if let Some(next) = messages.get(verdicts.len()) {
             result.next_begin_offset = QueueOffset(next.queue_offset());
         }

@@ -2,11 +2,12 @@
 
 use std::collections::HashSet;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use memchr::memmem::Finder;
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::code::response;
 use minimq_protocol::message::{MessageView, RecordFields};
@@ -35,6 +36,7 @@ const LOOK_AHEAD: i64 = 10_000;
 const RENEWAL_MS: (i64, i64) = (20_000, 3 * 3_600_000);
 /// Stock clients take this property for the receipt handle. A forwarded message may have an old one.
 const HANDLE_PROPERTY: &str = "POP_CK";
+static HANDLE_FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(HANDLE_PROPERTY));
 
 /// What a request asks for.
 pub(crate) struct ReceiveRequest {
@@ -193,6 +195,10 @@ impl GroupWorker {
             && fastrand::u8(..100) < priority_factor(&settings.extras);
         if is_by_priority {
             self.sort_by_priority(&mut ids, count);
+        } else if request.queue_id.is_none() {
+            // In turn, so that the queues stay near each other in the log, and a block that is read for one also serves the others.
+            self.turn = (self.turn + 1) % ids.len();
+            ids.rotate_left(self.turn);
         } else {
             // By chance, so that no queue starves, and neither do new messages or those that come again.
             let first = fastrand::usize(..ids.len());
@@ -512,20 +518,21 @@ impl GroupWorker {
         (*origin != *self.topic).then(|| parked_ms(origin))
     }
 
-    /// The first messages, each with its verdict.
+    /// The first messages, each with its verdict. At most `most_kept` of them are kept.
     async fn filtered(
         &self,
         id: i32,
         messages: Vec<MessageView>,
+        most_kept: usize,
     ) -> Result<Vec<(MessageView, Verdict)>, NoVerdict> {
-        let mut kept = vec![true; messages.len()];
+        let mut kept = vec![true; most_kept];
         if self.receives.filters.concern(&self.group) {
             let own = messages
                 .iter()
                 .filter(|message| self.parking(id, message).is_none());
             let own: Vec<_> = own.cloned().collect();
             kept = self
-                .settle_during(self.receives.filters.apply(&self.group, &own))
+                .settle_during(self.receives.filters.apply(&self.group, &own, most_kept))
                 .await?;
         }
         let mut kept = kept.into_iter();
@@ -627,7 +634,7 @@ impl GroupWorker {
                 search.steps.push(id, step);
             }
         }
-        for (message, verdict) in self.filtered(id, messages).await? {
+        for (message, verdict) in self.filtered(id, messages, count).await? {
             let offsets = message.queue_offset()..message.queue_offset() + 1;
             let failures = run.attempts.max(message.reconsume_times().max(0) as u32);
             match verdict {
@@ -670,11 +677,15 @@ impl GroupWorker {
         while cursor < end && search.wanted() > 0 && search.room > 0 && untried < most_untried {
             // With order, most of the messages that are read may have to wait.
             let count = if is_in_order { 32 } else { search.wanted() };
-            let (mut messages, mut next) =
-                self.read_for(search, id, cursor, count.min(search.room as usize), filter)?;
+            let count = count.min(search.room as usize);
+            let to_read = self
+                .receives
+                .filters
+                .count_to_read(&self.group, topic, count);
+            let (mut messages, mut next) = self.read_for(search, id, cursor, to_read, filter)?;
             let offsets: Vec<_> = messages.iter().map(MessageView::queue_offset).collect();
             self.keep_consumable(request, id, &mut messages)?;
-            let filtered = self.filtered(id, messages).await?;
+            let filtered = self.filtered(id, messages, count).await?;
             next = offsets.get(filtered.len()).copied().unwrap_or(next);
             for (message, verdict) in filtered {
                 let key = if is_in_order { key_of(&message) } else { 0 };
@@ -738,7 +749,7 @@ fn key_of(message: &MessageView) -> u32 {
 fn as_delivered((topic, queue_id): (&str, i32), message: MessageView, failures: u32) -> Bytes {
     let reconsume_times = failures as i32;
     let stored = message.properties();
-    let has_handle = memchr::memmem::find(stored.as_bytes(), HANDLE_PROPERTY.as_bytes()).is_some();
+    let has_handle = HANDLE_FINDER.find(stored.as_bytes()).is_some();
     if reconsume_times == message.reconsume_times() && queue_id == message.queue_id() && !has_handle
     {
         return message.into_raw();

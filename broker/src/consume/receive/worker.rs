@@ -16,7 +16,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::base::{HashMap, Mutex, Refusal, rank};
-use crate::state::{Queue, Steps, step_changes};
+use crate::state::{MAX_QUEUES, Queue, Steps, step_changes};
 use crate::statistics::GetCache;
 
 use super::directory::Directory;
@@ -202,6 +202,7 @@ impl Receives {
             mailbox,
             waiters: VecDeque::new(),
             next_timeout: Instant::now(),
+            turn: fastrand::usize(..MAX_QUEUES as usize),
             limited: Vec::new(),
             holders: HashMap::default(),
             answers: RecentAnswers::default(),
@@ -223,6 +224,8 @@ pub(super) struct GroupWorker {
     waiters: VecDeque<Waiter>,
     /// The time of no waiter is over before this.
     next_timeout: Instant,
+    /// Where the last search through all queues began.
+    pub(super) turn: usize,
     /// The accounts whose requests wait for a quota, and until when.
     limited: Vec<(Rights, Instant)>,
     pub(super) holders: HashMap<u32, Holder>,

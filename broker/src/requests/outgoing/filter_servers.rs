@@ -1,6 +1,7 @@
 //! Has filter servers load and run deployed filters.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use futures_util::future::BoxFuture;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
+use minimq_protocol::internal::verdicts::{IGNORES_BODIES, MOST_KEPT, append_without_body};
 use minimq_protocol::message::MessageView;
 use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::{CallError, Connection};
@@ -45,10 +47,11 @@ impl FilterRunner for ConnectedFilterServers {
         &'a self,
         attached: &'a Attached,
         messages: &'a [MessageView],
+        most_kept: usize,
     ) -> BoxFuture<'a, Result<Evaluation, EvaluationError>> {
         Box::pin(async move {
             let answer = self
-                .ask(attached, messages)
+                .ask(attached, messages, most_kept)
                 .await
                 .map_err(EvaluationError::NoServer)?;
             if answer.code != response::SUCCESS {
@@ -56,6 +59,9 @@ impl FilterRunner for ConnectedFilterServers {
             }
             let header = answer.header::<JudgeMessagesResponse<'_>>();
             let header = header.map_err(|error| EvaluationError::Refused(error.to_string()))?;
+            if answer.ext.contains(IGNORES_BODIES) {
+                attached.ignores_bodies.store(true, Ordering::Relaxed);
+            }
             Ok(Evaluation {
                 verdicts: header
                     .verdicts
@@ -105,17 +111,19 @@ impl FilterRunner for ConnectedFilterServers {
 
 impl ConnectedFilterServers {
     /// The answer of a filter server to code 31012. If one does not answer, another one is asked.
-    async fn ask(&self, attached: &Attached, messages: &[MessageView]) -> Result<Command, String> {
-        let mut records = Vec::with_capacity(messages.iter().map(MessageView::size).sum());
-        messages
-            .iter()
-            .for_each(|one| records.extend_from_slice(one.raw()));
+    async fn ask(
+        &self,
+        attached: &Attached,
+        messages: &[MessageView],
+        most_kept: usize,
+    ) -> Result<Command, String> {
         let header = JudgeMessagesRequest {
             id: attached.attachment.id,
         };
         let request = Command::request_with(request::JUDGE_MESSAGES, &header)
             .with_serialize(SerializeType::Rocketmq)
-            .with_body(records);
+            .with_ext(MOST_KEPT, &most_kept.to_string())
+            .with_body(records_for(attached, messages));
         // The queues of a topic are spread over the servers.
         let turn = (attached.attachment.id as usize).wrapping_add(messages[0].queue_id() as usize);
         let begun = Instant::now();
@@ -138,6 +146,22 @@ impl ConnectedFilterServers {
         }
         Err(why)
     }
+}
+
+/// The records, as far as the filter can read them.
+fn records_for(attached: &Attached, messages: &[MessageView]) -> Vec<u8> {
+    if !attached.ignores_bodies.load(Ordering::Relaxed) {
+        let whole: Vec<_> = messages.iter().map(MessageView::raw).collect();
+        return whole.concat();
+    }
+    let len = messages
+        .iter()
+        .map(|message| message.size() - message.body().len());
+    let mut records = Vec::with_capacity(len.sum());
+    for message in messages {
+        append_without_body(message, &mut records);
+    }
+    records
 }
 
 async fn ask_at(
