@@ -12,6 +12,8 @@
 #[doc(hidden)]
 pub mod archive;
 #[doc(hidden)]
+pub mod bare_grpc;
+#[doc(hidden)]
 pub mod cold;
 #[doc(hidden)]
 pub mod consume;

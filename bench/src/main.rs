@@ -23,6 +23,7 @@ fn run(options: Options) -> anyhow::Result<()> {
             // Ends with its process.
             return server.run(&AtomicBool::new(false));
         }
+        Mode::BareGrpc(server) => return minimq_bench::bare_grpc::run(&server),
         Mode::Archive(load) => return minimq_bench::archive::run(&load),
         Mode::Suite(suite) => return minimq_bench::suite::run(&suite),
         Mode::Dedup(load) => return minimq_bench::dedup::run(&load),

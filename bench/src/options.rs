@@ -26,6 +26,8 @@ pub struct Options {
 pub enum Mode {
     /// Serves as the yardstick: appends the bodies of all requests to a file and answers each with a small frame.
     AppendEcho(EchoOptions),
+    /// Serves as the yardstick of the proxy: answers each gRPC call with a fixed reply.
+    BareGrpc(crate::bare_grpc::BareGrpcOptions),
     /// Sends messages, as many as are answered or at a fixed rate.
     Send(SendOptions),
     /// Fills queues and then pulls them empty.
@@ -453,7 +455,7 @@ pub struct ReceiveOptions {
     #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
     pub folder: PathBuf,
     /// How often the messages are received, each time by a new group. One more round warms up.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pub rounds: u32,
     /// Messages of 1 KiB.
     #[arg(long, default_value_t = 400_000)]
@@ -479,7 +481,7 @@ pub struct ProxyOptions {
     #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
     pub folder: PathBuf,
     /// How often each system sends and receives. One more round warms up.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pub rounds: u32,
     /// Messages of 1 KiB in each round.
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(8..))]

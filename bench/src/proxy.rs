@@ -17,21 +17,36 @@ use crate::grpc::Channel;
 use crate::measure::{Memory, cpu_seconds};
 use crate::options::ProxyOptions;
 use crate::peer::call_once;
-use crate::suite::{Folder, Server, spread};
+use crate::ratios::{systems_in_turn, tell_systems};
+use crate::suite::{Folder, Server};
 use crate::tell;
 
 const CLIENTS: u64 = 8;
 /// The open sends of a client, and the messages of one receive.
-const AT_ONCE: u64 = 32;
+pub(crate) const AT_ONCE: u64 = 32;
+pub(crate) const BODY: &[u8] = &[b'x'; 1024];
+/// So many messages of a round are sent one at a time, for the latency of a lone call.
+const LONE_SENDS: u64 = 512;
 const NAME: &str = "ThroughProxy";
 
-/// A proxy and its only broker.
+/// A proxy and its only broker, or the bare server.
 pub(crate) struct System {
     pub(crate) name: String,
     pub(crate) proxy: SocketAddr,
-    pub(crate) broker: SocketAddr,
-    pub(crate) pids: [u32; 2],
+    /// `None` for the bare server.
+    pub(crate) broker: Option<SocketAddr>,
+    /// The proxy's process comes first.
+    pub(crate) pids: Vec<u32>,
 }
+
+/// What a round measures.
+const COLUMNS: [&str; 5] = [
+    "sends, 1000/s",
+    "CPU s a million",
+    "receives, 1000/s",
+    "CPU s a million",
+    "a lone send, µs",
+];
 
 fn code_of(response: &Bytes) -> anyhow::Result<wire::Status> {
     wire::Outcome::decode(response.clone())?
@@ -51,7 +66,7 @@ fn succeeded(response: &Bytes) -> anyhow::Result<()> {
 }
 
 fn send(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
-    let (mut begun, mut ended, body) = (0, 0, Bytes::from(vec![b'x'; 1024]));
+    let (mut begun, mut ended, body) = (0, 0, Bytes::from(BODY));
     let first = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0);
     while ended < count {
         while begun < count.min(ended + AT_ONCE) && channel.has_room() {
@@ -84,6 +99,18 @@ fn send(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// The median time of a send while no other call is open, µs.
+fn lone_send_micros(channel: &mut Channel) -> anyhow::Result<f64> {
+    let mut times = Vec::new();
+    for _ in 0..LONE_SENDS {
+        let begun = Instant::now();
+        send(channel, 1)?;
+        times.push(begun.elapsed());
+    }
+    times.sort();
+    Ok(times[times.len() / 2].as_secs_f64() * 1e6)
 }
 
 fn receive_request(most: u64) -> Vec<u8> {
@@ -169,7 +196,7 @@ fn receive(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
 
 impl System {
     /// Creates the topic, and waits until the proxy knows it.
-    fn create_topic(&self) -> anyhow::Result<()> {
+    fn create_topic(&self, broker: SocketAddr) -> anyhow::Result<()> {
         let fields = [
             ("topic", NAME),
             ("defaultTopic", "TBW102"),
@@ -182,7 +209,7 @@ impl System {
         ];
         let create = Command::request(request::UPDATE_AND_CREATE_TOPIC);
         call_once(
-            self.broker,
+            broker,
             &fields
                 .into_iter()
                 .fold(create, |create, (key, value)| create.with_ext(key, value)),
@@ -214,6 +241,9 @@ impl System {
     /// RocketMQ's proxy gives messages only to a client whose settings it has.
     fn consumer(&self, number: u64) -> anyhow::Result<Channel> {
         let mut channel = Channel::connect(self.proxy, &format!("consumer@{number}"))?;
+        if self.broker.is_none() {
+            return Ok(channel);
+        }
         let filter = wire::FilterExpression {
             kind: 1,
             expression: "*".to_owned(),
@@ -254,7 +284,8 @@ impl System {
     ) -> anyhow::Result<[f64; 2]> {
         let cpu = || {
             self.pids
-                .into_iter()
+                .iter()
+                .copied()
                 .map(cpu_seconds)
                 .sum::<anyhow::Result<f64>>()
         };
@@ -275,25 +306,27 @@ impl System {
         ])
     }
 
-    /// Sends so many messages and receives them. Returns the figures of both.
-    pub(crate) fn round(&self, messages: u64) -> anyhow::Result<[f64; 4]> {
-        let producers =
-            (0..CLIENTS).map(|number| Channel::connect(self.proxy, &format!("producer@{number}")));
-        let [sends, send_cpu] = self.measure(
-            &mut producers.collect::<anyhow::Result<Vec<_>>>()?,
-            messages / CLIENTS,
-            send,
-        )?;
+    /// Sends so many messages and receives them. Returns the figures of [`COLUMNS`].
+    pub(crate) fn round(&self, messages: u64) -> anyhow::Result<[f64; 5]> {
+        let mut producers = (0..CLIENTS)
+            .map(|number| Channel::connect(self.proxy, &format!("producer@{number}")))
+            .collect::<anyhow::Result<Vec<_>>>()?;
+        let lone = lone_send_micros(&mut producers[0])?;
+        let [sends, send_cpu] = self.measure(&mut producers, messages / CLIENTS, send)?;
         let mut consumers = (0..CLIENTS)
             .map(|number| self.consumer(number))
             .collect::<anyhow::Result<Vec<_>>>()?;
-        let [receives, receive_cpu] = self.measure(&mut consumers, messages / CLIENTS, receive)?;
-        Ok([sends, send_cpu, receives, receive_cpu])
+        let [receives, receive_cpu] =
+            self.measure(&mut consumers, (messages + LONE_SENDS) / CLIENTS, receive)?;
+        Ok([sends, send_cpu, receives, receive_cpu, lone])
     }
 
     /// Makes the group begin while the topic is empty.
     pub(crate) fn prepare(&self) -> anyhow::Result<()> {
-        self.create_topic()?;
+        let Some(broker) = self.broker else {
+            return Ok(());
+        };
+        self.create_topic(broker)?;
         let status = code_of(
             &self
                 .consumer(0)?
@@ -332,39 +365,53 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
         &["brokerName=broker-a", &named],
     )?;
     let proxy = start("mqproxy", &["--set", &named])?;
-    let own = System {
-        name: "mini-MQ".to_owned(),
-        proxy: proxy.addr,
-        broker: broker.addr,
-        pids: [proxy.pid(), broker.pid()],
-    };
-    let other = options.also_proxy.clone().zip(options.also_broker.clone());
-    let other = other.map(|(proxy, broker)| System {
-        name: proxy.name,
-        proxy: proxy.addr,
-        broker: broker.addr,
-        pids: [proxy.pid, broker.pid],
-    });
-    tell(format_args!(
-        "| 1 KiB, {CLIENTS} clients | sends, 1000/s | CPU s a million | receives, 1000/s | CPU s a million | idle proxy, MiB | of that RssAnon |\n|---|---|---|---|---|---|---|"
-    ))?;
-    // One after the other, because a JVM goes on compiling for some time after its load has ended.
-    for system in [own].into_iter().chain(other) {
+    let mut program = Program::new(std::env::current_exe()?);
+    program.arg("bare-grpc");
+    let bare = Server::start(program, Folder(options.folder.join("bare-grpc")))?;
+    let mut systems = vec![
+        System {
+            name: "mini-MQ".to_owned(),
+            proxy: proxy.addr,
+            broker: Some(broker.addr),
+            pids: vec![proxy.pid(), broker.pid()],
+        },
+        System {
+            name: "bare server".to_owned(),
+            proxy: bare.addr,
+            broker: None,
+            pids: vec![bare.pid()],
+        },
+    ];
+    if let (Some(proxy), Some(broker)) = (&options.also_proxy, &options.also_broker) {
+        systems.push(System {
+            name: proxy.name.clone(),
+            proxy: proxy.addr,
+            broker: Some(broker.addr),
+            pids: vec![proxy.pid, broker.pid],
+        });
+    }
+    for system in &systems {
         system.prepare()?;
         let idle = Memory::of(system.pids[0])?;
-        let rounds = (0..=options.rounds)
-            .map(|_| system.round(options.messages))
-            .collect::<anyhow::Result<Vec<_>>>()?;
-        let column = |at: usize| spread(rounds[1..].iter().map(|round| round[at]).collect(), 1);
-        let (all, own) = (
-            (idle.rss_anon + idle.rss_file) as f64 / 1024.0,
-            idle.rss_anon as f64 / 1024.0,
-        );
         tell(format_args!(
-            "| {} | {} | {all:.1} | {own:.1} |",
+            "{}, idle: {:.1} MiB resident, {:.1} MiB RssAnon",
             system.name,
-            [0, 1, 2, 3].map(column).join(" | ")
+            (idle.rss_anon + idle.rss_file) as f64 / 1024.0,
+            idle.rss_anon as f64 / 1024.0
         ))?;
     }
-    Ok(())
+    let pids: Vec<u32> = systems
+        .iter()
+        .flat_map(|system| system.pids.clone())
+        .collect();
+    let names: Vec<&str> = systems.iter().map(|system| &*system.name).collect();
+    let figures = systems_in_turn(systems.len(), options.rounds, &pids, |which, _| {
+        systems[which].round(options.messages)
+    })?;
+    tell_systems(
+        &format!("1 KiB, {CLIENTS} clients"),
+        COLUMNS,
+        &names,
+        &figures,
+    )
 }

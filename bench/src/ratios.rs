@@ -1,5 +1,8 @@
-//! Measures two loads in turn, and prints their ratio.
+//! Measures loads or systems in turn, and prints their ratios.
 
+use std::time::Duration;
+
+use crate::measure::cpu_seconds;
 use crate::suite::spread;
 use crate::tell;
 
@@ -38,4 +41,74 @@ pub(crate) fn tell_line((name, other, pairs): Line) -> anyhow::Result<()> {
     tell(format_args!(
         "| {name} | {own} | {other} | {others} | {ratio} |"
     ))
+}
+
+/// Calls `measure(system, round)` for each system in each round, and returns the results by system. Round 0 only warms up.
+pub(crate) fn systems_in_turn<T>(
+    systems: usize,
+    rounds: u32,
+    pids: &[u32],
+    mut measure: impl FnMut(usize, u32) -> anyhow::Result<T>,
+) -> anyhow::Result<Vec<Vec<T>>> {
+    let mut results: Vec<Vec<T>> = (0..systems).map(|_| Vec::new()).collect();
+    for round in 0..=rounds {
+        for (system, own) in results.iter_mut().enumerate() {
+            wait_until_quiet(pids)?;
+            let result = measure(system, round)?;
+            if round > 0 {
+                own.push(result);
+            }
+        }
+    }
+    Ok(results)
+}
+
+/// Waits up to 10 s until these processes use less than a fifth of a core. A JVM goes on compiling after its load has ended, and
+/// would slow the next system.
+fn wait_until_quiet(pids: &[u32]) -> anyhow::Result<()> {
+    let period = Duration::from_millis(200);
+    let used = || {
+        pids.iter()
+            .copied()
+            .map(cpu_seconds)
+            .sum::<anyhow::Result<f64>>()
+    };
+    for _ in 0..50 {
+        let before = used()?;
+        std::thread::sleep(period);
+        if used()? - before < period.as_secs_f64() / 5.0 {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Prints the results of [`systems_in_turn`], and the ratios of the first system to each other one.
+pub(crate) fn tell_systems<const N: usize>(
+    title: &str,
+    columns: [&str; N],
+    names: &[&str],
+    results: &[Vec<[f64; N]>],
+) -> anyhow::Result<()> {
+    let tell_row =
+        |name: &str, cells: [String; N]| tell(format_args!("| {name} | {} |", cells.join(" | ")));
+    tell_row(title, columns.map(str::to_owned))?;
+    tell(format_args!("{}|", "|---".repeat(N + 1)))?;
+    for (name, rounds) in names.iter().zip(results) {
+        let cell = |column: usize| spread(rounds.iter().map(|round| round[column]).collect(), 1);
+        tell_row(name, std::array::from_fn(cell))?;
+    }
+    for (name, rounds) in names.iter().zip(results).skip(1) {
+        let pairs = || results[0].iter().zip(rounds);
+        let cell = |column: usize| {
+            spread(
+                pairs()
+                    .map(|(first, other)| first[column] / other[column])
+                    .collect(),
+                2,
+            )
+        };
+        tell_row(&format!("{} / {name}", names[0]), std::array::from_fn(cell))?;
+    }
+    Ok(())
 }

@@ -16,7 +16,8 @@ use crate::jetstream::Nats;
 use crate::measure::{Memory, cpu_seconds};
 use crate::options::ReceiveOptions;
 use crate::peer::{Caller, call_once};
-use crate::suite::{Folder, Server, spread};
+use crate::ratios::{systems_in_turn, tell_systems};
+use crate::suite::{Folder, Server};
 use crate::timers::sends;
 use crate::{send, tell};
 
@@ -347,33 +348,34 @@ pub fn run(options: &ReceiveOptions) -> anyhow::Result<()> {
             kind,
         }));
     }
-    tell(format_args!(
-        "| 1 KiB, {MEMBERS} members, 32 a request | 1000/s | CPU s a million | bytes of log each | comes again late: p50 ms | p99 ms |\n|---|---|---|---|---|---|"
-    ))?;
-    for (number, system) in systems.iter().enumerate() {
-        let topic = format!("Received{number}");
-        let count = system.fill(&topic, options.messages, "")?;
+    let topic = |which: usize| format!("Received{which}");
+    let mut counts = Vec::new();
+    for (which, system) in systems.iter().enumerate() {
+        counts.push(system.fill(&topic(which), options.messages, "")?);
+    }
+    let pids: Vec<u32> = systems.iter().map(|system| system.pid).collect();
+    let names: Vec<&str> = systems.iter().map(|system| &*system.name).collect();
+    let mut log_growth = vec![0.0; systems.len()];
+    let figures = systems_in_turn(systems.len(), options.rounds, &pids, |which, round| {
         let before = log_end(server.addr)?;
-        let rounds = (0..=options.rounds)
-            .map(|round| system.drain((&format!("G{round}"), &topic), count, true));
-        let (rates, cpu): (Vec<f64>, Vec<f64>) = rounds
-            .collect::<anyhow::Result<Vec<_>>>()?
-            .into_iter()
-            .skip(1)
-            .unzip();
-        let log =
-            (log_end(server.addr)? - before) / (count * (u64::from(options.rounds) + 1)) as f64;
-        let log = if system.pid == server.pid() {
-            format!("{log:.1}")
-        } else {
-            String::new()
-        };
-        let (median, high) = system.lateness(&format!("Late{number}"))?;
+        let (rate, cpu) =
+            systems[which].drain((&format!("G{round}"), &topic(which)), counts[which], true)?;
+        log_growth[which] = (log_end(server.addr)? - before) / counts[which] as f64;
+        Ok([rate, cpu])
+    })?;
+    let title = format!("1 KiB, {MEMBERS} members, 32 a request");
+    tell_systems(&title, ["1000/s", "CPU s a million"], &names, &figures)?;
+    for (which, system) in systems.iter().enumerate() {
+        let name = &system.name;
+        if system.pid == server.pid() {
+            tell(format_args!(
+                "{name}: the log grows by {:.1} bytes a message",
+                log_growth[which]
+            ))?;
+        }
+        let (median, high) = system.lateness(&format!("Late{which}"))?;
         tell(format_args!(
-            "| {} | {} | {} | {log} | {median:.1} | {high:.1} |",
-            system.name,
-            spread(rates, 0),
-            spread(cpu, 1)
+            "{name}: a redelivery is late by {median:.1} ms (p50), {high:.1} ms (p99)"
         ))?;
     }
     drop(server);

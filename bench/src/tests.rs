@@ -210,13 +210,35 @@ async fn the_load_of_a_proxy_receives_what_it_has_sent() {
     let system = crate::proxy::System {
         name: String::new(),
         proxy: proxy.local_addr(),
-        broker: broker.addr(),
-        pids: [std::process::id(); 2],
+        broker: Some(broker.addr()),
+        pids: vec![std::process::id()],
     };
     let loading =
         tokio::task::spawn_blocking(move || system.prepare().and_then(|()| system.round(800)));
-    let [sends, _, receives, _] = loading.await.unwrap().unwrap();
+    let [sends, _, receives, ..] = loading.await.unwrap().unwrap();
     assert!(sends > 0.0 && receives > 0.0);
     proxy.stop().await;
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_bare_server_answers_the_whole_load_of_a_proxy() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let system = crate::proxy::System {
+        name: String::new(),
+        proxy: listener.local_addr().unwrap(),
+        broker: None,
+        pids: vec![std::process::id()],
+    };
+    tokio::spawn(crate::bare_grpc::serve(listener));
+    let loading = tokio::task::spawn_blocking(move || system.round(800));
+    let [sends, _, receives, _, lone] = loading.await.unwrap().unwrap();
+    assert!(sends > 0.0 && receives > 0.0 && lone > 0.0);
+}
+
+#[test]
+fn systems_take_turns_and_their_first_round_does_not_count() {
+    let mut turns = 0..;
+    let results = crate::ratios::systems_in_turn(2, 2, &[], |_, _| Ok(turns.next().unwrap()));
+    assert_eq!(results.unwrap(), [[2, 4], [3, 5]]);
 }

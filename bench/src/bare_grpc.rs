@@ -1,0 +1,108 @@
+//! The upper bound for the proxy: a server on the same HTTP/2 library that reads each call and answers it with a fixed reply.
+//! It decodes no request and stores nothing.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+
+use bytes::{BufMut, Bytes};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Request, Response};
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body, Incoming};
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use minimq_proxy::internal::run_with_calls;
+use minimq_proxy::{code, wire};
+use prost::Message;
+use tokio::net::TcpListener;
+
+use crate::proxy::{AT_ONCE, BODY};
+use crate::tell;
+
+/// Options of `bare-grpc`.
+#[derive(Debug, clap::Args)]
+pub struct BareGrpcOptions {
+    /// The address to listen on. Port 0 means a free port.
+    #[arg(long, default_value = "127.0.0.1:0")]
+    listen: SocketAddr,
+}
+
+fn framed(message: &impl Message) -> Vec<u8> {
+    let mut frame = vec![0];
+    frame.put_u32(message.encoded_len() as u32);
+    message.encode_raw(&mut frame);
+    frame
+}
+
+fn success() -> Vec<u8> {
+    let status = wire::Status {
+        code: code::OK,
+        message: "OK".to_owned(),
+    };
+    framed(&wire::Outcome {
+        status: Some(status),
+    })
+}
+
+/// The reply to a receive. Ids and handles are about as long as the proxy's, because the acknowledgements repeat them.
+fn messages() -> Vec<u8> {
+    let system = wire::SystemProperties {
+        message_id: "0".repeat(34),
+        receipt_handle: Some("0".repeat(52)),
+        ..Default::default()
+    };
+    let message = wire::Message {
+        system_properties: Some(system),
+        body: BODY.into(),
+        ..Default::default()
+    };
+    let response = wire::ReceiveMessageResponse {
+        message: Some(message),
+        ..Default::default()
+    };
+    [success(), framed(&response).repeat(AT_ONCE as usize)].concat()
+}
+
+async fn answer(
+    mut request: Incoming,
+    reply: Bytes,
+) -> hyper::Result<Response<impl Body<Data = Bytes, Error = Infallible>>> {
+    while request.frame().await.transpose()?.is_some() {}
+    let mut trailers = HeaderMap::new();
+    trailers.insert("grpc-status", HeaderValue::from_static("0"));
+    let mut response =
+        Response::new(Full::new(reply).with_trailers(std::future::ready(Some(Ok(trailers)))));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    Ok(response)
+}
+
+pub(crate) async fn serve(listener: TcpListener) -> anyhow::Result<()> {
+    loop {
+        let (stream, _) = listener.accept().await?;
+        stream.set_nodelay(true)?;
+        let success = Bytes::from(success());
+        let messages = Bytes::from(messages());
+        let service = service_fn(move |request: Request<Incoming>| {
+            let is_receive = request.uri().path().ends_with("/ReceiveMessage");
+            let reply = if is_receive { &messages } else { &success };
+            answer(request.into_body(), reply.clone())
+        });
+        tokio::spawn(run_with_calls(|executor| {
+            http2::Builder::new(executor)
+                .auto_date_header(false)
+                .serve_connection(TokioIo::new(stream), service)
+        }));
+    }
+}
+
+/// Serves until the process ends.
+pub fn run(options: &BareGrpcOptions) -> anyhow::Result<()> {
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let listener = minimq_remoting::listen(options.listen)?;
+        tell(format_args!("bare-grpc serves {}", listener.local_addr()?))?;
+        serve(listener).await
+    })
+}
