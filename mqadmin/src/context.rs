@@ -1,10 +1,12 @@
 //! The context of a command: the values of its options, the cluster, and the form of the output.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::str::FromStr;
 
 use clap::ArgMatches;
+use futures_util::future::{FutureExt, LocalBoxFuture};
 use futures_util::stream::{self, StreamExt};
 use minimq_client::{Admin, Client, Error};
 use minimq_protocol::body::ClusterInfo;
@@ -188,11 +190,21 @@ impl Context {
     where
         F: Future<Output = T>,
     {
-        stream::iter(items)
-            .map(ask)
-            .buffered(self.parallel)
+        let results: Vec<OnceCell<T>> = items.iter().map(|_| OnceCell::new()).collect();
+        let mut jobs = items.iter().zip(&results).map(|(item, result)| {
+            let asking = ask(item);
+            async move { _ = result.set(asking.await) }.boxed_local()
+        });
+        self.run_jobs(&mut jobs).await;
+        results
+            .into_iter()
+            .filter_map(OnceCell::into_inner)
             .collect()
-            .await
+    }
+
+    /// Not generic: the compiler would otherwise make the code of a concurrent stream for each of more than a hundred callers.
+    async fn run_jobs(&self, jobs: &mut dyn Iterator<Item = LocalBoxFuture<'_, ()>>) {
+        stream::iter(jobs).buffered(self.parallel).collect().await
     }
 
     /// Sends the same request to many servers at the same time. Servers that failed are listed at the end of the

@@ -9,6 +9,7 @@ mod names;
 mod peers;
 mod refusal;
 mod saved_file;
+mod spawn;
 mod start_error;
 pub(crate) mod time;
 mod turns;
@@ -25,6 +26,7 @@ pub(crate) use peers::{
 };
 pub use refusal::Refusal;
 pub(crate) use saved_file::{SavedFile, decode_table, read_saved};
+pub(crate) use spawn::spawn;
 pub use start_error::StartError;
 pub(crate) use time::boot_time;
 pub(crate) use turns::{Peer, PeerTurns};

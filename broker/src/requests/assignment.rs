@@ -12,7 +12,7 @@ use minimq_protocol::body::{
 use minimq_protocol::code::{request, response};
 use minimq_protocol::{Command, name, perm};
 
-use crate::base::Refusal;
+use crate::base::{Refusal, spawn};
 use crate::services::Broker;
 use crate::state::{Change, MAX_QUEUES};
 
@@ -157,7 +157,7 @@ pub(crate) fn query_assignment(cx: &mut RequestContext<'_, '_>, request: Command
     let broker = cx.broker.clone();
     let id = request.id();
     let responder = cx.answers.later(id);
-    tokio::spawn(async move {
+    spawn(async move {
         let handled = assignments(&broker, &request).await;
         responder.respond(handled.unwrap_or_else(|refusal| refusal.to_answer(id)));
     });

@@ -10,7 +10,7 @@ use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_store::{Blocking, ReadError};
 use tokio::time::Instant;
 
-use crate::base::Refusal;
+use crate::base::{Refusal, spawn};
 use crate::clients::Admission;
 use crate::config::BrokerConfig;
 use crate::consume::pull::{Held, PullRequest, status_name, unreadable};
@@ -59,7 +59,7 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) {
         .filter(|_| is_filter_server(&cx.rights, &config))
         .map(Into::into);
     if plan.takes_turns(pulls, &config) {
-        tokio::spawn(plan.read_in_turn(pulls.clone(), cx.answers.later(id)));
+        spawn(plan.read_in_turn(pulls.clone(), cx.answers.later(id)));
         return;
     }
     match plan.read(pulls, Blocking::Refused) {

@@ -8,7 +8,7 @@ use minimq_protocol::header::{
     ElectMasterRequest, ElectMasterResponse, HandOverRequest, HandOverResponse,
 };
 
-use crate::base::Refusal;
+use crate::base::{Refusal, spawn};
 use crate::config::BrokerRole;
 use crate::ha::{AssignedRole, CATCH_UP, Event, Places};
 use crate::services::Broker;
@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_secs(CATCH_UP.as_secs() * 2);
 pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) {
     let responder = cx.later_audited(&command);
     let broker = cx.broker.clone();
-    tokio::spawn(async move {
+    spawn(async move {
         let handled = take_step(&broker, &command).await;
         responder.respond(handled);
     });
@@ -82,7 +82,7 @@ pub(crate) fn elect_master(cx: &mut RequestContext<'_, '_>, command: Command) {
     let responder = cx.later_audited(&command);
     let broker = cx.broker.clone();
     // The promotion continues even if the caller disconnects.
-    tokio::spawn(async move {
+    spawn(async move {
         match broker.replication.become_master(force).await {
             Ok(elected) => {
                 let header = ElectMasterResponse {

@@ -10,7 +10,7 @@ use minimq_protocol::header::{
 };
 use minimq_remoting::Answers;
 
-use crate::base::Refusal;
+use crate::base::{Refusal, spawn};
 use crate::requests::context::Ends;
 use crate::services::Broker;
 use crate::transaction::EndOutcome;
@@ -40,7 +40,7 @@ pub(super) fn end_collected(broker: &Arc<Broker>, ends: &mut Ends, answers: &mut
             Ok((EndOutcome::Repeated(repeated), answer)) => {
                 let responder = answers.later(id);
                 let broker = broker.clone();
-                tokio::spawn(async move {
+                spawn(async move {
                     let checked = repeated
                         .check(&broker.transactions, &broker.admin_permits)
                         .await;

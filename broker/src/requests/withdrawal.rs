@@ -10,7 +10,7 @@ use minimq_protocol::header::WATCH_RIGHTS;
 use minimq_remoting::CloseReason;
 use tokio::time::timeout;
 
-use crate::base::{Refusal, may_block};
+use crate::base::{Refusal, may_block, spawn};
 use crate::services::Broker;
 
 use super::clients::consumer_group_left;
@@ -96,7 +96,7 @@ pub(super) fn watch_rights(cx: &mut RequestContext<'_, '_>, request: &Command) {
     cx.session.rights_watch = Some(ended.clone().drop_guard());
     let rights = cx.rights.clone();
     let responder = cx.answers.later(id).held();
-    tokio::spawn(async move {
+    spawn(async move {
         let _admission = admission;
         let withdrawn = rights.withdrawn(|rights| rights.require_named(&heartbeat));
         let watching = timeout(Duration::from_millis(millis), withdrawn);

@@ -10,6 +10,7 @@ use minimq_store::{Blocking, ReadError};
 use tokio::time::Instant;
 
 use crate::archive_reads::{PATIENCE, failed};
+use crate::base::spawn;
 
 use super::Pulls;
 use super::plan::Plan;
@@ -28,7 +29,7 @@ impl Plan {
             return responder.refuse(response::SYSTEM_BUSY, &remark);
         }
         let pulls = pulls.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             let got = self.read_from_archive(&pulls).await;
             pulls.held_by_archive.fetch_sub(1, Ordering::Relaxed);
             self.respond_or_read_from_disk(&pulls, responder, got);

@@ -13,7 +13,7 @@ use minimq_remoting::Responder;
 use minimq_store::{Author, Blocking, GetRequest, GetResult, GetStatus, QueueOffset, ReadError};
 use tokio::time::Instant;
 
-use crate::base::{Refusal, in_thread};
+use crate::base::{Refusal, in_thread, spawn};
 use crate::config::BrokerConfig;
 use crate::filter::stored_bits::Wanted;
 use crate::log::records::{append_one, own_message};
@@ -272,9 +272,9 @@ impl Plan {
 
     pub(crate) fn respond(mut self, pulls: &Arc<Pulls>, responder: Responder, got: Got) {
         if !self.claim_quota(pulls, &got) {
-            tokio::spawn(self.respond_within_quota(pulls.clone(), responder.held(), got.result));
+            spawn(self.respond_within_quota(pulls.clone(), responder.held(), got.result));
         } else if self.needs_verdicts(pulls, &got) {
-            tokio::spawn(self.filter_and_respond(pulls.clone(), responder, got));
+            spawn(self.filter_and_respond(pulls.clone(), responder, got));
         } else {
             self.respond_if_allowed(pulls, responder, got);
         }

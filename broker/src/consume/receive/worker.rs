@@ -15,7 +15,7 @@ use minimq_protocol::refusal::RefusalKind;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::base::{HashMap, Mutex, Refusal, rank};
+use crate::base::{HashMap, Mutex, Refusal, rank, spawn};
 use crate::state::{MAX_QUEUES, Queue, Steps, step_changes};
 use crate::statistics::GetCache;
 
@@ -209,7 +209,7 @@ impl Receives {
             gets: GetCache::default(),
             archive_loads: Mutex::default(),
         };
-        tokio::spawn(worker.run());
+        spawn(worker.run());
     }
 }
 
@@ -513,7 +513,7 @@ impl GroupWorker {
                         waiter.answer(Ok(&batch));
                         continue;
                     }
-                    tokio::spawn(async move {
+                    spawn(async move {
                         let durable = durability.wait(&log, batch.end).await;
                         waiter.answer(durable.map(|()| &batch));
                     });

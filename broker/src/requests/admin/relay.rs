@@ -10,7 +10,7 @@ use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::{Command, version};
 use minimq_remoting::CallError;
 
-use crate::base::Refusal;
+use crate::base::{Refusal, spawn};
 use crate::clients::Member;
 use crate::services::Broker;
 
@@ -97,7 +97,7 @@ fn relay(
         .unwrap_or_default()
         .to_owned();
     drop(command);
-    tokio::spawn(async move {
+    spawn(async move {
         if let Some(at) = message {
             forwarded.ext.set("brokerName", &broker.identity.name);
             let reading = broker.clone();

@@ -14,7 +14,7 @@ use minimq_protocol::{Command, Header, RequestId, refusal};
 use minimq_remoting::{Answers, Connection};
 use tokio::sync::Semaphore;
 
-use crate::base::{Peer, Refusal};
+use crate::base::{Peer, Refusal, spawn};
 use crate::clients::Admission;
 use crate::log::PendingChange;
 use crate::services::Broker;
@@ -89,7 +89,7 @@ impl PendingResponse {
         }
         let responder = answers.later(id);
         let broker = broker.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             let handled = self.finish(&broker).await;
             responder.respond(handled.unwrap_or_else(|refusal| refusal.to_answer(id)));
         });
@@ -181,7 +181,7 @@ impl RequestContext<'_, '_> {
         let responder = self.later_audited(&request);
         let broker = self.broker.clone();
         let id = request.id();
-        tokio::spawn(async move {
+        spawn(async move {
             let Ok(permit) = turns.acquire_owned().await else {
                 return;
             };

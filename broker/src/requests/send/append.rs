@@ -15,7 +15,7 @@ use minimq_remoting::{Answers, DeferredAnswers};
 use minimq_store::{AppendError, AppendOutcome, AppendResult, Store};
 use tokio::time::Instant;
 
-use crate::base::{Refusal, may_block};
+use crate::base::{Refusal, may_block, spawn};
 use crate::config::BrokerConfig;
 use crate::dedup::{Skip, Skipped};
 use crate::log::records::append_refusal;
@@ -202,7 +202,7 @@ pub(crate) async fn append_collected(
         waiting.until_durable(broker);
     }
     if let Some(waiting) = making {
-        tokio::spawn(waiting.for_topics(broker.clone()));
+        spawn(waiting.for_topics(broker.clone()));
     }
     if plans.capacity() <= KEPT_MESSAGES {
         collected.plans = emptied(plans);

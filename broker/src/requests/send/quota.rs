@@ -13,6 +13,7 @@ use minimq_protocol::header::{
 use minimq_protocol::{Command, RequestId};
 use minimq_remoting::{Answers, DeferredAnswers};
 
+use crate::base::spawn;
 use crate::produce::Plan;
 use crate::quota::{Exceeded, SendQuotas};
 use crate::requests::context::SendRequest;
@@ -117,7 +118,7 @@ impl<'c> QuotaCheck<'c> {
 
     pub(super) fn finish(self) {
         if let Some(refusals) = self.refusals {
-            tokio::spawn(async move {
+            spawn(async move {
                 tokio::time::sleep(REFUSAL_DELAY).await;
                 refusals.send();
             });

@@ -13,7 +13,7 @@ use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
 use minimq_store::{AppendMessage, AppendResult, Author};
 
-use crate::base::Refusal;
+use crate::base::{Refusal, spawn};
 use crate::log::records::append_one;
 use crate::produce::rewrite;
 use crate::services::Broker;
@@ -36,7 +36,7 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) {
     let responder = cx.answers.later(command.id());
     // It waits for a client: the read buffer is not kept alive by it.
     command.body = Bytes::copy_from_slice(&command.body);
-    tokio::spawn(async move {
+    spawn(async move {
         let _admission = admission;
         let durability = broker.log.begin_change();
         let config = broker.config.to_arc();
