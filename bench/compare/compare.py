@@ -62,7 +62,10 @@ def chart(figures: Figures) -> str:
     others = {load: pair for (load, system), pair in medians.items() if system != OURS}
     ratios = {(load, system): (rate / others[load][0], cpu / others[load][1]) for (load, system), (rate, cpu) in medians.items()}
     columns = [(160, "relative throughput (more is better)", 1), (490, "relative CPU per message (less is better)", 2)]
-    parts, y = [f'<text x="{x}" y="22">{title}</text>' for x, title, _ in columns], 22
+    heading = f"One server, messages of 1 KiB, {os.cpu_count()} cores shared with the load generator"
+    parts = [f'<text x="10" y="24" font-size="15" font-weight="bold">{heading}</text>']
+    y = 52
+    parts += [f'<text x="{x}" y="{y}">{title}</text>' for x, title, _ in columns]
     for load in LOADS:
         y += 28
         parts.append(f'<text x="10" y="{y}" font-weight="bold">{load}</text>')
