@@ -796,8 +796,8 @@ async fn the_limit_of_the_broker_counts_what_all_groups_have_in_flight() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_queues_of_a_backlog_are_served_in_turn() {
-    let broker = Harness::start(&["brokerName=broker-a"]).await;
+async fn the_queues_of_a_backlog_are_served_in_turn_whatever_is_refused_between() {
+    let broker = Harness::start(&["brokerName=broker-a", "maxInFlightPerGroup=1"]).await;
     broker.create_topic("T", 4).await;
     for number in 0..16 {
         let send = send_request("T", &[], "x").with_ext("queueId", &(number % 4).to_string());
@@ -815,8 +815,10 @@ async fn the_queues_of_a_backlog_are_served_in_turn() {
         ],
     );
     for number in 0..16 {
-        let answer = broker.call(one.clone()).await;
-        assert_eq!(records(&answer)[0].queue_offset(), number / 4);
+        let delivery = got(&broker.call(one.clone()).await).remove(0);
+        assert_eq!(delivery.message.queue_offset(), number / 4);
+        assert_eq!(broker.call(one.clone()).await.code, POLLING_FULL);
+        done(&broker, delivery.ack()).await;
     }
     broker.stop().await;
 }

@@ -197,7 +197,7 @@ impl GroupWorker {
             self.sort_by_priority(&mut ids, count);
         } else if request.queue_id.is_none() {
             // In turn, so that the queues stay near each other in the log, and a block that is read for one also serves the others.
-            self.turn = (self.turn + 1) % ids.len();
+            self.turn %= ids.len();
             ids.rotate_left(self.turn);
         } else {
             // By chance, so that no queue starves, and neither do new messages or those that come again.
@@ -294,6 +294,10 @@ impl GroupWorker {
         }
         if let Some(grant) = grant {
             grant.note_used(batch.records.len());
+        }
+        // If empty searches counted too, a regular pattern of them could keep some queues from ever being first.
+        if request.queue_id.is_none() && !batch.records.is_empty() {
+            self.turn += 1;
         }
         self.count(&batch);
         Ok(batch)

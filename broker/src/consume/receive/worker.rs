@@ -224,7 +224,7 @@ pub(super) struct GroupWorker {
     waiters: VecDeque<Waiter>,
     /// The time of no waiter is over before this.
     next_timeout: Instant,
-    /// Where the last search through all queues began.
+    /// Where the next search through all queues begins.
     pub(super) turn: usize,
     /// The accounts whose requests wait for a quota, and until when.
     limited: Vec<(Rights, Instant)>,
