@@ -91,6 +91,7 @@ async fn one_round_trip_fills_a_pull_and_has_bodies_only_if_the_filter_may_read_
 async fn reading_ahead_keeps_to_the_bytes_that_a_pull_allows() {
     let (broker, server, _client) = start(false).await;
     let allowed = 40 * broker.messages("T", 0).await[0].size();
+    server.batches.lock().unwrap().clear();
     let answer = broker
         .call(pull(0).with_ext("maxMsgBytes", &allowed.to_string()))
         .await;
