@@ -407,6 +407,28 @@ fn without_room_for_queues_messages_are_refused_with_the_path_until_there_is_roo
 }
 
 #[test]
+fn messages_are_taken_again_when_another_thread_has_dispatched_the_failed_batch() {
+    const ENOSPC: i32 = 28;
+    let (simulated, disk) = simulated();
+    let store = open(&small_config("/s"), &disk);
+    simulated.fail(Operation::Write, "consumequeue", ENOSPC);
+    while store.dispatcher().trouble().is_none() {
+        let mut outcomes = Vec::new();
+        store.append_blocking(&[message("t", 0, b"m", "")], &mut outcomes);
+        // Little is appended ahead, so that this thread can dispatch all of it later.
+        store
+            .dispatcher()
+            .wait_for(store.log().max_offset(), Duration::from_millis(10));
+    }
+    simulated.heal();
+    store.dispatch_appended();
+    WAIT.until("the end of the refusals", || {
+        store.dispatcher().trouble().is_none()
+    });
+    append(&store, message("t", 0, b"last", ""));
+}
+
+#[test]
 fn an_index_that_cannot_be_written_does_not_delay_queues_and_catches_up() {
     const EIO: i32 = 5;
     let (simulated, disk) = simulated();

@@ -267,6 +267,8 @@ impl Dispatcher {
             let before = self.position.load(Ordering::Relaxed);
             let limit = self.log.dispatch_limit();
             if limit.get() <= before {
+                // A sender's thread may have dispatched the batch that failed here.
+                self.set_trouble(None);
                 return Progress::Made;
             }
             let batch = self.batch(&mut pass, before, limit.get());
@@ -294,9 +296,11 @@ impl Dispatcher {
     /// The loop of the thread.
     pub(crate) fn run(&self) {
         loop {
-            self.log
-                .grown()
-                .wait(LONG, || self.is_behind() || self.is_stopped());
+            if self.trouble().is_none() {
+                self.log
+                    .grown()
+                    .wait(LONG, || self.is_behind() || self.is_stopped());
+            }
             if self.is_stopped() {
                 return;
             }
