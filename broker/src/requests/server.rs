@@ -208,7 +208,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::UPDATE_BROKER_CONFIG => cx.slow(command, admin::update_config),
         request::GET_BROKER_CONFIG => cx.slow(command, admin::get_config),
         request::GET_BROKER_RUNTIME_INFO => cx.slow(command, admin::runtime_info),
-        request::VIEW_BROKER_STATS_DATA => cx.slow_as(command, statistics::view),
+        request::VIEW_BROKER_STATS_DATA => cx.slow_as(command, statistics::view_as),
         request::GET_TOPIC_STATS_INFO => cx.slow(command, admin::topic_stats),
         request::GET_CONSUME_STATS => cx.slow_as(command, admin::consume_stats),
         request::GET_BROKER_CONSUME_STATS => cx.slow_as(command, admin::stats_of_all_groups),

@@ -12,14 +12,24 @@ use crate::statistics::NEVER_FED;
 
 use super::context::success;
 
-/// Code 315.
-pub fn view(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Result<Command, Refusal> {
+/// Code 315, for a caller who may see only some topics and groups.
+pub(super) fn view_as(
+    broker: &Arc<Broker>,
+    request: &Command,
+    rights: &Rights,
+) -> Result<Command, Refusal> {
+    if !rights.is_admin() {
+        let header: ViewBrokerStatsDataRequest<'_> = request.header()?;
+        require_key(rights, header.stats_name, header.stats_key)?;
+    }
+    view(broker, request)
+}
+
+/// Answers code 315 without checking rights.
+pub fn view(broker: &Arc<Broker>, request: &Command) -> Result<Command, Refusal> {
     let header: ViewBrokerStatsDataRequest<'_> = request.header()?;
     let name = header.stats_name;
     let key = header.stats_key;
-    if !rights.is_admin() {
-        require_key(rights, name, key)?;
-    }
     let found = broker.stats.view(name, key).ok_or_else(|| {
         let hint = if NEVER_FED.contains(&name) {
             ": nothing is counted under this name"
