@@ -129,7 +129,9 @@ impl ActiveFilter {
     }
 
     /// Pauses the filter, because it has timed out.
-    pub(crate) fn timed_out(&self, now: Instant) {
+    pub(crate) fn timed_out(&self, now: Instant, offset: i64, reason: &str) {
+        // The batch is counted only at its end, and whoever sees the pause before that needs its cause.
+        self.statistics.lock().last_error = Some(format!("queue offset {offset}: {reason}"));
         let mut back_off = self.back_off.lock();
         back_off.wait = (back_off.wait * 2).clamp(BACK_OFF.0, BACK_OFF.1);
         back_off.until = Some(now + back_off.wait);
@@ -311,7 +313,7 @@ mod tests {
         let (filter, mut now) = (filter(), Instant::now());
         assert_eq!(filter.backs_off(now), None);
         for seconds in [1, 2, 4, 8, 16, 30, 30] {
-            filter.timed_out(now);
+            filter.timed_out(now, 7, "why");
             let wait = Duration::from_secs(seconds);
             assert_eq!(filter.backs_off(now), Some(wait));
             assert_eq!(filter.figures(0, now).state, "backing off");
@@ -319,8 +321,17 @@ mod tests {
             assert_eq!(filter.backs_off(now), None, "it gets another chance");
         }
         filter.was_in_time();
-        filter.timed_out(now);
+        filter.timed_out(now, 7, "why");
         assert_eq!(filter.backs_off(now), Some(Duration::from_secs(1)));
+    }
+
+    #[test]
+    fn a_pause_has_its_cause_before_the_batch_is_counted() {
+        let (filter, now) = (filter(), Instant::now());
+        filter.timed_out(now, 7, "why");
+        let figures = filter.figures(1, now);
+        assert_eq!(figures.state, "backing off");
+        assert_eq!(figures.last_error.as_deref(), Some("queue offset 7: why"));
     }
 
     #[test]

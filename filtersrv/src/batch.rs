@@ -309,7 +309,7 @@ fn decide(
     collected.failed(offset, &reason);
     let timed_out = matches!(failure, Failure::TimedOut(_));
     if timed_out {
-        filter.timed_out(Instant::now());
+        filter.timed_out(Instant::now(), offset, &reason);
     }
     match policy {
         ErrorPolicy::Fail => {
@@ -335,7 +335,7 @@ fn does_not_start(
 ) -> End {
     let reason = format!("the filter does not start: {error}");
     if matches!(error, InstanceError::Start(_)) {
-        filter.timed_out(Instant::now());
+        filter.timed_out(Instant::now(), offset, &reason);
         collected.counts.error = Some(format!("queue offset {offset}: {reason}"));
     }
     End::Failed {
