@@ -1,6 +1,8 @@
 //! Half messages and the records made of them.
 
 use std::net::SocketAddr;
+use std::ops::Range;
+use std::time::Duration;
 
 use minimq_protocol::code::response;
 use minimq_protocol::message::MessageView;
@@ -20,6 +22,8 @@ use super::end::rollback_properties;
 
 /// Queue of all half messages, op messages and messages put aside.
 pub(super) const QUEUE: i32 = 0;
+/// How long the end of a transaction waits until the newest half messages are in their queue.
+const DISPATCH_WAIT: Duration = Duration::from_secs(2);
 /// Tag of an op message.
 const OP_TAG: &str = "d";
 /// Property of a copy: [`begun_ms`] of the half message, if that is not its born time.
@@ -98,19 +102,46 @@ pub(super) fn moved_copy(
     let Some(queue) = WaitQueue::halves(&transactions.store).filter(|_| is_deleted) else {
         return Ok(None);
     };
-    let offsets = queue.waiting(transactions.log.tables());
+    let store = &transactions.store;
+    let waiting = queue.waiting(transactions.log.tables());
+    // A round passes a half message as soon as its copy is in the log, which may be before the copy is in the queue.
+    let stored = store
+        .log_store()
+        .next_queue_offset(name::TRANS_HALF_TOPIC, QUEUE);
+    let newest = waiting.end..stored.get();
     may_block(|| {
-        for from in offsets.clone().step_by(BATCH) {
-            let batch = queue.range(from..offsets.end.min(from + BATCH as i64))?;
-            let batch: Vec<_> = batch.collect::<Result<_, _>>()?;
-            let mut halves = queue.messages(&batch)?.into_iter().flatten();
-            let continues = Some(Origin::Continues(first));
-            if let Some(copy) = halves.find(|half| Origin::of(&half.record) == continues) {
-                return Ok(Some(copy.record));
-            }
+        let copy = find_copy(&queue, waiting, first)?;
+        if copy.is_some() || newest.is_empty() {
+            return Ok(copy);
         }
-        Ok(None)
+        if !store
+            .dispatcher()
+            .wait_for(store.log().max_offset(), DISPATCH_WAIT)
+        {
+            return Err(Refusal::error(
+                "The newest half messages are not in their queue yet, so try again",
+            ));
+        }
+        find_copy(&queue, newest, first)
     })
+}
+
+/// Looks at these queue offsets for a copy of the half message `first`.
+fn find_copy(
+    queue: &WaitQueue<'_>,
+    offsets: Range<i64>,
+    first: i64,
+) -> Result<Option<MessageView>, Refusal> {
+    for from in offsets.clone().step_by(BATCH) {
+        let batch = queue.range(from..offsets.end.min(from + BATCH as i64))?;
+        let batch: Vec<_> = batch.collect::<Result<_, _>>()?;
+        let mut halves = queue.messages(&batch)?.into_iter().flatten();
+        let continues = Some(Origin::Continues(first));
+        if let Some(copy) = halves.find(|half| Origin::of(&half.record) == continues) {
+            return Ok(Some(copy.record));
+        }
+    }
+    Ok(None)
 }
 
 impl Transactions {

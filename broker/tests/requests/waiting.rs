@@ -138,6 +138,27 @@ async fn an_open_transaction_outlives_retention_and_is_committed_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_moved_transaction_is_not_called_missing_while_its_copy_is_dispatched() {
+    let time = Time::new();
+    let broker = time.broker(&RETENTION).await;
+    broker.create_topic(TX, 1).await;
+    let open = half(&broker, &[]).await;
+    expire(&time, 4, &broker).await;
+    let broker = broker.restart_as(&["transactionCheckInterval=100"]).await;
+    let log = broker.broker.store.log();
+    log.set_dispatch_cap(Some(log.max_offset()));
+    round(&time, &broker).await;
+
+    let answer = broker.call(commit(&open)).await;
+    assert!(answer.remark().contains("try again"), "{answer:?}");
+    log.set_dispatch_cap(None);
+    done(&broker, commit(&open)).await;
+    broker.broker.settle().await;
+    assert_eq!(max(&broker, TX), 1);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slower_clock_delivers_nothing_early_and_holds_up_nothing() {
     let time = Time::new();
     let broker = time.broker(&[]).await;
