@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use arc_swap::ArcSwap;
 use minimq_protocol::body::BrokerData;
+use parking_lot::RwLock;
 
 /// Broker id of a master. All other ids belong to slaves.
 pub const MASTER_ID: i64 = 0;
@@ -17,7 +17,7 @@ pub struct Broker {
     name: Arc<str>,
     cluster: Arc<str>,
     generation: AtomicU64,
-    members: ArcSwap<Members>,
+    members: RwLock<Arc<Members>>,
 }
 
 /// The addresses of a broker name.
@@ -35,7 +35,7 @@ impl Broker {
             name,
             cluster,
             generation: AtomicU64::new(0),
-            members: ArcSwap::default(),
+            members: RwLock::default(),
         }
     }
 
@@ -51,7 +51,7 @@ impl Broker {
 
     /// Its present addresses and filter servers.
     pub fn members(&self) -> Arc<Members> {
-        self.members.load_full()
+        self.members.read().clone()
     }
 
     /// A number that grows with each change of the members.
@@ -59,11 +59,12 @@ impl Broker {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Replaces the members, then increases the generation: a reader that sees the new generation also sees the new
-    /// members.
+    /// Replaces the members, and increases the generation under the same lock. Otherwise a client could see the new
+    /// members in one answer, and then get a cached route with the old ones.
     pub(super) fn publish(&self, members: Members) {
-        if *self.members.load_full() != members {
-            self.members.store(Arc::new(members));
+        if *self.members() != members {
+            let mut published = self.members.write();
+            *published = Arc::new(members);
             self.generation.fetch_add(1, Ordering::Release);
         }
     }
@@ -83,5 +84,36 @@ impl Broker {
             broker_name: self.name.to_string(),
             cluster: Some(self.cluster.to_string()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_and_their_generation_change_in_one_step() {
+        let broker = Broker::new("a".into(), "c".into());
+        // The only member's id is the number of the change that published it.
+        let change_of_members = || broker.members().addrs.keys().sum::<i64>().unsigned_abs();
+        std::thread::scope(|threads| {
+            let writer = threads.spawn(|| {
+                for id in 1..=100_000 {
+                    broker.publish(Members {
+                        addrs: [(id, "a:1".into())].into(),
+                        ..Members::default()
+                    });
+                }
+            });
+            while !writer.is_finished() {
+                let before = broker.generation();
+                let change = change_of_members();
+                let after = broker.generation();
+                assert!(
+                    (before..=after).contains(&change),
+                    "change {change} was seen between the generations {before} and {after}"
+                );
+            }
+        });
     }
 }

@@ -2,7 +2,7 @@
 //! event and the time, its output are the changes. It uses no sockets, no clock and no log.
 //!
 //! * [`Registry`] makes changes, one at a time: see `register`, `removal` and `permission`
-//! * [`View`] is read without a lock · [`Route`]: the queues of a topic, and the answer made from them
+//! * [`View`] is read without the registry's lock · [`Route`]: the queues of a topic, and the answer made from them
 //! * [`Broker`]: addresses and filter servers of a broker name, shared by all its routes
 //!
 //! Invariants: every address of a broker is alive; every broker has an address, every cluster a broker, every topic a
