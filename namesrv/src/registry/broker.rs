@@ -2,11 +2,10 @@
 //! a new slave or filter server only changes the broker's generation, and no topic is rewritten.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use minimq_protocol::body::BrokerData;
-use parking_lot::RwLock;
 
 /// Broker id of a master. All other ids belong to slaves.
 pub const MASTER_ID: i64 = 0;
@@ -17,6 +16,7 @@ pub struct Broker {
     name: Arc<str>,
     cluster: Arc<str>,
     generation: AtomicU64,
+    /// With the lock of `parking_lot`, this public type would not be `RefUnwindSafe`.
     members: RwLock<Arc<Members>>,
 }
 
@@ -51,7 +51,10 @@ impl Broker {
 
     /// Its present addresses and filter servers.
     pub fn members(&self) -> Arc<Members> {
-        self.members.read().clone()
+        self.members
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// A number that grows with each change of the members.
@@ -63,7 +66,7 @@ impl Broker {
     /// members in one answer, and then get a cached route with the old ones.
     pub(super) fn publish(&self, members: Members) {
         if *self.members() != members {
-            let mut published = self.members.write();
+            let mut published = self.members.write().unwrap_or_else(PoisonError::into_inner);
             *published = Arc::new(members);
             self.generation.fetch_add(1, Ordering::Release);
         }
