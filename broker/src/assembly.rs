@@ -362,6 +362,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         settings_changed: settings_changed.clone(),
         stopping: stopping.clone(),
         tasks: tasks.clone(),
+        registering: tokio::sync::Mutex::default(),
     });
 
     Arc::new(Broker {

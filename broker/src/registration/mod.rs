@@ -20,7 +20,7 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::perm;
 use minimq_remoting::Client;
-use tokio::sync::{Notify, OnceCell};
+use tokio::sync::{Mutex, Notify, OnceCell};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -38,6 +38,8 @@ use name_servers::{End, FIRST_PATIENCE, NameServers};
 
 /// How long the unregistration of a name server may take.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a stop waits for the answers to registrations that are under way.
+const LAST_ANSWERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between attempts to reach a name server whose connection has ended.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 /// A longer registration is compressed. Name servers take frames of 16 MiB, which about 100,000 topics fill.
@@ -69,6 +71,8 @@ pub(crate) struct Registrar {
     pub(crate) settings_changed: Arc<Notify>,
     pub(crate) stopping: CancellationToken,
     pub(crate) tasks: TaskTracker,
+    /// Locked as long as registrations may be under way.
+    pub(crate) registering: Mutex<()>,
 }
 
 impl Registrar {
@@ -115,11 +119,22 @@ impl Registrar {
         );
     }
 
-    /// Keeps all name servers up to date until the broker stops. Each gets its next registration when it has answered
-    /// the previous one. The start counts as the first change.
+    /// Keeps all name servers up to date until the broker stops.
     pub(crate) async fn keep_registered(self: Arc<Self>) {
-        let mut servers = NameServers::default();
+        let _registering = self.registering.lock().await;
         let mut calls = JoinSet::new();
+        self.register_changes(&mut calls).await;
+        // A name server may handle the requests of one connection on several threads. Only its answer shows that a registration
+        // can no longer overtake the unregistration.
+        let answered = async { while calls.join_next().await.is_some() {} };
+        let _ = tokio::time::timeout(LAST_ANSWERS_TIMEOUT, answered).await;
+        calls.shutdown().await;
+    }
+
+    /// Starts calls until the broker stops. Each name server gets its next registration when it has answered the previous
+    /// one. The start counts as the first change.
+    async fn register_changes(self: &Arc<Self>, calls: &mut JoinSet<(String, End)>) {
+        let mut servers = NameServers::default();
         let mut watched = BTreeSet::new();
         let mut returns = JoinSet::new();
         let mut last_period = Instant::now();
@@ -269,6 +284,9 @@ impl Registrar {
                 }
             }
         };
+        if self.stopping.is_cancelled() {
+            return (server, End::Silence);
+        }
         let Ok(answer) = log_silence(&server, self.register(&server, body)).await else {
             self.registration
                 .note(&server, Some("it does not answer".to_owned()));
@@ -400,8 +418,11 @@ impl Registrar {
             .any(|outcome| matches!(outcome, Ok(true) | Err(PeerError::Call(_))))
     }
 
-    /// Removes this broker from every name server.
+    /// Removes this broker from every name server, after its last registration.
     pub(crate) async fn unregister(self: &Arc<Self>) {
+        debug_assert!(self.stopping.is_cancelled());
+        let deadline = Instant::now() + UNREGISTER_TIMEOUT;
+        let _no_registration = self.registering.lock().await;
         let identity = &self.identity;
         let address = self.identity.address_in_routes(&self.config.get());
         let header = UnRegisterBrokerRequest {
@@ -411,7 +432,7 @@ impl Registrar {
             broker_id: self.config.get().broker.broker_id,
         };
         let all = self.call_all(|server| self.peers.unregister(server, &header));
-        if tokio::time::timeout(UNREGISTER_TIMEOUT, all).await.is_err() {
+        if tokio::time::timeout_at(deadline, all).await.is_err() {
             tracing::warn!("not every name server has taken the unregistration");
         }
     }
