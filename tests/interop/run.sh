@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Runs the interoperability suites on stock clients against a cluster that is up: run.sh [NAMESRV [SUITE...]]; see README.md.
+# `run.sh build` only builds the clients, for later runs with CLIENTS_ARE_BUILT=1.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 namesrv=${1:-127.0.0.1:9876}
@@ -25,7 +26,7 @@ passed=0 failed=0 built=
 
 # build CLIENT: once a client version; offline first, which is quick when everything is there.
 build() {
-  [[ $built != *" $1 "* ]] || return 0
+  [[ -z ${CLIENTS_ARE_BUILT:-} && $built != *" $1 "* ]] || return 0
   built="$built $1 "
   case $1 in
     go) (cd "$here/go" && go build -o target/interop .) ;;
@@ -62,6 +63,8 @@ both="basic restart transaction sql request-reply query trace acl tls speed fail
 for client in $clients; do
   jvm=(-Duser.home="$scratch" -Drocketmq.client.logRoot="$scratch/logs")
   [ "$client" = "${client%-rocketmq}" ] || jvm+=(-Drocketmq.serialize.type=ROCKETMQ)
+  # In a short run, the optimising compiler costs more processor time than it saves.
+  [[ " ${suites[*]} " = *" speed "* ]] || jvm+=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC)
   case $client in
     java4) version=$java4 suites_of="$both mqadmin filter archive blocked deployed" ;;
     java4-rocketmq) version=$java4 suites_of="$both mqadmin filter" jvm+=(-Drocketmq.message.compressType=LZ4) ;;
@@ -72,6 +75,10 @@ for client in $clients; do
   esac
   case $version in ours) ready=1 ;; go) ready=$have_go ;; *) ready=$have_java ;; esac
   [ "$ready" = 1 ] || continue
+  if [ "$namesrv" = build ]; then
+    build $version || { echo "FAILED: build for $client"; exit 1; }
+    continue
+  fi
   # shellcheck disable=SC2086
   choose $suites_of || continue
   build $version || { echo "FAILED: build for $client"; failed=$((failed + 1)); continue; }
@@ -83,5 +90,5 @@ for client in $clients; do
     run "$client" java "${jvm[@]}" -Xmx512m -cp "$here/java/target/$version/classes:$here/java/target/$version/lib/*" minimq.interop.Interop
   fi
 done
-echo "$passed passed, $failed failed"
+[ "$namesrv" = build ] || echo "$passed passed, $failed failed"
 [ $failed -eq 0 ]
