@@ -172,6 +172,26 @@ fn no_module_imports_one_above_it() {
 }
 
 #[test]
+fn the_architecture_page_lists_the_modules_from_the_top_down() {
+    let page = include_str!("../../docs/architecture.md");
+    let (_, table) = page.split_once("| floor | modules |").unwrap();
+    let rows = table.lines().skip(2).take_while(|row| !row.is_empty());
+    let mut above = ORDER.len();
+    for row in rows {
+        let modules = row.split('|').nth(2).unwrap().split('`').skip(1).step_by(2);
+        let levels: Vec<usize> = modules
+            .map(|module| level(module.trim_end_matches(".rs")))
+            .collect();
+        assert!(
+            levels.iter().all(|own| *own < above),
+            "belongs higher up: {row}"
+        );
+        above = levels.into_iter().min().unwrap();
+    }
+    assert_eq!(above, 0, "the table ends with the lowest module");
+}
+
+#[test]
 fn few_files_add_methods_to_the_broker() {
     let sources = sources().into_iter();
     let modules: Vec<String> = sources
