@@ -158,8 +158,8 @@ wait_ready() {
 }
 cargo() {
   case "$*" in
-    "run --release") target/release/minimq --memory --port 9876 & wait_ready ;;
-    "test --workspace" | "build --release --bins") ;;
+    run) target/debug/minimq --memory --port 9876 & wait_ready ;;
+    "test --workspace" | "build --bins") ;;
     # In the new project of a filter, which tests/mqadmin/filters.rs builds.
     test) [ -f src/lib.rs ] ;;
     "build --release --target wasm32-unknown-unknown")
@@ -170,9 +170,9 @@ cargo() {
 }
 "#;
 
-/// Creates a folder as the pages expect it, with `target/release` and `conf`. Ports are replaced by free ones.
-fn checkout(folder: &Path, ports: &dyn Fn(&str) -> String) {
-    let programs = folder.join("target/release");
+/// Creates a folder as the pages expect it, with `conf` and the programs of one profile. Ports are replaced by free ones.
+fn checkout(folder: &Path, profile: &str, ports: &dyn Fn(&str) -> String) {
+    let programs = folder.join("target").join(profile);
     std::fs::create_dir_all(&programs).unwrap();
     std::fs::create_dir_all(folder.join("conf")).unwrap();
     std::fs::create_dir_all(folder.join("logs")).unwrap();
@@ -209,66 +209,72 @@ fn checkout(folder: &Path, ports: &dyn Fn(&str) -> String) {
 
 #[test]
 fn the_shell_blocks_run() {
-    for name in [
-        "README.md",
-        "docs/first-steps.md",
-        "docs/running.md",
-        "docs/replication.md",
-        "docs/security.md",
-    ] {
-        let folder = tempfile::tempdir().unwrap();
-        // `minimq` derives its brokers' ports from that of the name server.
-        let base = ports::free(60);
-        let ports = |text: &str| {
-            let mut text = text.replace("9876", &base.to_string());
-            for (usual, above) in [("10911", 10), ("10921", 20), ("10931", 30)] {
-                text = text.replace(usual, &(base + above).to_string());
-            }
-            text.replace("Port=8081", &format!("Port={}", base + 40))
-        };
-        checkout(folder.path(), &ports);
-        let mut script = ports(PRELUDE);
-        for line in blocks(&page(name), "sh").concat().lines() {
-            script.push_str(&ports(line));
-            script.push('\n');
-            // The other pages are pasted at once, and wait by themselves.
-            if line.ends_with(" &")
-                && !["docs/running.md", "docs/replication.md", "docs/security.md"].contains(&name)
-            {
-                script.push_str("wait_ready\n");
-            }
+    run_shell_blocks("README.md", "debug", "");
+    run_shell_blocks("docs/first-steps.md", "debug", "");
+    for name in ["docs/running.md", "docs/replication.md", "docs/security.md"] {
+        run_shell_blocks(name, "release", "");
+    }
+}
+
+/// Runs `setup`, and then the shell blocks of a page. A command with the comment `prints only: TEXT` must print just that.
+fn run_shell_blocks(name: &str, profile: &str, setup: &str) {
+    let folder = tempfile::tempdir().unwrap();
+    // `minimq` derives its brokers' ports from that of the name server.
+    let base = ports::free(60);
+    let ports = |text: &str| {
+        let mut text = text.replace("9876", &base.to_string());
+        for (usual, above) in [("10911", 10), ("10921", 20), ("10931", 30)] {
+            text = text.replace(usual, &(base + above).to_string());
         }
-        if name == "docs/security.md" {
-            // No step needs the filter server or the proxy, but all four roles must have started.
-            script.push_str(&"wait_ready\n".repeat(3 + usize::from(cfg!(feature = "proxy"))));
+        text.replace("Port=8081", &format!("Port={}", base + 40))
+    };
+    checkout(folder.path(), profile, &ports);
+    let mut script = ports(PRELUDE) + setup;
+    for line in blocks(&page(name), "sh").concat().lines() {
+        match line.split_once("# prints only: ") {
+            Some((command, text)) => {
+                script.push_str(&format!("{} | diff - <(echo '{text}')", ports(command)))
+            }
+            None => script.push_str(&ports(line)),
         }
-        let output = Process::new("bash")
-            .args(["-c", &script])
-            .current_dir(folder.path())
-            .env("HOME", folder.path())
-            .env("FILTER", root().join("filtersrv/examples/price.wat"))
-            .envs(minimq_testkit::ON_A_FULL_DISK)
-            // Each broker would reserve two files of 1 GiB.
-            .env("MINIMQ_MAPPEDFILESIZECOMMITLOG", "16777216")
-            .output()
-            .unwrap();
-        assert!(
-            output.status.success(),
-            "{name}: {}\n{}{}",
-            output.status,
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr)
-        );
-        let printed = String::from_utf8_lossy(&output.stdout);
-        for (_, refusal) in script
-            .lines()
-            .filter_map(|line| line.split_once("|| echo "))
+        script.push('\n');
+        // The other pages are pasted at once, and wait by themselves.
+        if line.ends_with(" &")
+            && !["docs/running.md", "docs/replication.md", "docs/security.md"].contains(&name)
         {
-            assert!(
-                printed.contains(refusal.trim_matches('"')),
-                "{name}: not {refusal}"
-            );
+            script.push_str("wait_ready\n");
         }
+    }
+    if name == "docs/security.md" {
+        // No step needs the filter server or the proxy, but all four roles must have started.
+        script.push_str(&"wait_ready\n".repeat(3 + usize::from(cfg!(feature = "proxy"))));
+    }
+    let output = Process::new("bash")
+        .args(["-c", &script])
+        .current_dir(folder.path())
+        .env("HOME", folder.path())
+        .env("FILTER", root().join("filtersrv/examples/price.wat"))
+        .envs(minimq_testkit::ON_A_FULL_DISK)
+        // Each broker would reserve two files of 1 GiB.
+        .env("MINIMQ_MAPPEDFILESIZECOMMITLOG", "16777216")
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{name}: {}\n{}{}",
+        output.status,
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    );
+    let printed = String::from_utf8_lossy(&output.stdout);
+    for (_, refusal) in script
+        .lines()
+        .filter_map(|line| line.split_once("|| echo "))
+    {
+        assert!(
+            printed.contains(refusal.trim_matches('"')),
+            "{name}: not {refusal}"
+        );
     }
 }
 
