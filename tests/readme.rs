@@ -448,3 +448,32 @@ fn the_rights_table_is_that_of_the_code() {
     let is_shown = page("docs/security.md").contains(&format!("---|\n{table}\n"));
     assert!(is_shown, "copy this into docs/security.md:\n{table}");
 }
+
+/// The cells of each row of the tables that have this head.
+fn rows<'p>(page: &'p str, head: &str) -> Vec<Vec<&'p str>> {
+    let tables = page.split("\n\n").filter(|part| part.starts_with(head));
+    tables
+        .flat_map(|table| table.lines().skip(2))
+        .map(|row| row.split('|').skip(1).map(str::trim).collect())
+        .collect()
+}
+
+#[test]
+fn the_limits_have_the_defaults_of_the_brokers_keys() {
+    let (limits, keys) = (page("docs/limits.md"), page("docs/broker-keys.md"));
+    let mut with_key = rows(&limits, "| limit | default | key |");
+    with_key.retain(|row| !row[2].is_empty());
+    assert!(with_key.len() > 15, "{with_key:?}");
+    for row in with_key {
+        let (number, unit) = row[1].split_once(' ').unwrap_or((row[1], ""));
+        let factor: u64 = match unit {
+            "" | "%" => 1,
+            "MiB" => 1 << 20,
+            "days" => 86_400,
+            _ => panic!("unknown unit: {row:?}"),
+        };
+        let default = number.replace(',', "").parse::<u64>().unwrap() * factor;
+        let listed = format!("\n| {} | `{default}` |", row[2]);
+        assert!(keys.contains(&listed), "not the default: {row:?}");
+    }
+}
