@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command as Process;
+use std::time::Duration;
 
 use minimq_client::{Client, Filter, Message, StartFrom};
 use minimq_common::acl::Permission;
@@ -42,8 +43,10 @@ fn stands_in(block: &str, source: &str) -> bool {
 #[test]
 fn rust_and_java_blocks_are_those_that_are_run() {
     let here = page("tests/readme.rs");
-    let blocks_here = blocks(&page("docs/first-steps.md"), "rust");
-    assert_eq!(blocks_here.len(), 5);
+    let blocks_here = ["docs/first-steps.md", "docs/sql-filters.md"]
+        .map(|name| blocks(&page(name), "rust"))
+        .concat();
+    assert_eq!(blocks_here.len(), 6);
     for block in blocks_here {
         // Only the address differs.
         let block = block.replace("\"127.0.0.1:9876\"", "name_server");
@@ -142,6 +145,29 @@ async fn the_rust_blocks_run() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rust_block_of_sql_filters_gets_only_the_match()
+-> Result<(), Box<dyn std::error::Error>> {
+    let cluster = minimq::Cluster::builder().start().await?;
+    let client = Client::connect(cluster.name_server()).await?;
+    let producer = client.producer("sellers").build().await?;
+    for (body, price) in [("piano", "4000"), ("book", "19.90")] {
+        let sale = Message::new("Sales", body).property("region", "EU");
+        producer.send(sale.property("price", price)).await?;
+    }
+    let filter = Filter::sql("region = 'EU' AND price <= 100.0");
+    let consumer = client
+        .pull_consumer("eu-bargains")
+        .subscribe("Sales", filter);
+    let consumer = consumer.start_from(StartFrom::Beginning).start().await?;
+    let sales = consumer.poll(Duration::from_secs(20)).await?;
+    let bodies: Vec<_> = sales.iter().map(|sale| sale.body().clone()).collect();
+    assert_eq!(bodies, ["book"]);
+    consumer.shutdown().await;
+    client.shutdown().await;
+    Ok(())
+}
+
 /// Replaces `cargo` by a program that does nothing, since everything is built. Waits until started servers are ready.
 const PRELUDE: &str = r#"
 set -euo pipefail
@@ -214,6 +240,11 @@ fn the_shell_blocks_run() {
     for name in ["docs/running.md", "docs/replication.md", "docs/security.md"] {
         run_shell_blocks(name, "release", "");
     }
+}
+
+#[test]
+fn the_shell_block_of_sql_filters_prints_only_the_match() {
+    run_shell_blocks("docs/sql-filters.md", "debug", "cargo run\n");
 }
 
 /// Runs `setup`, and then the shell blocks of a page. A command with the comment `prints only: TEXT` must print just that.
