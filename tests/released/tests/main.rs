@@ -1,6 +1,7 @@
 //! Programs that were written against releases.
 
 mod cluster;
+mod managing;
 #[allow(dead_code, reason = "it was a program of its own, with `main`")]
 mod orders;
 mod programs;
