@@ -1,6 +1,8 @@
 //! What released programs offered is still there, and what they stored opens whole: `tests/released/README.md`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -45,31 +47,41 @@ fn run(command: &str, more: &[&str]) -> Output {
         Some("mqnamesrv") => env!("CARGO_BIN_EXE_mqnamesrv"),
         Some("mqbroker") => env!("CARGO_BIN_EXE_mqbroker"),
         Some("mqfiltersrv") => env!("CARGO_BIN_EXE_mqfiltersrv"),
+        Some("mqproxy") => env!("CARGO_BIN_EXE_mqproxy"),
         other => panic!("{other:?} is no program"),
     };
     let mut command = Command::new(program);
     command.args(words).args(more).output().unwrap()
 }
 
+/// The words of all releases by their heading, such as `keys mqbroker`. They are merged so that each program runs only once.
+fn recorded_words() -> BTreeMap<String, BTreeSet<String>> {
+    let mut merged = BTreeMap::<_, BTreeSet<_>>::new();
+    for file in kept(".words") {
+        for line in std::fs::read_to_string(file).unwrap().lines() {
+            let (heading, words) = line.split_once(": ").unwrap();
+            let words = words.split(' ').map(str::to_owned);
+            merged.entry(heading.to_owned()).or_default().extend(words);
+        }
+    }
+    merged
+}
+
 #[test]
 fn commands_options_and_keys_are_never_removed() {
-    for file in kept(".words") {
-        let list = std::fs::read_to_string(&file).unwrap();
-        for line in list.lines() {
-            let (what, words) = line.split_once(": ").unwrap();
-            let (kind, command) = what.split_once(' ').unwrap();
-            let output = run(command, &[if kind == "keys" { "-p" } else { "--help" }]);
-            assert!(output.status.success(), "{command}: {output:?}");
-            let text = String::from_utf8(output.stdout).unwrap();
-            let now: HashSet<&str> = text.split([' ', ',', '=', '\n']).collect();
-            for word in words.split(' ').filter(|word| !now.contains(word)) {
-                assert_eq!(kind, "options", "{command} lost the key {word}");
-                // It may be taken without being shown. The second option ends the program before it does anything.
-                let output = run(command, &[word, "--no-such-option"]);
-                let told = String::from_utf8_lossy(&output.stderr);
-                let unknown = format!("unexpected argument '{word}'");
-                assert!(!told.contains(&unknown), "{command} lost {word}");
-            }
+    for (heading, words) in recorded_words() {
+        let (kind, command) = heading.split_once(' ').unwrap();
+        let output = run(command, &[if kind == "keys" { "-p" } else { "--help" }]);
+        assert!(output.status.success(), "{command}: {output:?}");
+        let text = String::from_utf8(output.stdout).unwrap();
+        let now: HashSet<&str> = text.split([' ', ',', '=', '\n']).collect();
+        for word in words.iter().filter(|word| !now.contains(word.as_str())) {
+            assert_eq!(kind, "options", "{command} lost the key {word}");
+            // It may be taken without being shown. The second option ends the program before it does anything.
+            let output = run(command, &[word, "--no-such-option"]);
+            let told = String::from_utf8_lossy(&output.stderr);
+            let unknown = format!("unexpected argument '{word}'");
+            assert!(!told.contains(&unknown), "{command} lost {word}");
         }
     }
 }
@@ -106,20 +118,30 @@ fn unpack(file: &Path) -> TempDir {
     folder
 }
 
-/// Checks the data folders of all releases side by side, since a check mostly waits.
-fn each_store(check: impl AsyncFn(&Path) + Sync) {
+/// Unpacks each release's file with this ending, and checks the folders side by side, since a check mostly waits.
+pub(crate) fn each_recording(ending: &str, check: impl AsyncFn(&Path) + Sync) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let check = |file: &Path| runtime.block_on(check(&unpack(file).path().join("data")));
+    let check = |file: &Path| runtime.block_on(check(unpack(file).path()));
     std::thread::scope(|scope| {
-        for file in kept(".tar.gz") {
+        for file in kept(ending) {
             let thread = std::thread::Builder::new().name(file.display().to_string());
             thread.spawn_scoped(scope, move || check(&file)).unwrap();
         }
     });
 }
 
+fn each_store(check: impl AsyncFn(&Path) + Sync) {
+    each_recording(".tar.gz", async |folder| check(&folder.join("data")).await);
+}
+
+pub(crate) fn read_notes(folder: &Path) -> Value {
+    serde_json::from_slice(&std::fs::read(folder.join("notes.json")).unwrap()).unwrap()
+}
+
 async fn start(data: &Path, replicas: usize) -> Cluster {
     let cluster = Cluster::builder().data(Data::Folder(data.to_owned()));
+    // A test waits until the slave has saved the positions.
+    let cluster = cluster.set("flushConsumerOffsetInterval", "100");
     cluster.replicas(replicas).start().await.unwrap()
 }
 
@@ -146,18 +168,25 @@ fn a_store_of_a_release_opens_with_all_messages_and_positions() {
     each_store(async |data| has_all_messages_and_positions(start(data, 1).await).await);
 }
 
+/// The first MiB of a log of 64 MiB. It has all records of a recorded store.
+fn log_start(store: &Path) -> Option<Vec<u8>> {
+    let mut file = File::open(store.join("commitlog/00000000000000000000")).ok()?;
+    let mut bytes = vec![0; 1 << 20];
+    file.read_exact(&mut bytes).ok()?;
+    Some(bytes)
+}
+
 #[test]
 fn a_slave_copies_the_store_of_a_release_and_takes_its_place() {
     each_store(async |data| {
         let (master, slave) = (data.join("broker-a"), data.join("broker-a-slave-1"));
         let cluster = start(data, 2).await;
-        let log = |store: &Path| std::fs::read(store.join("commitlog/00000000000000000000")).ok();
         let positions = || {
             let table = std::fs::read_to_string(slave.join("config/consumerOffset.json"));
             table.is_ok_and(|table| table.contains("readers"))
         };
         WAIT.until_async("the slave has the log and the positions", async || {
-            positions() && log(&slave) == log(&master)
+            positions() && log_start(&slave) == log_start(&master)
         })
         .await;
         cluster.stop().await;
@@ -167,12 +196,11 @@ fn a_slave_copies_the_store_of_a_release_and_takes_its_place() {
     });
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_elected_set_of_a_release_opens_on_other_ports_and_elects_a_master() {
-    for file in kept("-elected.tar.gz") {
-        let folder = unpack(&file);
+#[test]
+fn an_elected_set_of_a_release_opens_on_other_ports_and_elects_a_master() {
+    each_recording("-elected.tar.gz", async |folder| {
         let cluster = Cluster::builder()
-            .data(Data::Folder(folder.path().join("data")))
+            .data(Data::Folder(folder.join("data")))
             .name_servers(3)
             .replicas(3)
             .filter_servers(0)
@@ -211,7 +239,7 @@ async fn an_elected_set_of_a_release_opens_on_other_ports_and_elects_a_master() 
         .await;
         client.shutdown().await;
         cluster.stop().await;
-    }
+    });
 }
 
 /// The bodies in the answer to a request.
@@ -301,17 +329,16 @@ async fn goes_on_with_its_work(store: &Path, notes: &Value) {
     broker.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_busy_store_of_a_release_and_its_backup_keep_timers_receipts_transactions_and_filters() {
-    for file in kept("-busy.tar.gz") {
-        let folder = unpack(&file);
-        let at = |name: &str| folder.path().join(name);
-        let notes = serde_json::from_slice(&std::fs::read(at("notes.json")).unwrap()).unwrap();
+#[test]
+fn a_busy_store_of_a_release_and_its_backup_keep_timers_receipts_transactions_and_filters() {
+    each_recording("-busy.tar.gz", async |folder| {
+        let at = |name: &str| folder.join(name);
+        let notes = read_notes(folder);
         goes_on_with_its_work(&at("data/broker-a"), &notes).await;
 
         let [backup, store] = ["backup", "restored"].map(|name| at(name).display().to_string());
         let restored = run("mqadmin restore", &[&backup, &store]);
         assert!(restored.status.success(), "{restored:?}");
         goes_on_with_its_work(&at("restored"), &notes).await;
-    }
+    });
 }
