@@ -20,6 +20,7 @@ mod proxy;
 mod quotas;
 mod readme;
 mod released;
+mod released_managed;
 mod replication;
 mod safe_start;
 mod whole;
