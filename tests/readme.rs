@@ -264,7 +264,7 @@ fn run_shell_blocks(name: &str, profile: &str, setup: &str) {
     for line in blocks(&page(name), "sh").concat().lines() {
         match line.split_once("# prints only: ") {
             Some((command, text)) => {
-                script.push_str(&format!("{} | diff - <(echo '{text}')", ports(command)))
+                script.push_str(&format!("{} | diff - <(echo '{text}')", ports(command)));
             }
             None => script.push_str(&ports(line)),
         }
