@@ -342,12 +342,17 @@ fn describe(cluster: &Cluster, console: Option<&Console>, begin: Instant) -> Str
         .unwrap_or_default();
     let console = console.map(|console| format!("\n  console      {}", console.address()));
     let console = console.unwrap_or_default();
+    let build = if cfg!(debug_assertions) {
+        "This build is not optimised. For real work, use: cargo run --release\n"
+    } else {
+        ""
+    };
     format!(
         "mini-MQ is ready after {} ms\n  name server  {name_servers}\n  brokers      {}{slaves}\n  filters      {}{proxy}{metrics}{console}\n  data         {}\n\
          Try in another terminal:\n  {tool} updateTopic -n {name_server} -b {} -t Hello\n  \
          {tool} sendMessage -n {name_server} -t Hello -p world\n  {tool} consumeMessage -n {name_server} -t Hello\n\
          In your own program, tracing_subscriber::fmt().init() shows the client's log, for example why a handler failed.\n\
-         Stop it with Ctrl-C.",
+         {build}Stop it with Ctrl-C.",
         begin.elapsed().as_millis(),
         brokers.join(", "),
         match cluster.filter_servers() {

@@ -3,6 +3,7 @@
 mod broker_config;
 mod broker_kill;
 mod broker_process;
+mod build;
 mod cluster;
 mod cluster_access;
 mod cluster_roles;

@@ -1,7 +1,10 @@
 //! The administration tool.
 
+mod allocator;
+
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    allocator::release_free_memory_periodically();
     minimq_mqadmin::run(std::env::args())
 }

@@ -1,7 +1,10 @@
 //! The whole cluster in one process.
 
+mod allocator;
+
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    allocator::release_free_memory_periodically();
     minimq::command_line::run()
 }

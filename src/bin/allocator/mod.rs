@@ -1,0 +1,27 @@
+//! The allocator of the programs. It is no part of the library, because a program that embeds a cluster chooses its own.
+
+#[cfg(feature = "allocator")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Starts a thread that gives free pages back to the system.
+///
+/// mimalloc does that only while the program allocates, so a server that falls idle after a peak would keep them.
+pub(crate) fn release_free_memory_periodically() {
+    #[cfg(feature = "allocator")]
+    {
+        const PERIOD: std::time::Duration = std::time::Duration::from_secs(1);
+        let thread = std::thread::Builder::new().name("release-memory".to_owned());
+        let started = thread.spawn(|| {
+            loop {
+                std::thread::sleep(PERIOD);
+                mimalloc::collect(false);
+            }
+        });
+        if let Err(error) = started {
+            eprintln!(
+                "warning: free memory may stay with this process, because a thread cannot start: {error}"
+            );
+        }
+    }
+}
