@@ -91,7 +91,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         started_ms,
     ));
 
-    let slaves = Arc::new(Slaves::new(&store, &keys));
+    let slaves = Arc::new(Slaves::new(&store, &keys, timings.lease));
     let log = Arc::new(Log::new(
         config.clone(),
         clock.clone(),
@@ -105,7 +105,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         .epochs()
         .map_or(0, |part| part.newest_seen);
     let master = Arc::new(role_files.master(keys.store.ha_master_address.clone()));
-    let role = Arc::new(Role::new(role_files, &keys, newest_epoch));
+    let role = Arc::new(Role::new(role_files, &keys, newest_epoch, timings.lease));
     let forwarding = Arc::new(Forwarding::default());
     let registration = Arc::new(Registration::default());
     let clients = Arc::new(ClientRegistry::default());

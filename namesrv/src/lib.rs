@@ -15,6 +15,8 @@ pub mod config;
 pub mod consensus;
 mod handler;
 #[doc(hidden)]
+pub mod internal;
+#[doc(hidden)]
 pub mod kv_config;
 mod metrics;
 mod proxies;

@@ -81,6 +81,14 @@ impl NameServer {
         config: Arc<Config<NamesrvConfig>>,
         on_update: OnUpdate,
     ) -> Result<Running, StartError> {
+        Self::start_with_silence(config, on_update, consensus::SILENCE_MS)
+    }
+
+    pub(crate) fn start_with_silence(
+        config: Arc<Config<NamesrvConfig>>,
+        on_update: OnUpdate,
+        silence_ms: i64,
+    ) -> Result<Running, StartError> {
         let keys = config.to_arc();
         let most = usize::try_from(keys.max_kv_config_size.0).unwrap_or(usize::MAX);
         let kv = KvConfig::load(keys.kv_config_path.clone(), most)?;
@@ -96,7 +104,9 @@ impl NameServer {
                 let client = client.map_err(|error| StartError::Listen(io::Error::other(error)))?;
                 let folder = &keys.controller_store_path;
                 let unclean = keys.enable_elect_unclean_master;
-                Some(Consensus::open(id, peers, folder, client, unclean)?)
+                Some(Consensus::open(
+                    id, peers, folder, client, unclean, silence_ms,
+                )?)
             }
             None => None,
         };

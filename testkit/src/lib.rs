@@ -23,7 +23,7 @@ mod skip;
 pub mod wait;
 
 pub use keys::{Keys, ON_A_FULL_DISK};
-pub use local::{LocalBroker, name_server};
+pub use local::{LocalBroker, name_server, name_server_with_silence};
 pub use program::Program;
 pub use random::Random;
 pub use rustix::process::Signal;

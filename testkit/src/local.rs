@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use minimq_broker::broker::Running;
 use minimq_broker::{Broker, BrokerConfig, Environment};
@@ -14,8 +15,17 @@ use crate::{Keys, wait};
 
 /// Starts a name server. Must be called inside a tokio runtime.
 pub fn name_server(keys: &Keys) -> minimq_namesrv::Running {
+    NameServer::start(name_server_config(keys)).unwrap()
+}
+
+/// As [`name_server`], but it replaces a master that has been silent for this long.
+pub fn name_server_with_silence(keys: &Keys, silence: Duration) -> minimq_namesrv::Running {
+    minimq_namesrv::internal::start_with_silence(name_server_config(keys), silence).unwrap()
+}
+
+fn name_server_config(keys: &Keys) -> Arc<Config<NamesrvConfig>> {
     let config = Config::load_with(&keys.sources(), NamesrvConfig::finish, Clock::system());
-    NameServer::start(Arc::new(config.unwrap())).unwrap()
+    Arc::new(config.unwrap())
 }
 
 /// A broker that can stop and start again. Its tasks end when it is dropped.

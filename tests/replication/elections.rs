@@ -9,12 +9,29 @@ use minimq_namesrv::Running;
 use minimq_protocol::refusal::FORWARDED;
 use minimq_testkit::Program;
 use minimq_testkit::ports;
-use minimq_testkit::{Keys, name_server};
+use minimq_testkit::{Keys, name_server_with_silence};
 
-use super::load::{Heard, Load, QUEUES, check, until_more_copied};
+use super::load::{Heard, Load, QUEUES, check, now, until_more_copied};
 use super::work::{Work, send_request};
 use super::{WAIT, log};
-use crate::broker_process::{Wire, start_broker};
+use crate::broker_process::{Wire, broker_command};
+
+/// Shorter than usual, but long enough for the pauses of a process on a busy machine.
+const SILENCE: Duration = Duration::from_secs(3);
+const LEASE: Duration = Duration::from_secs(3);
+
+/// Starts a member of an elected set, with the short [`LEASE`].
+fn start_member(folder: &Path, id: usize, name_servers: &str, settings: &[&str]) -> Program {
+    let own = [
+        "enableControllerMode=true",
+        "brokerHeartbeatInterval=500",
+        &format!("brokerId={id}"),
+        &format!("namesrvAddr={name_servers}"),
+    ];
+    let mut command = broker_command(&folder.join(format!("b{id}")), &[&own, settings].concat());
+    command.env("MINIMQ_TEST_LEASE_MS", LEASE.as_millis().to_string());
+    Program::start(command)
+}
 
 /// Name servers that agree, and their addresses.
 pub(crate) fn name_servers(folder: &Path) -> (Vec<Running>, String) {
@@ -22,7 +39,8 @@ pub(crate) fn name_servers(folder: &Path) -> (Vec<Running>, String) {
     let addresses = [0, 1, 2].map(|id| format!("127.0.0.1:{}", first + id));
     let start = |id: usize| {
         let folder = folder.join(format!("n{id}"));
-        name_server(&Keys::electing_name_server(&folder, id, &addresses))
+        let keys = Keys::electing_name_server(&folder, id, &addresses);
+        name_server_with_silence(&keys, SILENCE)
     };
     ([0, 1, 2].map(start).into(), addresses.join(";"))
 }
@@ -52,15 +70,7 @@ async fn a_lost_master_is_replaced_and_nothing_acknowledged_is_lost() {
     let folder = tempfile::tempdir().unwrap();
     let (servers, addresses) = name_servers(folder.path());
     let store = |id: usize| folder.path().join(format!("b{id}"));
-    let start = |id: usize| {
-        let settings = [
-            "brokerRole=SYNC_MASTER",
-            "enableControllerMode=true",
-            &format!("brokerId={id}"),
-            &format!("namesrvAddr={addresses}"),
-        ];
-        start_broker(&store(id), &settings)
-    };
+    let start = |id| start_member(folder.path(), id, &addresses, &["brokerRole=SYNC_MASTER"]);
     let mut brokers = [0, 1, 2].map(|id| Some(start(id)));
     let client = Client::connect(&addresses).await.unwrap();
     let in_sync = async |wanted| in_sync(&client, &addresses, wanted).await;
@@ -106,7 +116,13 @@ async fn a_lost_master_is_replaced_and_nothing_acknowledged_is_lost() {
     for server in servers {
         server.stop(Duration::ZERO).await;
     }
-    tokio::time::sleep(Duration::from_secs(7)).await;
+    let leases_end = now() + LEASE;
+    WAIT.until("a message that was sent after the present leases", || {
+        let sent = load.sent.lock();
+        sent.copied
+            .last()
+            .is_some_and(|last| last.sent > leases_end)
+    });
     assert_eq!(master(), third);
 
     let sent = load.end().await;
@@ -131,14 +147,7 @@ pub(crate) async fn elected_set(
     name_servers: &str,
     settings: &[&str],
 ) -> (Client, [Program; 3]) {
-    let start = |id: usize| {
-        let own = [
-            "enableControllerMode=true",
-            &format!("brokerId={id}"),
-            &format!("namesrvAddr={name_servers}"),
-        ];
-        start_broker(&folder.join(format!("b{id}")), &[&own, settings].concat())
-    };
+    let start = |id| start_member(folder, id, name_servers, settings);
     let (brokers, client) = (
         [0, 1, 2].map(start),
         Client::connect(name_servers).await.unwrap(),

@@ -34,6 +34,22 @@ pub struct Timings {
     pub table_copy: Duration,
     /// The lowest value of `registerNameServerPeriod` that has an effect.
     pub shortest_registration: Duration,
+    /// A slave does not become master within this time after an acknowledgement.
+    pub(crate) lease: Duration,
+}
+
+/// All members of a set must have the same lease, or two of them could be master at once. So it is no configuration key.
+pub(crate) const LEASE: Duration = Duration::from_secs(6);
+
+/// Tests shorten the lease of their broker processes with a variable, which only a debug build reads.
+fn lease() -> Duration {
+    if cfg!(debug_assertions)
+        && let Ok(text) = std::env::var("MINIMQ_TEST_LEASE_MS")
+        && let Ok(ms) = text.parse()
+    {
+        return Duration::from_millis(ms);
+    }
+    LEASE
 }
 
 impl Default for Environment {
@@ -47,6 +63,7 @@ impl Default for Environment {
                 handshake_step: Duration::from_secs(5),
                 table_copy: Duration::from_secs(10),
                 shortest_registration: Duration::from_secs(10),
+                lease: lease(),
             },
         }
     }

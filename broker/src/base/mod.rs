@@ -15,6 +15,8 @@ pub(crate) mod time;
 mod turns;
 
 pub(crate) use blocking::{in_thread, may_block};
+#[cfg(test)]
+pub(crate) use environment::LEASE;
 pub use environment::{Environment, Timings};
 pub(crate) use hash_map::HashMap;
 pub use identity::Identity;

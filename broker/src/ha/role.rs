@@ -13,15 +13,13 @@
 //! the name servers:
 //!
 //! * The old one needs the acknowledgements of all brokers in sync, and the new one was among these.
-//! * Each acknowledgement grants the master a lease: the slave does not become master within [`LEASE`]. A master refuses
+//! * Each acknowledgement grants the master a lease: the slave does not become master before it ends. A master refuses
 //!   messages when one of its leases is about to expire.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use minimq_store::Beginning;
-
-use crate::log::slaves::LEASE;
 
 use super::master::Places;
 use super::role_files::AssignedRole;
@@ -140,6 +138,8 @@ pub(super) struct Machine {
     /// The newest epoch that it has heard of, also before this start.
     newest: i64,
     agreed: Agreed,
+    /// How long it does not become master after an acknowledgement.
+    lease: Duration,
     /// When it last acknowledged something to a master.
     lease_granted: Option<Duration>,
     /// Until when it asks not to be elected.
@@ -162,6 +162,7 @@ impl Machine {
             term,
             newest: 0,
             agreed: Agreed::default(),
+            lease: Duration::ZERO,
             lease_granted: None,
             stands_back: Duration::ZERO,
             is_intact: true,
@@ -169,10 +170,11 @@ impl Machine {
     }
 
     /// A member of a set that elects its master. It starts as a slave.
-    pub(super) fn elected(id: i64, newest: i64, now: Duration) -> Self {
+    pub(super) fn elected(id: i64, newest: i64, lease: Duration, now: Duration) -> Self {
         Self {
             is_elected: true,
             newest,
+            lease,
             // An acknowledgement may have been sent right before the last stop.
             lease_granted: Some(now),
             ..Self::configured(id, false, 0)
@@ -219,7 +221,7 @@ impl Machine {
         match self.phase {
             Phase::Elected { .. } => Some(
                 self.lease_granted
-                    .map_or(Duration::ZERO, |then| then + LEASE),
+                    .map_or(Duration::ZERO, |then| then + self.lease),
             ),
             Phase::Paused { until } => Some(until),
             Phase::Following | Phase::Leading | Phase::Leaving => None,
@@ -479,6 +481,7 @@ impl Machine {
 
 #[cfg(test)]
 mod tests {
+    use crate::base::LEASE;
     use crate::config::BrokerRole;
 
     use super::*;
@@ -521,7 +524,7 @@ mod tests {
                 in_sync: [0].into(),
             })
         };
-        let mut machine = Machine::elected(0, 1, NOW);
+        let mut machine = Machine::elected(0, 1, LEASE, NOW);
         machine.set_intact(false);
         for declined in [alone(2), alone(2), agreed(3, 3, 0)] {
             assert_eq!(machine.step(declined, NOW), Ok(vec![]));
@@ -533,7 +536,7 @@ mod tests {
 
     #[test]
     fn an_elected_broker_leads_when_its_lease_is_over_and_only_once_in_an_epoch() {
-        let mut machine = Machine::elected(0, 0, NOW);
+        let mut machine = Machine::elected(0, 0, LEASE, NOW);
         machine.step(agreed(1, 1, 0), NOW).unwrap();
         assert_eq!(machine.step(Event::Tick, NOW + LEASE / 2), Ok(vec![]));
         machine.step(Event::Tick, NOW + LEASE).unwrap();
@@ -565,7 +568,7 @@ mod tests {
 
     #[test]
     fn a_master_keeps_its_epoch_until_its_slaves_have_its_log() {
-        let mut machine = Machine::elected(0, 0, Duration::ZERO);
+        let mut machine = Machine::elected(0, 0, LEASE, Duration::ZERO);
         machine.step(agreed(1, 1, 0), NOW).unwrap();
         machine.step(Event::Tick, NOW).unwrap();
         assert_eq!(

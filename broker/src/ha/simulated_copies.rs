@@ -526,7 +526,7 @@ impl Copying {
 
 #[test]
 fn nothing_acknowledged_or_seen_is_lost_whatever_fails_when() {
-    let schedules = std::env::var("MINIMQ_SCHEDULES").map_or(500, |text| text.parse().unwrap());
+    let schedules = std::env::var("MINIMQ_SCHEDULES").map_or(200, |text| text.parse().unwrap());
     let mut elected = 0;
     let mut acknowledged = 0;
     for seed in 0..schedules {

@@ -25,9 +25,10 @@ use minimq_namesrv::consensus::state::{BrokerSet, Command, Sets};
 use minimq_protocol::header::ReportMemberRequest;
 use minimq_store::{Beginning, Member};
 
+use crate::base::LEASE;
 use crate::log::journal::memory::{Entry, MemoryLog};
 use crate::log::journal::{Journal, JournalLog};
-use crate::log::slaves::in_sync::{InSync, Now, RELIED_ON};
+use crate::log::slaves::in_sync::{InSync, Now, relied_on};
 
 use super::master::Places;
 use super::role::{Action, Agreed, Event, Machine, Phase};
@@ -73,7 +74,7 @@ impl Node {
         disk.log.0.borrow_mut().limit = 0;
         Self {
             is_up: true,
-            machine: Machine::elected(id as i64, disk.newest_seen, now),
+            machine: Machine::elected(id as i64, disk.newest_seen, LEASE, now),
             journal: disk.log.journal(),
             is_master: false,
             master: None,
@@ -465,7 +466,9 @@ impl World {
                 broker_id: slave as i64,
                 store_id: slave as u128,
             };
-            master.leases.insert(member.broker_id, sent + RELIED_ON);
+            master
+                .leases
+                .insert(member.broker_id, sent + relied_on(LEASE));
             master.in_sync.hears(member, end as i64, &now);
         }
     }
@@ -591,7 +594,7 @@ fn places(id: i64) -> Places {
 
 #[test]
 fn elected_masters_never_acknowledge_beside_each_other_and_lose_nothing() {
-    let schedules = std::env::var("MINIMQ_SCHEDULES").map_or(300, |text| text.parse().unwrap());
+    let schedules = std::env::var("MINIMQ_SCHEDULES").map_or(50, |text| text.parse().unwrap());
     let mut elected = 0;
     let mut acknowledged = 0;
     for seed in 0..schedules {

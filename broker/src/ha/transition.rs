@@ -59,11 +59,16 @@ impl Role {
     }
 
     /// `newest_epoch`: the newest that the store knows.
-    pub(crate) fn new(files: RoleFiles, keys: &BrokerConfig, newest_epoch: i64) -> Self {
+    pub(crate) fn new(
+        files: RoleFiles,
+        keys: &BrokerConfig,
+        newest_epoch: i64,
+        lease: Duration,
+    ) -> Self {
         let id = keys.broker.broker_id;
         let is_elected = keys.store.enable_controller_mode;
         let machine = if is_elected {
-            Machine::elected(id, newest_epoch, boot_time())
+            Machine::elected(id, newest_epoch, lease, boot_time())
         } else {
             Machine::configured(
                 id,

@@ -7,7 +7,7 @@ use super::state::BrokerSet;
 
 /// A broker that was silent for longer counts as lost, ms (`controllerHeartBeatTimeoutMills` of RocketMQ 5.x is twice
 /// that).
-pub(super) const SILENCE_MS: i64 = 5_000;
+pub(crate) const SILENCE_MS: i64 = 5_000;
 
 /// A broker's last heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +54,8 @@ pub(super) struct Times {
     pub(super) listening: i64,
     /// When it learned of the set's current epoch.
     pub(super) elected: i64,
+    /// How long a broker may be silent.
+    pub(super) silence: i64,
 }
 
 /// The decision about a set's master.
@@ -108,8 +110,8 @@ pub(super) fn decide(
     let known = heard.iter().filter(|(id, heard)| is_member(id, heard));
     let known: BTreeMap<i64, &Heartbeat> = known.map(|(id, heard)| (*id, *heard)).collect();
     let mut there = known.clone();
-    there.retain(|_, heard| times.now - heard.at_ms <= SILENCE_MS && !heard.leaving);
-    let others_had_time = times.now - times.listening > SILENCE_MS;
+    there.retain(|_, heard| times.now - heard.at_ms <= times.silence && !heard.leaving);
+    let others_had_time = times.now - times.listening > times.silence;
     if set.epoch == 0 {
         return if others_had_time {
             first(&there)
@@ -127,7 +129,7 @@ pub(super) fn decide(
         let gives_up = known.get(&master).is_some_and(|heard| {
             heard.leaving || heard.epoch == 0 && heard.newest_epoch >= set.epoch
         });
-        let had_time = others_had_time && times.now - times.elected > SILENCE_MS;
+        let had_time = others_had_time && times.now - times.elected > times.silence;
         if is_current || !(gives_up || had_time) {
             return Decision::Wait;
         }
@@ -246,6 +248,7 @@ mod tests {
         now: 60_000,
         listening: 0,
         elected: 1_000,
+        silence: SILENCE_MS,
     };
 
     fn heard(log_end: i64) -> Heartbeat {

@@ -9,8 +9,10 @@ use super::decide::{Heartbeat, SILENCE_MS, Why};
 use super::state::{BrokerSet, MAX_MEMBERS, Member, is_fine};
 
 /// Brokers by set and `brokerId`.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Brokers {
+    /// A broker that was silent for longer counts as lost.
+    pub(super) silence_ms: i64,
     pub(super) sets: BTreeMap<String, BTreeMap<i64, Broker>>,
     /// The epoch of each set, and when this name server learned of it.
     pub(super) epochs: BTreeMap<String, (i64, i64)>,
@@ -35,6 +37,8 @@ pub(super) struct RequestedMaster {
 #[derive(Debug)]
 pub(super) struct Broker {
     pub(super) heard: Heartbeat,
+    /// It counts as lost after this time, unless it reports again.
+    alive_until_ms: i64,
     pub(super) member: Member,
     /// The in-sync set that a master wants, and the version of the one that it is to replace.
     pub(super) proposal: Option<(i64, BTreeSet<i64>)>,
@@ -69,11 +73,27 @@ pub enum Refused {
 
 impl Broker {
     pub(super) fn is_there(&self, now: i64) -> bool {
-        now - self.heard.at_ms <= SILENCE_MS
+        now <= self.alive_until_ms
+    }
+}
+
+impl Default for Brokers {
+    fn default() -> Self {
+        Self::with_silence(SILENCE_MS)
     }
 }
 
 impl Brokers {
+    pub(super) fn with_silence(silence_ms: i64) -> Self {
+        Self {
+            silence_ms,
+            sets: BTreeMap::new(),
+            epochs: BTreeMap::new(),
+            wanted: BTreeMap::new(),
+            troubles: BTreeMap::new(),
+        }
+    }
+
     /// Takes a broker's report. `agreed`: the store that the name servers know under its `brokerId`, which takes precedence over
     /// another one.
     ///
@@ -123,6 +143,7 @@ impl Brokers {
             }
         }
         let broker = Broker {
+            alive_until_ms: now.saturating_add(self.silence_ms),
             heard: Heartbeat {
                 at_ms: now,
                 store: report.store_id.to_owned(),

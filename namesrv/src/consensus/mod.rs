@@ -39,6 +39,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
+pub(crate) use decide::SILENCE_MS;
 pub use heard::{Brokers, Refused};
 pub use log::LogError;
 
@@ -105,6 +106,7 @@ impl Consensus {
         folder: &Path,
         client: Client,
         unclean: bool,
+        silence_ms: i64,
     ) -> Result<Arc<Self>, LogError> {
         if let Some(advice) = peers.advice() {
             tracing::warn!("{advice}");
@@ -129,7 +131,7 @@ impl Consensus {
             peers,
             log,
             raft: OnceLock::new(),
-            brokers: Mutex::default(),
+            brokers: Mutex::new(Brokers::with_silence(silence_ms)),
             unclean,
             started: Instant::now(),
             turns: Arc::new(Semaphore::new(TURNS)),

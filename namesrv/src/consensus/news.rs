@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use minimq_protocol::header::{ElectMemberRequest, RemoveMemberRequest};
 
-use super::decide::{Decision, Heartbeat, SILENCE_MS, Times, decide};
+use super::decide::{Decision, Heartbeat, Times, decide};
 use super::heard::{Broker, Brokers, RequestedMaster};
 use super::state::{BrokerSet, Change, Command, Member, Sets};
 
@@ -26,7 +26,7 @@ impl Brokers {
                 version: set.version,
                 change,
             };
-            let others_had_time = now - listening > SILENCE_MS;
+            let others_had_time = now - listening > self.silence_ms;
             let there = brokers.iter().filter(|(_, broker)| broker.is_there(now));
             let joining = there
                 .clone()
@@ -51,6 +51,7 @@ impl Brokers {
             let times = Times {
                 now,
                 listening,
+                silence: self.silence_ms,
                 elected: self.epochs.get(name).map_or(now, |known| known.1),
             };
             let wanted = self.wanted.get(name).filter(|wanted| now < wanted.until_ms);
@@ -214,7 +215,7 @@ impl Brokers {
         if self.is_there(name, id, now) {
             return Err(NotRemoved::IsHeard(id, addr));
         }
-        if now <= SILENCE_MS {
+        if now <= self.silence_ms {
             return Err(NotRemoved::Early);
         }
         let member = Member::removed();
@@ -283,6 +284,7 @@ mod tests {
 
     use std::collections::BTreeSet;
 
+    use super::super::decide::SILENCE_MS;
     use super::*;
 
     /// Long after the start of the name server.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Consensus;
-use super::decide::SILENCE_MS;
 use crate::registry::{MASTER_ID, View};
 
 const TICK: Duration = Duration::from_millis(250);
@@ -43,10 +42,11 @@ impl Consensus {
     /// A master needs all brokers in sync until the name servers agree on something else. So without a leader, a set is
     /// in doubt if one of these is silent: its master takes no messages, or a majority elsewhere has changed the set.
     pub(super) async fn watch_sets(&self) {
+        let silence_ms = self.brokers.lock().silence_ms;
         loop {
             tokio::time::sleep(TICK).await;
             let (now, mut in_doubt) = (self.now_ms(), BTreeSet::new());
-            if now > SILENCE_MS && self.leader().is_none() {
+            if now > silence_ms && self.leader().is_none() {
                 let brokers = self.brokers.lock();
                 self.machine.read(|sets| {
                     for (name, set) in sets.iter() {

@@ -88,6 +88,7 @@ impl StoreBuilder<Types, Storage, Machine> for Plain {
 }
 
 #[test]
+#[ignore = "the suite of openraft sleeps for 9 s; .ci/run runs it"]
 fn the_log_passes_the_suite_of_openraft() {
     Suite::test_all(Plain).unwrap();
 }
@@ -159,6 +160,7 @@ impl StoreBuilder<Types, Rebooting, Machine> for WithCuts {
 }
 
 #[test]
+#[ignore = "the suite of openraft sleeps for 9 s; .ci/run runs it"]
 fn the_log_passes_the_suite_of_openraft_though_the_power_is_cut_all_the_time() {
     Suite::test_all(WithCuts).unwrap();
 }

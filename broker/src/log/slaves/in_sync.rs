@@ -302,11 +302,10 @@ impl InSync {
     }
 }
 
-/// A slave does not become master within this time after an acknowledgement.
-pub(crate) const LEASE: Duration = Duration::from_secs(6);
-
-/// A master relies on a lease for nine tenths of that, since clocks differ in speed.
-pub(crate) const RELIED_ON: Duration = Duration::from_millis(5_400);
+/// A master relies on a lease for nine tenths of its time, since clocks differ in speed.
+pub(crate) fn relied_on(lease: Duration) -> Duration {
+    lease * 9 / 10
+}
 
 #[cfg(test)]
 mod tests {

@@ -26,7 +26,6 @@ use set::Set;
 use waiting::{Over, WaitingSends};
 
 pub(crate) use flow::Flow;
-pub(crate) use in_sync::LEASE;
 pub(crate) use waiting::Waiter;
 
 /// Maximum number of connected slaves.
@@ -112,12 +111,12 @@ struct Address {
 
 impl Slaves {
     /// Starts without slaves.
-    pub(crate) fn new(store: &Arc<Store>, keys: &BrokerConfig) -> Self {
+    pub(crate) fn new(store: &Arc<Store>, keys: &BrokerConfig, lease: Duration) -> Self {
         let slaves = Self {
             end_at_start: store.log().max_offset().get().into(),
             ..Self::default()
         };
-        slaves.state.lock().set = Set::new(store.clone(), keys);
+        slaves.state.lock().set = Set::new(store.clone(), keys, lease);
         slaves.pass(keys);
         slaves
     }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::base::boot_time;
 use crate::config::{BrokerConfig, BrokerRole};
 
-use super::in_sync::{InSync, Now, RELIED_ON};
+use super::in_sync::{InSync, Now, relied_on};
 
 /// Longer gaps between updates count as this long: this process was stalled, not its slaves.
 const LONGEST_STEP: Duration = Duration::from_secs(1);
@@ -31,6 +31,8 @@ pub(crate) struct Set {
     patience: Duration,
     /// `minInSyncReplicas`.
     least_if_master: usize,
+    /// How long each acknowledgement keeps its slave from becoming master.
+    lease: Duration,
     /// Until when slaves that may be elected do not become master, as [`boot_time`], by `brokerId`.
     leases: HashMap<i64, Duration>,
     /// What consumers see is limited to this.
@@ -43,10 +45,11 @@ pub(crate) struct Set {
 
 impl Set {
     /// For a broker that starts.
-    pub(crate) fn new(store: Arc<Store>, keys: &BrokerConfig) -> Self {
+    pub(crate) fn new(store: Arc<Store>, keys: &BrokerConfig, lease: Duration) -> Self {
         let mut set = Self {
             store: Some(store.clone()),
             is_elected: keys.store.enable_controller_mode,
+            lease,
             ..Self::default()
         };
         set.configure(keys);
@@ -194,7 +197,8 @@ impl Set {
     /// A slave answers what was sent at `time`, ms since the start of this machine. So it does not become master for a while.
     pub(crate) fn renew_lease(&mut self, member: Member, time: i64) {
         let sent = Duration::from_millis(u64::try_from(time).unwrap_or(0));
-        self.leases.insert(member.broker_id, sent + RELIED_ON);
+        self.leases
+            .insert(member.broker_id, sent + relied_on(self.lease));
     }
 
     pub(crate) fn in_sync(&mut self) -> &mut InSync {
