@@ -14,7 +14,9 @@ use minimq_protocol::header::{
     QueryDataVersionRequest, RegisterBrokerRequest, RegisterFilterServerRequest, TAKES_PARTS,
     UnRegisterBrokerRequest,
 };
-use minimq_remoting::{Answers, Connection, Server, ServerConfig, ServerHandle, Service};
+use minimq_remoting::{
+    Answers, Connection, Responder, Server, ServerConfig, ServerHandle, Service,
+};
 use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -28,6 +30,8 @@ struct NameServer {
     forgets: Arc<AtomicBool>,
     hangs: Arc<AtomicBool>,
     takes_parts: Arc<AtomicBool>,
+    holds_registrations: Arc<AtomicBool>,
+    held: Arc<Mutex<Vec<(Responder, Command)>>>,
 }
 
 impl Service for NameServer {
@@ -49,7 +53,16 @@ impl Service for NameServer {
             }
             _ => Command::response_to(&request, 0),
         };
-        answers.answer(request.id(), answer);
+        if request.code == request::REGISTER_BROKER
+            && self.holds_registrations.load(Ordering::Relaxed)
+        {
+            self.held
+                .lock()
+                .unwrap()
+                .push((answers.later(request.id()), answer));
+        } else {
+            answers.answer(request.id(), answer);
+        }
         self.received.lock().unwrap().push(request);
     }
 }
@@ -81,6 +94,13 @@ impl NameServer {
             .collect()
     }
 
+    /// Removes the last request that is more than a question for the other brokers.
+    fn take_last_change(&self) -> Command {
+        let mut received = self.received.lock().unwrap();
+        received.retain(|request| request.code != request::GET_BROKER_CLUSTER_INFO);
+        received.pop().unwrap()
+    }
+
     /// The last registration that it got.
     fn registered(&self) -> RegisterBrokerBody {
         let all = self.received.lock().unwrap();
@@ -100,6 +120,32 @@ impl NameServer {
         let topics = self.registered().topic_config_serialize_wrapper;
         Some(topics.topic_config_table.get(topic)?.perm)
     }
+}
+
+#[tokio::test]
+async fn the_unregistration_waits_for_the_answer_to_the_last_registration() {
+    let server = NameServer::default();
+    let handle = server.start();
+    let addr = handle.local_addr().to_string();
+    let broker = Harness::start(&[&format!("namesrvAddr={addr}")]).await;
+    server.holds_registrations.store(true, Ordering::Relaxed);
+    let update = Command::request(request::UPDATE_BROKER_CONFIG).with_body("brokerPermission=4");
+    assert_eq!(broker.call(update).await.code, 0);
+    let (responder, answer) =
+        until_async("a registration", async || server.held.lock().unwrap().pop()).await;
+
+    // The broker's patience does not run out, because the clock stands still while this task keeps yielding.
+    tokio::time::pause();
+    let slow_name_server = async {
+        for _ in 0..1000 {
+            tokio::task::yield_now().await;
+        }
+        assert!(!server.codes().contains(&request::UNREGISTER_BROKER));
+        tokio::time::resume();
+        responder.respond(answer);
+    };
+    tokio::join!(broker.stop(), slow_name_server);
+    assert_eq!(server.take_last_change().code, request::UNREGISTER_BROKER);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -199,7 +245,7 @@ async fn name_servers_are_notified_of_start_changes_and_stop() {
     let addr = broker.addr.clone();
     broker.stop().await;
     for server in &servers {
-        let last = server.received.lock().unwrap().pop().unwrap();
+        let last = server.take_last_change();
         assert_eq!(last.code, request::UNREGISTER_BROKER);
         let header: UnRegisterBrokerRequest<'_> = last.header().unwrap();
         assert_eq!((header.broker_name, header.broker_addr), ("b0", &*addr));
@@ -327,6 +373,7 @@ async fn only_the_new_topic_is_sent_to_a_name_server_that_accepts_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long without optimisation; .ci/run runs it"]
 async fn topics_that_do_not_fit_a_frame_are_registered_compressed() {
     let server = NameServer::default();
     let handle = server.start();
