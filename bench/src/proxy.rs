@@ -308,10 +308,11 @@ impl System {
 
     /// Sends so many messages and receives them. Returns the figures of [`COLUMNS`].
     pub(crate) fn round(&self, messages: u64) -> anyhow::Result<[f64; 5]> {
+        // The others connect afterwards, because a proxy closes a connection that stays silent from its start.
+        let lone = lone_send_micros(&mut Channel::connect(self.proxy, "producer@lone")?)?;
         let mut producers = (0..CLIENTS)
             .map(|number| Channel::connect(self.proxy, &format!("producer@{number}")))
             .collect::<anyhow::Result<Vec<_>>>()?;
-        let lone = lone_send_micros(&mut producers[0])?;
         let [sends, send_cpu] = self.measure(&mut producers, messages / CLIENTS, send)?;
         let mut consumers = (0..CLIENTS)
             .map(|number| self.consumer(number))
