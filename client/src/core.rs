@@ -440,7 +440,8 @@ async fn refresh_routes(core: Weak<Core>) {
         tokio::time::sleep(period).await;
         let Some(core) = core.upgrade() else { return };
         let topics = core.topics_in_use();
-        core.refresh_routes(&topics, Duration::from_secs(1)).await;
+        let fresh = period.min(Duration::from_secs(1));
+        core.refresh_routes(&topics, fresh).await;
     }
 }
 
