@@ -142,13 +142,12 @@ async fn filtered_pulls_make_progress() {
         ..b
     };
     assert_eq!(wire.pull(&z).await.numbers(), (20, 10, 0, 10));
+    // If the broker held this pull, it would get no answer.
     let waiting = Pull {
-        suspend_ms: Some(15_000),
+        suspend_ms: Some(3_600_000),
         ..z
     };
-    let begin = std::time::Instant::now();
     assert_eq!(wire.pull(&waiting).await.numbers(), (20, 10, 0, 10));
-    assert!(begin.elapsed().as_secs() < 10);
 
     let body = batch_body(&vec![(b"m".as_slice(), "TAGS\u{1}A"); 200]);
     for _ in 0..10 {

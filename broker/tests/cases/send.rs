@@ -1,7 +1,5 @@
 //! What a send stores, and how it is answered.
 
-use std::time::{Duration, Instant};
-
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::properties::name as property;
@@ -212,19 +210,14 @@ async fn sends_to_several_topics_in_one_write_do_not_share_checks() {
 /// A synchronous master without a slave stores the message, and reports at once that there is no slave.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_synchronous_master_without_slaves_answers_that_no_slave_is_available() {
-    let broker = TestBroker::start_with(&["brokerRole=SYNC_MASTER"]).await;
+    // If the broker waited for a slave, the send would get no answer.
+    let broker = TestBroker::start_with(&["brokerRole=SYNC_MASTER", "slaveTimeout=3600000"]).await;
     let mut wire = broker.connect().await;
     ok(&wire
         .send(&Send::new("T", 0, b"warm").with("WAIT\u{1}false"))
         .await);
-    let begin = Instant::now();
     let answer = wire.send(&Send::new("T", 0, b"m")).await;
     has_code(&answer, response::SLAVE_NOT_AVAILABLE);
-    assert!(
-        begin.elapsed() < Duration::from_secs(2),
-        "{:?}",
-        begin.elapsed()
-    );
     assert_eq!(number(&answer, "queueOffset"), 1);
     assert!(!answer.ext.get("msgId").unwrap().is_empty());
     broker.until_readable("T", 0, 2).await;

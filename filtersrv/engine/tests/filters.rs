@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_filter_engine::{
@@ -11,6 +11,7 @@ use minimq_filter_engine::{
 use minimq_protocol::compression::CompressionType;
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::PropertiesBuf;
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::support::engine;
 
@@ -531,14 +532,12 @@ fn endless_loops_end_at_the_time_limit() {
         .compile(module(&[], "(loop (br 0)) i32.const 0").as_bytes())
         .unwrap();
     let mut instance = filter.instantiate(context()).unwrap();
-    let begin = Instant::now();
+    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+    let begin = cpu_time();
     let failure = instance.batch().run(&message(&[], b"", 0)).unwrap_err();
     assert_eq!(failure, Failure::TimedOut(Duration::from_millis(10)));
-    assert!(
-        begin.elapsed() < Duration::from_secs(2),
-        "{:?}",
-        begin.elapsed()
-    );
+    let used = cpu_time() - begin;
+    assert!(used < Duration::from_secs(2), "{used:?}");
     assert!(instance.is_spent());
 }
 
