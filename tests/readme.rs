@@ -234,12 +234,28 @@ fn checkout(folder: &Path, profile: &str, ports: &dyn Fn(&str) -> String) {
 }
 
 #[test]
-fn the_shell_blocks_run() {
+fn the_shell_blocks_of_the_readme_run() {
     run_shell_blocks("README.md", "debug", "");
+}
+
+#[test]
+fn the_shell_blocks_of_the_first_steps_run() {
     run_shell_blocks("docs/first-steps.md", "debug", "");
-    for name in ["docs/running.md", "docs/replication.md", "docs/security.md"] {
-        run_shell_blocks(name, "release", "");
-    }
+}
+
+#[test]
+fn the_shell_blocks_of_the_page_on_running_run() {
+    run_shell_blocks("docs/running.md", "release", "");
+}
+
+#[test]
+fn the_shell_blocks_of_the_page_on_replication_run() {
+    run_shell_blocks("docs/replication.md", "release", "");
+}
+
+#[test]
+fn the_shell_blocks_of_the_page_on_security_run() {
+    run_shell_blocks("docs/security.md", "release", "");
 }
 
 #[test]

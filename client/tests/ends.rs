@@ -108,7 +108,36 @@ impl Everything {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dropped_handles_leave_no_task_running() {
+async fn handles_that_are_dropped_together_leave_no_task_running() {
+    leaves_no_task_running(async |all| drop(all)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn handles_that_are_dropped_in_another_order_leave_no_task_running() {
+    leaves_no_task_running(async |all| {
+        drop(all.client);
+        drop((all.stream, all.polled, all.filtered));
+        drop((all.transaction, all.producer));
+        drop((all.ordered, all.concurrent));
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn handles_that_are_dropped_after_a_shutdown_leave_no_task_running() {
+    leaves_no_task_running(async |all| {
+        all.gate.add_permits(1000);
+        all.client.shutdown().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn handles_that_are_dropped_on_another_thread_leave_no_task_running() {
+    leaves_no_task_running(async |all| std::thread::spawn(move || drop(all)).join().unwrap()).await;
+}
+
+async fn leaves_no_task_running(end: impl AsyncFnOnce(Everything)) {
     // The panics of the whole process are counted.
     if alone::has_passed() {
         return;
@@ -116,30 +145,13 @@ async fn dropped_handles_leave_no_task_running() {
     assert_eq!(panics(), 0);
     let fake = Fake::start("broker-a").await;
     let before = tasks();
-    for way in 0..4 {
-        let all = Everything::start(&fake).await;
-        let gate = all.gate.clone();
-        assert!(tasks() > before + 10);
-        match way {
-            // Dropped in different orders, and on another thread.
-            0 => {
-                drop(all.client);
-                drop((all.stream, all.polled, all.filtered));
-                drop((all.transaction, all.producer));
-                drop((all.ordered, all.concurrent));
-            }
-            1 => drop(all),
-            2 => {
-                gate.add_permits(1000);
-                all.client.shutdown().await;
-                drop(all);
-            }
-            _ => std::thread::spawn(move || drop(all)).join().unwrap(),
-        }
-        gate.add_permits(1000);
-        WAIT.until_async("all tasks have ended", async || tasks() == before)
-            .await;
-    }
+    let all = Everything::start(&fake).await;
+    let gate = all.gate.clone();
+    assert!(tasks() > before + 10);
+    end(all).await;
+    gate.add_permits(1000);
+    WAIT.until_async("all tasks have ended", async || tasks() == before)
+        .await;
     assert_eq!(panics(), 0);
 }
 

@@ -236,7 +236,7 @@ async fn every_compression_is_read_by_every_consumer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handler_is_stopped_at_its_time_limit_and_its_message_is_delivered_again() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_with(&[("messageDelayLevel", "0s")]).await;
     cluster.topic("slow", 1).await;
     let client = cluster.client().await;
     let attempts: Arc<Mutex<Vec<i32>>> = Arc::default();

@@ -125,7 +125,7 @@ async fn an_added_queue_or_broker_is_read_from_the_beginning() {
     let cases = added
         .into_iter()
         .flat_map(|added| ["stopped", "running", "broadcasting"].map(|how| (added, how)));
-    for ((broker, queue_id), how) in cases {
+    let checks = cases.map(|((broker, queue_id), how)| async move {
         let (mut cluster, client) = start().await;
         let (seen, first) = (Seen::default(), MessageQueue::new(TOPIC, "broker-a", 0));
         let producer = producer(&client, "shop").await;
@@ -202,7 +202,8 @@ async fn an_added_queue_or_broker_is_read_from_the_beginning() {
         arrives(&seen, &body).await;
         assert_eq!(seen.count("before the group"), 0);
         consumer.shutdown().await;
-    }
+    });
+    futures_util::future::join_all(checks).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -195,7 +195,8 @@ mod tests {
     fn frame(number: u32, len: usize) -> Vec<u8> {
         let mut frame = ((len - 4) as u32).to_be_bytes().to_vec();
         frame.extend_from_slice(&[0, 0, 0, 0]);
-        frame.extend(number.to_be_bytes().iter().cycle().take(len - 8));
+        frame.append(&mut number.to_be_bytes().repeat(len / 4));
+        frame.truncate(len);
         frame
     }
 

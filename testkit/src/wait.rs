@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
 /// What a condition returns.
 pub trait Found {
@@ -87,9 +87,11 @@ impl Within {
 
     /// Growing pauses: most conditions hold at once, and the others should not take the processor from what they wait for.
     fn pauses(self) -> impl Iterator<Item = Duration> {
-        let end = Instant::now() + self.0;
-        let longer = |pause: &Duration| Some(LONGEST_PAUSE.min(*pause * 2));
-        std::iter::successors(Some(FIRST_PAUSE), longer).take_while(move |_| Instant::now() < end)
+        let begun = Instant::now();
+        std::iter::from_fn(move || {
+            let waited = begun.elapsed();
+            (waited < self.0).then(|| (waited / 4).clamp(FIRST_PAUSE, LONGEST_PAUSE))
+        })
     }
 
     #[track_caller]

@@ -41,7 +41,8 @@ pub(crate) fn tool() -> Command {
     ] {
         command.env_remove(name);
     }
-    command.env("TZ", "UTC").stdin(Stdio::null());
+    // A rule, not a name: to look up a name, each run would list all zones of the machine.
+    command.env("TZ", "UTC0").stdin(Stdio::null());
     command
 }
 

@@ -75,6 +75,8 @@ async fn sends_avoid_a_full_disk_and_consumers_still_empty_it() {
     let mut brokers = Vec::new();
     for (name, disk) in ["a", "b"].into_iter().zip(&disks) {
         let keys = named(Keys::broker(&folder.path().join(name))).set("brokerName", name);
+        // A simulated disk holds whole files in memory.
+        let keys = keys.with(["maxHashSlotNum=1000", "maxIndexNum=4000"]);
         let mut broker = LocalBroker::new(keys.set("diskSpaceWarningLevelRatio", 90));
         broker.environment.disk = Arc::new(disk.clone());
         broker.open().await;

@@ -22,6 +22,7 @@ fn promote(slave: &Program) {
 }
 
 #[test]
+#[ignore = "a soak; .ci/run runs it"]
 fn a_slave_has_what_was_acknowledged_as_copied_whoever_was_killed() {
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     // Two below is the port of VIP clients, one above that of slaves.

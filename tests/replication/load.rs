@@ -70,7 +70,8 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) fn start(producer: &Producer) -> Self {
-        Self::slowly(producer, 0, Duration::ZERO)
+        // Without a pause, the load would take all processor time while its test waits for something else.
+        Self::slowly(producer, 0, Duration::from_millis(10))
     }
 
     /// With a pause before each message. The numbers start with `first`.
@@ -81,9 +82,7 @@ impl Load {
             tokio::spawn(async move {
                 let mut number = first;
                 while !ends.load(Ordering::Relaxed) {
-                    if !pause.is_zero() {
-                        tokio::time::sleep(pause).await;
-                    }
+                    tokio::time::sleep(pause).await;
                     let begun = now();
                     let message = Message::new("T", number.to_string());
                     let answer = producer

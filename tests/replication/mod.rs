@@ -29,14 +29,14 @@ fn log(store: &Path) -> Vec<u8> {
     let files = std::fs::read_dir(store.join("commitlog")).unwrap();
     let mut files: Vec<_> = files.map(|file| file.unwrap().path()).collect();
     files.sort();
-    let mut log: Vec<u8> = files
-        .iter()
-        .flat_map(|file| match std::fs::read(file) {
+    let mut log = Vec::new();
+    for file in files {
+        match std::fs::read(file) {
             // A running broker renames and removes its spare file.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-            read => read.unwrap(),
-        })
-        .collect();
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            read => log.append(&mut read.unwrap()),
+        }
+    }
     let end = log
         .iter()
         .rposition(|byte| *byte != 0)

@@ -124,6 +124,7 @@ impl Receivers {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a soak; .ci/run runs it"]
 async fn no_acknowledged_message_comes_again_and_none_is_lost_through_failovers() {
     let folder = tempfile::tempdir().unwrap();
     let (_servers, addresses) = name_servers(folder.path());
@@ -135,7 +136,7 @@ async fn no_acknowledged_message_comes_again_and_none_is_lost_through_failovers(
         .build()
         .await
         .unwrap();
-    let load = Load::slowly(&producer, 0, Duration::from_millis(2));
+    let load = Load::start(&producer);
     let receivers = Receivers::start(&addresses).await;
     for is_killed in [true, false] {
         in_sync(&client, &addresses, 3).await;

@@ -95,7 +95,10 @@ async fn upgrade(order: [usize; 3], takes_turns: bool) {
     } else {
         None
     };
-    let has_sound_journal = |broker: &Program| !broker.log().contains("of a later release");
+    let has_sound_journal = |broker: &Program| {
+        let log = broker.log();
+        !log.contains("the journal record at offset") && !log.contains("later release")
+    };
     for (step, id) in order.into_iter().enumerate() {
         master_of(&load);
         receivers.iter().for_each(Receivers::go_on);

@@ -375,9 +375,9 @@ unsafe impl Sync for HeapBytes {}
 
 impl HeapBytes {
     pub(crate) fn zeroed(len: usize) -> Self {
-        Self {
-            bytes: (0..len).map(|_| UnsafeCell::new(0)).collect(),
-        }
+        // SAFETY: zero is a valid byte, and a cell has the layout of its content.
+        let bytes = unsafe { Box::new_zeroed_slice(len).assume_init() };
+        Self { bytes }
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -34,40 +34,56 @@ async fn with_topic(master: &Harness) -> Range<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn master_and_slave_copy_a_damaged_record_from_each_other() {
-    // In the size, in the body, and in the topic's name.
-    for (from_start, from_end) in [(3, 0), (120, 0), (0, 5)] {
-        let folder = tempfile::tempdir().unwrap();
-        let server = minimq_testkit::name_server(&Keys::name_server(folder.path()));
-        let name_server = format!("namesrvAddr={}", server.local_addr());
-        let master = Harness::start(&[FILES, &name_server]).await;
-        let slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, &name_server]).await;
-        let record = with_topic(&master).await;
-        master.create_topic("Later", 1).await;
-        has_all(&slave, &master).await;
-        let at = if from_end > 0 {
-            record.end - from_end
-        } else {
-            record.start + from_start
-        };
-        let damage = |config: &Path| {
-            change_log(config, |log| log[at as usize] ^= 1);
-            // Without the queues, the start has to find every record by its own bytes.
-            if from_end > 0 {
-                std::fs::remove_dir_all(config.with_file_name("consumequeue")).unwrap();
-            }
-        };
-        let slave = slave.restart_after(damage).await;
-        has_all(&slave, &master).await;
-        let master = master.restart_after(damage).await;
-        for broker in [&master, &slave] {
-            assert_eq!(texts(broker, "T").await, ["first"]);
-            assert_eq!(broker.broker.store.log_store().damage().ranges(), []);
+async fn master_and_slave_copy_a_record_with_a_damaged_size_from_each_other() {
+    copy_a_damaged_record(Byte::FromStart(3)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn master_and_slave_copy_a_record_with_a_damaged_body_from_each_other() {
+    copy_a_damaged_record(Byte::FromStart(120)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn master_and_slave_copy_a_record_with_a_damaged_topic_from_each_other() {
+    copy_a_damaged_record(Byte::FromEnd(5)).await;
+}
+
+/// A byte of a record.
+enum Byte {
+    FromStart(i64),
+    FromEnd(i64),
+}
+
+async fn copy_a_damaged_record(damaged: Byte) {
+    let folder = tempfile::tempdir().unwrap();
+    let server = minimq_testkit::name_server(&Keys::name_server(folder.path()));
+    let name_server = format!("namesrvAddr={}", server.local_addr());
+    let master = Harness::start(&[FILES, &name_server]).await;
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, &name_server]).await;
+    let record = with_topic(&master).await;
+    master.create_topic("Later", 1).await;
+    has_all(&slave, &master).await;
+    let at = match damaged {
+        Byte::FromStart(distance) => record.start + distance,
+        Byte::FromEnd(distance) => record.end - distance,
+    };
+    let damage = |config: &Path| {
+        change_log(config, |log| log[at as usize] ^= 1);
+        // Without the queues, the start has to find every record by its own bytes.
+        if matches!(damaged, Byte::FromEnd(_)) {
+            std::fs::remove_dir_all(config.with_file_name("consumequeue")).unwrap();
         }
-        has_all(&slave, &master).await;
-        slave.stop().await;
-        master.stop().await;
+    };
+    let slave = slave.restart_after(damage).await;
+    has_all(&slave, &master).await;
+    let master = master.restart_after(damage).await;
+    for broker in [&master, &slave] {
+        assert_eq!(texts(broker, "T").await, ["first"]);
+        assert_eq!(broker.broker.store.log_store().damage().ranges(), []);
     }
+    has_all(&slave, &master).await;
+    slave.stop().await;
+    master.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

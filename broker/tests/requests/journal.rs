@@ -462,6 +462,7 @@ async fn offsets_are_exported_when_their_period_has_passed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long without optimisation; .ci/run runs it"]
 async fn a_file_with_more_than_a_million_offsets_is_read() {
     let queues: Vec<_> = (0..1000).map(|queue| format!("{queue}:0")).collect();
     let queues = queues.join(",");

@@ -13,7 +13,7 @@ use minimq_testkit::wait::until_async;
 
 use minimq_broker::stats::Period;
 
-use super::support::Harness;
+use super::support::{Harness, let_pass};
 
 async fn view(broker: &Harness, stats_name: &str, stats_key: &str) -> Command {
     let header = ViewBrokerStatsDataRequest {
@@ -28,7 +28,7 @@ async fn view(broker: &Harness, stats_name: &str, stats_key: &str) -> Command {
         .await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn puts_and_gets_are_counted_by_topic_and_group() {
     let broker = Harness::start(&[]).await;
     broker.create_topic("T", 1).await;
@@ -46,6 +46,7 @@ async fn puts_and_gets_are_counted_by_topic_and_group() {
         .map(|m| m.raw().len())
         .sum();
     // The next sample is up to 10 s away.
+    let_pass(std::time::Duration::from_secs(10)).await;
     until_async("a sample", async || {
         let answer = view(&broker, "GROUP_GET_SIZE", "T@G").await;
         answer.code == 0

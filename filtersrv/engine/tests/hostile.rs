@@ -364,7 +364,6 @@ fn modules_that_are_too_expensive_to_compile_are_refused() {
         "0 ".repeat(40_000),
         "drop ".repeat(16)
     );
-    let many = "(func (local i32) loop loop loop loop local.get 0 drop end end end end)".to_owned();
     for (parts, what) in [
         (calls(1000, 50_000, 1), "results of one function: 1000"),
         (
@@ -387,6 +386,12 @@ fn modules_that_are_too_expensive_to_compile_are_refused() {
             .to_string();
         assert!(refused.contains(what), "{what}: {refused}");
     }
+}
+
+#[test]
+#[ignore = "takes long without optimisation; .ci/run runs it"]
+fn five_thousand_small_functions_are_not_too_expensive() {
+    let many = "(func (local i32) loop loop loop loop local.get 0 drop end end end end)";
     let fine = with(&format!("{} {FILTER}", many.repeat(5000)));
     engine().compile(fine.as_bytes()).unwrap();
 }

@@ -33,7 +33,7 @@ const PART: &str = "MINIMQ_TEST_PART";
 
 /// Runs this test in another process, as a part of it.
 fn part(mut command: Command, part: &str) -> Command {
-    command.args([TEST, "--exact", "--nocapture"]);
+    command.args([TEST, "--exact", "--ignored", "--nocapture"]);
     command.env(PART, part);
     command
 }
@@ -44,6 +44,7 @@ fn this_program() -> String {
 }
 
 #[test]
+#[ignore = "a soak; .ci/run runs it"]
 fn whatever_clients_were_told_is_true_after_all_faults() {
     let own_part = std::env::var(PART).unwrap_or_default();
     match *own_part.split(' ').collect::<Vec<_>>() {
