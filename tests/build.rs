@@ -1,8 +1,16 @@
-//! How the programs are built: their profiles, their banner and their allocator.
+//! How the programs are built: their version, their profiles, their banner and their allocator.
 
 use std::process::Command;
 
 use minimq_testkit::Program;
+
+#[test]
+fn the_changelog_begins_with_this_version() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/CHANGELOG.md");
+    let changelog = std::fs::read_to_string(path).unwrap();
+    let newest = changelog.lines().find_map(|line| line.strip_prefix("## "));
+    assert_eq!(newest, Some(env!("CARGO_PKG_VERSION")));
+}
 
 #[test]
 fn the_release_profile_optimises_all_our_crates() {

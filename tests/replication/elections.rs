@@ -30,7 +30,11 @@ fn start_member(folder: &Path, id: usize, name_servers: &str, settings: &[&str])
     ];
     let mut command = broker_command(&folder.join(format!("b{id}")), &[&own, settings].concat());
     command.env("MINIMQ_TEST_LEASE_MS", LEASE.as_millis().to_string());
-    Program::start(command)
+    let member = Program::start(command);
+    if cfg!(debug_assertions) {
+        member.says(&format!("sets the lease to {} ms", LEASE.as_millis()));
+    }
+    member
 }
 
 /// Name servers that agree, and their addresses.

@@ -45,8 +45,11 @@ pub(crate) const LEASE: Duration = Duration::from_secs(6);
 fn lease() -> Duration {
     if cfg!(debug_assertions)
         && let Ok(text) = std::env::var("MINIMQ_TEST_LEASE_MS")
-        && let Ok(ms) = text.parse()
+        && let Ok(ms) = text.parse::<u64>()
     {
+        tracing::warn!(
+            "MINIMQ_TEST_LEASE_MS sets the lease to {ms} ms: remove the variable unless this is a test"
+        );
         return Duration::from_millis(ms);
     }
     LEASE

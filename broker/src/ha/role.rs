@@ -535,6 +535,13 @@ mod tests {
     }
 
     #[test]
+    fn an_elected_broker_waits_for_the_lease_that_it_was_given() {
+        let mut machine = Machine::elected(0, 0, LEASE / 3, NOW);
+        machine.step(agreed(1, 1, 0), NOW).unwrap();
+        assert_eq!(machine.deadline(), Some(NOW + LEASE / 3));
+    }
+
+    #[test]
     fn an_elected_broker_leads_when_its_lease_is_over_and_only_once_in_an_epoch() {
         let mut machine = Machine::elected(0, 0, LEASE, NOW);
         machine.step(agreed(1, 1, 0), NOW).unwrap();

@@ -266,6 +266,14 @@ mod tests {
     }
 
     #[test]
+    fn a_broker_is_lost_after_the_given_silence() {
+        let mut brokers = Brokers::with_silence(100);
+        brokers.hear(&report(0, "s"), None, 1_000).unwrap();
+        assert!(brokers.is_there("a", 0, 1_100));
+        assert!(!brokers.is_there("a", 0, 1_101));
+    }
+
+    #[test]
     fn silent_brokers_make_room_for_others() {
         let mut brokers = Brokers::default();
         for id in 0..MAX_MEMBERS {
