@@ -14,12 +14,12 @@ use minimq_testkit::{Keys, LocalBroker, name_server};
 use super::sdk::*;
 use super::timeouts::proxy_with_silent_name_server;
 use super::{WAIT, cluster, start};
-use crate::replication::elections::{elected_set, name_servers};
+use crate::replication::elections::{elected_set, quick_name_servers};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_wait_through_a_failover_and_any_proxy_serves_any_of_them() {
     let folder = tempfile::tempdir().unwrap();
-    let (_servers, addresses) = name_servers(folder.path());
+    let (_servers, addresses) = quick_name_servers(folder.path());
     let settings = ["brokerRole=SYNC_MASTER", "minInSyncReplicas=2"];
     let (_client, mut brokers) = elected_set(folder.path(), &addresses, &settings).await;
     let proxy = || {

@@ -11,7 +11,7 @@ use minimq_protocol::body::FilterAttachment;
 use parking_lot::Mutex;
 
 use super::WAIT;
-use super::elections::{elected_set, in_sync, name_servers};
+use super::elections::{elected_set, in_sync, quick_name_servers};
 use crate::filtersrv::harness::filter_server;
 
 const TOPIC: &str = "Switched";
@@ -41,7 +41,7 @@ async fn send_four(producer: &Producer, first: u32) -> bool {
 #[ignore = "a soak; .ci/run runs it"]
 async fn a_hundred_switches_lose_no_match_and_let_nothing_else_through() {
     let folder = tempfile::tempdir().unwrap();
-    let (_servers, addresses) = name_servers(folder.path());
+    let (_servers, addresses) = quick_name_servers(folder.path());
     let (client, mut brokers) =
         elected_set(folder.path(), &addresses, &["brokerRole=SYNC_MASTER"]).await;
     let mut servers = [0, 0, 1, 2].map(|at| filter_server(&brokers[at].address, &[]));

@@ -9,7 +9,7 @@ use minimq_namesrv::Running;
 use minimq_protocol::refusal::FORWARDED;
 use minimq_testkit::Program;
 use minimq_testkit::ports;
-use minimq_testkit::{Keys, name_server_with_silence};
+use minimq_testkit::{Keys, name_server, name_server_with_silence};
 
 use super::load::{Heard, Load, QUEUES, check, now, until_more_copied};
 use super::work::{Work, send_request};
@@ -18,7 +18,8 @@ use crate::broker_process::{Wire, broker_command};
 
 /// Shorter than usual, but long enough for the pauses of a process on a busy machine.
 const SILENCE: Duration = Duration::from_secs(3);
-const LEASE: Duration = Duration::from_secs(3);
+/// Only a debug build takes a shorter lease.
+const LEASE: Duration = Duration::from_secs(if cfg!(debug_assertions) { 3 } else { 6 });
 
 /// Starts a member of an elected set, with the short [`LEASE`].
 fn start_member(folder: &Path, id: usize, name_servers: &str, settings: &[&str]) -> Program {
@@ -39,12 +40,20 @@ fn start_member(folder: &Path, id: usize, name_servers: &str, settings: &[&str])
 
 /// Name servers that agree, and their addresses.
 pub(crate) fn name_servers(folder: &Path) -> (Vec<Running>, String) {
+    three_name_servers(folder, name_server)
+}
+
+/// As [`name_servers`], with the short [`SILENCE`]. The brokers of [`elected_set`] report often enough for it.
+pub(crate) fn quick_name_servers(folder: &Path) -> (Vec<Running>, String) {
+    three_name_servers(folder, |keys| name_server_with_silence(keys, SILENCE))
+}
+
+fn three_name_servers(folder: &Path, start_one: fn(&Keys) -> Running) -> (Vec<Running>, String) {
     let first = ports::free(3);
     let addresses = [0, 1, 2].map(|id| format!("127.0.0.1:{}", first + id));
     let start = |id: usize| {
         let folder = folder.join(format!("n{id}"));
-        let keys = Keys::electing_name_server(&folder, id, &addresses);
-        name_server_with_silence(&keys, SILENCE)
+        start_one(&Keys::electing_name_server(&folder, id, &addresses))
     };
     ([0, 1, 2].map(start).into(), addresses.join(";"))
 }
@@ -72,7 +81,7 @@ pub(crate) fn master_of(load: &Load) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_master_is_replaced_and_nothing_acknowledged_is_lost() {
     let folder = tempfile::tempdir().unwrap();
-    let (servers, addresses) = name_servers(folder.path());
+    let (servers, addresses) = quick_name_servers(folder.path());
     let store = |id: usize| folder.path().join(format!("b{id}"));
     let start = |id| start_member(folder.path(), id, &addresses, &["brokerRole=SYNC_MASTER"]);
     let mut brokers = [0, 1, 2].map(|id| Some(start(id)));
@@ -168,7 +177,7 @@ pub(crate) async fn elected_set(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_finds_the_new_master_without_a_periodic_refresh() {
     let folder = tempfile::tempdir().unwrap();
-    let (_servers, addresses) = name_servers(folder.path());
+    let (_servers, addresses) = quick_name_servers(folder.path());
     let settings = ["brokerRole=SYNC_MASTER", "slaveReadEnable=true"];
     let (other, mut brokers) = elected_set(folder.path(), &addresses, &settings).await;
     let hour = Duration::from_secs(3600);
@@ -189,7 +198,7 @@ async fn a_consumer_finds_the_new_master_without_a_periodic_refresh() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_producer_with_the_old_route_loses_no_send_to_a_handover() {
     let folder = tempfile::tempdir().unwrap();
-    let (_servers, addresses) = name_servers(folder.path());
+    let (_servers, addresses) = quick_name_servers(folder.path());
     let (_client, brokers) = elected_set(
         folder.path(),
         &addresses,
@@ -224,7 +233,7 @@ async fn a_producer_with_the_old_route_loses_no_send_to_a_handover() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consumers_of_an_elected_async_master_see_only_what_the_slaves_have() {
     let folder = tempfile::tempdir().unwrap();
-    let (_servers, addresses) = name_servers(folder.path());
+    let (_servers, addresses) = quick_name_servers(folder.path());
     let (_client, mut brokers) = elected_set(
         folder.path(),
         &addresses,

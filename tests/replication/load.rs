@@ -70,8 +70,7 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) fn start(producer: &Producer) -> Self {
-        // Without a pause, the load would take all processor time while its test waits for something else.
-        Self::slowly(producer, 0, Duration::from_millis(10))
+        Self::slowly(producer, 0, Duration::ZERO)
     }
 
     /// With a pause before each message. The numbers start with `first`.
@@ -82,7 +81,9 @@ impl Load {
             tokio::spawn(async move {
                 let mut number = first;
                 while !ends.load(Ordering::Relaxed) {
-                    tokio::time::sleep(pause).await;
+                    if !pause.is_zero() {
+                        tokio::time::sleep(pause).await;
+                    }
                     let begun = now();
                     let message = Message::new("T", number.to_string());
                     let answer = producer

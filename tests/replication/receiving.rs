@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::WAIT;
-use super::elections::{elected_set, in_sync, master_of, name_servers};
+use super::elections::{elected_set, in_sync, master_of, quick_name_servers};
 use super::load::{Load, QUEUES, Sent};
 
 const TOPIC: &str = "T";
@@ -127,7 +127,7 @@ impl Receivers {
 #[ignore = "a soak; .ci/run runs it"]
 async fn no_acknowledged_message_comes_again_and_none_is_lost_through_failovers() {
     let folder = tempfile::tempdir().unwrap();
-    let (_servers, addresses) = name_servers(folder.path());
+    let (_servers, addresses) = quick_name_servers(folder.path());
     let settings = ["brokerRole=SYNC_MASTER", "minInSyncReplicas=2"];
     let (client, mut brokers) = elected_set(folder.path(), &addresses, &settings).await;
     let producer = client
@@ -136,7 +136,7 @@ async fn no_acknowledged_message_comes_again_and_none_is_lost_through_failovers(
         .build()
         .await
         .unwrap();
-    let load = Load::start(&producer);
+    let load = Load::slowly(&producer, 0, Duration::from_millis(2));
     let receivers = Receivers::start(&addresses).await;
     for is_killed in [true, false] {
         in_sync(&client, &addresses, 3).await;

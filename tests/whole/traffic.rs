@@ -251,7 +251,7 @@ impl Traffic {
                         expect_message(&ledger, kind, number);
                     }
                     number += 1;
-                    tokio::time::sleep(Duration::from_millis(10)).await;
+                    tokio::time::sleep(Duration::from_millis(2)).await;
                 }
                 producer
             }));
