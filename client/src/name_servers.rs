@@ -139,9 +139,7 @@ mod tests {
         .unwrap()
         .spawn();
         let live = server.local_addr().to_string();
-        let probe = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let dead = probe.local_addr().unwrap().to_string();
-        drop(probe);
+        let dead = minimq_testkit::ports::unused_address().to_string();
         let servers = NameServers::new(&format!("{dead};{live}"));
         let remoting = Remoting::new(ClientConfig::default()).unwrap();
         for _ in 0..2 {

@@ -1,5 +1,6 @@
 //! Ports for programs that are told theirs.
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use tokio::net::TcpSocket;
@@ -27,6 +28,11 @@ pub fn free(count: u16) -> u16 {
 /// A port for a broker, which also listens two ports below its own and one above.
 pub fn for_broker() -> u16 {
     free(4) + 2
+}
+
+/// An address that refuses connections. The port of a closed listener would not do: another test's server may get it next.
+pub fn unused_address() -> SocketAddr {
+    ([127, 0, 0, 1], free(1)).into()
 }
 
 /// Does not listen: a process that another test is starting has a copy of the socket for a moment, which would block the port.

@@ -1,7 +1,5 @@
 //! Commands about brokers and clusters: lists, figures, settings, permissions, clean-up, and a broker that does not answer.
 
-use std::net::TcpListener;
-
 use serde_json::json;
 
 use super::support::{Lab, WAIT, rows};
@@ -170,10 +168,7 @@ fn cleaning_runs_at_one_broker_a_cluster_or_everywhere() {
 fn a_failure_of_one_of_two_brokers_is_reported_with_status_4() {
     let lab = Lab::start(&[], 1);
     // A second broker is registered, but does not run.
-    let free = TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let free = minimq_testkit::ports::unused_address();
     super::support::register_ghost(&lab, "broker-z", &free.to_string());
     WAIT.until("both listed", || {
         (rows(&lab.line("clusterList --timeout 2").out).len() == 2).then_some(())

@@ -166,10 +166,7 @@ fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
         members
     });
     // A broker that is registered, but does not run.
-    let free = std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let free = minimq_testkit::ports::unused_address();
     super::support::register_ghost(&lab, "broker-z", &free.to_string());
     let found = WAIT.until("all findings", || {
         let found = kinds(&lab);

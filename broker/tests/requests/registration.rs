@@ -154,15 +154,14 @@ async fn name_servers_are_notified_of_start_changes_and_stop() {
     let handles: Vec<ServerHandle> = servers.iter().map(NameServer::start).collect();
     // One name server never answers, and another one does not run. The broker still registers at the others.
     let hangs = TcpListener::bind("127.0.0.1:0").unwrap();
-    let gone = TcpListener::bind("127.0.0.1:0").unwrap();
+    let gone = minimq_testkit::ports::unused_address();
     let list = format!(
         "namesrvAddr={};{};{};{}",
         handles[0].local_addr(),
         hangs.local_addr().unwrap(),
-        gone.local_addr().unwrap(),
+        gone,
         handles[1].local_addr()
     );
-    drop(gone);
     let broker = Harness::start(&[&list]).await;
     for server in &servers {
         let mut codes = server.codes();

@@ -307,10 +307,7 @@ async fn without_a_filter_the_pull_waits_a_second_and_says_upload_first() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn before_the_first_registration_pulls_are_refused_and_uploads_taken() {
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let nobody = minimq_testkit::ports::unused_address();
     let server = FilterServer::start(&config(&nobody.to_string(), &[])).unwrap();
     let member = Member::new(server.local_addr(), "CG", "T");
     member.uploaded(SEQUENCE_ID).await;
