@@ -130,8 +130,13 @@ pub(crate) fn each_recording(ending: &str, check: impl AsyncFn(&Path) + Sync) {
     });
 }
 
-fn each_store(check: impl AsyncFn(&Path) + Sync) {
-    each_recording(".tar.gz", async |folder| check(&folder.join("data")).await);
+/// Checks the stores in turn. Each has a log of 64 MiB, and writing them all at once would stall the syncs of other tests.
+fn each_store(check: impl AsyncFn(&Path)) {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    for file in kept(".tar.gz") {
+        println!("{}", file.display());
+        runtime.block_on(check(&unpack(&file).path().join("data")));
+    }
 }
 
 pub(crate) fn read_notes(folder: &Path) -> Value {

@@ -5,6 +5,7 @@
 //! | the settings of a role: loopback, a free port, a folder | [`Keys`] |
 //! | a role in the test's process, whose state the test reads | [`LocalBroker`], [`name_server`] |
 //! | a role as a process, which can be killed | [`Program`] |
+//! | files whose syncs must not wait for the disk | [`folder_in_memory`] |
 //! | waiting for a condition | [`wait`] |
 //! | a port that stays free while its role is down | [`ports`] |
 //! | a test that measures or changes the whole process | [`alone`] |
@@ -14,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 pub mod alone;
+mod folder;
 mod keys;
 mod local;
 pub mod ports;
@@ -22,6 +24,7 @@ mod random;
 mod skip;
 pub mod wait;
 
+pub use folder::folder_in_memory;
 pub use keys::{Keys, ON_A_FULL_DISK};
 pub use local::{LocalBroker, name_server, name_server_with_silence};
 pub use program::Program;

@@ -197,7 +197,8 @@ async fn a_consumer_finds_the_new_master_without_a_periodic_refresh() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_producer_with_the_old_route_loses_no_send_to_a_handover() {
-    let folder = tempfile::tempdir().unwrap();
+    // A send is held for 2.5 s. On a disk that other tests keep busy, the syncs of a handover can take longer.
+    let folder = minimq_testkit::folder_in_memory();
     let (_servers, addresses) = quick_name_servers(folder.path());
     let (_client, brokers) = elected_set(
         folder.path(),

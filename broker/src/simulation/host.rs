@@ -78,13 +78,6 @@ struct Process {
     timers_busy_since: Option<Instant>,
 }
 
-fn new_folder() -> TempDir {
-    // Syncs cost nothing in memory.
-    tempfile::tempdir_in("/dev/shm")
-        .or_else(|_| tempfile::tempdir())
-        .unwrap()
-}
-
 /// A task that panics must fail the run, though the runtime catches it.
 fn check_for_panic(runtime: &Runtime, task: &mut JoinHandle<()>) {
     if let Err(error) = runtime.block_on(task) {
@@ -99,7 +92,7 @@ impl Host {
             id,
             network,
             model,
-            folder: new_folder(),
+            folder: minimq_testkit::folder_in_memory(),
             disk: internal::disk_without_threads(),
             clock,
             time,
@@ -291,7 +284,7 @@ impl Host {
     pub(super) fn replace_by_empty(&mut self) {
         self.end_process();
         self.disk = internal::disk_without_threads();
-        self.folder = new_folder();
+        self.folder = minimq_testkit::folder_in_memory();
     }
 }
 

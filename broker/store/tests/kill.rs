@@ -142,7 +142,8 @@ fn acknowledged_messages_survive_two_hundred_kills_under_load() {
     let mut random = 0x9E37_79B9_7F4A_7C15_u64;
     let mut total = 0;
     for first in (0..KILLS).step_by(KILLS_A_STORE as usize) {
-        let folder = folder();
+        // The data of a killed process is in the page cache on any disk. A disk in memory makes 200 starts fast.
+        let folder = minimq_testkit::folder_in_memory();
         let mut all = BTreeMap::new();
         for round in first..first + KILLS_A_STORE {
             random = random
@@ -159,13 +160,6 @@ fn acknowledged_messages_survive_two_hundred_kills_under_load() {
         }
     }
     println!("{total} messages acknowledged");
-}
-
-/// The data of a killed process is in the page cache on any disk. A disk in memory makes 200 starts fast.
-fn folder() -> tempfile::TempDir {
-    tempfile::tempdir_in("/dev/shm")
-        .or_else(|_| tempfile::tempdir())
-        .unwrap()
 }
 
 /// Opens the store of the killed process and checks it.
