@@ -98,7 +98,7 @@ async fn two_masters_with_one_name_report_each_other_until_one_is_gone() {
         })
         .await;
     }
-    let _ports = second.lose().await;
+    second.stop().await;
     until_async("all is well again", async || {
         trouble(&first).await.is_none()
     })

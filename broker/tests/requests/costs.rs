@@ -268,7 +268,7 @@ async fn a_new_master_counts_the_locks_and_deliveries_of_the_old_one() {
     assert_eq!(records(&master.call(receive("R")).await).len(), 2);
     done(&master, lock("G", "c", queues("T", 0..2))).await;
     has_all(&slave, &master).await;
-    let _ports = master.lose().await;
+    master.stop().await;
     assert_eq!(elect(&slave, false).await.code, 0);
     refused(&slave, lock("H", "c", queues("T", 0..1)), "maxQueueLocks").await;
     refused(&slave, receive("S"), "maxInFlight").await;

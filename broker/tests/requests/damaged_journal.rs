@@ -97,7 +97,7 @@ async fn a_slave_without_a_sound_peer_serves_nothing_and_cannot_be_promoted_unti
     fill(&master).await;
     has_all(&slave, &master).await;
     let store_of_master = master.copy_of_store();
-    let _ports = master.lose().await;
+    master.stop().await;
     let damage = |config: &Path| change_log(config, |log| log[record.start as usize + 120] ^= 1);
     let slave = slave.restart_after(damage).await.restart().await;
 

@@ -512,7 +512,7 @@ async fn a_new_master_knows_what_its_predecessor_has_stored() {
         RefusalKind::of(&send(&slave, &keyed("B", "last")).await),
         Some(RefusalKind::NotMaster)
     );
-    let _ports = master.lose().await;
+    master.stop().await;
     let elected = elect(&slave, true).await;
     assert_eq!(elected.code, 0, "{elected:?}");
     repeats(&slave, &keyed("B", "last"), &last).await;

@@ -257,7 +257,7 @@ async fn a_new_slave_has_the_same_floors_and_moves_them_when_it_is_master() {
     assert_eq!(behind.ext.get("nextBeginOffset"), Some("2"));
     assert!(slave.call(purge("T")).await.remark().contains("master"));
 
-    let _ports = master.lose().await;
+    master.stop().await;
     assert_eq!(elect(&slave, true).await.code, 0);
     assert_eq!(kept(&slave, 0).await, 2..3);
     time.manual.set_ms(time.start + 4 * HOUR);

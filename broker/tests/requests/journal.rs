@@ -429,7 +429,7 @@ async fn a_slave_keeps_the_tables_of_its_master_when_its_file_was_edited() {
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
     master.create_topic("Before", 1).await;
     until_async("the topic", async || slave.broker.topics.contains("Before")).await;
-    let _ports = master.lose().await;
+    master.stop().await;
     let rename = |config: &std::path::Path| {
         let text = std::fs::read_to_string(config.join("topics.json")).unwrap();
         std::fs::write(config.join("topics.json"), text.replace("Before", "Edited")).unwrap();

@@ -122,7 +122,7 @@ async fn a_new_slave_needs_only_the_log_and_has_every_change_as_master() {
         )
     };
     let acknowledged = tables(&master);
-    let _ports = master.lose().await;
+    master.stop().await;
 
     assert_eq!(elect(&slave, false).await.code, 0);
     assert_eq!(tables(&slave), acknowledged);
@@ -213,7 +213,7 @@ async fn a_consumer_that_read_lost_messages_gets_the_new_ones_at_their_offsets()
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
     master.send("T", &[], "copied").await;
     has_all(&slave, &master).await;
-    let _ports = master.lose().await;
+    master.stop().await;
     assert_eq!(elect(&slave, false).await.code, 0);
     for _ in 0..4 {
         slave.send("T", &[], "new").await;

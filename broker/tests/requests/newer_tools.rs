@@ -371,7 +371,7 @@ async fn attributes_and_group_settings_survive_a_crash_a_failover_and_an_edited_
 
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
     has_all(&slave, &master).await;
-    let _ports = master.lose().await;
+    master.stop().await;
     assert_eq!(elect(&slave, false).await.code, 0);
     has_both(&slave).await;
 

@@ -43,7 +43,7 @@ async fn new_slave_takes_over(master: Harness, name_server: &str, restarts: bool
     if restarts {
         slave = slave.restart().await;
     }
-    let _ports = master.lose().await;
+    master.stop().await;
     let elected = elect(&slave, true).await;
     assert_eq!(elected.code, 0, "{}", elected.remark());
     slave

@@ -56,7 +56,7 @@ async fn a_slave_replaces_a_lost_master_and_continues_its_work() {
     has_all(&slave, &master).await;
     // What a consumer says on its connection is known as long as that lasts.
     slave.register_consumer("G", "T", ("TAG", "*"), 1).await;
-    let _ports = master.lose().await;
+    master.stop().await;
 
     let elected = elect(&slave, false).await;
     assert_eq!(elected.code, 0, "{}", elected.remark());
@@ -107,7 +107,7 @@ async fn a_slave_that_has_shown_everything_shows_new_messages_as_master() {
         texts(&slave, "T").await == ["old"]
     })
     .await;
-    let _ports = master.lose().await;
+    master.stop().await;
 
     assert_eq!(elect(&slave, false).await.code, 0);
     let sent = slave.call(send_request("T", &[], "new")).await;
@@ -159,7 +159,7 @@ async fn a_slave_delivers_a_delayed_message_whose_delivery_it_has_not_copied() {
         texts(&master, "T").await == ["later"]
     })
     .await;
-    let _ports = master.lose().await;
+    master.stop().await;
 
     assert_eq!(elect(&slave, true).await.code, 0);
     until_async("the delayed message", async || {
@@ -260,7 +260,7 @@ async fn a_new_topic_is_found_though_its_messages_were_not_shown_yet() {
     assert_eq!(sent.code, response::FLUSH_SLAVE_TIMEOUT);
     has_all(&slave, &master).await;
     assert!(slave.broker.store.queues().of_topic("NEW").is_empty());
-    let _ports = master.lose().await;
+    master.stop().await;
 
     let elected = elect(&slave, true).await;
     assert_eq!(elected.code, 0, "{}", elected.remark());
@@ -278,7 +278,7 @@ async fn the_topic_of_an_open_transaction_is_kept() {
     let half = [("TRAN_MSG", "true"), ("PGROUP", "P")];
     master.send("NEW", &half, "open").await;
     has_all(&slave, &master).await;
-    let _ports = master.lose().await;
+    master.stop().await;
 
     assert_eq!(elect(&slave, true).await.code, 0);
     until_async("the topic", async || slave.broker.topics.contains("NEW")).await;
@@ -325,7 +325,7 @@ async fn a_slave_that_restarted_without_its_master_knows_whom_it_replaces() {
     master.create_topic("T", 1).await;
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
     until_async("the tables", async || slave.broker.topics.contains("T")).await;
-    let _ports = master.lose().await;
+    master.stop().await;
     *names.master.lock().unwrap() = None;
 
     let slave = slave.restart().await;

@@ -96,7 +96,7 @@ async fn a_slave_without_its_master_keeps_commits_that_go_forward_within_the_que
     let (_server, name_server) = NameServer::default().start();
     let commits = [("Back", 1, 5), ("Forward", 7, 7), ("Beyond", 20, 9)];
     let (master, slave) = pair(&name_server, &commits.map(|(group, ..)| group)).await;
-    let _ports = master.lose().await;
+    master.stop().await;
     until_async("the loss", async || slave.broker.master.trouble().is_some()).await;
     for (group, to, kept) in commits {
         assert_eq!(commit_one_way(&slave, group, to).await, kept, "{group}");
@@ -115,7 +115,7 @@ async fn a_slave_does_not_turn_a_stored_offset_beyond_the_end_into_the_end() {
     let (master, slave) = pair(&name_server, &["G"]).await;
     assert_eq!(master.call(commit("G", "T", 1000)).await.code, 0);
     until_async("the offset", async || offset(&slave, "G").await == 1000).await;
-    let _ports = master.lose().await;
+    master.stop().await;
     until_async("the loss", async || slave.broker.master.trouble().is_some()).await;
     commit_one_way(&slave, "G", 1000).await;
     // As a new master corrects it before it adopts what was committed here.
@@ -130,7 +130,7 @@ async fn a_slave_forgets_commits_when_its_master_returns() {
     let (_server, name_server) = NameServer::default().start();
     let (master, slave) = pair(&name_server, &["G"]).await;
     let store = master.copy_of_store();
-    let _ports = master.lose().await;
+    master.stop().await;
     until_async("the loss", async || slave.broker.master.trouble().is_some()).await;
     assert_eq!(commit_one_way(&slave, "G", 7).await, 7);
     let master = Harness::start_in(store, &[&name_server]).await;

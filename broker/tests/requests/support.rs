@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use minimq_broker::{Broker, Environment, Timings};
+use minimq_broker::{Broker, BrokerConfig, Environment, Timings};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::body::{ConsumerData, HeartbeatData, KvTable, ProducerData, SubscriptionData};
 use minimq_protocol::code::{request, response};
@@ -14,7 +14,7 @@ use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::properties::PropertiesBuf;
 use minimq_protocol::{Command, acl_signature};
 use minimq_remoting::{Answers, Client, ClientConfig, ServerRequests};
-use minimq_testkit::{Keys, LocalBroker};
+use minimq_testkit::{Keys, LocalBroker, ports};
 
 /// How long an answer may take.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -119,7 +119,13 @@ impl Harness {
     }
 
     async fn open(folder: Arc<TemporaryFolder>, mut local: LocalBroker) -> Self {
+        // Peers go on calling a broker that has stopped. The system could give its port to another test, and `ports` never does.
+        let keys = local.keys.clone();
+        if keys.config::<BrokerConfig>().get().server.listen_port == 0 {
+            local.keys = local.keys.set("listenPort", ports::for_broker());
+        }
         local.open().await;
+        local.keys = keys;
         let (client, received) = new_client();
         Self {
             broker: local.state().clone(),
@@ -141,14 +147,6 @@ impl Harness {
         drop(self.broker);
         self.local.stop().await;
         self.local
-    }
-
-    /// Stops the broker and keeps its ports. Its slaves go on calling them, and must not reach the broker of another test.
-    pub(crate) async fn lose(self) -> [tokio::net::TcpSocket; 2] {
-        let identity = self.broker.identity.clone();
-        self.stop().await;
-        [identity.address, identity.ha_address]
-            .map(|address| minimq_remoting::address::reserve(address.parse().unwrap()).unwrap())
     }
 
     pub(crate) async fn restart(self) -> Self {

@@ -546,7 +546,7 @@ async fn a_new_master_delivers_what_waits_and_nothing_else() {
         store.cleaner().wants_to_delete().get() > 0
     })
     .await;
-    let _ports = master.lose().await;
+    master.stop().await;
     assert_eq!(elect(&slave, false).await.code, 0);
     let slave = slave.restart_as(&["haMaxTimeSlaveNotCatchup=100"]).await;
     until_async("the second delivery", async || {
@@ -573,7 +573,7 @@ async fn a_new_master_whose_log_has_no_waiting_message_goes_on_with_their_number
         .broker(&[SLAVE[0], SLAVE[1], FILES, &name_server])
         .await;
     until_async("the copy", async || end(&slave) == end(&master)).await;
-    let _ports = master.lose().await;
+    master.stop().await;
     assert_eq!(elect(&slave, false).await.code, 0);
     timed(&slave, "timer", 10).await;
     slave.send("T", &[("DELAY", "1")], "level").await;

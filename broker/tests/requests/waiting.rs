@@ -204,7 +204,7 @@ async fn nothing_that_waits_reaches_a_later_topic_of_a_new_master() {
         done(&master, delete_topic(topic)).await;
     }
     has_all(&slave, &master).await;
-    let _ports = master.lose().await;
+    master.stop().await;
     assert_eq!(elect(&slave, false).await.code, 0);
     for topic in ["T", "Delayed", TX] {
         slave.create_topic(topic, 1).await;

@@ -27,7 +27,7 @@ async fn a_new_member_serves_the_archive_and_continues_its_queues() {
     assert_eq!(numbers(&master, "T").await, [0, 1, 2]);
     let slave = site.broker(&[SLAVE[0], SLAVE[1], &name_server]).await;
     until_copied(&slave, &master).await;
-    let _ports = master.lose().await;
+    master.stop().await;
     assert_eq!(elect(&slave, true).await.code, 0);
     send(&slave, 3..5).await;
     leave_log(&slave).await;
@@ -46,7 +46,7 @@ async fn a_slave_holds_what_its_master_could_not_upload_and_uploads_it_after_a_f
     let slave = site.broker(&[SLAVE[0], SLAVE[1], &name_server]).await;
     until_copied(&slave, &master).await;
     until_held(&slave).await;
-    let _ports = master.lose().await;
+    master.stop().await;
     site.objects.set(Condition::Working);
     assert_eq!(elect(&slave, true).await.code, 0);
     leave_log(&slave).await;
@@ -68,7 +68,7 @@ async fn a_member_with_a_folder_of_its_own_says_so_and_keeps_its_log() {
     until_trouble(&slave, "shared by all members").await;
     until_held(&slave).await;
 
-    let _ports = master.lose().await;
+    master.stop().await;
     assert_eq!(elect(&slave, true).await.code, 0);
     assert!(elsewhere.objects.names().is_empty());
     done(&slave, Command::request(request::ADOPT_ARCHIVE)).await;

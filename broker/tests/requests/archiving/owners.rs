@@ -88,7 +88,7 @@ async fn neither_a_restored_broker_nor_its_successor_changes_the_live_archive() 
 
     let successor = site.broker(&[SLAVE[0], SLAVE[1], &name_server]).await;
     until_async("the copy", async || end(&successor) == end(&restored)).await;
-    let _ports = restored.lose().await;
+    restored.stop().await;
     assert_eq!(elect(&successor, true).await.code, 0);
     until_trouble(&successor, "restored from a backup").await;
     assert!(status(&successor).await.is_read_only);
