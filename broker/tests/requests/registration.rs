@@ -445,21 +445,9 @@ async fn name_servers_with_the_current_version_get_no_new_registration_unless_fo
     }
 }
 
-/// A free port whose second lower neighbour is free too.
-fn two_ports() -> u16 {
-    for _ in 0..1000 {
-        let main = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = main.local_addr().unwrap().port();
-        if port > 1026 && TcpListener::bind(("127.0.0.1", port - 2)).is_ok() {
-            return port;
-        }
-    }
-    panic!("no two free ports");
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_vip_port_serves_everything_but_pulls() {
-    let port = two_ports();
+    let port = minimq_testkit::ports::for_broker();
     let broker = Harness::start(&[&format!("listenPort={port}")]).await;
     let vip = format!("127.0.0.1:{}", port - 2);
     let call = async |command| broker.client.call(&vip, command, TIMEOUT).await.unwrap();
