@@ -498,8 +498,14 @@ async fn pulls_and_their_bytes_are_bounded_by_group_and_in_all() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn held_pulls_are_answered_when_the_server_stops() {
-    let broker =
-        FakeBroker::start(|pull| (pull.topic != "held").then(|| answer(19, 0, Vec::new())));
+    let (holds, is_held) = tokio::sync::watch::channel(false);
+    let broker = FakeBroker::start(move |pull| {
+        if pull.topic != "held" {
+            return Some(answer(19, 0, Vec::new()));
+        }
+        holds.send_replace(true);
+        None
+    });
     let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "A", "held");
     member.uploaded(SEQUENCE_ID).await;
@@ -511,8 +517,9 @@ async fn held_pulls_are_answered_when_the_server_stops() {
                 .await
         }
     });
-    WAIT.until_async("it is held", async || server.figures().pulls == 1)
+    WAIT.until_async("the broker holds it", async || *is_held.borrow())
         .await;
+    assert_eq!(server.figures().pulls, 1);
     server.stop(Duration::ZERO).await;
     let pulled = pulling.await.unwrap();
     assert_eq!((pulled.code, pulled.next()), (20, 5));
