@@ -171,8 +171,8 @@ impl Core {
     }
 
     /// Removes the client's namespace from a name.
-    pub(crate) fn unwrap<'a>(&self, name: &'a str) -> std::borrow::Cow<'a, str> {
-        self.settings.unwrap(name)
+    pub(crate) fn strip_namespace<'a>(&self, name: &'a str) -> std::borrow::Cow<'a, str> {
+        self.settings.strip_namespace(name)
     }
 
     pub(crate) fn check_open(&self) -> Result<()> {

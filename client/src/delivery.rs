@@ -41,7 +41,7 @@ impl Recipient {
     pub(crate) fn new(settings: &Settings, group: &str) -> Arc<Self> {
         Arc::new(Self {
             namespace: settings.namespace.clone(),
-            group: settings.unwrap(group).into_owned(),
+            group: settings.strip_namespace(group).into_owned(),
         })
     }
 }
@@ -67,7 +67,9 @@ impl Delivery {
             .starts_with(names::RETRY_PREFIX)
             .then(|| view.properties().get(name::RETRY_TOPIC))
             .flatten();
-        let topic = settings.unwrap(retried.unwrap_or(view.topic())).into();
+        let topic = settings
+            .strip_namespace(retried.unwrap_or(view.topic()))
+            .into();
         let queue = match queue {
             Some(queue) => queue.clone(),
             None => Arc::new(MessageQueue::new(view.topic(), "", view.queue_id())),

@@ -58,6 +58,7 @@ mod json;
 mod lookup;
 mod message;
 mod name_servers;
+mod panics;
 mod process_queue;
 mod producer;
 mod queue_offsets;

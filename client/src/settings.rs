@@ -46,7 +46,7 @@ impl Settings {
     }
 
     /// Removes the client's namespace from a name.
-    pub(crate) fn unwrap<'a>(&self, name: &'a str) -> Cow<'a, str> {
+    pub(crate) fn strip_namespace<'a>(&self, name: &'a str) -> Cow<'a, str> {
         name::without_namespace(name, &self.namespace)
     }
 }

@@ -80,7 +80,7 @@ impl Tracer {
             },
             COUNT.fetch_add(1, Ordering::Relaxed),
         );
-        let plain = core.unwrap(group).replace('%', "-");
+        let plain = core.strip_namespace(group).replace('%', "-");
         let producer = ProducerBuilder::new(
             core.clone(),
             format!("{TRACE_GROUP_PREFIX}{plain}-{kind}-{count}"),

@@ -370,7 +370,9 @@ impl Engine {
         };
         tracing::info!(group = self.group, %topic, queues = now.len(), "assigned queues changed");
         if let Some(callback) = &self.settings.on_assignment {
-            callback(&self.core.unwrap(topic), &now);
+            _ = crate::panics::contain("on_assignment", || {
+                callback(&self.core.strip_namespace(topic), &now)
+            });
         }
     }
 }

@@ -20,6 +20,7 @@ use super::watched::Watched;
 use crate::Delivery;
 use crate::clock::now_ms;
 use crate::hooks::HandlerEnd;
+use crate::panics::panic_text;
 
 /// If a failed message could not be sent back, its handler is called again after this time.
 const RETRY_HERE: Duration = Duration::from_secs(5);
@@ -208,12 +209,6 @@ async fn run(handler: &Handler, deliveries: Vec<Delivery>) -> Result<Outcomes, S
         .catch_unwind()
         .await
         .map_err(|panic| panic_text(&*panic))
-}
-
-pub(super) fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "a panic without text".to_owned())
 }
 
 /// Marks consumed messages as finished and sends back the others.

@@ -11,7 +11,6 @@ use minimq_protocol::body::{ConsumeMessageDirectlyResult, ConsumeMessageResult};
 use tokio::time::Instant;
 use tracing::Instrument;
 
-use super::concurrent::panic_text;
 use super::engine::{Engine, OrderedHandler};
 use super::outcome::OrderedOutcome;
 use super::queue::AssignedQueue;
@@ -19,6 +18,7 @@ use super::watched::Watched;
 use crate::Delivery;
 use crate::clock::now_ms;
 use crate::hooks::HandlerEnd;
+use crate::panics::panic_text;
 
 /// How often to check a queue whose lock has expired.
 const WAIT_FOR_LOCK: Duration = Duration::from_millis(100);

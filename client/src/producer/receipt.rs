@@ -128,7 +128,7 @@ impl SendReceipt {
             id: unique_keys.to_owned(),
             offset_id: header.msg_id.to_owned(),
             queue: MessageQueue {
-                topic: settings.unwrap(&queue.topic).into_owned(),
+                topic: settings.strip_namespace(&queue.topic).into_owned(),
                 broker_name: queue.broker_name.clone(),
                 queue_id: header.queue_id,
             },
