@@ -17,6 +17,16 @@ use crate::state::{Change, QueueLocks};
 /// A queue that this broker does not have is locked only while less than this fraction of `maxQueueLocks` is in use.
 const UNKNOWN_PART: usize = 100;
 
+/// When a client gets a lock that another client holds.
+pub(crate) enum Takeover {
+    AfterExpiry,
+    /// Also if the holder is not among these client ids. It may have lost only its connection and still run a handler, so ordered
+    /// consumers do not ask for this.
+    FromFormerMembers {
+        members: HashSet<String>,
+    },
+}
+
 /// Grants and frees locks on queues.
 pub(crate) struct Locking {
     pub(crate) config: Arc<Config<BrokerConfig>>,
@@ -32,6 +42,7 @@ impl Locking {
     pub(crate) fn lock(
         &self,
         mut body: LockBatchBody,
+        takeover: &Takeover,
     ) -> Result<(PendingChange, Vec<MessageQueue>), Refusal> {
         self.check_names(&body)?;
         remove_duplicates(&mut body.mq_set);
@@ -40,7 +51,13 @@ impl Locking {
         let client = &body.client_id;
         let mut writer = self.log.journal.writer()?;
         let at_ms = self.clock.now_ms();
-        let mut new = self.locks.free_for(group, client, &body.mq_set, at_ms);
+        let has_left = |holder: &str| match takeover {
+            Takeover::AfterExpiry => false,
+            Takeover::FromFormerMembers { members } => !members.contains(holder),
+        };
+        let mut new = self
+            .locks
+            .free_for(group, client, &body.mq_set, at_ms, has_left);
         // An elected master that has lost its slaves must not even renew: another one may be granting the same queues.
         if !new.is_empty() || self.config.get().store.enable_controller_mode {
             self.log.refuse_changes()?;

@@ -16,4 +16,4 @@ pub(crate) mod pull;
 pub(crate) mod receive;
 pub(crate) mod retries;
 
-pub(crate) use locks::Locking;
+pub(crate) use locks::{Locking, Takeover};

@@ -2,8 +2,10 @@
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{LockBatchBody, LockBatchResponseBody};
+use minimq_protocol::header::FROM_FORMER_MEMBERS;
 
 use crate::base::Refusal;
+use crate::consume::Takeover;
 use crate::services::Broker;
 
 use super::context::{PendingResponse, RequestContext, success};
@@ -41,11 +43,20 @@ pub(crate) fn unlock(cx: &mut RequestContext<'_, '_>, request: &Command) {
 }
 
 fn locked(broker: &Broker, request: &Command) -> Result<PendingResponse, Refusal> {
-    let (change, lock_ok_mq_set) = broker.locking.lock(read_body(request)?)?;
-    let answer = LockBatchResponseBody { lock_ok_mq_set };
+    let body = read_body(request)?;
+    let mut answer = success(request);
+    let mut takeover = Takeover::AfterExpiry;
+    if request.ext.contains(FROM_FORMER_MEMBERS) {
+        let members = broker.clients.members_of(&body.consumer_group).into_iter();
+        let members = members.map(|member| member.client_id.to_string()).collect();
+        takeover = Takeover::FromFormerMembers { members };
+        answer = answer.with_ext(FROM_FORMER_MEMBERS, "true");
+    }
+    let (change, lock_ok_mq_set) = broker.locking.lock(body, &takeover)?;
+    let granted = LockBatchResponseBody { lock_ok_mq_set };
     Ok(PendingResponse::after(
         change,
-        success(request).with_body(answer.to_wire()),
+        answer.with_body(granted.to_wire()),
     ))
 }
 

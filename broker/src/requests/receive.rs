@@ -9,7 +9,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::BatchAckRequest;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
-    AckMessageRequest, ChangeInvisibleTimeRequest, EXISTING_GROUP, LAST_ERROR,
+    AckMessageRequest, BEGIN_ONLY, ChangeInvisibleTimeRequest, EXISTING_GROUP, LAST_ERROR,
     LONGEST_INVISIBLE_MS, MOST_RECEIVED, PopMessageRequest, PopMessageResponse, ReceiptHandle,
     STALE,
 };
@@ -66,15 +66,20 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) {
                         .catalog
                         .check_group_exists(header.consumer_group)?;
                 }
+                let count = within(
+                    "maxMsgNums",
+                    header.max_msg_nums.into(),
+                    1,
+                    MOST_RECEIVED.into(),
+                )?;
                 let wanted = ReceiveRequest {
                     rights: cx.rights.clone(),
                     queue_id: (header.queue_id >= 0).then_some(header.queue_id),
-                    count: within(
-                        "maxMsgNums",
-                        header.max_msg_nums.into(),
-                        1,
-                        MOST_RECEIVED.into(),
-                    )? as usize,
+                    count: if request.ext.contains(BEGIN_ONLY) {
+                        0
+                    } else {
+                        count as usize
+                    },
                     invisible_ms: within(
                         "invisibleTime",
                         header.invisible_time,

@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
+use crate::consume::Takeover;
 use crate::consume::filters::{Evaluation, EvaluationError, FilterRunner};
 use crate::consume::pull::PullRequest;
 use crate::consume::receive::{
@@ -383,7 +384,7 @@ fn lock(mut client: Client) -> Request {
             let _ = client.broker.locking.unlock(body);
             return;
         }
-        let Ok((change, granted)) = client.broker.locking.lock(body) else {
+        let Ok((change, granted)) = client.broker.locking.lock(body, &Takeover::AfterExpiry) else {
             return;
         };
         if granted.is_empty() || change.wait(&client.broker.log).await.is_err() {

@@ -44,19 +44,23 @@ impl QueueLocks {
             .is_some_and(|locks| locks.contains_key(queue))
     }
 
-    /// Those of the queues that the client does not hold, and may lock.
+    /// Those of the queues that the client does not hold, and may lock. A holder that `has_left` loses its locks early.
     pub(crate) fn free_for(
         &self,
         group: &str,
         client_id: &str,
         queues: &[MessageQueue],
         now_ms: i64,
+        has_left: impl Fn(&str) -> bool,
     ) -> Vec<MessageQueue> {
         let groups = self.groups.lock();
         let locks = groups.get(group);
         let is_free = |queue: &&MessageQueue| {
             let lock = locks.and_then(|locks| locks.get(*queue));
-            lock.is_none_or(|lock| lock.client_id != client_id && lock.is_expired(now_ms))
+            lock.is_none_or(|lock| {
+                lock.client_id != client_id
+                    && (lock.is_expired(now_ms) || has_left(&lock.client_id))
+            })
         };
         queues.iter().filter(is_free).cloned().collect()
     }

@@ -52,3 +52,8 @@ pub const TRANSACTION_UNKNOWN: i32 = 0;
 pub const TRANSACTION_COMMIT: i32 = 8;
 /// `commitOrRollback`: discard the message.
 pub const TRANSACTION_ROLLBACK: i32 = 12;
+
+/// An ext field of mini-MQ in a request for locks: the client also gets the locks whose holders are no members of the group any
+/// more. A broker that knows the field repeats it in its answer.
+#[doc(hidden)]
+pub const FROM_FORMER_MEMBERS: &str = "fromFormerMembers";

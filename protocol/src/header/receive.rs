@@ -14,6 +14,9 @@ pub const MOST_RECEIVED: i32 = 32;
 pub const LONGEST_INVISIBLE_MS: i64 = 12 * 3_600_000;
 /// In an answer of mini-MQ: how many of the handles belong to an earlier delivery, or to none.
 pub const STALE: &str = "stale";
+/// An ext field of mini-MQ in a receive: the broker checks the request and stores where a new group begins, but hands out no message.
+#[doc(hidden)]
+pub const BEGIN_ONLY: &str = "beginOnly";
 
 header! {
     /// Code 200050.

@@ -43,6 +43,7 @@ pub(crate) struct ReceiveRequest {
     pub(crate) rights: Rights,
     /// `None`: all queues.
     pub(crate) queue_id: Option<i32>,
+    /// 0: the request only stores where a new group begins.
     pub(crate) count: usize,
     pub(crate) invisible_ms: i64,
     pub(crate) from_beginning: bool,

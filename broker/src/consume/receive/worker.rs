@@ -465,11 +465,11 @@ impl GroupWorker {
                 continue;
             }
             let account = request.rights.caller().map(Caller::name);
-            let grant = match self
-                .receives
-                .quotas
-                .grant(&self.group, account, request.count)
-            {
+            let granted = match request.count {
+                0 => Ok(None),
+                count => self.receives.quotas.grant(&self.group, account, count),
+            };
+            let grant = match granted {
                 Ok(grant) => grant,
                 Err(exceeded) => {
                     exceeded.count_limited();
@@ -492,6 +492,8 @@ impl GroupWorker {
                 .take(&waiter.request, connection, grant, empty.is_empty())
                 .await
             {
+                // It has not looked for messages, so the other waiters may still find some.
+                Ok(batch) if waiter.request.count == 0 => waiter.answer(Ok(&batch)),
                 Ok(batch) if batch.records.is_empty() => {
                     has_more |= batch.has_more;
                     empty.insert(waiter.request.queue_id);
