@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::Command;
+use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::response;
 use minimq_protocol::name::ClientNameError;
 use minimq_protocol::refusal::{self, RefusalKind};
@@ -218,6 +219,54 @@ pub enum Error {
         /// The system's reason.
         source: Arc<std::io::Error>,
     },
+    /// An offset was not stored, so messages that were processed will be delivered again.
+    #[error(
+        "offset {offset} of {queue} was not stored, so messages will be delivered again: {source}"
+    )]
+    CommitLost {
+        /// The queue.
+        queue: MessageQueue,
+        /// The offset that should have been stored.
+        offset: i64,
+        /// Why it was not.
+        source: Box<Error>,
+    },
+    /// This consumer no longer owns the queue.
+    #[error("this consumer no longer owns {queue}")]
+    NotOwner {
+        /// The queue.
+        queue: MessageQueue,
+    },
+    /// Another member of the group holds the lock of a queue.
+    #[error(
+        "another member holds the lock of {queue}: it is finishing its handlers, or it has crashed and the lock expires within 60 s"
+    )]
+    QueueLocked {
+        /// The queue.
+        queue: MessageQueue,
+    },
+    /// A queue stops at a message that this client cannot read.
+    #[error(
+        "{queue} stops at offset {offset}, whose message cannot be read: {reason}; raise max_plain_body, build with the feature of its compression, or pass it with seek or `mqadmin skipMessage`"
+    )]
+    Unreadable {
+        /// The queue.
+        queue: MessageQueue,
+        /// The message's offset.
+        offset: i64,
+        /// Why it cannot be read.
+        reason: String,
+    },
+    /// A queue does not advance, because it waits for one message.
+    #[error("{queue} waits for the message at offset {offset}: {reason}")]
+    Stalled {
+        /// The queue.
+        queue: MessageQueue,
+        /// The message's offset.
+        offset: i64,
+        /// What holds it up.
+        reason: String,
+    },
 }
 
 /// Servers keep RocketMQ's remarks word for word for its clients. Our users find their remedies on another page than its FAQ.
@@ -243,7 +292,7 @@ impl Error {
     }
 
     /// Whether the same call may succeed later. If a send is repeated, the message may be stored twice unless
-    /// [`never_sent`](Self::never_sent) is true.
+    /// [`never_sent`](Self::never_sent) is true. Wrong credentials and missing rights are not retryable.
     pub fn is_retryable(&self) -> bool {
         match self {
             Error::NameServers { .. }
@@ -254,7 +303,10 @@ impl Error {
             | Error::NoFilterServer { .. }
             | Error::ReceiveLimit { .. }
             | Error::Call(_)
+            | Error::QueueLocked { .. }
+            | Error::Stalled { .. }
             | Error::Timeout { .. } => true,
+            Error::Refused { .. } if self.is_access_failure() => false,
             Error::Refused { code, .. } => matches!(
                 *code,
                 response::SYSTEM_ERROR
@@ -280,7 +332,9 @@ impl Error {
     pub fn never_sent(&self) -> bool {
         match self {
             Error::Call(error) => error.never_sent(),
-            Error::SendFailed { source, .. } => source.never_sent(),
+            Error::SendFailed { source, .. } | Error::CommitLost { source, .. } => {
+                source.never_sent()
+            }
             Error::Refused { .. } | Error::BadAnswer { .. } | Error::Timeout { .. } => false,
             _ => true,
         }
@@ -293,7 +347,7 @@ impl Error {
             Error::TopicNotFound { .. } | Error::GroupNotFound { .. } => {
                 Some(response::TOPIC_NOT_EXIST)
             }
-            Error::SendFailed { source, .. } => source.code(),
+            Error::SendFailed { source, .. } | Error::CommitLost { source, .. } => source.code(),
             _ => None,
         }
     }
@@ -309,7 +363,9 @@ impl Error {
                     has_moved.then_some(RefusalKind::NotMaster)
                 }
             },
-            Error::SendFailed { source, .. } => source.refusal_kind(),
+            Error::SendFailed { source, .. } | Error::CommitLost { source, .. } => {
+                source.refusal_kind()
+            }
             _ => None,
         }
     }

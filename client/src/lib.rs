@@ -47,6 +47,7 @@ mod core;
 mod delivery;
 mod endpoint;
 mod error;
+mod error_kind;
 #[cfg(doc)]
 pub mod examples;
 mod features;
@@ -82,6 +83,7 @@ pub use consumer::{
 };
 pub use delivery::Delivery;
 pub use error::{Error, Result};
+pub use error_kind::ErrorKind;
 pub use figures::{ConsumerFigures, ProducerFigures};
 pub use filter::Filter;
 pub use message::Message;
