@@ -16,6 +16,24 @@
 //! If the crate is built as a `cdylib` for `wasm32-unknown-unknown`, the function is exported to the filter server
 //! (ABI 1). On other targets a test creates the [`Message`]. A filter must be a pure function of the message and its parameters: after a
 //! restart or a rebalance messages are filtered again, perhaps by another instance.
+//!
+//! # Errors
+//!
+//! A filter that cannot decide returns an error of any type that implements `Display`. Tools and servers show the
+//! first 1 KiB of its text, and a test gets the error itself.
+//!
+//! ```
+//! use minimq_filter_sdk::{Message, filter};
+//!
+//! #[filter]
+//! fn keep(message: &Message) -> Result<bool, Box<dyn std::error::Error>> {
+//!     let price = message.property("price").ok_or("the order has no price")?;
+//!     Ok(price.parse::<f64>()? >= 100.0)
+//! }
+//!
+//! let error = keep(&Message::new("Orders")).unwrap_err();
+//! assert_eq!(error.to_string(), "the order has no price");
+//! ```
 #![no_std]
 
 extern crate alloc;
@@ -26,6 +44,8 @@ use core::fmt;
 
 pub use minimq_filter_sdk_macros::{filter, init};
 
+#[doc(hidden)]
+pub mod internal;
 #[cfg(target_arch = "wasm32")]
 #[path = "guest.rs"]
 mod source;
@@ -65,6 +85,9 @@ impl Texts {
     }
 }
 
+/// The result for an error that has only a text. The codes of [`Error::Own`] count down from it.
+const NO_CODE: i32 = -100;
+
 /// Why a value is not available, or why the filter cannot decide.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Error {
@@ -76,7 +99,7 @@ pub enum Error {
     BodyNotDecodable,
     /// The filter server does not support this request.
     Unsupported,
-    /// The filter's own error, 1 to 1,000,000. The server reports it as a negative number.
+    /// The filter's own error, 1 to 1,000,000. The server shows `Own(7)` as "its own error 7".
     Own(u32),
 }
 
@@ -97,7 +120,18 @@ impl Error {
             Self::NotANumber => -3,
             Self::Unsupported => -4,
             Self::BodyNotDecodable => -5,
-            Self::Own(own) => -100 - own.clamp(1, 1_000_000) as i32,
+            Self::Own(own) => NO_CODE - own.clamp(1, 1_000_000) as i32,
+        }
+    }
+
+    /// Needs no formatting code, which would make every module larger.
+    fn summary(self) -> &'static str {
+        match self {
+            Self::Absent => "no such property or parameter",
+            Self::NotANumber => "the property or parameter is not a number",
+            Self::BodyNotDecodable => "the body does not decode",
+            Self::Unsupported => "the filter server does not know this question",
+            Self::Own(_) => "the filter's error",
         }
     }
 }
@@ -105,18 +139,15 @@ impl Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Absent => f.write_str("no such property"),
-            Self::NotANumber => f.write_str("the property is not a number"),
-            Self::BodyNotDecodable => f.write_str("the body does not decode"),
-            Self::Unsupported => f.write_str("the filter server does not know this question"),
-            Self::Own(own) => write!(f, "the filter's error {own}"),
+            Self::Own(own) => write!(f, "{} {own}", self.summary()),
+            _ => f.write_str(self.summary()),
         }
     }
 }
 
 impl core::error::Error for Error {}
 
-/// The result of a filter function.
+/// A result of a filter function that has a number. [`filter`] also accepts a `Result` with any `Display` error.
 pub trait Verdict {
     /// The number that the ABI defines: 1 keeps the message, 0 drops it, a negative one is an error.
     fn answer(self) -> i32;
@@ -132,7 +163,11 @@ impl Verdict for Result<bool, Error> {
     fn answer(self) -> i32 {
         match self {
             Ok(keep) => i32::from(keep),
-            Err(error) => error.code(),
+            Err(own @ Error::Own(_)) => own.code(),
+            Err(error) => {
+                source::report_error(error.summary());
+                error.code()
+            }
         }
     }
 }

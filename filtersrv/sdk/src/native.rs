@@ -169,6 +169,9 @@ impl Message {
     }
 }
 
+/// There is no server to tell: a test gets the error itself from the filter function.
+pub(crate) fn report_error(_text: &str) {}
+
 fn parsed<T: core::str::FromStr>(text: Option<String>) -> Result<T, Error> {
     let text = text.ok_or(Error::Absent)?;
     text.trim().parse().map_err(|_| Error::NotANumber)

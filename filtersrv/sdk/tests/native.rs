@@ -1,5 +1,8 @@
 //! A filter function under an ordinary test: what it sees of the message the test made.
 
+use std::fmt;
+
+use minimq_filter_sdk::internal::{DisplayResult, Returned};
 use minimq_filter_sdk::{Error, Level, Message, Verdict, filter, init};
 
 #[filter]
@@ -82,4 +85,24 @@ fn parameters_are_apart_from_properties() {
         (Ok(7), Ok(7.0))
     );
     assert!(message.parameter("price").is_none() && message.property("limit").is_none());
+}
+
+#[test]
+fn any_error_is_a_failure_and_those_of_the_sdk_keep_their_codes() {
+    let borrowed = String::from("no price");
+    assert_eq!(
+        Returned(Err::<bool, _>(borrowed.as_str())).into_code(),
+        -100
+    );
+    assert_eq!(Returned(Ok::<_, String>(true)).into_code(), 1);
+    assert_eq!(Returned(cheap(&Message::new("T"))).into_code(), -107);
+}
+
+#[test]
+fn a_long_error_is_not_formatted_to_its_end() {
+    let long = fmt::from_fn(|f| {
+        f.write_str(&"€".repeat(1000))?;
+        panic!("the formatting went on")
+    });
+    assert_eq!(Returned(Err::<bool, _>(long)).into_code(), -100);
 }

@@ -159,6 +159,10 @@ impl Template {
                     "sdk/src/native.rs",
                     include_str!("../../sdk/native.rs").into(),
                 ),
+                (
+                    "sdk/src/internal.rs",
+                    include_str!("../../sdk/internal.rs").into(),
+                ),
                 ("sdk/macros/Cargo.toml", versioned(MACROS_MANIFEST)),
                 (
                     "sdk/macros/src/lib.rs",

@@ -4,26 +4,23 @@
 
 use proc_macro::{TokenStream, TokenTree};
 
-/// Makes `fn NAME(message: &Message) -> bool` (or `-> Result<bool, Error>`) the module's filter.
+/// Makes `fn NAME(message: &Message) -> bool` the module's filter. The function may also return `Result<bool, E>`,
+/// where `E` is any type that implements `Display`.
 #[proc_macro_attribute]
 pub fn filter(_arguments: TokenStream, function: TokenStream) -> TokenStream {
     export(
         function,
         "filter",
-        "::minimq_filter_sdk::Verdict::answer(NAME(&::minimq_filter_sdk::Message::current()))",
+        "NAME(&::minimq_filter_sdk::Message::current())",
         "#[unsafe(export_name = \"minimq_filter_abi_1\")] extern \"C\" fn minimq_filter_marker() {}",
     )
 }
 
-/// Makes `fn NAME() -> Result<(), Error>` run once before the first message of each instance.
+/// Makes `fn NAME() -> Result<(), E>` run once before the first message of each instance. `E` is any type that
+/// implements `Display`.
 #[proc_macro_attribute]
 pub fn init(_arguments: TokenStream, function: TokenStream) -> TokenStream {
-    export(
-        function,
-        "init",
-        "::minimq_filter_sdk::Verdict::answer(NAME().map(|()| false))",
-        "",
-    )
+    export(function, "init", "NAME().map(|()| false)", "")
 }
 
 fn export(function: TokenStream, export: &str, call: &str, more: &str) -> TokenStream {
@@ -40,7 +37,11 @@ fn export(function: TokenStream, export: &str, call: &str, more: &str) -> TokenS
     let exports = format!(
         "#[cfg(target_arch = \"wasm32\")] const _: () = {{
             #[unsafe(export_name = \"{export}\")]
-            extern \"C\" fn minimq_filter_export() -> i32 {{ ::minimq_filter_sdk::report_panics(); {call} }}
+            extern \"C\" fn minimq_filter_export() -> i32 {{
+                use ::minimq_filter_sdk::internal::DisplayResult as _;
+                ::minimq_filter_sdk::report_panics();
+                ::minimq_filter_sdk::internal::Returned({call}).into_code()
+            }}
             {more}
         }};"
     );

@@ -1,0 +1,60 @@
+//! Not for users: what the code of `#[filter]` and `#[init]` calls. It may change in any release.
+
+use alloc::string::String;
+use core::fmt::{self, Write};
+
+use crate::{NO_CODE, Verdict, source};
+
+/// The filter server cuts the text of an error at this many bytes.
+const MAX_ERROR_TEXT: usize = 1024;
+
+/// What a filter function has returned.
+///
+/// One trait cannot cover both [`crate::Error`], which has codes, and every `Display` type. So `into_code` exists
+/// twice, and the compiler prefers the inherent method where it applies.
+#[derive(Debug)]
+pub struct Returned<T>(pub T);
+
+impl<T: Verdict> Returned<T> {
+    /// The number for the filter server.
+    pub fn into_code(self) -> i32 {
+        self.0.answer()
+    }
+}
+
+/// A result whose error has only a text.
+pub trait DisplayResult {
+    /// The number for the filter server, which also gets the text of an error.
+    fn into_code(self) -> i32;
+}
+
+impl<E: fmt::Display> DisplayResult for Returned<Result<bool, E>> {
+    fn into_code(self) -> i32 {
+        match self.0 {
+            Ok(keep) => keep.answer(),
+            Err(error) => {
+                let mut text = BoundedText(String::new());
+                // If formatting stops early, the start of the text is still of use.
+                let _ = write!(text, "{error}");
+                source::report_error(&text.0);
+                NO_CODE
+            }
+        }
+    }
+}
+
+/// Stops the formatting, so that an error that quotes a large body does not use up the filter's time. It takes one
+/// character more than the server shows, so that the server marks the text as cut.
+struct BoundedText(String);
+
+impl Write for BoundedText {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        for character in text.chars() {
+            if self.0.len() > MAX_ERROR_TEXT {
+                return Err(fmt::Error);
+            }
+            self.0.push(character);
+        }
+        Ok(())
+    }
+}
