@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use minimq_filter_engine::internal::reads_bodies;
-use minimq_filter_engine::{Deployment, Filter, FilterContext, FilterHash, Instance};
+use minimq_filter_engine::internal::{Explained, instantiate, reads_bodies};
+use minimq_filter_engine::{
+    Deployment, Filter, FilterContext, FilterHash, Instance, InstanceError,
+};
 use minimq_protocol::body::FilterStats;
 use parking_lot::Mutex;
 
@@ -103,7 +105,7 @@ impl ActiveFilter {
     pub(crate) fn instance<'s>(
         &self,
         slot: &'s mut Option<Instance>,
-    ) -> Result<&'s mut Instance, minimq_filter_engine::InstanceError> {
+    ) -> Result<&'s mut Instance, Explained<InstanceError>> {
         // Drop the old instance first, because it counts towards the limits for the new one.
         let old = slot.take().filter(|instance| !instance.is_spent());
         let instance = match old {
@@ -114,8 +116,7 @@ impl ActiveFilter {
                     group: self.key.group.clone(),
                     class_name: self.class_name.clone(),
                 };
-                self.filter
-                    .instantiate_in(context, self.deployment.clone())?
+                instantiate(&self.filter, context, self.deployment.clone())?
             }
         };
         Ok(slot.insert(instance))
@@ -275,6 +276,7 @@ impl ActiveFilter {
             state = figures.state,
             hash = figures.hash,
             users = figures.users,
+            last_error = figures.last_error,
             "filter"
         );
     }
@@ -409,7 +411,7 @@ mod tests {
                 failed: 1,
                 failed_at_end: 1,
                 nanos: vec![300; 8],
-                ..Counts::default()
+                error: Some("no price".to_owned()),
             });
             filter.log_news(3, now);
             let lines = String::from_utf8(std::mem::take(&mut *log.0.lock())).unwrap();
@@ -418,6 +420,7 @@ mod tests {
                 "received=8 matched=2 dropped=5 failed=1",
                 "p50_ns=3",
                 "p99_ns=3",
+                "last_error=\"no price\"",
                 "memory=0 state=\"active\"",
                 &format!("hash=\"{}\" users=3", filter.hash()),
             ] {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use minimq_filter_engine::internal::{self as engine, Explained};
 use minimq_filter_engine::{Failure, Instance, InstanceError};
 use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::properties::name::UNIQ_KEY;
@@ -246,8 +247,8 @@ fn run_all(
                 filter.was_in_time();
                 return End::Undecided(view.queue_offset());
             }
-            let verdict = batch.run(view);
-            if times.message.is_some() && matches!(verdict, Err(Failure::TimedOut(_))) {
+            let verdict = engine::run(&mut batch, view);
+            if times.message.is_some() && verdict.as_ref().is_err_and(is_timeout) {
                 return End::Undecided(view.queue_offset());
             }
             let now = Instant::now();
@@ -272,13 +273,17 @@ fn run_all(
     End::All
 }
 
+fn is_timeout(failure: &Explained<Failure>) -> bool {
+    matches!(failure.error, Failure::TimedOut(_))
+}
+
 /// Counts the decision about a message. Returns how the batch ends, if it ends here.
 fn decide(
     filter: &ActiveFilter,
     collected: &mut Collected<'_>,
     view: &MessageView<Bytes>,
     (begin, end): (usize, usize),
-    verdict: Result<bool, Failure>,
+    verdict: Result<bool, Explained<Failure>>,
     policy: ErrorPolicy,
 ) -> Option<End> {
     let failure = match verdict {
@@ -307,7 +312,7 @@ fn decide(
     );
     tracing::debug!(%reason, offset, topic = %filter.key.topic, group = %filter.key.group, "the filter failed");
     collected.failed(offset, &reason);
-    let timed_out = matches!(failure, Failure::TimedOut(_));
+    let timed_out = is_timeout(&failure);
     if timed_out {
         filter.timed_out(Instant::now(), offset, &reason);
     }
@@ -331,10 +336,10 @@ fn does_not_start(
     filter: &ActiveFilter,
     collected: &mut Collected<'_>,
     offset: i64,
-    error: &InstanceError,
+    refusal: &Explained<InstanceError>,
 ) -> End {
-    let reason = format!("the filter does not start: {error}");
-    if matches!(error, InstanceError::Start(_)) {
+    let reason = format!("the filter does not start: {refusal}");
+    if matches!(refusal.error, InstanceError::Start(_)) {
         filter.timed_out(Instant::now(), offset, &reason);
         collected.counts.error = Some(format!("queue offset {offset}: {reason}"));
     }

@@ -1,6 +1,8 @@
 //! ABI 1 between host and filter modules: names, selectors and error codes. Selectors and imports may be added to ABI 1: a
 //! server refuses a module with an import that it does not know, and names it. A changed meaning needs a new marker.
 
+use std::ops::Range;
+
 /// A module exports this function to declare its ABI. It is never called.
 pub const MARKER: &str = "minimq_filter_abi_1";
 /// The export that is called for each message: `() -> i32`. 1 keeps the message, 0 drops it, a negative value is an
@@ -42,6 +44,20 @@ const PARAMETER_FUNCTIONS: [(&str, usize, bool); 3] = [
 
 /// The level of `log` for the text of a panic. If the filter then traps, the text is the reason.
 pub(crate) const LAST_WORDS: i32 = -1;
+/// The level of `log` for the text of an error. It is not logged. If the same call of `filter` or `init` returns a
+/// negative value, the text is the reason.
+pub(crate) const ERROR_TEXT: i32 = -2;
+/// Limit of a log line, and of the text of an error or abort, in bytes.
+pub(crate) const MAX_TEXT: usize = 1024;
+
+/// The result of a filter whose error has only a text.
+pub(crate) const NO_CODE: i32 = -100;
+/// The results that stand for the author's codes 1 to 1,000,000, counted down from [`NO_CODE`].
+pub(crate) const OWN_CODES: Range<i32> = NO_CODE - 1_000_000..NO_CODE;
+
+pub(crate) fn level_name(level: i32) -> &'static str {
+    ["ERROR", "WARN", "INFO", "DEBUG"][level.clamp(0, 3) as usize]
+}
 
 pub(crate) fn functions() -> impl Iterator<Item = (&'static str, usize, bool)> {
     FUNCTIONS.into_iter().chain(PARAMETER_FUNCTIONS)

@@ -1,8 +1,11 @@
 //! What the instances of a deployed filter share: its parameters, and its last log lines.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
+
+use crate::observer::Observer;
 
 /// Log lines that are kept until somebody takes them.
 const LINES: usize = 20;
@@ -12,13 +15,19 @@ const LINES: usize = 20;
 pub struct Deployment {
     parameters: BTreeMap<String, String>,
     lines: Mutex<VecDeque<String>>,
+    /// Only in a trial. It gets the log lines instead of `lines` and the log.
+    pub(crate) observer: Option<Arc<Observer>>,
 }
 
 impl Deployment {
     /// With these parameters, by name.
     pub fn new(parameters: BTreeMap<String, String>) -> Self {
         let lines = Mutex::default();
-        Self { parameters, lines }
+        Self {
+            parameters,
+            lines,
+            observer: None,
+        }
     }
 
     /// What the filter has logged since the last call. Control characters are escaped.
@@ -27,7 +36,11 @@ impl Deployment {
     }
 
     pub(crate) fn parameter(&self, name: &[u8]) -> Option<&[u8]> {
-        let value = self.parameters.get(std::str::from_utf8(name).ok()?)?;
+        let name = std::str::from_utf8(name).ok()?;
+        let value = self.parameters.get(name)?;
+        if let Some(observer) = &self.observer {
+            observer.record_read(name);
+        }
         Some(value.as_bytes())
     }
 

@@ -195,16 +195,13 @@ impl Engine {
         let has_parameters = module
             .imports()
             .any(|one| abi::reads_parameters(one.name()));
-        match filter.instantiate(FilterContext::default()) {
-            Ok(_) => {}
-            // It gets its parameters later, and may rightly refuse to start without them.
-            Err(InstanceError::Start(Failure::Guest(_) | Failure::Aborted(_)))
-                if has_parameters => {}
-            Err(error @ InstanceError::TooMany(_)) => {
-                return Err(CompileError::Busy(error.to_string()));
-            }
-            Err(error @ InstanceError::Start(_)) => {
-                return Err(CompileError::Start(error.to_string()));
+        if let Err(refusal) = Instance::start(&filter, FilterContext::default(), None) {
+            match refusal.error {
+                // It gets its parameters later, and may rightly refuse to start without them.
+                InstanceError::Start(Failure::Guest(_) | Failure::Aborted(_)) if has_parameters => {
+                }
+                InstanceError::TooMany(_) => return Err(CompileError::Busy(refusal.to_string())),
+                InstanceError::Start(_) => return Err(CompileError::Start(refusal.to_string())),
             }
         }
         let mut filters = self.shared.filters.lock();
@@ -248,7 +245,7 @@ impl Filter {
         context: FilterContext,
         deployment: Option<Arc<Deployment>>,
     ) -> Result<Instance, InstanceError> {
-        Instance::start(self, context, deployment)
+        Instance::start(self, context, deployment).map_err(|refusal| refusal.error)
     }
 }
 

@@ -19,12 +19,11 @@ use crate::abi;
 use crate::budget::Share;
 use crate::deployment::Deployment;
 use crate::engine::EngineConfig;
+use crate::explained::plain_line;
 use crate::instance::{Failure, FilterContext};
 use crate::property_index::PropertyIndex;
 use crate::time_limit::TimeLimit;
 
-/// Limit of a log line or of the text of an abort, in bytes.
-const LOG_LINE: usize = 1024;
 /// How many lines one filter may log in a second.
 const LOG_LINES: u32 = 10;
 /// A filter gets its time limit once more for this many bytes of the body.
@@ -64,6 +63,8 @@ pub(crate) struct Host {
     pub(crate) time_grows: bool,
     /// The text of a panic.
     pub(crate) last_words: Option<String>,
+    /// The text of the error that the current call returns.
+    pub(crate) error_text: Option<String>,
     properties: PropertyIndex,
     /// The decompressed body, after the filter has first asked for it.
     plain: Option<Option<Bytes>>,
@@ -88,6 +89,7 @@ impl Host {
             read: 0,
             time_grows: false,
             last_words: None,
+            error_text: None,
             properties: PropertyIndex::default(),
             plain: None,
             memory: None,
@@ -108,6 +110,7 @@ impl Host {
     pub(crate) fn begin(&mut self, message: &MessageView<Bytes>) {
         self.message = Some(message.clone());
         (self.read, self.last_words) = (0, None);
+        self.error_text = None;
         (self.limits.times, self.limits.was_refused) = (1, false);
     }
 
@@ -378,19 +381,27 @@ fn log(memory: &[u8], host: &mut Host, level: i32, at: i32, length: i32) {
     let Some(bytes) = slice(memory, at, length) else {
         return;
     };
-    let bytes = bytes.get(..LOG_LINE).unwrap_or(bytes);
+    if level == abi::ERROR_TEXT {
+        host.error_text = (!bytes.is_empty()).then(|| plain_line(bytes));
+        return;
+    }
     if level == abi::LAST_WORDS {
-        host.last_words = Some(String::from_utf8_lossy(bytes).replace(char::is_control, " "));
+        host.last_words = Some(plain_line(bytes));
+    }
+    if let Some(deployment) = &host.deployment
+        && let Some(observer) = &deployment.observer
+    {
+        return observer.record_line(level, bytes);
     }
     if !host.log_limit.allows() {
         return;
     }
-    let line = String::from_utf8_lossy(bytes);
+    let line = String::from_utf8_lossy(bytes.get(..abi::MAX_TEXT).unwrap_or(bytes));
     // The debug format escapes control characters, so a filter cannot forge further lines or send commands to a
     // terminal.
     let (topic, group) = (&*host.context.topic, &*host.context.group);
     if let Some(deployment) = &host.deployment {
-        let level = ["ERROR", "WARN", "INFO", "DEBUG"][level.clamp(0, 3) as usize];
+        let level = abi::level_name(level);
         deployment.log(format!("{level} {line:?}"));
     }
     match level {
@@ -404,7 +415,7 @@ fn log(memory: &[u8], host: &mut Host, level: i32, at: i32, length: i32) {
 /// A string of AssemblyScript: UTF-16, preceded by its length in bytes.
 fn utf16(memory: &[u8], at: i32) -> Option<String> {
     let length = slice(memory, at.checked_sub(4)?, 4)?;
-    let length = u32::from_le_bytes(length.try_into().ok()?).min(LOG_LINE as u32);
+    let length = u32::from_le_bytes(length.try_into().ok()?).min(abi::MAX_TEXT as u32);
     let units = slice(memory, at, length as i32)?;
     let units = units
         .chunks_exact(2)

@@ -13,6 +13,7 @@ use crate::abi;
 use crate::budget::Share;
 use crate::deployment::Deployment;
 use crate::engine::Filter;
+use crate::explained::{Explained, describe_code};
 use crate::host::Host;
 use crate::ticker::Running;
 use crate::time_limit::TimeLimit;
@@ -44,7 +45,7 @@ pub enum InstanceError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// The filter returned an error of its own.
-    #[error("the filter answered its own error {0}")]
+    #[error("the filter answered {}", describe_code(*.0))]
     Guest(i32),
     /// The filter exceeded the time for a message or for its start.
     #[error("the filter took longer than {} ms", .0.as_millis())]
@@ -73,7 +74,7 @@ impl Instance {
         origin: &Arc<Filter>,
         context: FilterContext,
         deployment: Option<Arc<Deployment>>,
-    ) -> Result<Self, InstanceError> {
+    ) -> Result<Self, Explained<InstanceError>> {
         let engine = &origin.engine;
         let share = Share::take(&engine.budget)
             .ok_or_else(|| InstanceError::TooMany(engine.budget.max_instances()))?;
@@ -89,8 +90,14 @@ impl Instance {
         store.set_epoch_deadline(ticks);
         let _running = engine.ticker.run();
         let filter = initialise(origin, &mut store);
-        let filter =
-            filter.map_err(|error| InstanceError::Start(failure(&error, store.data_mut())))?;
+        let filter = filter.map_err(|error| {
+            let host = store.data_mut();
+            let failure = failure(&error, host);
+            Explained {
+                text: error_text(&failure, host),
+                error: InstanceError::Start(failure),
+            }
+        })?;
         settle_memory(&mut store);
         let memory = store.data().limits.share.memory();
         Ok(Self {
@@ -185,6 +192,12 @@ impl Batch<'_> {
         }
     }
 
+    /// Adds the filter's text to the failure of the last message.
+    pub(crate) fn explain(&mut self, error: Failure) -> Explained<Failure> {
+        let text = error_text(&error, self.instance.store.data_mut());
+        Explained { error, text }
+    }
+
     /// As [`Instance::is_spent`].
     pub fn is_spent(&self) -> bool {
         self.instance.spent
@@ -217,6 +230,12 @@ fn settle_memory(store: &mut Store<Host>) {
         let size = memory.map_or(0, |memory| memory.data_size(&*store));
         store.data_mut().limits.share.shrink_to(size);
     }
+}
+
+/// A text explains only an error that the filter has returned, not a later trap or timeout.
+fn error_text(failure: &Failure, host: &mut Host) -> Option<String> {
+    host.error_text
+        .take_if(|_| matches!(failure, Failure::Guest(_)))
 }
 
 fn failure(error: &wasmtime::Error, host: &mut Host) -> Failure {

@@ -13,11 +13,13 @@ mod compat;
 mod deployment;
 mod effort;
 mod engine;
+mod explained;
 mod host;
 mod instance;
 #[doc(hidden)]
 pub mod internal;
 mod module;
+mod observer;
 mod property_index;
 mod ticker;
 mod time_limit;

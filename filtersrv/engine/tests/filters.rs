@@ -36,7 +36,11 @@ fn context() -> FilterContext {
     }
 }
 
-fn message(properties: &[(&str, &str)], body: &[u8], sys_flag: i32) -> MessageView<Bytes> {
+pub(crate) fn message(
+    properties: &[(&str, &str)],
+    body: &[u8],
+    sys_flag: i32,
+) -> MessageView<Bytes> {
     let mut text = PropertiesBuf::new();
     for (name, value) in properties {
         text.push(name, value);

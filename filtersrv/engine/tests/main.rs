@@ -1,5 +1,6 @@
 //! Modules in the sandbox.
 
+mod error_texts;
 mod examples;
 mod filters;
 mod hostile;

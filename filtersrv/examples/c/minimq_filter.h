@@ -45,13 +45,16 @@ MINIMQ_IMPORT(text) int32_t minimq_text(int32_t which, char *out, int32_t capaci
 MINIMQ_IMPORT(number) int32_t minimq_number(int32_t which, int64_t *out);
 /* How many bytes of the (decompressed) body were copied. */
 MINIMQ_IMPORT(body) int32_t minimq_body(int32_t from, void *out, int32_t len);
-/* Level 0 error, 1 warning, 2 information, 3 debug. */
+/* Level 0 error, 1 warning, 2 information, 3 debug. MINIMQ_ERROR_TEXT gives the text of the error that the filter
+ * then returns. */
+enum { MINIMQ_ERROR_TEXT = -2 };
 MINIMQ_IMPORT(log) void minimq_log(int32_t level, const char *text, int32_t len);
 
 /* The mark of the ABI; never called. */
 MINIMQ_EXPORT(minimq_filter_abi_1) void minimq_filter_abi_1(void) {}
 
-/* To be written: 1 keeps the message, 0 drops it, a negative number is an error of the filter's own. */
+/* To be written: 1 keeps the message, 0 drops it, a negative number is an error of the filter's own.
+ * -100 - N shows as the error N. */
 MINIMQ_EXPORT(filter) int32_t filter(void);
 
 #ifdef __cplusplus

@@ -330,6 +330,11 @@ async fn messages_decided_before_a_filter_fails_are_returned() {
     for (group, how, reason) in [
         ("own", "(return (i32.const -7))", "its own error -7"),
         (
+            "text",
+            "(call $log (i32.const -2) (i32.const 0) (i32.const 10)) (return (i32.const -107))",
+            "its own error 7: SequenceId",
+        ),
+        (
             "trap",
             "unreachable",
             "wasm `unreachable` instruction executed",

@@ -286,6 +286,7 @@ pub(crate) fn module(code: &str) -> String {
 pub(crate) fn fails_at(at: u32, how: &str) -> String {
     format!(
         r#"(module (import "minimq" "property_i64" (func $i64 (param i32 i32 i32) (result i32)))
+          (import "minimq" "log" (func $log (param i32 i32 i32)))
           (memory (export "memory") 1) (data (i32.const 0) "SequenceId")
           (func (export "minimq_filter_abi_1"))
           (func (export "filter") (result i32)
