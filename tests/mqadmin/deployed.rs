@@ -14,7 +14,7 @@ use minimq_protocol::sys_flag::pull::SUBSCRIPTION;
 use minimq_remoting::{Credentials, RequestSigner};
 use serde_json::json;
 
-use super::filters::modulo;
+use super::filters::{TALKATIVE, modulo};
 use super::service::dead_letters;
 use super::support::{Lab, WAIT, runtime};
 use crate::broker_process::Wire;
@@ -720,4 +720,25 @@ fn messages_that_are_read_ahead_in_vain_are_neither_skipped_nor_counted_twice() 
         [&attached["kept"], &attached["dropped"], &attached["failed"]],
         [20, 8, 1]
     );
+}
+
+#[test]
+fn the_text_of_an_error_is_shown_wherever_the_failure_is() {
+    let scene = Scene::start(Cluster::builder());
+    let lab = &scene.lab;
+    scene.send(A, [0]);
+    scene.deploy("f", TALKATIVE);
+    let refusal = lab.fails("filterAttach f -g G -t T", 3);
+    assert!(refusal.contains("its own error: say why"), "{refusal}");
+    lab.ok("filterAttach f -g G -t T --param why=no-price");
+    lab.ok("filterAttach f -g D -t T --param why=no-price --on-error dead-letter");
+    assert!(scene.gets(0, "D", 1).is_empty());
+    for shown in [
+        scene.pull(lab.broker(0), ("G", "T"), 1).1.unwrap(),
+        dead_letters(lab, "D", 1)[0]["error"].to_string(),
+        lab.ok("filterAttachments -g G"),
+        lab.json("filterList").to_string(),
+    ] {
+        assert!(shown.contains("its own error: no-price"), "{shown}");
+    }
 }

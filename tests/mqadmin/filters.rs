@@ -23,6 +23,58 @@ pub(crate) fn modulo(by: u32, rest: u32) -> String {
 /// A module that returns an error of its own.
 pub(crate) const FAILING: &str = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\")) (func (export \"filter\") (result i32) i32.const -7))";
 
+/// Logs a line for each message, and fails with the parameter `why` as its text. Only `init` reads that parameter.
+pub(crate) const TALKATIVE: &str = r#"(module
+  (import "minimq" "parameter" (func $parameter (param i32 i32 i32 i32) (result i32)))
+  (import "minimq" "log" (func $log (param i32 i32 i32)))
+  (memory (export "memory") 1) (data (i32.const 0) "say whylook\nhere") (global $length (mut i32) (i32.const 0))
+  (func (export "minimq_filter_abi_1"))
+  (func (export "init") (result i32)
+    (global.set $length (call $parameter (i32.const 4) (i32.const 3) (i32.const 64) (i32.const 99)))
+    (if (i32.ge_s (global.get $length) (i32.const 0)) (then (return (i32.const 0))))
+    (call $log (i32.const -2) (i32.const 0) (i32.const 7))
+    i32.const -100)
+  (func (export "filter") (result i32)
+    (call $log (i32.const 3) (i32.const 7) (i32.const 9))
+    (call $log (i32.const -2) (i32.const 64) (global.get $length))
+    i32.const -100))"#;
+
+#[test]
+fn a_trial_shows_error_texts_log_lines_and_unread_parameters() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let (module, other, file) = (path("a.wat"), path("b.wat"), path("messages.jsonl"));
+    std::fs::write(&module, TALKATIVE).unwrap();
+    std::fs::write(&other, TALKATIVE).unwrap();
+    std::fs::write(&file, "{\"body\":\"x\"}\n".repeat(1002)).unwrap();
+    let without_parameters = format!("filterTest {module} -f {file}");
+    let command = format!("{without_parameters} --param why=no-price --param typo=1");
+
+    let run = bare(&format!("{command} --against {other}"));
+    for part in [
+        "a.wat logged:\n  line 1: DEBUG look here\n",
+        "b.wat logged:\n",
+        "  line 1000: DEBUG look here\n  and 2 more lines\n",
+        ": the filter answered its own error: no-price\n",
+        "a.wat never read the parameter typo\n",
+        "b.wat never read the parameter typo\n",
+    ] {
+        assert!(run.out.contains(part), "{part}: {run:?}");
+    }
+
+    let json: Value = serde_json::from_str(&bare(&format!("{command} -o json")).out).unwrap();
+    assert_eq!(
+        json["log"][1],
+        json!({ "message": "line 2", "level": "DEBUG", "text": "look here" })
+    );
+    assert_eq!(json["omittedLogLines"], 2);
+    assert_eq!(json["unreadParameters"], json!(["typo"]));
+
+    let run = bare(&format!("{without_parameters} --max 1"));
+    let refusal = "does not start: the filter answered its own error: say why";
+    assert!(run.out.contains(refusal), "{run:?}");
+}
+
 #[test]
 fn a_module_is_tried_on_a_file_and_on_a_topic() {
     let lab = Lab::shared();
@@ -249,7 +301,58 @@ fn the_commands_that_a_new_project_prints_work_as_typed() {
     std::fs::write(&wrong, r#"{"body": "<order/>"}"#).unwrap();
     let run = lab.line(&format!("filterTest json-one -f {}", wrong.display()));
     assert!(
-        run.out.contains("panicked at src/lib.rs") && run.out.contains("the body is no JSON"),
+        run.out
+            .contains("its own error: the body is no JSON: expected value"),
         "{run:?}"
     );
+}
+
+#[test]
+#[ignore = "needs Rust for wasm32-unknown-unknown; the continuous integration runs it"]
+fn errors_and_panics_of_a_rust_filter_reach_its_author() {
+    let folder = tempfile::tempdir().unwrap();
+    let project = folder.path().join("failing");
+    let made = bare(&format!("filterNew {} -o json", project.display()));
+    let made: Value = serde_json::from_str(&made.out).unwrap();
+    let module = project.join(made["module"].as_str().unwrap());
+    let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("filtersrv/examples/build.sh");
+    let samples = project.join("orders.jsonl");
+    for (rest, shown) in [
+        (
+            r#"Result<bool, &str> { Err(_message.property("region").unwrap()) }"#,
+            "its own error: EU\n",
+        ),
+        (r#"Result<bool, String> { Err("x".repeat(5000)) }"#, "xx…\n"),
+        ("impl Verdict { Err(Error::Own(7)) }", "its own error 7\n"),
+        (
+            r#"impl Verdict { Ok(_message.property_i64("none")? > 0) }"#,
+            "its own error -1: no such property",
+        ),
+        (
+            r#"bool { true } #[init] fn start() -> Result<(), char> { Err('?') }"#,
+            "does not start: the filter answered its own error: ?",
+        ),
+        ("bool { panic!() }", "aborted: panicked at src/lib.rs"),
+    ] {
+        let source = format!(
+            "#![forbid(unused_imports)] use minimq_filter_sdk::*;
+             #[filter] fn keep(_message: &Message) -> {rest}"
+        );
+        std::fs::write(project.join("src/lib.rs"), source).unwrap();
+        let built = finish(
+            Command::new(&build)
+                .arg(&project)
+                .env_remove("CARGO_TARGET_DIR"),
+        );
+        assert_eq!(built.status, 0, "{built:?}");
+        let run = bare(&format!(
+            "filterTest {} -f {}",
+            module.display(),
+            samples.display()
+        ));
+        assert!(
+            run.out.contains(shown) || run.err.contains(shown),
+            "{shown}: {run:?}"
+        );
+    }
 }

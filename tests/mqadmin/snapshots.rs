@@ -685,6 +685,18 @@ fn filters(lab: &Lab, book: &mut Book, folder: &Path) {
         "-f",
         &messages.to_string(),
     ]);
+    let talkative = folder.join("talkative.wat").display().to_string();
+    std::fs::write(&talkative, super::filters::TALKATIVE).unwrap();
+    book.json(&[
+        "filterTest",
+        &talkative,
+        "--against",
+        &talkative,
+        "-f",
+        &messages.to_string(),
+        "--param",
+        "why=none",
+    ]);
     WAIT.until("the filter in the list", || {
         let text = lab.ok("filterList");
         (text.matches("Snap@SnapFilterCG").count() == 2).then_some(())

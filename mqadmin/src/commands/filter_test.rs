@@ -12,7 +12,7 @@ use super::filter_deploy::{PARAM, name_and_version, parameters};
 use super::message_files::{Described, Lines};
 use super::printing::span;
 use super::shape::{message_json, message_line, value_of};
-use super::wasm::{LocalFilter, read_module};
+use super::wasm::{LocalFilter, LogLine, read_module};
 use crate::command::{CommandSpec, Kind, Outcome, long, optional, word};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -71,6 +71,7 @@ struct Tally {
     dropped: u64,
     failed: u64,
     failures: Vec<(String, String)>,
+    log: Vec<LogLine>,
     times: Vec<Duration>,
 }
 
@@ -95,11 +96,12 @@ impl Tally {
         )?;
         Ok(Self {
             name,
-            filter: filter.with_parameters(parameters(cx)?),
+            filter: filter.observed_with(parameters(cx)?),
             kept: 0,
             dropped: 0,
             failed: 0,
             failures: Vec::new(),
+            log: Vec::new(),
             times: Vec::new(),
         })
     }
@@ -113,12 +115,13 @@ impl Tally {
         let begin = Instant::now();
         let verdict = self.filter.keeps(record);
         self.times.push(begin.elapsed());
+        self.log.extend(self.filter.take_log(&name));
         let (count, word) = match verdict {
             Ok(true) => (&mut self.kept, KEPT),
             Ok(false) => (&mut self.dropped, "dropped"),
             Err(error) => {
                 if self.failures.len() < TOLD {
-                    self.failures.push((name(), error.to_string()));
+                    self.failures.push((name(), error));
                 }
                 (&mut self.failed, "failed")
             }
@@ -141,10 +144,16 @@ impl Tally {
             .failures
             .iter()
             .map(|(message, error)| json!({ "message": message, "error": error }));
+        let log = self
+            .log
+            .iter()
+            .map(|line| json!({ "message": line.message, "level": line.level, "text": line.text }));
         let json = json!({
             "module": name, "hash": filter.hash(), "size": filter.size(),
             "messages": self.total(), "kept": kept, "dropped": dropped, "failed": failed,
             "p50Micros": p50, "p99Micros": p99, "failures": Vec::from_iter(failures),
+            "log": Vec::from_iter(log), "omittedLogLines": filter.omitted_log_lines(),
+            "unreadParameters": filter.unread_parameters(),
         });
         let sum = format!(
             "{}: {kept} kept, {dropped} dropped, {failed} failed; {p50:.1} us median, {p99:.1} us at 99 %",
@@ -157,6 +166,28 @@ impl Tally {
             )
         });
         (json, [sum].into_iter().chain(failures).collect())
+    }
+
+    fn log_lines(&self) -> Vec<String> {
+        if self.log.is_empty() {
+            return Vec::new();
+        }
+        let mut lines = vec![format!("{} logged:", self.name)];
+        for line in &self.log {
+            let message = text::one_line(&line.message, usize::MAX);
+            lines.push(format!("  {message}: {} {}", line.level, line.text));
+        }
+        let omitted = self.filter.omitted_log_lines();
+        if omitted > 0 {
+            lines.push(format!("  and {}", text::count(omitted, "more line")));
+        }
+        lines
+    }
+
+    /// A parameter that is never read is often misspelt, and the filter then silently uses its default.
+    fn parameter_warnings(&self) -> impl Iterator<Item = String> {
+        let unread = self.filter.unread_parameters().into_iter();
+        unread.map(|parameter| format!("{} never read the parameter {parameter}", self.name))
     }
 
     fn micros(&mut self, share: f64) -> f64 {
@@ -188,6 +219,7 @@ impl Comparison {
         let (mut json, mut lines) = self.other.report();
         let second = &self.other.name;
         lines[0] = format!("against {second}, {}", lines[0]);
+        lines.extend(self.other.parameter_warnings());
         lines.push(format!(
             "They differ on {}.",
             text::count(self.differing, "message")
@@ -274,11 +306,18 @@ async fn test(cx: &Context) -> Outcome {
             ));
         }
     }
+    lines.extend(tally.log_lines());
+    if let Some(comparison) = &comparison {
+        lines.extend(comparison.other.log_lines());
+    }
     let (mut all, sums) = tally.report();
     all["keptMessages"] = json.into();
     let mut report = Report::default().lines(lines).line(&sums[0]);
     for failure in &sums[1..] {
         report = report.painted(Colour::Red, failure);
+    }
+    for warning in tally.parameter_warnings() {
+        report = report.painted(Colour::Yellow, warning);
     }
     if let Some(comparison) = comparison {
         let (json, lines) = comparison.report(&tally.name);

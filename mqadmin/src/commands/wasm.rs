@@ -11,6 +11,14 @@ pub(super) use engine::LocalFilter;
 /// Limit of a module in bytes, higher than that of any filter server.
 const MAX_MODULE: u64 = 16 << 20;
 
+/// A line that a filter has logged.
+pub(crate) struct LogLine {
+    /// The message that the filter was looking at.
+    pub(super) message: String,
+    pub(super) level: &'static str,
+    pub(super) text: String,
+}
+
 pub(super) fn read_module(path: &str) -> Result<Bytes, Failure> {
     let read = |error| Failure::io(format!("cannot read {path}"), error);
     let length = std::fs::metadata(path).map_err(read)?.len();
@@ -28,12 +36,13 @@ mod engine {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
+    use minimq_filter_engine::internal::{Observer, instantiate, observed_deployment, run};
     use minimq_filter_engine::{
-        CompileError, Deployment, Engine, EngineConfig, Failure as FilterFailure, Filter,
-        FilterContext, Instance,
+        CompileError, Deployment, Engine, EngineConfig, Filter, FilterContext, Instance,
     };
     use minimq_protocol::message::MessageView;
 
+    use super::LogLine;
     use crate::failure::Failure;
 
     /// A compiled module and its present instance.
@@ -41,6 +50,7 @@ mod engine {
         filter: Arc<Filter>,
         context: FilterContext,
         deployment: Option<Arc<Deployment>>,
+        observer: Arc<Observer>,
         instance: Option<Instance>,
     }
 
@@ -64,12 +74,15 @@ mod engine {
                 filter,
                 context,
                 deployment: None,
+                observer: Arc::default(),
                 instance: None,
             })
         }
 
-        pub(crate) fn with_parameters(mut self, parameters: BTreeMap<String, String>) -> Self {
-            self.deployment = Some(Arc::new(Deployment::new(parameters)));
+        /// Sets the parameters, and records from now on what the filter logs and reads.
+        pub(crate) fn observed_with(mut self, parameters: BTreeMap<String, String>) -> Self {
+            let deployment = observed_deployment(parameters, self.observer.clone());
+            self.deployment = Some(Arc::new(deployment));
             self
         }
 
@@ -83,17 +96,33 @@ mod engine {
             self.filter.size()
         }
 
+        /// The lines since the last call, which belong to `message`.
+        pub(crate) fn take_log(&self, message: impl Fn() -> String) -> Vec<LogLine> {
+            let lines = self.observer.take_lines().into_iter();
+            Vec::from_iter(lines.map(|line| LogLine {
+                message: message(),
+                level: line.level,
+                text: line.text,
+            }))
+        }
+
+        pub(crate) fn omitted_log_lines(&self) -> u64 {
+            self.observer.omitted_lines()
+        }
+
+        pub(crate) fn unread_parameters(&self) -> Vec<String> {
+            self.observer.unread_parameters()
+        }
+
         /// Whether it keeps the message.
-        pub(crate) fn keeps(&mut self, message: &MessageView) -> Result<bool, FilterFailure> {
+        pub(crate) fn keeps(&mut self, message: &MessageView) -> Result<bool, String> {
             let instance = match self.instance.take().filter(|instance| !instance.is_spent()) {
                 Some(instance) => instance,
-                None => self
-                    .filter
-                    .instantiate_in(self.context.clone(), self.deployment.clone())
-                    .map_err(|error| FilterFailure::Trapped(error.to_string()))?,
+                None => instantiate(&self.filter, self.context.clone(), self.deployment.clone())
+                    .map_err(|error| format!("the filter does not start: {error}"))?,
             };
             let instance = self.instance.insert(instance);
-            instance.batch().run(message)
+            run(&mut instance.batch(), message).map_err(|failure| failure.to_string())
         }
     }
 }
@@ -105,6 +134,7 @@ mod engine {
 
     use minimq_protocol::message::MessageView;
 
+    use super::LogLine;
     use crate::failure::Failure;
 
     /// Cannot be created without the feature `filters`.
@@ -122,7 +152,7 @@ mod engine {
             )))
         }
 
-        pub(crate) fn with_parameters(self, _: BTreeMap<String, String>) -> Self {
+        pub(crate) fn observed_with(self, _: BTreeMap<String, String>) -> Self {
             self
         }
 
@@ -131,6 +161,18 @@ mod engine {
         }
 
         pub(crate) fn size(&self) -> usize {
+            match self.0 {}
+        }
+
+        pub(crate) fn take_log(&self, _: impl Fn() -> String) -> Vec<LogLine> {
+            match self.0 {}
+        }
+
+        pub(crate) fn omitted_log_lines(&self) -> u64 {
+            match self.0 {}
+        }
+
+        pub(crate) fn unread_parameters(&self) -> Vec<String> {
             match self.0 {}
         }
 
