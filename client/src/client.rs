@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::SerializeType;
-use minimq_remoting::{Client as Remoting, ClientConfig, ClientTls, Credentials, RequestSigner};
+use minimq_remoting::{Client as Remoting, ClientConfig, ClientTls, Credentials};
 
 use crate::admin::Admin;
 use crate::consumer::{PullConsumerBuilder, PushConsumerBuilder};
 use crate::core::Core;
+use crate::credentials::CredentialsSource;
 use crate::endpoint::{ENDPOINT, fetch_endpoint};
 use crate::error::{Error, Result};
 use crate::name_servers::NameServers;
@@ -18,13 +19,18 @@ use crate::producer::ProducerBuilder;
 use crate::random;
 use crate::requests::BrokerRequests;
 use crate::settings::Settings;
+use crate::time_limits;
 
-/// Builder of a [`Client`].
+/// Half of `max_silence` is the pause between TCP keepalive probes, which Linux limits to 32,767 s.
+const MAX_SILENCE: Duration = Duration::from_secs(18 * 3600);
+
+/// Builder of a [`Client`]. Time limits and periods must be at least 1 ms, and `Duration::MAX` means never.
+#[must_use = "a builder does nothing until `build` is called"]
 #[derive(Debug, Clone)]
 pub struct ClientBuilder {
     name_servers: Option<String>,
     instance: Option<String>,
-    credentials: Option<Credentials>,
+    credentials: Option<CredentialsSource>,
     tls: ClientTls,
     serialize: Option<SerializeType>,
     connect_timeout: Duration,
@@ -76,7 +82,29 @@ impl ClientBuilder {
 
     /// The account that signs every request.
     pub fn credentials(mut self, credentials: Credentials) -> Self {
-        self.credentials = Some(credentials);
+        self.credentials = Some(CredentialsSource::Fixed(Arc::new(credentials)));
+        self
+    }
+
+    /// As [`credentials`](Self::credentials), but asks `provider` for each request, so that they can change while the
+    /// client runs. It must be quick and must not use the client: fetch secrets in a task of your own. If it panics,
+    /// the credentials that it returned last are used.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example() -> Result<()> {
+    /// let (rotate, current) = tokio::sync::watch::channel(Credentials::new("app", "old secret"));
+    /// let builder = Client::builder().credentials_provider(move || current.borrow().clone());
+    /// let client = builder.build().await?;
+    /// rotate.send_replace(Credentials::new("app", "new secret"));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn credentials_provider(
+        mut self,
+        provider: impl Fn() -> Credentials + Send + Sync + 'static,
+    ) -> Self {
+        self.credentials = Some(CredentialsSource::provided_by(provider));
         self
     }
 
@@ -106,7 +134,7 @@ impl ClientBuilder {
 
     /// If a request has timed out and nothing was received for this long, the connection is replaced: 25 s by
     /// default. Choose more than the longest pause of a broker. A request that times out earlier fails without
-    /// affecting the connection.
+    /// affecting the connection. At most 18 hours.
     pub fn max_silence(mut self, time: Duration) -> Self {
         self.max_silence = time;
         self
@@ -132,13 +160,15 @@ impl ClientBuilder {
 
     /// Limit of a compressed body after decompression: 64 MiB by default.
     pub fn max_plain_body(mut self, bytes: usize) -> Self {
-        self.settings.max_plain_body = bytes;
+        // No allocation is larger, and decoders add 1 to the limit.
+        self.settings.max_plain_body = bytes.min(isize::MAX.unsigned_abs());
         self
     }
 
     /// Creates the client. Connects to no server yet, except to the endpoint for name servers. Must be called inside
     /// a tokio runtime.
-    pub async fn build(self) -> Result<Client> {
+    pub async fn build(mut self) -> Result<Client> {
+        self.check_times()?;
         let mut addrs = self.name_servers.unwrap_or_default();
         if addrs.trim().is_empty() {
             addrs = std::env::var("NAMESRV_ADDR").unwrap_or_default();
@@ -169,9 +199,7 @@ impl ClientBuilder {
             silence: self.max_silence,
             serialize: self.serialize,
             tls: self.tls,
-            signer: self
-                .credentials
-                .map(|account| Arc::new(account) as Arc<dyn RequestSigner>),
+            signer: self.credentials.map(CredentialsSource::into_signer),
             ..ClientConfig::default()
         };
         let requests = Arc::new(BrokerRequests::default());
@@ -187,6 +215,21 @@ impl ClientBuilder {
         core.start();
         Ok(Client { core })
     }
+
+    fn check_times(&mut self) -> Result<()> {
+        for (setting, time) in [
+            ("request_timeout", &mut self.settings.request_timeout),
+            ("connect_timeout", &mut self.connect_timeout),
+            ("route_refresh", &mut self.settings.route_refresh),
+            ("heartbeat", &mut self.settings.heartbeat),
+        ] {
+            *time = time_limits::checked(setting, *time)?;
+        }
+        if self.max_silence > MAX_SILENCE {
+            return Err(Error::invalid("max_silence", "must be at most 18 hours"));
+        }
+        Ok(())
+    }
 }
 
 /// Connections, routes and heartbeats, which all producers and consumers of this client share. Cheap to clone.
@@ -198,36 +241,99 @@ pub struct Client {
 
 impl Client {
     /// A builder with all settings.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example() -> Result<()> {
+    /// let builder = Client::builder().name_servers("127.0.0.1:9876");
+    /// let client = builder.credentials(Credentials::new("app", "secret")).build().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
     }
 
     /// A client with the default settings. `name_servers`: `host:port` joined by `;`; empty means `NAMESRV_ADDR`.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example() -> Result<()> {
+    /// let client = Client::connect("ns1:9876;ns2:9876").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn connect(name_servers: impl Into<String>) -> Result<Self> {
         Self::builder().name_servers(name_servers).build().await
     }
 
     /// A producer of `group`.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(client: Client) -> Result<()> {
+    /// let producer = client.producer("checkout").build().await?;
+    /// producer.send(Message::new("orders", "hello")).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn producer(&self, group: impl Into<String>) -> ProducerBuilder {
         ProducerBuilder::new(self.core.clone(), group.into())
     }
 
     /// A consumer of `group` that calls a handler with each message.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(client: Client) -> Result<()> {
+    /// let builder = client.push_consumer("billing").subscribe("orders", "*");
+    /// let consumer = builder.run(|message| async move { println!("{}", message.id()) }).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn push_consumer(&self, group: impl Into<String>) -> PushConsumerBuilder {
         PushConsumerBuilder::new(self.core.clone(), group.into())
     }
 
     /// A consumer of `group` that the application polls or reads as a stream.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(client: Client) -> Result<()> {
+    /// let consumer = client.pull_consumer("reports").subscribe("orders", "*").start().await?;
+    /// for message in consumer.poll(std::time::Duration::from_secs(1)).await? {
+    ///     println!("{}", message.id());
+    /// }
+    /// consumer.commit().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn pull_consumer(&self, group: impl Into<String>) -> PullConsumerBuilder {
         PullConsumerBuilder::new(self.core.clone(), group.into())
     }
 
     /// A consumer of `group` that receives and acknowledges single messages.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(client: Client) -> Result<()> {
+    /// let receiver = client.receiver("workers").subscribe("jobs", "*").start().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn receiver(&self, group: impl Into<String>) -> crate::ReceiverBuilder {
         crate::ReceiverBuilder::new(self.core.clone(), group.into())
     }
 
     /// Administration of the cluster.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(client: Client) -> Result<()> {
+    /// let route = client.admin().topic_route("orders").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn admin(&self) -> Admin {
         Admin::new(self.core.clone())
     }
@@ -258,6 +364,17 @@ impl Client {
     }
 
     /// Shuts down all consumers and producers of this client, then closes all connections.
+    ///
+    /// Cancel safe: once polled, the shutdown goes on in its own task. Every caller waits for its end.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(client: Client) -> Result<()> {
+    /// tokio::signal::ctrl_c().await.ok();
+    /// client.shutdown().await;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn shutdown(&self) {
         self.core.shutdown().await;
     }

@@ -1,24 +1,21 @@
-//! The shared state of a [`Client`](crate::Client): requests, producers and consumers, heartbeats (`MQClientInstance`
-//! of RocketMQ 4.9.8) and periodic tasks.
+//! The shared state of a [`Client`](crate::Client): requests, producers and consumers, periodic tasks and the shutdown
+//! (`MQClientInstance` of RocketMQ 4.9.8).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dashmap::DashMap;
 use futures_util::future::{BoxFuture, join_all};
+use minimq_protocol::Command;
 use minimq_protocol::body::{
-    ClientVersions, ConsumeMessageDirectlyResult, ConsumerData, ConsumerRunningInfo, HeartbeatData,
-    MessageQueue, ProducerData,
+    ConsumeMessageDirectlyResult, ConsumerData, ConsumerRunningInfo, MessageQueue,
 };
-use minimq_protocol::code::{request, response};
-use minimq_protocol::header::UnregisterClientRequest;
+use minimq_protocol::code::response;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::unique_key::UniqueKeyGenerator;
-use minimq_protocol::{Command, Language};
 use minimq_remoting::Client as Remoting;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -27,21 +24,18 @@ use tokio_util::task::TaskTracker;
 use crate::delivery::Delivery;
 use crate::endpoint::fetch_endpoint;
 use crate::error::{Error, Result};
+use crate::fan_out::Updates;
 use crate::filter::Upload;
+use crate::heartbeats::send_heartbeats;
 use crate::name_servers::NameServers;
 use crate::random;
 use crate::returning::look_for_masters;
 use crate::route_table::RouteTable;
 use crate::settings::Settings;
+use crate::shutdown::Shutdown;
 
 /// The version of this crate.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Shortest time between two heartbeats that were requested by events.
-const HEARTBEAT_GAP: Duration = Duration::from_millis(200);
-/// Time limit of an upload, during which the server compiles the filter.
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Part of the remark with which a filter server says that it is still compiling.
-const UPLOAD_AGAIN: &str = "upload again";
 /// Prefix of the groups of producers that send traces.
 pub(crate) const TRACE_GROUP_PREFIX: &str = "_INNER_TRACE_PRODUCER-";
 
@@ -104,9 +98,12 @@ pub(crate) struct Core {
     cleaning: TaskTracker,
     /// By address: the connection on which a broker has said that it has timers.
     pub(crate) with_timers: DashMap<String, u64>,
-    heartbeat_lock: tokio::sync::Mutex<()>,
-    heartbeat_wanted: Arc<Notify>,
-    closed: AtomicBool,
+    pub(crate) heartbeats: Updates,
+    pub(crate) uploads: Updates,
+    pub(crate) heartbeat_wanted: Arc<Notify>,
+    /// For tasks that must not keep the client alive.
+    pub(crate) weak: Weak<Core>,
+    shutdown: Shutdown,
     pub(crate) stopping: CancellationToken,
 }
 
@@ -120,7 +117,8 @@ impl Core {
     ) -> Arc<Self> {
         let salt = random::bits() as u32;
         let zone = minimq_protocol::time_zone::local();
-        Arc::new(Self {
+        Arc::new_cyclic(|weak| Self {
+            weak: weak.clone(),
             settings,
             client_id,
             remoting,
@@ -132,9 +130,10 @@ impl Core {
             without_slave: DashMap::new(),
             unique_keys: UniqueKeyGenerator::new(ip, std::process::id(), salt, zone),
             runtime: tokio::runtime::Handle::current(),
-            heartbeat_lock: tokio::sync::Mutex::default(),
+            heartbeats: Updates::default(),
+            uploads: Updates::default(),
             heartbeat_wanted: Arc::default(),
-            closed: AtomicBool::new(false),
+            shutdown: Shutdown::default(),
             stopping: CancellationToken::new(),
             cleaning: TaskTracker::new(),
             with_timers: DashMap::new(),
@@ -176,7 +175,7 @@ impl Core {
     }
 
     pub(crate) fn check_open(&self) -> Result<()> {
-        if self.closed.load(Ordering::Acquire) {
+        if self.shutdown.has_begun() {
             return Err(Error::Closed);
         }
         Ok(())
@@ -200,15 +199,6 @@ impl Core {
         succeeded(addr, answer)
     }
 
-    /// As [`call`](Self::call), but to a name server.
-    pub(crate) async fn call_name_server(&self, request: Command) -> Result<(String, Command)> {
-        let (addr, answer) = self
-            .name_servers
-            .call(&self.remoting, &request, self.settings.request_timeout)
-            .await?;
-        Ok((addr.to_string(), succeeded(&addr, answer)?))
-    }
-
     /// Called after a route has changed. Sends a heartbeat to new brokers and makes consumers share their queues
     /// again.
     pub(crate) fn route_changed(&self) {
@@ -216,148 +206,6 @@ impl Core {
         for consumer in &self.consumers {
             consumer.wake();
         }
-    }
-
-    /// Requests a heartbeat soon.
-    pub(crate) fn want_heartbeat(&self) {
-        self.heartbeat_wanted.notify_one();
-    }
-
-    /// Sends a heartbeat to every known broker, and the filters to filter servers.
-    pub(crate) async fn heartbeat(&self) {
-        let _round = self.heartbeat_lock.lock().await;
-        self.tell_brokers().await;
-        let uploads: Vec<Upload> = self
-            .consumers
-            .iter()
-            .flat_map(|consumer| consumer.uploads())
-            .collect();
-        // `upload_to_all` logs errors, so they are ignored here. A new subscription checks its filter itself.
-        join_all(uploads.iter().map(|upload| self.upload_to_all(upload))).await;
-    }
-
-    /// Uploads the filter to every filter server of the topic. Failures are logged, and the next heartbeat tries
-    /// again. Returns an error if all filter servers of a broker refuse the filter, because then no message of that
-    /// broker could be pulled.
-    pub(crate) async fn upload_to_all(&self, upload: &Upload) -> Result<()> {
-        let Some(route) = self.routes.get(&upload.topic) else {
-            return Ok(());
-        };
-        let table = &route.data.filter_server_table;
-        let servers: BTreeSet<&String> = table.values().flatten().collect();
-        let refusals = join_all(servers.into_iter().map(|addr| async move {
-            let error = self.upload_to(upload, addr).await.err()?;
-            tracing::warn!(%addr, topic = upload.topic, filter = upload.name, %error, "the filter upload failed");
-            is_final(&error).then_some((addr, error))
-        }));
-        let refusals: BTreeMap<&String, Error> = refusals.await.into_iter().flatten().collect();
-        let all_refuse = |servers: &&Vec<String>| {
-            !servers.is_empty() && servers.iter().all(|addr| refusals.contains_key(addr))
-        };
-        let refused = table.values().find(all_refuse).and_then(|all| all.first());
-        match refused.and_then(|addr| refusals.get(addr)) {
-            Some(refusal) => Err(refusal.clone()),
-            None => Ok(()),
-        }
-    }
-
-    /// Uploads the filter to one filter server.
-    pub(crate) async fn upload_to(&self, upload: &Upload, addr: &str) -> Result<()> {
-        self.call(addr, upload.request(), UPLOAD_TIMEOUT)
-            .await
-            .map(drop)
-    }
-
-    /// As [`heartbeat`](Self::heartbeat), without the filters.
-    pub(crate) async fn heartbeat_alone(&self) {
-        let _round = self.heartbeat_lock.lock().await;
-        self.tell_brokers().await;
-    }
-
-    /// Sends heartbeats to all brokers at the same time. Slaves get one only if there are consumers.
-    async fn tell_brokers(&self) {
-        let data = self.heartbeat_data();
-        if !data.producer_data_set.is_empty() || !data.consumer_data_set.is_empty() {
-            let with_slaves = !data.consumer_data_set.is_empty();
-            let body = bytes::Bytes::from(data.to_wire());
-            let targets = self
-                .routes
-                .addresses()
-                .into_iter()
-                .filter(|(_, slave)| with_slaves || !slave);
-            join_all(targets.map(|(addr, _)| {
-                let beat = heartbeat_request(body.clone());
-                async move {
-                    if let Err(error) = self.call(&addr, beat, self.settings.request_timeout).await
-                    {
-                        tracing::debug!(%addr, %error, "heartbeat failed");
-                    }
-                }
-            }))
-            .await;
-        }
-    }
-
-    fn heartbeat_data(&self) -> HeartbeatData {
-        let producer = |group: String| ProducerData { group_name: group };
-        let mut data = HeartbeatData {
-            client_id: self.client_id.clone(),
-            producer_data_set: self
-                .producers
-                .iter()
-                .map(|one| producer(one.key().clone()))
-                .collect(),
-            consumer_data_set: self.consumers.iter().map(|one| one.heartbeat()).collect(),
-        };
-        data.producer_data_set
-            .sort_by(|a, b| a.group_name.cmp(&b.group_name));
-        data.consumer_data_set
-            .sort_by(|a, b| a.group_name.cmp(&b.group_name));
-        data
-    }
-
-    /// Tells every broker that this client has left the producer group.
-    pub(crate) async fn unregister_producer(&self, group: &str) {
-        if !self.producers.contains_key(group) {
-            self.unregister(Some(group), None).await;
-        }
-        if self.producers.contains_key(group) {
-            // The group was joined again meanwhile, so the brokers must learn of it again.
-            self.want_heartbeat();
-        }
-    }
-
-    /// Tells every broker that this client has left the consumer group.
-    pub(crate) async fn unregister_consumer(&self, group: &str) {
-        if !self.consumers.contains_key(group) {
-            self.unregister(None, Some(group)).await;
-        }
-        if self.consumers.contains_key(group) {
-            self.want_heartbeat();
-        }
-    }
-
-    async fn unregister(&self, producer_group: Option<&str>, consumer_group: Option<&str>) {
-        let header = UnregisterClientRequest {
-            client_id: &self.client_id,
-            producer_group,
-            consumer_group,
-        };
-        // A broker without a connection has already removed this client.
-        let known = self.routes.addresses().into_iter();
-        let connected = known.filter(|(addr, _)| self.remoting.connection(addr).is_some());
-        join_all(connected.map(|(addr, _)| {
-            let request = Command::request_with(request::UNREGISTER_CLIENT, &header);
-            async move {
-                if let Err(error) = self
-                    .call(&addr, request, self.settings.request_timeout)
-                    .await
-                {
-                    tracing::debug!(%addr, %error, "unregistering failed");
-                }
-            }
-        }))
-        .await;
     }
 
     /// The topics of all consumers, each once.
@@ -377,10 +225,20 @@ impl Core {
         self.cleaning.spawn_on(work, &self.runtime);
     }
 
+    /// Shuts the client down in a task of its own, and waits for that.
     pub(crate) async fn shutdown(&self) {
-        if self.closed.swap(true, Ordering::AcqRel) {
-            return;
+        if let Some(core) = self.weak.upgrade()
+            && let Some(running) = self.shutdown.begin()
+        {
+            self.runtime.spawn(async move {
+                core.wind_down().await;
+                drop(running);
+            });
         }
+        self.shutdown.ended().await;
+    }
+
+    async fn wind_down(self: Arc<Self>) {
         let consumers: Vec<_> = self
             .consumers
             .iter()
@@ -398,7 +256,10 @@ impl Core {
                 .map(|one| one.value().clone())
                 .collect();
             join_all(producers.into_iter().map(|one| one.stop())).await;
+            // A producer that was dropped meanwhile is no longer in the table.
+            self.cleaning.wait().await;
         }
+        self.replies.clear();
         self.stopping.cancel();
         self.remoting.close_all();
     }
@@ -410,26 +271,12 @@ impl Drop for Core {
     }
 }
 
-/// Brokers take what tools show of a client from its heartbeats. The version number stays that of RocketMQ 4.9.8, because
-/// brokers decide by it what a client understands.
-fn heartbeat_request(body: bytes::Bytes) -> Command {
-    let mut beat = Command::request(request::HEART_BEAT).with_body(body);
-    beat.language = Language::Rust;
-    beat.with_ext(ClientVersions::FIELD, VERSION)
-}
-
 /// Returns the answer if its code is 0, otherwise an error.
 pub(crate) fn succeeded(addr: &str, answer: Command) -> Result<Command> {
     if answer.code == response::SUCCESS {
         return Ok(answer);
     }
     Err(Error::refused(addr, &answer))
-}
-
-/// Whether a filter server refuses the filter itself. Returns false if the server is busy, cannot be reached, or is
-/// still compiling.
-fn is_final(error: &Error) -> bool {
-    matches!(error, Error::Refused { code: response::SYSTEM_ERROR, remark, .. } if !remark.contains(UPLOAD_AGAIN))
 }
 
 async fn refresh_routes(core: Weak<Core>) {
@@ -442,24 +289,6 @@ async fn refresh_routes(core: Weak<Core>) {
         let topics = core.topics_in_use();
         let fresh = period.min(Duration::from_secs(1));
         core.refresh_routes(&topics, fresh).await;
-    }
-}
-
-async fn send_heartbeats(core: Weak<Core>) {
-    loop {
-        {
-            let Some(core) = core.upgrade() else { return };
-            core.heartbeat().await;
-        }
-        tokio::time::sleep(HEARTBEAT_GAP).await;
-        // Do not hold a strong reference while waiting, so that the core can be dropped.
-        let Some((period, wanted)) = core
-            .upgrade()
-            .map(|core| (core.settings.heartbeat, core.heartbeat_wanted.clone()))
-        else {
-            return;
-        };
-        let _ = tokio::time::timeout(period, wanted.notified()).await;
     }
 }
 

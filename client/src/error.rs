@@ -8,7 +8,7 @@ use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::response;
 use minimq_protocol::name::ClientNameError;
 use minimq_protocol::refusal::{self, RefusalKind};
-use minimq_remoting::{CallError, TlsError};
+use minimq_remoting::{CallError, SendError, TlsError};
 
 /// Follows the broker's words in the remark of [`Error::Refused`], before the kind. That variant cannot get another field.
 const KIND_BEGINS: &str = " [refusal: ";
@@ -295,6 +295,7 @@ impl Error {
     /// [`never_sent`](Self::never_sent) is true. Wrong credentials and missing rights are not retryable.
     pub fn is_retryable(&self) -> bool {
         match self {
+            Error::Call(CallError::Send(SendError::TooLong { .. })) => false,
             Error::NameServers { .. }
             | Error::TopicNotFound { .. }
             | Error::GroupNotFound { .. }

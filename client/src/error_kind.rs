@@ -1,7 +1,7 @@
 //! [`ErrorKind`]: the errors in classes that an application can act on.
 
 use minimq_protocol::code::response;
-use minimq_remoting::CallError;
+use minimq_remoting::{CallError, SendError};
 
 use crate::error::Error;
 
@@ -49,6 +49,7 @@ impl Error {
             | Self::Message { .. }
             | Self::Forbidden { .. }
             | Self::Invalid { .. }
+            | Self::Call(CallError::Send(SendError::TooLong { .. }))
             | Self::Tls(_) => ErrorKind::InvalidInput,
             Self::Undecodable { .. } | Self::Unreadable { .. } | Self::BadAnswer { .. } => {
                 ErrorKind::InvalidData

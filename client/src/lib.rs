@@ -44,15 +44,18 @@ mod client;
 mod clock;
 mod consumer;
 mod core;
+mod credentials;
 mod delivery;
 mod endpoint;
 mod error;
 mod error_kind;
 #[cfg(doc)]
 pub mod examples;
+mod fan_out;
 mod features;
 mod figures;
 mod filter;
+mod heartbeats;
 pub mod hooks;
 #[cfg(feature = "json")]
 mod json;
@@ -70,10 +73,13 @@ mod returning;
 pub mod route;
 mod route_table;
 mod settings;
+mod shutdown;
 #[cfg(feature = "opentelemetry")]
 pub mod telemetry;
+mod time_limits;
 mod timers;
 mod trace;
+mod uploads;
 
 pub use admin::Admin;
 pub use client::{Client, ClientBuilder};

@@ -9,6 +9,7 @@ use minimq_protocol::body::TopicRouteData;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::GetRouteInfoRequest;
 use minimq_protocol::{Command, name};
+use minimq_remoting::CallError;
 use tokio::time::Instant;
 
 use crate::core::Core;
@@ -21,6 +22,12 @@ const DOUBT_GAP: Duration = Duration::from_millis(700);
 impl Core {
     /// Gets a route from a name server, without changing the route table.
     pub(crate) async fn fetch_route(&self, topic: &str) -> Result<Route> {
+        self.fetch_route_within(topic, self.settings.request_timeout)
+            .await
+    }
+
+    /// As [`fetch_route`](Self::fetch_route), with this time limit for each name server.
+    pub(crate) async fn fetch_route_within(&self, topic: &str, timeout: Duration) -> Result<Route> {
         let header = GetRouteInfoRequest {
             topic,
             accept_standard_json_only: Some(true),
@@ -28,7 +35,7 @@ impl Core {
         let request = Command::request_with(request::GET_ROUTEINFO_BY_TOPIC, &header);
         let (addr, answer) = self
             .name_servers
-            .call(&self.remoting, &request, self.settings.request_timeout)
+            .call(&self.remoting, &request, timeout)
             .await?;
         match answer.code {
             response::SUCCESS if !answer.body.is_empty() => {
@@ -46,6 +53,25 @@ impl Core {
                 remark: answer.remark().to_owned(),
             }),
         }
+    }
+
+    /// Ends a lookup at the deadline of its caller, which may come before the request's own time limit.
+    pub(crate) async fn look_up_until<T>(
+        &self,
+        deadline: Instant,
+        lookup: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let found = tokio::time::timeout_at(deadline, Box::pin(lookup)).await;
+        found.unwrap_or_else(|_| {
+            let tried = self.name_servers.list().join(";");
+            let source = CallError::Timeout {
+                peer: tried.as_str().into(),
+                code: request::GET_ROUTEINFO_BY_TOPIC,
+                timeout,
+            };
+            Err(Error::NameServers { tried, source })
+        })
     }
 
     /// The route of a topic. Fetched if it is not known.

@@ -4,13 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use minimq_protocol::Command;
 use minimq_remoting::Client as Remoting;
-use minimq_remoting::internal::call_in_turn;
 use parking_lot::RwLock;
 
 use crate::error::{Error, Result};
 use crate::random;
+
+/// How long a name server may take before the next one is asked too.
+const ASK_NEXT_AFTER: Duration = Duration::from_millis(300);
 
 /// The name servers known.
 #[derive(Debug, Default)]
@@ -48,7 +52,8 @@ impl NameServers {
         self.state.read().list.clone()
     }
 
-    /// Sends a request to the chosen name server. If it does not answer, tries the others, each once.
+    /// Sends a request to the chosen name server. If it fails or is slow, asks the others too, each once. The first
+    /// answer counts, so the request must change nothing.
     pub(crate) async fn call(
         &self,
         remoting: &Remoting,
@@ -59,19 +64,35 @@ impl NameServers {
             let state = self.state.read();
             (state.list.clone(), state.chosen)
         };
-        match call_in_turn(remoting, &list, first, request, timeout, |_| ()).await {
-            Ok((at, answer)) => {
-                if at != first {
-                    self.choose(&list[at]);
-                }
-                Ok((list[at].clone(), answer))
+        let mut unasked = (0..list.len()).map(|step| (first + step) % list.len());
+        let mut calls = FuturesUnordered::new();
+        let mut last_error = None;
+        loop {
+            if let Some(at) = unasked.next() {
+                let call = remoting.call(&list[at], request.clone(), timeout);
+                calls.push(async move { (at, call.await) });
             }
-            Err(Some(source)) => Err(Error::NameServers {
+            match tokio::time::timeout(ASK_NEXT_AFTER, calls.next()).await {
+                Ok(Some((at, Ok(answer)))) => {
+                    if at != first {
+                        self.choose(&list[at]);
+                    }
+                    return Ok((list[at].clone(), answer));
+                }
+                Ok(Some((_, Err(error)))) => {
+                    tracing::debug!(%error, "name server does not answer");
+                    last_error = Some(error);
+                }
+                Ok(None) => break,
+                Err(_still_waiting) => {}
+            }
+        }
+        Err(
+            last_error.map_or(Error::NoNameServer, |source| Error::NameServers {
                 tried: list.join(";"),
                 source,
             }),
-            Err(None) => Err(Error::NoNameServer),
-        }
+        )
     }
 
     fn choose(&self, addr: &Arc<str>) {

@@ -361,9 +361,39 @@ async fn senders_get_the_result_of_a_batch_even_if_a_hook_panics() {
     let producer = builder.build().await.unwrap();
     let sent = send(&producer, vec![message("x"), message("y")]).await;
     assert!(
-        sent.iter().all(|sent| matches!(sent, Err(Error::Closed))),
+        sent.iter()
+            .all(|sent| matches!(sent, Err(Error::Forbidden { .. }))),
         "{sent:?}"
     );
+}
+
+struct PanicsElsewhere;
+
+impl SendHook for PanicsElsewhere {
+    fn properties(&self, _: &Message) -> Vec<(String, String)> {
+        panic!("in properties");
+    }
+
+    fn after(&self, _: &Sending<'_>, _: &minimq_client::hooks::Sent<'_>) {
+        panic!("in after");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_in_a_hook_that_only_observes_fails_no_send() {
+    let (_fake, client) = start().await;
+    let builder = client.producer("panics").batching(Batching::default());
+    let producer = builder
+        .timeout(LONG)
+        .hook(PanicsElsewhere)
+        .build()
+        .await
+        .unwrap();
+    producer.send_batched(message("x")).await.unwrap();
+    producer
+        .send_keyed_batched("key", message("x"))
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

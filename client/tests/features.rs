@@ -205,7 +205,8 @@ async fn hooks_can_refuse_messages_and_traces_contain_all_messages() {
 async fn every_compression_is_read_by_every_consumer() {
     let cluster = Cluster::start().await;
     cluster.topic("small", 1).await;
-    let client = cluster.client().await;
+    let unlimited = cluster.client_builder().max_plain_body(usize::MAX);
+    let client = unlimited.build().await.unwrap();
     let seen = Seen::default();
     let consumer = reading(&client, "small-consumer", "small")
         .run(writing(&seen))

@@ -14,6 +14,7 @@ mod features;
 mod filter_servers;
 mod frames;
 mod handlers;
+mod hung_servers;
 mod identity;
 mod nothing_skipped;
 mod options;

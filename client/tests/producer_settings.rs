@@ -519,3 +519,132 @@ async fn a_send_counts_as_sent_if_an_earlier_attempt_has_reached_a_broker() {
     let error = producer.send(Message::new("topic", "x")).await.unwrap_err();
     assert!(!error.never_sent(), "{error}");
 }
+
+fn refused_setting<T: std::fmt::Debug>(result: minimq_client::Result<T>) -> &'static str {
+    match result {
+        Err(Error::Invalid { what, .. }) => what,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_cannot_work_is_refused_by_its_name() {
+    let (fake, client) = start().await;
+    let (builder, zero) = (|| fake.client_builder(), Duration::ZERO);
+    for (name, builder) in [
+        ("request_timeout", builder().request_timeout(zero)),
+        ("connect_timeout", builder().connect_timeout(zero)),
+        ("heartbeat", builder().heartbeat(zero)),
+        ("route_refresh", builder().route_refresh(zero)),
+        ("max_silence", builder().max_silence(Duration::MAX)),
+    ] {
+        assert_eq!(refused_setting(builder.build().await), name);
+    }
+    let builder = || client.producer("refused");
+    let zlib = minimq_client::CompressionType::Zlib;
+    for (name, builder) in [
+        ("timeout", builder().timeout(zero)),
+        ("attempt_timeout", builder().attempt_timeout(zero)),
+        ("max_message_size", builder().max_message_size(0)),
+        ("new_topic_queues", builder().new_topic_queues(0)),
+        ("compression", builder().compression(zlib, 10)),
+    ] {
+        assert_eq!(refused_setting(builder.build().await), name);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_largest_values_mean_no_limit() {
+    let (fake, max) = (Fake::start("broker-a").await, Duration::MAX);
+    let builder = fake
+        .client_builder()
+        .request_timeout(max)
+        .connect_timeout(max)
+        .heartbeat(max)
+        .route_refresh(max)
+        .max_silence(Duration::from_secs(18 * 3600));
+    let client = fake.client_of(builder).await;
+    client
+        .admin()
+        .timeout(max)
+        .topic_route("topic")
+        .await
+        .unwrap();
+    let batching = Batching {
+        max_bytes: usize::MAX,
+        max_messages: usize::MAX,
+        linger: max,
+    };
+    let producer = client
+        .producer("unlimited")
+        .timeout(max)
+        .attempt_timeout(max)
+        .retries(u32::MAX)
+        .max_in_flight(u32::MAX)
+        .max_message_size(usize::MAX)
+        .compress_from(usize::MAX)
+        .batching(batching)
+        .build()
+        .await
+        .unwrap();
+    producer.send(message("x")).await.unwrap();
+    producer.send_oneway(message("x")).await.unwrap();
+    let beyond_a_frame = producer
+        .send(Message::new("topic", vec![0; 32 << 20]))
+        .await;
+    assert!(!beyond_a_frame.unwrap_err().is_retryable());
+    let (batched, keyed, reply, ()) = tokio::join!(
+        biased;
+        producer.send_batched(message("x")),
+        producer.send_keyed_batched("key", message("x")),
+        producer.request(message("x"), max),
+        client.shutdown(),
+    );
+    batched.and(keyed).unwrap();
+    assert!(matches!(reply, Err(Error::Closed)), "{reply:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn endless_retries_of_a_oneway_send_end_with_its_timeout() {
+    let (fake, client) = start().await;
+    fake.move_away();
+    let builder = client.producer("oneway").retries(u32::MAX);
+    let producer = builder
+        .timeout(Duration::from_millis(100))
+        .build()
+        .await
+        .unwrap();
+    producer.send_oneway(message("x")).await.unwrap_err();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_in_a_selector_fails_its_send() {
+    let (_fake, client) = start().await;
+    let producer = client
+        .producer("selecting")
+        .timeout(LONG)
+        .build()
+        .await
+        .unwrap();
+    let sent = producer.send_selected(message("x"), |_| panic!("wrong"));
+    assert_eq!(refused_setting(sent.await), "queue selector");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn credentials_rotate_and_outlast_a_panic_of_their_provider() {
+    let fake = Fake::start("broker-a").await;
+    let (rotate, account) = tokio::sync::watch::channel(None);
+    let provider = move || minimq_client::Credentials::new(account.borrow().unwrap(), "secret");
+    let client = fake
+        .client_of(fake.client_builder().credentials_provider(provider))
+        .await;
+    for (provided, used) in [(Some("a"), "a"), (Some("b"), "b"), (None, "b")] {
+        rotate.send_replace(provided);
+        client.route("topic").await.unwrap();
+        let request = fake
+            .requests(request::GET_ROUTEINFO_BY_TOPIC)
+            .pop()
+            .unwrap();
+        assert_eq!(field(&request, "AccessKey"), used);
+    }
+}

@@ -34,7 +34,7 @@ impl Admin {
             request::GET_KV_CONFIG,
             &GetKVConfigRequest { namespace, key },
         );
-        match self.core.call_name_server(request).await {
+        match self.call_name_server(request).await {
             Ok((addr, answer)) => Ok(header::<GetKVConfigResponse>(&addr, &answer)?
                 .value
                 .map(str::to_owned)),

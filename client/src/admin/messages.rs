@@ -22,6 +22,7 @@ use minimq_protocol::{name, sys_flag};
 use super::{Admin, body, header};
 use crate::Delivery;
 use crate::error::{Error, Result};
+use crate::time_limits::FOREVER;
 
 /// How many messages with the same unique key are requested from one broker.
 const UNIQUE_KEY_LIMIT: i32 = 32;
@@ -260,7 +261,7 @@ impl Admin {
             Expression::Tags(tags) => ("TAG", tags),
             Expression::Sql(text) => ("SQL92", text),
         };
-        let hold = i64::try_from(wanted.hold.as_millis()).unwrap_or(i64::MAX);
+        let hold = i64::try_from(wanted.hold.min(FOREVER).as_millis()).unwrap_or(i64::MAX);
         let header_sent = PullMessageRequest {
             consumer_group: wanted.group,
             topic: &queue.topic,
@@ -276,7 +277,7 @@ impl Admin {
             max_msg_bytes: None,
             bname: Some(&queue.broker_name),
         };
-        let timeout = self.timeout * 2 + wanted.hold;
+        let timeout = self.timeout * 2 + wanted.hold.min(FOREVER);
         let answer = loop {
             let request = Command::request_with(request::PULL_MESSAGE, &header_sent);
             let answer = self.core.remoting.call(&addr, request, timeout).await?;

@@ -43,15 +43,18 @@ pub use offsets::QueueReset;
 pub use own::ElectedMaster;
 pub use traces::{ConsumeTrace, MessageTrace, SendTrace, read_traces};
 
-use crate::core::Core;
+use crate::core::{Core, succeeded};
 use crate::error::{Error, Result};
 use crate::route::Route;
+use crate::time_limits::FOREVER;
 
 /// Administration of a cluster. Cheap to clone. Clones of a [dry run](Self::dry_run) share the recorded requests.
 #[derive(Clone)]
 pub struct Admin {
     core: Arc<Core>,
     timeout: Duration,
+    /// For requests that any name server can answer.
+    lookup_timeout: Duration,
     plan: Option<Arc<dry_run::Plan>>,
 }
 
@@ -68,6 +71,7 @@ impl Admin {
 
     pub(crate) fn new(core: Arc<Core>) -> Self {
         Self {
+            lookup_timeout: core.settings.request_timeout,
             core,
             timeout: Duration::from_secs(5),
             plan: None,
@@ -75,9 +79,11 @@ impl Admin {
     }
 
     /// Time limit of a request: 5 s by default. Some requests that a broker forwards to clients get three times as
-    /// much.
+    /// much. Unless this is set, lookups at name servers have the client's `request_timeout`.
+    #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.timeout = timeout.min(FOREVER);
+        self.lookup_timeout = self.timeout;
         self
     }
 
@@ -111,13 +117,26 @@ impl Admin {
         self.core.call(addr, request, self.timeout * 3).await
     }
 
+    /// Returns the address of the name server that has answered, and its answer.
+    async fn call_name_server(&self, request: Command) -> Result<(String, Command)> {
+        let Core {
+            name_servers,
+            remoting,
+            ..
+        } = &*self.core;
+        let (addr, answer) = name_servers
+            .call(remoting, &request, self.lookup_timeout)
+            .await?;
+        Ok((addr.to_string(), succeeded(&addr, answer)?))
+    }
+
     /// Sends a request to one of the name servers and parses the body of the answer.
     async fn name_server<T>(
         &self,
         request: Command,
         read: impl Fn(&[u8]) -> Result<T, BodyError>,
     ) -> Result<T> {
-        let (addr, answer) = self.core.call_name_server(request).await?;
+        let (addr, answer) = self.call_name_server(request).await?;
         read(&answer.body).map_err(|error| Error::bad_answer(&addr, error))
     }
 
@@ -146,7 +165,9 @@ impl Admin {
 
     /// The present route of a topic, from a name server.
     pub async fn topic_route(&self, topic: &str) -> Result<Route> {
-        self.core.fetch_route(topic).await
+        self.core
+            .fetch_route_within(topic, self.lookup_timeout)
+            .await
     }
 
     /// One address of each broker of a topic: (broker name, address).

@@ -468,7 +468,7 @@ async fn send_full(
         waits,
         batch,
     } = full;
-    // If a hook panics or the runtime ends, this is dropped and reports an error.
+    // If the runtime ends, this is dropped and reports an error.
     let report = Report(batch.outcome);
     let (begun, timeout) = (Instant::now(), shared.settings.timeout);
     let permit = acquire(permit, timeout, || shared.all_in_flight()).await;

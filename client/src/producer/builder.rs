@@ -13,6 +13,7 @@ use tokio_util::task::TaskTracker;
 
 use super::batch::Batching;
 use super::batcher::Batcher;
+use super::contained_hook::ContainedHook;
 use super::lanes::Lanes;
 use super::queue_choice::QueueChoice;
 use super::transaction::{Checker, TransactionState};
@@ -22,6 +23,8 @@ use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::figures::Sends;
 use crate::hooks::SendHook;
+use crate::shutdown::Shutdown;
+use crate::time_limits;
 use crate::trace::{Kind, Tracer};
 
 /// How many transaction checks run at the same time. The broker repeats those that exceed it.
@@ -44,7 +47,41 @@ pub(crate) struct Settings {
     pub(crate) strict_order: bool,
 }
 
-/// Settings of a [`Producer`].
+impl Settings {
+    /// Refuses values that cannot work, and replaces those that mean "no limit" by ones that cannot overflow.
+    fn check(&mut self) -> Result<()> {
+        self.timeout = time_limits::checked("timeout", self.timeout)?;
+        if let Some(timeout) = &mut self.attempt_timeout {
+            *timeout = time_limits::checked("attempt_timeout", *timeout)?;
+        }
+        for (setting, is_positive) in [
+            ("max_in_flight", self.max_in_flight > 0),
+            ("max_message_size", self.max_message_size > 0),
+            ("new_topic_queues", self.new_topic_queues > 0),
+        ] {
+            if !is_positive {
+                return Err(Error::invalid(setting, "must be at least 1"));
+            }
+        }
+        let max_permits = u32::try_from(Semaphore::MAX_PERMITS).unwrap_or(u32::MAX);
+        self.max_in_flight = self.max_in_flight.min(max_permits);
+        if let Some(batching) = &self.batching {
+            batching.check(self.max_message_size)?;
+        }
+        match (self.compression, self.compression_level) {
+            (CompressionType::Zlib, ..0 | 10..) => {
+                Err(Error::invalid("compression", "zlib has the levels 0 to 9"))
+            }
+            (CompressionType::Zstd, 23..) => {
+                Err(Error::invalid("compression", "zstd has levels up to 22"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Settings of a [`Producer`]. Time limits must be at least 1 ms, and `Duration::MAX` means none.
+#[must_use = "a builder does nothing until `build` is called"]
 pub struct ProducerBuilder {
     core: Arc<Core>,
     group: String,
@@ -101,7 +138,11 @@ impl ProducerBuilder {
         self
     }
 
-    /// Time limit of one attempt. By default an attempt may take all the remaining time.
+    /// Time limit of one attempt. By default an attempt may take all the remaining time, unless the send can go to
+    /// another broker: then it leaves the first that is silent for a third of [`timeout`](Self::timeout), or for 30 s.
+    /// That broker may still store its copy. `Duration::MAX` turns this off.
+    ///
+    /// After a timeout, sends that may choose their broker avoid that one until it answers again.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.settings.attempt_timeout = Some(timeout);
         self
@@ -195,9 +236,10 @@ impl ProducerBuilder {
         self
     }
 
-    /// Adds a hook. Hooks run in the order in which they were added.
+    /// Adds a hook. Hooks run in the order in which they were added. A panic in a hook is logged; one in
+    /// [`before`](SendHook::before) also fails the send with [`Error::Forbidden`].
     pub fn hook(mut self, hook: impl SendHook + 'static) -> Self {
-        self.hooks.push(Arc::new(hook));
+        self.hooks.push(Arc::new(ContainedHook(hook)));
         self
     }
 
@@ -232,12 +274,9 @@ impl ProducerBuilder {
                 format!("{group} is reserved"),
             ));
         }
-        if self.settings.max_in_flight == 0 {
-            return Err(Error::invalid("max_in_flight", "must be at least 1"));
-        }
-        if let Some(batching) = &self.settings.batching {
-            batching.check(self.settings.max_message_size)?;
-        }
+        self.settings.check()?;
+        let mut lane_batching = self.settings.batching.unwrap_or_default();
+        lane_batching.max_bytes = lane_batching.max_bytes.min(self.settings.max_message_size);
         let (features, kind) = (self.core.settings.features, self.settings.compression);
         match features.need(kind.feature(), "compression") {
             Err(_) if !self.wants_compression => self.settings.compress_from = usize::MAX,
@@ -254,16 +293,15 @@ impl ProducerBuilder {
             topics: DashMap::new(),
             destinations: DashMap::new(),
             checks: Arc::new(Semaphore::new(MAX_CHECKS)),
+            shutdown: Shutdown::default(),
+            hung: Arc::default(),
             left: AtomicBool::new(false),
             ending: CancellationToken::new(),
             batcher: self
                 .settings
                 .batching
                 .map(|batching| Batcher::new(batching, self.settings.max_in_flight as usize)),
-            lanes: Lanes::new(
-                self.settings.batching.unwrap_or_default(),
-                self.settings.max_in_flight as usize,
-            ),
+            lanes: Lanes::new(lane_batching, self.settings.max_in_flight as usize),
             quota_lines: Default::default(),
             batching: TaskTracker::new(),
             core: self.core,

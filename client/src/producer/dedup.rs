@@ -34,7 +34,7 @@ pub(super) struct DedupTopics(DashMap<String, Arc<tokio::sync::Mutex<Known>>>);
 
 #[derive(Default)]
 struct Known {
-    has_window: bool,
+    has_window: Option<bool>,
     /// Sends that want to know after this time ask again.
     valid_until: Option<Instant>,
 }
@@ -50,8 +50,8 @@ pub(super) fn may_have_stored(error: &Error) -> bool {
 }
 
 impl Shared {
-    /// Whether a topic has `dedup.window`. While no broker answers, the last answer holds.
-    pub(super) async fn has_window(&self, topic: &str, deadline: Instant) -> bool {
+    /// Whether a topic has `dedup.window`. While no broker answers, the last answer holds. `None` if there is none.
+    pub(super) async fn has_window(&self, topic: &str, deadline: Instant) -> Option<bool> {
         let begun = Instant::now();
         let known = self
             .dedup_topics
@@ -63,7 +63,7 @@ impl Shared {
         if known.valid_until.is_none_or(|until| until < begun) {
             let wait = LONGEST_WAIT.min(deadline.saturating_duration_since(Instant::now()) / 2);
             if let Ok(Some(has_window)) = timeout(wait, self.ask_for_window(topic)).await {
-                known.has_window = has_window;
+                known.has_window = Some(has_window);
                 known.valid_until = Some(Instant::now() + VALID_FOR);
             } else {
                 // Sends that have waited together do not wait again, one after the other.
@@ -119,7 +119,8 @@ impl Shared {
         let Some(id) = &outgoing.dedup_id else {
             return Ok(None);
         };
-        if !self.may_reach_several_sets(topic) || !Box::pin(self.has_window(topic, deadline)).await
+        if !self.may_reach_several_sets(topic)
+            || Box::pin(self.has_window(topic, deadline)).await != Some(true)
         {
             return Ok(None);
         }
@@ -136,7 +137,9 @@ impl Shared {
         let Some(home) = home_set(id, sets) else {
             return Ok(None);
         };
-        let queue = self.choice.choose_in_set(topic, &route.writable, home);
+        let queue = self
+            .choice
+            .choose_among(topic, &route.writable, |broker| broker == home);
         queue
             .cloned()
             .map(Some)

@@ -13,6 +13,13 @@ use crate::error::{Error, Result};
 /// The highest level of a broker whose `messageDelayLevel` is not set.
 pub(super) const DEFAULT_HIGHEST: i32 = 18;
 
+impl Outgoing {
+    /// Whether it has a delay that not every broker offers.
+    pub(super) fn needs_delay_check(&self) -> bool {
+        self.is_timed || self.delay_level > DEFAULT_HIGHEST
+    }
+}
+
 impl Shared {
     /// Refuses a message whose delay level the broker does not have. If the broker does not tell its levels, the
     /// message is accepted. A timed message is refused unless the broker has timers.

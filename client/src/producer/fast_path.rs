@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
@@ -33,13 +34,15 @@ thread_local! {
     pub(super) static PROPERTIES: RefCell<PropertiesBuf> = RefCell::default();
 }
 
-/// The queues and connections for messages of a topic. Valid until a route or connection changes.
+/// The queues and connections for messages of a topic. Valid until a route, a connection or the set of hung brokers changes.
 pub(super) struct Destinations {
-    /// One a queue of the route, in order.
+    /// One a queue of the route, in order, without those of hung brokers.
     queues: Vec<Destination>,
     counter: Arc<AtomicUsize>,
-    /// The number of route changes when this was created.
-    route_changes: u64,
+    /// [`Shared::destination_changes`] when this was created.
+    changes: u64,
+    /// Time limit of a first attempt.
+    attempt_limit: Duration,
 }
 
 struct Destination {
@@ -50,13 +53,22 @@ struct Destination {
 }
 
 impl Destinations {
-    /// Returns `None` if the master of a queue is unknown or not connected.
+    /// Returns `None` if the master of a queue is unknown or not connected, or if all are hung.
     fn new(shared: &Shared, topic: &str) -> Option<Self> {
         name::check_topic(topic).ok()?;
         name::check_send_allowed(topic).ok()?;
-        let route_changes = shared.core.routes.changes();
+        let changes = shared.destination_changes();
         let route = shared.core.routes.get(topic)?;
-        let queues = route.writable.iter().map(|queue| {
+        let answering = route
+            .writable
+            .iter()
+            .filter(|queue| !shared.hung.contains(&queue.broker_name));
+        let first = answering.clone().next()?;
+        let may_move = shared.settings.retries > 0
+            && shared
+                .hung
+                .has_alternative(&route.writable, &first.broker_name);
+        let queues = answering.map(|queue| {
             let addr = route.broker(&queue.broker_name)?.get(&0)?;
             Some(Destination {
                 queue: queue.clone(),
@@ -77,17 +89,23 @@ impl Destinations {
         Some(Self {
             queues: queues.collect::<Option<_>>()?,
             counter: shared.choice.counter(topic),
-            route_changes,
+            changes,
+            attempt_limit: shared.attempt_limit(may_move, shared.settings.timeout),
         })
     }
 }
 
 impl Shared {
+    /// Grows whenever a route or the set of hung brokers changes.
+    fn destination_changes(&self) -> u64 {
+        self.core.routes.changes() + self.hung.changes()
+    }
+
     /// The destinations of a topic, if all of them are known and connected.
     fn destinations(&self, topic: &str) -> Option<Arc<Destinations>> {
-        let changes = self.core.routes.changes();
+        let changes = self.destination_changes();
         if let Some(known) = self.destinations.get(topic)
-            && known.route_changes == changes
+            && known.changes == changes
         {
             return Some(known.clone());
         }
@@ -213,7 +231,7 @@ impl<'p> FastSend<'p> {
         let born = now_ms();
         let key = UniqueKey::new(shared, born);
         let left = (begun + shared.settings.timeout).saturating_duration_since(now);
-        let most = shared.settings.attempt_timeout.unwrap_or(left);
+        let most = destinations.attempt_limit;
         let call = PROPERTIES.with_borrow_mut(|properties| {
             properties.clear();
             message.put_properties(properties, key.as_str())?;
@@ -315,6 +333,7 @@ impl<'p> Attempt<'p> {
                     .await
             })));
         }
+        shared.observe_attempt(&to.queue, &result, self.begun.elapsed());
         let attempts = Attempts::first(self.begun, shared.settings.timeout, &to.queue);
         let next = try_again(
             shared,

@@ -142,7 +142,7 @@ async fn run(shared: Arc<Shared>, queue: MessageQueue) {
     let Lanes {
         batching, lanes, ..
     } = &shared.lanes;
-    // If a hook panics, the senders get an error, and the next message gets a new task.
+    // If the runtime ends, the senders get an error.
     let mut end = End(&shared, Some(&queue));
     loop {
         let next = {

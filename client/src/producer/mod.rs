@@ -3,11 +3,14 @@
 mod batch;
 mod batcher;
 mod builder;
+mod contained_hook;
 mod dedup;
 mod delay_level;
 mod fast_path;
+mod hung_brokers;
 mod keyed;
 mod lanes;
+mod oneway;
 mod queue_choice;
 mod quota;
 mod receipt;
@@ -25,6 +28,7 @@ use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -38,6 +42,7 @@ use crate::error::{Error, Result};
 use crate::figures::{ProducerFigures, Sends};
 use crate::hooks::SendHook;
 use crate::message::Message;
+use crate::shutdown::Shutdown;
 use crate::trace::Tracer;
 use batcher::{BatchedSend, Batcher};
 use builder::Settings;
@@ -54,6 +59,11 @@ use transaction::Checker;
 /// A message may be stored even if its send has failed, unless [`Error::never_sent`] is true. If the send is
 /// repeated, the message may be stored twice, with the same unique key. A topic with the attribute `dedup.window`
 /// prevents that: see [`Message::dedup_id`].
+///
+/// # Cancel safety
+///
+/// Any send may be dropped, for example in `select!`, and the producer stays usable. If the send was polled before, its
+/// message may or may not be stored, as after a timeout.
 #[derive(Clone)]
 pub struct Producer {
     handle: Arc<Handle>,
@@ -70,6 +80,7 @@ pub(crate) struct Shared {
     pub(crate) group: String,
     pub(crate) settings: Settings,
     choice: QueueChoice,
+    hung: Arc<hung_brokers::HungBrokers>,
     in_flight: Arc<Semaphore>,
     /// Topics to which messages were sent. Their routes are refreshed regularly.
     topics: DashMap<String, ()>,
@@ -82,6 +93,7 @@ pub(crate) struct Shared {
     checker: Option<Checker>,
     checks: Arc<Semaphore>,
     left: AtomicBool,
+    shutdown: Shutdown,
     batcher: Option<Batcher>,
     lanes: lanes::Lanes,
     quota_lines: quota::Lines,
@@ -124,6 +136,15 @@ impl Producer {
     }
 
     /// Sends a message to the next queue of its topic. Tries other brokers if one fails.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(producer: Producer) -> Result<()> {
+    /// let receipt = producer.send(Message::new("orders", "hello").tag("new")).await?;
+    /// println!("stored as {}", receipt.id);
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn send(&self, message: Message) -> impl Future<Output = Result<SendReceipt>> + Send {
         self.shared()
             .sends
@@ -197,6 +218,16 @@ impl Producer {
     /// Sends a message to a queue that depends only on `key`, so that messages with the same key keep their order.
     /// While a broker is away, keys move to other queues and lose their order, unless the producer has
     /// [`strict_order`](ProducerBuilder::strict_order).
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(producer: Producer) -> Result<()> {
+    /// for step in ["created", "paid"] {
+    ///     producer.send_keyed("order-17", Message::new("orders", step)).await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn send_keyed(&self, key: &str, message: Message) -> Result<SendReceipt> {
         let shared = self.shared();
         if !shared.settings.strict_order {
@@ -206,13 +237,18 @@ impl Producer {
         }
         let sending = async {
             let outgoing = Outgoing::single(shared, message)?;
-            let queue = shared.queue_of_key(&outgoing.topic, key).await?;
-            shared.send(&outgoing, Target::Queue(&queue)).await
+            let deadline = Instant::now() + shared.settings.timeout;
+            let queue = shared.queue_of_key(&outgoing.topic, key);
+            let queue = shared.core.look_up_until(deadline, queue).await?;
+            let left = deadline.saturating_duration_since(Instant::now());
+            shared
+                .send_within(&outgoing, Target::Queue(&queue), left)
+                .await
         };
         shared.sends.counted(1, sending).await
     }
 
-    /// Sends a message to the queue whose index `select` returns.
+    /// Sends a message to the queue whose index `select` returns. If it panics, the send fails with [`Error::Invalid`].
     pub async fn send_selected<S>(&self, message: Message, select: S) -> Result<SendReceipt>
     where
         S: Fn(&[MessageQueue]) -> usize + Send + Sync,
@@ -237,6 +273,14 @@ impl Producer {
 
     /// Sends messages of one topic in one request. Either all are stored or none. Together they must not exceed the
     /// size limit of a message: see [`split_batch`].
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(producer: Producer) -> Result<()> {
+    /// producer.send_batch(vec![Message::new("orders", "a"), Message::new("orders", "b")]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn send_batch(&self, messages: Vec<Message>) -> Result<SendReceipt> {
         let count = messages.len();
         let sending = async {
@@ -250,6 +294,16 @@ impl Producer {
     /// The receipt has the message's own id and offset. If the future is dropped after it was polled, the message is
     /// sent nevertheless. Messages have no order: each batch may go to another queue, and a message that waits for room
     /// in a batch may be overtaken. For order, see [`send_keyed_batched`](Self::send_keyed_batched).
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(client: Client) -> Result<()> {
+    /// let producer = client.producer("web").batching(Batching::default()).build().await?;
+    /// let click = |page| producer.send_batched(Message::new("clicks", page));
+    /// tokio::try_join!(click("home"), click("cart"))?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn send_batched(
         &self,
         message: Message,
@@ -276,6 +330,21 @@ impl Producer {
     }
 
     /// Sends a message that consumers see only after [`Transaction::commit`].
+    ///
+    /// The producer needs a [`transaction_checker`](ProducerBuilder::transaction_checker), which also decides if this is cancelled.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(producer: Producer, save_order: impl AsyncFn() -> bool) -> Result<()> {
+    /// let transaction = producer.begin(Message::new("orders", "paid")).await?;
+    /// if save_order().await {
+    ///     transaction.commit().await?;
+    /// } else {
+    ///     transaction.rollback().await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn begin(&self, message: Message) -> Result<Transaction> {
         self.shared()
             .sends
@@ -306,6 +375,16 @@ impl Producer {
     }
 
     /// Sends a message and waits for a consumer's reply.
+    ///
+    /// ```no_run
+    /// # use minimq_client::*;
+    /// # async fn example(producer: Producer) -> Result<()> {
+    /// let timeout = std::time::Duration::from_secs(5);
+    /// let reply = producer.request(Message::new("prices", "item-4"), timeout).await?;
+    /// println!("{:?}", reply.body());
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn request(&self, message: Message, timeout: Duration) -> Result<crate::Delivery> {
         self.shared()
             .sends
@@ -356,6 +435,8 @@ impl Producer {
     }
 
     /// Sends open batches, waits for sends in flight, and leaves the group. Later sends fail.
+    ///
+    /// Cancel safe: once polled, the shutdown goes on in its own task. Every caller waits for its end.
     pub async fn shutdown(&self) {
         self.shared().clone().stop().await;
     }
@@ -390,6 +471,27 @@ impl Drop for Handle {
 }
 
 impl Shared {
+    /// Finishes the sends that have begun, and leaves the group.
+    async fn wind_down(self: Arc<Self>) {
+        let drained = async {
+            batcher::end(&self);
+            self.batching.close();
+            self.batching.wait().await;
+            let all = self.settings.max_in_flight;
+            self.in_flight.acquire_many(all).await
+        };
+        // When all permits are taken and the semaphore is closed, no send can start.
+        let drained = tokio::time::timeout(self.settings.timeout, drained).await;
+        self.in_flight.close();
+        drop(drained);
+        if let Some(tracer) = &self.tracer {
+            tracer.flush().await;
+        }
+        if self.leave() {
+            self.core.unregister_producer(&self.group).await;
+        }
+    }
+
     /// Removes the producer from this client, so that another one may use the group. Returns false if that was
     /// already done.
     fn leave(&self) -> bool {
@@ -415,23 +517,14 @@ impl ProducerMember for Shared {
 
     fn stop(self: Arc<Self>) -> BoxFuture<'static, ()> {
         async move {
-            let drained = async {
-                batcher::end(&self);
-                self.batching.close();
-                self.batching.wait().await;
-                let all = self.settings.max_in_flight;
-                self.in_flight.acquire_many(all).await
-            };
-            // When all permits are taken and the semaphore is closed, no send can start.
-            let drained = tokio::time::timeout(self.settings.timeout, drained).await;
-            self.in_flight.close();
-            drop(drained);
-            if let Some(tracer) = &self.tracer {
-                tracer.flush().await;
+            if let Some(running) = self.shutdown.begin() {
+                let producer = self.clone();
+                self.core.clean_up(async move {
+                    producer.wind_down().await;
+                    drop(running);
+                });
             }
-            if self.leave() {
-                self.core.unregister_producer(&self.group).await;
-            }
+            self.shutdown.ended().await;
         }
         .boxed()
     }

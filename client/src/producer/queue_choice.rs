@@ -2,6 +2,7 @@
 //! latency.
 
 use std::collections::HashMap;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -50,18 +51,16 @@ impl QueueChoice {
         self.choose_at(topic, queues, last_broker, Instant::now())
     }
 
-    /// The next of one broker's queues.
-    pub(super) fn choose_in_set<'q>(
+    /// The next of the queues whose brokers are wanted.
+    pub(super) fn choose_among<'q>(
         &self,
         topic: &str,
         queues: &'q [MessageQueue],
-        broker_name: &str,
+        is_wanted: impl Fn(&str) -> bool,
     ) -> Option<&'q MessageQueue> {
-        let mut own = queues
-            .iter()
-            .filter(|queue| queue.broker_name == broker_name);
-        let turn = self.step(topic).checked_rem(own.clone().count())?;
-        own.nth(turn)
+        let mut own = queues.iter().filter(|queue| is_wanted(&queue.broker_name));
+        let count = NonZeroUsize::new(own.clone().count())?;
+        own.nth(self.step(topic) % count)
     }
 
     fn choose_at<'q>(

@@ -232,6 +232,7 @@ impl Shared {
         queue: &MessageQueue,
         is_ordered: bool,
         deadline: Instant,
+        attempt_limit: Duration,
     ) -> Result<Command, CallError> {
         let left = || deadline.saturating_duration_since(Instant::now());
         let call = |flag| {
@@ -239,7 +240,7 @@ impl Shared {
             if is_ordered {
                 request.flag |= flag;
             }
-            let time = left().min(self.settings.attempt_timeout.unwrap_or(Duration::MAX));
+            let time = left().min(attempt_limit);
             self.core.remoting.call(addr, request, time)
         };
         let lines = &self.quota_lines;

@@ -15,7 +15,7 @@ use crate::Delivery;
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::message::Message;
-use crate::random;
+use crate::{random, time_limits};
 
 /// Removes the waiting request from the table when it ends.
 struct Waiting<'a> {
@@ -35,6 +35,7 @@ pub(super) async fn request(
     timeout: Duration,
 ) -> Result<Delivery> {
     let core = &shared.core;
+    let timeout = time_limits::checked("timeout", timeout)?;
     let deadline = Instant::now() + timeout;
     let correlation = random::id();
     message.reserve(property::CORRELATION_ID, correlation.clone());
@@ -46,7 +47,7 @@ pub(super) async fn request(
         after: timeout,
     };
     // The reply may arrive at any of these brokers, so all of them must know this client.
-    let introduced = introduce(shared, &outgoing.topic);
+    let introduced = introduce(shared, &outgoing.topic, timeout);
     tokio::time::timeout_at(deadline, introduced)
         .await
         .map_err(|_| late())??;
@@ -62,7 +63,7 @@ pub(super) async fn request(
     }
 }
 
-async fn introduce(shared: &Shared, topic: &str) -> Result<()> {
+async fn introduce(shared: &Shared, topic: &str, timeout: Duration) -> Result<()> {
     let core = &shared.core;
     if core.routes.get(topic).is_some() {
         return Ok(());
@@ -83,7 +84,8 @@ async fn introduce(shared: &Shared, topic: &str) -> Result<()> {
             tracing::debug!(%cluster, %error, "the reply topic has no route");
         }
     }
-    core.heartbeat().await;
+    // A hung broker may cost both the request and the reply a third of the time. The heartbeats go on meanwhile.
+    let _ = tokio::time::timeout(timeout / 6, core.heartbeat_alone()).await;
     Ok(())
 }
 

@@ -15,17 +15,21 @@ use tokio::sync::{AcquireError, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::dedup::may_have_stored;
+use super::hung_brokers::failover_time;
 use super::quota::is_over_quota;
 use super::{SendReceipt, SendStatus, Shared};
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::hooks::{Sending, Sent};
 use crate::message::Message;
+use crate::panics;
 use crate::route::Route;
 
 /// First pause between attempts that reached no broker. It doubles up to [`MAX_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
+pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
+/// Between attempts, a route is fetched again if it is older than this.
+const MAX_ROUTE_AGE: Duration = Duration::from_millis(500);
 
 /// A send that had to wait for its permit is only started if more than this time is left, because calls may time out
 /// 2 ms early.
@@ -162,6 +166,8 @@ pub(super) struct Attempts {
     uncertain: Option<MessageQueue>,
     /// All further attempts go to that queue, because its broker set recognises a repeat.
     stays: bool,
+    /// An attempt got no answer in time. The next is not cut short, since all brokers may just be slow.
+    has_timed_out: bool,
     pause: Duration,
 }
 
@@ -246,6 +252,7 @@ impl Shared {
                 Ok(receipt) => return Ok(receipt),
                 Err(error) => error,
             };
+            attempts.has_timed_out |= matches!(error, Error::Call(CallError::Timeout { .. }));
             Box::pin(self.stay_if_uncertain(&outgoing.topic, &error, &target, &mut attempts)).await;
             let may_repeat = self.may_repeat(&error, &target, &attempts);
             let pause = match error {
@@ -267,12 +274,31 @@ impl Shared {
                 attempts.pause = (attempts.pause * 2).min(MAX_PAUSE);
                 tokio::time::sleep(pause.max(FIRST_PAUSE)).await;
             }
-            // The broker may have been removed or have a new address, which the name servers know first.
-            let _ = self
-                .core
-                .refresh_route(&outgoing.topic, Duration::from_millis(500))
+            self.refresh_route(&outgoing.topic, attempts.left() / 3)
                 .await;
             result = self.attempt(outgoing, &target, &mut attempts).await;
+        }
+    }
+
+    /// A broker that has failed may have been removed or have a new address, which the name servers know first. If they
+    /// take longer than `wait`, the send goes on with the route that it has.
+    async fn refresh_route(&self, topic: &str, wait: Duration) {
+        let (core, topic) = (self.core.clone(), topic.to_owned());
+        let refresh = async move { core.refresh_route(&topic, MAX_ROUTE_AGE).await };
+        let refresh = self
+            .core
+            .stopping
+            .clone()
+            .run_until_cancelled_owned(refresh);
+        let _ = tokio::time::timeout(wait, self.core.runtime.spawn(refresh)).await;
+    }
+
+    /// Time limit of an attempt of a send that has `timeout`. `may_move`: another broker could take the message.
+    pub(super) fn attempt_limit(&self, may_move: bool, timeout: Duration) -> Duration {
+        match self.settings.attempt_timeout {
+            Some(limit) => limit,
+            None if may_move => failover_time(timeout.min(self.settings.timeout)),
+            None => timeout,
         }
     }
 
@@ -293,7 +319,10 @@ impl Shared {
             && !attempts.stays
             && self.may_repeat(error, &Target::Any, attempts);
         if is_open && (matches!(target, Target::Queue(_)) || self.may_reach_several_sets(topic)) {
-            attempts.stays = self.has_window(topic, attempts.deadline).await;
+            // If no broker says whether there is a window, leaving a slow one would risk a duplicate and gain little.
+            let stays_in_doubt = attempts.has_timed_out && matches!(target, Target::Any);
+            let has_window = self.has_window(topic, attempts.deadline).await;
+            attempts.stays = has_window.unwrap_or(stays_in_doubt);
         }
     }
 
@@ -325,7 +354,7 @@ impl Shared {
         attempts: &mut Attempts,
     ) -> Result<SendReceipt> {
         attempts.all += 1;
-        let route = self.route(&outgoing.topic).await?;
+        let route = self.route_until(&outgoing.topic, attempts.deadline).await?;
         let last = attempts.brokers.last().map(String::as_str);
         let bound = match target {
             _ if attempts.stays => attempts.uncertain.clone(),
@@ -342,19 +371,30 @@ impl Shared {
         {
             Some(addr) => addr.clone(),
             None => {
-                self.core
-                    .master(&outgoing.topic, &queue.broker_name)
-                    .await?
+                let master = self.core.master(&outgoing.topic, &queue.broker_name);
+                self.core.look_up_until(attempts.deadline, master).await?
             }
         };
         attempts.at(queue);
-        self.check_delay_level(&addr, outgoing).await?;
+        let may_move = matches!(target, Target::Any)
+            && bound.is_none()
+            && !attempts.has_timed_out
+            && attempts.counted < self.settings.retries
+            && self
+                .hung
+                .has_alternative(&route.writable, &queue.broker_name);
+        let limit = self.attempt_limit(may_move, attempts.deadline - attempts.begun);
+        if outgoing.needs_delay_check() {
+            let check = Box::pin(self.check_delay_level(&addr, outgoing));
+            self.prepare_within(limit.min(attempts.left()), queue, &addr, check)
+                .await?;
+        }
         self.before(outgoing, queue, &addr)?;
         let request = || outgoing.request(&self.group, self.settings.new_topic_queues, queue);
         let begun = Instant::now();
         let is_ordered = !matches!(target, Target::Any);
         let answer = self
-            .call_within_quota(&addr, request, queue, is_ordered, attempts.deadline)
+            .call_within_quota(&addr, request, queue, is_ordered, attempts.deadline, limit)
             .await;
         if let Ok(answer) = &answer {
             self.core.follow_forwarding(answer, &outgoing.topic);
@@ -372,10 +412,12 @@ impl Shared {
             ),
             Err(error) => (Err(Error::Call(error)), None),
         };
-        self.after(outgoing, queue, &addr, &result, answer, begun.elapsed());
+        let elapsed = begun.elapsed();
+        self.after(outgoing, queue, &addr, &result, answer, elapsed);
+        self.observe_attempt(queue, &result, elapsed);
         if !result.as_ref().is_err_and(is_local) {
             self.choice
-                .record(&queue.broker_name, result.is_ok().then(|| begun.elapsed()));
+                .record(&queue.broker_name, result.is_ok().then_some(elapsed));
         }
         let may_repeat = !matches!(target, Target::Queue(_));
         self.judge(&addr, result, attempts, may_repeat)
@@ -412,7 +454,12 @@ impl Shared {
     }
 
     /// Calls the hooks before an attempt.
-    fn before(&self, outgoing: &Outgoing, queue: &MessageQueue, addr: &str) -> Result<()> {
+    pub(super) fn before(
+        &self,
+        outgoing: &Outgoing,
+        queue: &MessageQueue,
+        addr: &str,
+    ) -> Result<()> {
         if self.hooks.is_empty() {
             return Ok(());
         }
@@ -460,7 +507,41 @@ impl Shared {
             .await
     }
 
-    fn queue<'q>(
+    /// As [`route`](Self::route), within the time of a send. A known route costs no timer.
+    pub(super) async fn route_until(&self, topic: &str, deadline: Instant) -> Result<Arc<Route>> {
+        match self.core.routes.get(topic) {
+            Some(route) if !route.writable.is_empty() && self.topics.contains_key(topic) => {
+                Ok(route)
+            }
+            _ => self.core.look_up_until(deadline, self.route(topic)).await,
+        }
+    }
+
+    /// The next queue, if possible neither at a hung broker nor at that of the `last` attempt.
+    fn any_queue<'q>(
+        &self,
+        topic: &str,
+        queues: &'q [MessageQueue],
+        last: Option<&str>,
+    ) -> Option<&'q MessageQueue> {
+        if self.hung.is_empty() {
+            return self.choice.choose(topic, queues, last);
+        }
+        let answers = |broker: &str| !self.hung.contains(broker);
+        if !self.choice.is_round_robin()
+            && let Some(quick) = self.choice.choose(topic, queues, last)
+            && answers(&quick.broker_name)
+        {
+            return Some(quick);
+        }
+        self.choice
+            .choose_among(topic, queues, |broker| {
+                answers(broker) && Some(broker) != last
+            })
+            .or_else(|| self.choice.choose(topic, queues, last))
+    }
+
+    pub(super) fn queue<'q>(
         &self,
         route: &'q Route,
         topic: &str,
@@ -473,11 +554,14 @@ impl Shared {
             wanted: "send to",
         };
         match target {
-            Target::Any => self.choice.choose(topic, queues, last).ok_or_else(none),
+            Target::Any => self.any_queue(topic, queues, last).ok_or_else(none),
             Target::Queue(queue) => Ok(queue),
             Target::Selected(_) if queues.is_empty() => Err(none()),
             Target::Selected(select) => {
-                let at = select(queues);
+                let at =
+                    panics::contain("the queue selector", || select(queues)).map_err(|panic| {
+                        Error::invalid("queue selector", format!("panicked: {panic}"))
+                    })?;
                 queues.get(at).ok_or_else(|| {
                     Error::invalid(
                         "queue selector",
@@ -486,34 +570,6 @@ impl Shared {
                 })
             }
         }
-    }
-
-    /// Sends without an answer. After a connection exists, no other broker is tried.
-    pub(crate) async fn send_oneway(&self, outgoing: &Outgoing) -> Result<()> {
-        let _permit = self.in_flight.acquire().await.map_err(|_| Error::Closed)?;
-        let route = self.route(&outgoing.topic).await?;
-        let home = self
-            .home_queue(&route, outgoing, Instant::now() + self.settings.timeout)
-            .await?;
-        let target = home.as_ref().map_or(Target::Any, Target::Queue);
-        let mut last: Option<String> = None;
-        let mut failed = None;
-        for _ in 0..=self.settings.retries {
-            let queue = self.queue(&route, &outgoing.topic, &target, last.as_deref())?;
-            let request = outgoing.request(&self.group, self.settings.new_topic_queues, queue);
-            let addr = self
-                .core
-                .master(&outgoing.topic, &queue.broker_name)
-                .await?;
-            self.check_delay_level(&addr, outgoing).await?;
-            self.before(outgoing, queue, &addr)?;
-            match self.core.remoting.oneway(&addr, request).await {
-                Ok(()) => return Ok(()),
-                Err(error) => failed = Some(error),
-            }
-            last = Some(queue.broker_name.clone());
-        }
-        Err(failed.map_or(Error::Closed, Error::Call))
     }
 }
 
@@ -571,6 +627,7 @@ impl Attempts {
             queue_id: 0,
             uncertain: None,
             stays: false,
+            has_timed_out: false,
             pause: FIRST_PAUSE,
         }
     }
@@ -581,6 +638,10 @@ impl Attempts {
         attempts.all = 1;
         attempts.at(queue);
         attempts
+    }
+
+    fn left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
     }
 
     fn at(&mut self, queue: &MessageQueue) {

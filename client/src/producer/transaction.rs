@@ -1,9 +1,11 @@
 //! Transactions: a half message, the application's own work, then commit or rollback. Also answers the broker's
 //! checks.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
@@ -21,6 +23,7 @@ use crate::Delivery;
 use crate::error::{Error, Result};
 use crate::hooks::{SendHook, TransactionEnd};
 use crate::message::Message;
+use crate::panics::panic_text;
 
 /// Time limit for reporting how a checked transaction ended.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -171,10 +174,17 @@ pub(super) fn check(shared: &Shared, addr: String, check: Command) {
                 .map_err(|e| Error::bad_answer(&addr, e))?;
             let (id, asked_of) = (delivery.id(), delivery.clone());
             // A panic counts as "unknown", and the broker will ask again.
-            let checked = tokio::spawn(checker(delivery)).await;
-            let (state, remark) = match checked {
+            let checking = AssertUnwindSafe(async { checker(delivery).await });
+            let (state, remark) = match checking.catch_unwind().await {
                 Ok(state) => (state, None),
-                Err(error) => (TransactionState::Unknown, Some(error.to_string())),
+                Err(panic) => {
+                    let panic = panic_text(&*panic);
+                    tracing::error!(%panic, "the transaction checker panicked");
+                    (
+                        TransactionState::Unknown,
+                        Some(format!("the checker panicked: {panic}")),
+                    )
+                }
             };
             let answer = EndTransactionRequest {
                 producer_group: &group,

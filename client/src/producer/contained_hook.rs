@@ -1,0 +1,29 @@
+//! Keeps the panics of a [`SendHook`] from the tasks that send.
+
+use crate::hooks::{SendHook, Sending, Sent, TransactionEnd};
+use crate::message::Message;
+use crate::panics::contain;
+
+pub(super) struct ContainedHook<H>(pub(super) H);
+
+impl<H: SendHook> SendHook for ContainedHook<H> {
+    fn properties(&self, message: &Message) -> Vec<(String, String)> {
+        contain("SendHook::properties", || self.0.properties(message)).unwrap_or_default()
+    }
+
+    /// A hook that panics has not allowed the send.
+    fn before(&self, sending: &Sending<'_>) -> Result<(), String> {
+        contain("SendHook::before", || self.0.before(sending))
+            .map_err(|panic| format!("it panicked: {panic}"))?
+    }
+
+    fn after(&self, sending: &Sending<'_>, sent: &Sent<'_>) {
+        let _ = contain("SendHook::after", || self.0.after(sending, sent));
+    }
+
+    fn transaction_ended(&self, end: &TransactionEnd<'_>) {
+        let _ = contain("SendHook::transaction_ended", || {
+            self.0.transaction_ended(end)
+        });
+    }
+}

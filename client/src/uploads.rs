@@ -1,0 +1,107 @@
+//! Uploads the WASM filters of consumers to filter servers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use minimq_protocol::code::response;
+
+use crate::core::Core;
+use crate::error::{Error, Result};
+use crate::fan_out::{self, Pending, accepted};
+use crate::filter::Upload;
+
+/// Time limit of an upload, during which the server compiles the filter.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// Part of the remark with which a filter server says that it is still compiling.
+const UPLOAD_AGAIN: &str = "upload again";
+
+impl Core {
+    /// Uploads the filter to every filter server of the topic, and waits as [`fan_out::wait`] does. Failures are logged,
+    /// and the next heartbeat tries again. Returns an error if all filter servers of a broker refuse the filter, because
+    /// then no message of that broker could be pulled.
+    pub(crate) async fn upload_to_all(&self, upload: &Upload) -> Result<()> {
+        let Some(route) = self.routes.get(&upload.topic) else {
+            return Ok(());
+        };
+        let table = &route.data.filter_server_table;
+        let mut requests = BTreeMap::new();
+        for addr in table.values().flatten() {
+            requests
+                .entry(addr)
+                .or_insert_with(|| self.start_upload(upload, addr));
+        }
+        fan_out::wait(requests.values().cloned().collect(), UPLOAD_TIMEOUT).await;
+        let refusal = |addr| requests.get(addr)?.peek()?.clone().err().filter(is_final);
+        let refusal = table
+            .values()
+            .filter(|servers| servers.iter().all(|addr| refusal(addr).is_some()))
+            .find_map(|servers| refusal(servers.first()?));
+        refusal.map_or(Ok(()), Err)
+    }
+
+    /// Uploads the filter to one filter server.
+    pub(crate) async fn upload_to(&self, upload: &Upload, addr: &str) -> Result<()> {
+        self.call(addr, upload.request(), UPLOAD_TIMEOUT)
+            .await
+            .map(drop)
+    }
+
+    /// Gives each filter server the filters that the consumers have when its turn comes.
+    pub(crate) fn start_uploads(&self) -> Vec<Pending> {
+        self.uploads.forget_idle_servers();
+        let filters = self.filters_in_use();
+        let servers: BTreeSet<_> = filters
+            .iter()
+            .flat_map(|upload| self.servers_for(upload))
+            .collect();
+        let start = |server: &String| {
+            let (core, addr) = (self.weak.clone(), server.clone());
+            self.uploads.start(self, server, async move {
+                let requests = core.upgrade().ok_or(Error::Closed)?.start_uploads_to(&addr);
+                join_all(requests).await.into_iter().collect()
+            })
+        };
+        servers.iter().map(start).collect()
+    }
+
+    fn start_uploads_to(&self, addr: &str) -> Vec<Pending> {
+        self.filters_in_use()
+            .iter()
+            .filter(|upload| self.servers_for(upload).contains(addr))
+            .map(|upload| self.start_upload(upload, addr))
+            .collect()
+    }
+
+    fn start_upload(&self, upload: &Upload, addr: &str) -> Pending {
+        let (remoting, addr, request) = (self.remoting.clone(), addr.to_owned(), upload.request());
+        let (topic, filter) = (upload.topic.clone(), upload.name.clone());
+        fan_out::spawn(self, async move {
+            let answer = remoting.call(&addr, request, UPLOAD_TIMEOUT).await;
+            accepted(&addr, answer).inspect_err(|error| {
+                tracing::warn!(%addr, topic, filter, %error, "the filter upload failed");
+            })
+        })
+    }
+
+    fn filters_in_use(&self) -> Vec<Upload> {
+        self.consumers
+            .iter()
+            .flat_map(|consumer| consumer.uploads())
+            .collect()
+    }
+
+    fn servers_for(&self, upload: &Upload) -> BTreeSet<String> {
+        let Some(route) = self.routes.get(&upload.topic) else {
+            return BTreeSet::new();
+        };
+        let servers = route.data.filter_server_table.values();
+        servers.flatten().cloned().collect()
+    }
+}
+
+/// Whether a filter server refuses the filter itself. Returns false if the server is busy, cannot be reached, or is
+/// still compiling.
+fn is_final(error: &Error) -> bool {
+    matches!(error, Error::Refused { code: response::SYSTEM_ERROR, remark, .. } if !remark.contains(UPLOAD_AGAIN))
+}
