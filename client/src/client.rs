@@ -29,7 +29,6 @@ const MAX_SILENCE: Duration = Duration::from_secs(18 * 3600);
 #[derive(Debug, Clone)]
 pub struct ClientBuilder {
     name_servers: Option<String>,
-    instance: Option<String>,
     credentials: Option<CredentialsSource>,
     tls: ClientTls,
     serialize: Option<SerializeType>,
@@ -42,7 +41,6 @@ impl Default for ClientBuilder {
     fn default() -> Self {
         Self {
             name_servers: None,
-            instance: None,
             credentials: None,
             tls: ClientTls::default(),
             serialize: None,
@@ -69,8 +67,10 @@ impl ClientBuilder {
 
     /// The second part of the client id. The default consists of the process id and a random number, so that it is
     /// unique even between containers. Two running clients must never have the same one.
+    ///
+    /// It also names the offset file of a consumer that broadcasts, so keep it over restarts.
     pub fn instance(mut self, name: impl Into<String>) -> Self {
-        self.instance = Some(name.into());
+        self.settings.instance = Some(name.into());
         self
     }
 
@@ -187,7 +187,9 @@ impl ClientBuilder {
         }
         let ip = minimq_remoting::address::own_ip();
         let instance = self
+            .settings
             .instance
+            .clone()
             .unwrap_or_else(|| format!("{}#{:016x}", std::process::id(), random::bits()));
         let shown = if ip.is_ipv6() {
             format!("[{ip}]")

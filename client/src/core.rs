@@ -65,6 +65,8 @@ pub(crate) trait ConsumerMember: Send + Sync {
         message: MessageView,
         broker: Option<String>,
     ) -> BoxFuture<'static, Option<ConsumeMessageDirectlyResult>>;
+    /// Whether its shutdown has begun.
+    fn is_stopping(&self) -> bool;
     /// Shuts the consumer down.
     fn stop(&self) -> BoxFuture<'static, ()>;
 }

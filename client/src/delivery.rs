@@ -55,13 +55,36 @@ impl Delivery {
         min_offset: i64,
         max_offset: i64,
     ) -> Result<Self, CompressionError> {
-        let body = if sys_flag::message::is_compressed(view.sys_flag()) {
-            let kind = CompressionType::of_sys_flag(view.sys_flag())?;
-            settings.features.need_compression(kind)?;
-            Bytes::from(view.plain_body(settings.max_plain_body)?.into_owned())
-        } else {
-            view.body_bytes()
-        };
+        let body = Self::plain_body(settings, &view)?;
+        Ok(Self::with_body(
+            settings, view, body, queue, min_offset, max_offset,
+        ))
+    }
+
+    pub(crate) fn plain_body(
+        settings: &Settings,
+        view: &MessageView,
+    ) -> Result<Bytes, CompressionError> {
+        if !sys_flag::message::is_compressed(view.sys_flag()) {
+            return Ok(view.body_bytes());
+        }
+        let kind = CompressionType::of_sys_flag(view.sys_flag())?;
+        settings.features.need_compression(kind)?;
+        let mut body = view.plain_body(settings.max_plain_body)?.into_owned();
+        // The consumer's budget counts only the length.
+        body.shrink_to_fit();
+        Ok(body.into())
+    }
+
+    /// As [`Self::new`], with a body that is already unpacked.
+    pub(crate) fn with_body(
+        settings: &Settings,
+        view: MessageView,
+        body: Bytes,
+        queue: Option<&Arc<MessageQueue>>,
+        min_offset: i64,
+        max_offset: i64,
+    ) -> Self {
         let retried = view
             .topic()
             .starts_with(names::RETRY_PREFIX)
@@ -74,7 +97,7 @@ impl Delivery {
             Some(queue) => queue.clone(),
             None => Arc::new(MessageQueue::new(view.topic(), "", view.queue_id())),
         };
-        Ok(Self {
+        Self {
             view,
             body,
             topic,
@@ -85,7 +108,7 @@ impl Delivery {
             local_error: None,
             failure: Arc::default(),
             recipient: None,
-        })
+        }
     }
 
     pub(crate) fn for_recipient(mut self, recipient: &Arc<Recipient>) -> Self {

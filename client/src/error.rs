@@ -287,6 +287,8 @@ impl Error {
         let codes = [
             response::SUBSCRIPTION_NOT_EXIST,
             response::SUBSCRIPTION_NOT_LATEST,
+            response::FILTER_DATA_NOT_EXIST,
+            response::FILTER_DATA_NOT_LATEST,
         ];
         matches!(self, Self::Refused { code, .. } if codes.contains(code))
     }

@@ -27,7 +27,8 @@ pub struct ConsumerFigures {
     pub received: u64,
     /// Messages that were pulled and are not consumed yet.
     pub in_flight: u64,
-    /// Messages of this member's queues from the first one that is not consumed on. `None` if a broker did not answer.
+    /// Messages of this member's queues from the first one that is not consumed on. `None` if that is unknown: a broker did
+    /// not answer, the member has not got all its queues yet, or it has stopped.
     pub lag: Option<u64>,
     /// Messages that a handler has consumed. This and the following are 0 for a consumer without a handler.
     pub consumed: u64,

@@ -84,6 +84,7 @@ mod uploads;
 pub use admin::Admin;
 pub use client::{Client, ClientBuilder};
 pub use consumer::{
+    ConsumerEvent, ConsumerEvents, ConsumerPart, ConsumerProblem, ConsumerState, ConsumerStatus,
     MessageStream, OrderedOutcome, Outcome, Outcomes, PullConsumer, PullConsumerBuilder,
     PushConsumer, PushConsumerBuilder, Received, Receiver, ReceiverBuilder, StartFrom, Taken,
 };

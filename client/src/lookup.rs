@@ -180,14 +180,15 @@ impl Core {
 
     /// The address of a broker's master.
     pub(crate) async fn master(&self, topic: &str, broker_name: &str) -> Result<String> {
-        let known = |core: &Core| core.routes.broker(broker_name)?.remove(&0);
-        if let Some(addr) = known(self) {
+        if let Some(addr) = self.routes.master(broker_name) {
             return Ok(addr);
         }
         let _ = self.refresh_route(topic, Duration::from_secs(1)).await?;
-        known(self).ok_or_else(|| Error::BrokerNotFound {
-            broker_name: broker_name.to_owned(),
-        })
+        self.routes
+            .master(broker_name)
+            .ok_or_else(|| Error::BrokerNotFound {
+                broker_name: broker_name.to_owned(),
+            })
     }
 
     /// The address that stores the offsets of a queue: the master, or any broker with that name.

@@ -109,6 +109,47 @@ impl Core {
         Ok(read::<SearchOffsetResponse>(&addr, &answer)?.offset)
     }
 
+    /// Offset of the first message stored at or after a time, or else the end of the queue. RocketMQ 4.x names the nearest message.
+    pub(crate) async fn first_offset_since(
+        &self,
+        queue: &MessageQueue,
+        timestamp: i64,
+        timeout: Duration,
+    ) -> Result<i64> {
+        self.offset_at(Source::Master, queue, timestamp, Some("LOWER"), timeout)
+            .await
+    }
+
+    /// Whether a group has committed an offset in a queue. [`Self::stored_offset`] may also return one that the broker proposes.
+    pub(crate) async fn has_stored_offset(
+        &self,
+        group: &str,
+        queue: &MessageQueue,
+        timeout: Duration,
+    ) -> Result<bool> {
+        let header = QueryConsumerOffsetRequest {
+            consumer_group: group,
+            topic: &queue.topic,
+            queue_id: queue.queue_id,
+            set_zero_if_not_found: Some(false),
+            bname: Some(&queue.broker_name),
+        };
+        match self
+            .ask_about(
+                Source::Any,
+                queue,
+                request::QUERY_CONSUMER_OFFSET,
+                &header,
+                timeout,
+            )
+            .await
+        {
+            Ok(_) => Ok(true),
+            Err(error) if error.code() == Some(response::QUERY_NOT_FOUND) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Offset of a group in a queue at the broker `addr` (14). `None` only if there certainly is none.
     pub(crate) async fn stored_offset(
         &self,

@@ -53,6 +53,10 @@ impl RouteTable {
         self.brokers.read().get(broker_name).cloned()
     }
 
+    pub(crate) fn master(&self, broker_name: &str) -> Option<String> {
+        self.brokers.read().get(broker_name)?.get(&0).cloned()
+    }
+
     /// All addresses, each with whether it is a slave.
     pub(crate) fn addresses(&self) -> Vec<(String, bool)> {
         let brokers = self.brokers.read();

@@ -12,6 +12,8 @@ use crate::features::Features;
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     pub(crate) namespace: String,
+    /// The instance name, if the application has chosen one.
+    pub(crate) instance: Option<String>,
     pub(crate) request_timeout: Duration,
     pub(crate) route_refresh: Duration,
     pub(crate) heartbeat: Duration,
@@ -27,6 +29,7 @@ impl Default for Settings {
         let home = std::env::var_os("HOME").map_or_else(std::env::temp_dir, PathBuf::from);
         Self {
             namespace: String::new(),
+            instance: None,
             request_timeout: Duration::from_secs(3),
             route_refresh: Duration::from_secs(30),
             heartbeat: Duration::from_secs(30),

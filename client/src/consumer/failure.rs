@@ -1,28 +1,11 @@
 //! Why a handler has failed on a message. The text travels with the retry and the dead letter.
 
-use std::cell::Cell;
 use std::fmt::Display;
 use std::sync::Arc;
 
-use minimq_protocol::header::error_text;
 use parking_lot::Mutex;
 
-use super::outcome::{OrderedOutcome, Outcome, Outcomes};
-
-thread_local! {
-    /// A handler's result becomes an outcome through `From`, and the released outcomes have no room for a text. So the conversion
-    /// leaves it here.
-    static CONVERTED: Cell<Option<String>> = const { Cell::new(None) };
-}
-
-/// To be called by a conversion that finds an error. Returns a short line for the log.
-pub(super) fn converts(error: &dyn Display) -> String {
-    // The alternate form of `anyhow` has the causes too.
-    let text = format!("{error:#}");
-    let line = error_text(&text);
-    CONVERTED.set(Some(text));
-    line
-}
+use super::outcome::{CONVERTED, OrderedOutcome, Outcome, Outcomes};
 
 /// What the clones of a delivery share about the running call of a handler.
 #[derive(Debug, Default)]

@@ -1,31 +1,29 @@
-//! Consumers: [`PushConsumer`] calls a handler with each message, [`PullConsumer`] is polled or read as a stream.
-//! Both use the same `engine`. It shares queues with the group (`assign`) and pulls them (`queue`, `pull`). The
-//! application gets the messages through `concurrent`, `ordered` or `polled`.
+//! Consumers. [`PushConsumer`], [`PullConsumer`] and [`Receiver`] are handles of a `running` consumer, which has two parts:
 //!
-//! [`Receiver`] and push consumers that receive have no queues. They ask all brokers for single messages (`inbox`), and acknowledge each
-//! (`taken`, `handle_each`).
+//! * its `membership` in the group, with subscriptions and `health`
+//! * one way to get messages: `pulling` whole queues, or `receiving` single messages
+//!
+//! No file imports one above it. `tests/layers.rs` has the order.
 
-mod assign;
-mod concurrent;
-mod engine;
+mod budget;
 mod failure;
-mod handle_each;
-mod inbox;
-mod locks;
-mod member;
-mod offset;
-mod ordered;
+mod handler;
+mod health;
+mod inspection;
+mod liveness;
+mod membership;
 mod outcome;
 mod polled;
-mod pull;
+mod pulling;
 mod push;
-mod queue;
 mod receiver;
-mod send_back;
+mod receiving;
+mod running;
 mod settings;
+mod shared_methods;
 mod stats;
+mod status;
 mod stream;
-mod taken;
 mod watched;
 
 pub(crate) use failure::Failure;
@@ -33,6 +31,9 @@ pub use outcome::{OrderedOutcome, Outcome, Outcomes};
 pub use polled::{PullConsumer, PullConsumerBuilder};
 pub use push::{PushConsumer, PushConsumerBuilder};
 pub use receiver::{Receiver, ReceiverBuilder};
+pub use receiving::Taken;
 pub use settings::StartFrom;
+pub use status::{
+    ConsumerEvent, ConsumerEvents, ConsumerPart, ConsumerProblem, ConsumerState, ConsumerStatus,
+};
 pub use stream::{MessageStream, Received};
-pub use taken::Taken;

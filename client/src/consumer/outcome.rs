@@ -1,9 +1,25 @@
 //! The results that handlers return.
 
+use std::cell::Cell;
 use std::fmt::Display;
 use std::time::Duration;
 
-use super::failure::converts;
+use minimq_protocol::header::error_text;
+
+thread_local! {
+    /// A handler's result becomes an outcome through `From`, and the released outcomes have no room for a text. So the conversion
+    /// leaves it here.
+    pub(super) static CONVERTED: Cell<Option<String>> = const { Cell::new(None) };
+}
+
+/// To be called by a conversion that finds an error. Returns a short line for the log.
+fn converts(error: &dyn Display) -> String {
+    // The alternate form of `anyhow` has the causes too.
+    let text = format!("{error:#}");
+    let line = error_text(&text);
+    CONVERTED.set(Some(text));
+    line
+}
 
 /// Result of a message in a concurrent handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,6 +90,16 @@ impl OrderedOutcome {
     pub const fn reject() -> Self {
         // Programs match the variants, so there can be no new one. Nobody means this time.
         Self::SuspendFor(Duration::new(u64::MAX, 1))
+    }
+
+    /// `pause` is that of [`Self::Suspend`].
+    pub(super) fn into_outcome(self, pause: Duration) -> Outcome {
+        match self {
+            Self::Done => Outcome::Done,
+            rejected if rejected == Self::reject() => Outcome::Reject,
+            Self::Suspend => Outcome::retry_after(pause),
+            Self::SuspendFor(pause) => Outcome::retry_after(pause),
+        }
     }
 }
 

@@ -5,135 +5,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::name;
 
-use super::engine::{Engine, Handler, Mode, OrderedHandler, Start};
 use super::failure::{ordered_outcome, outcomes};
-use super::member::Handle;
+use super::handler::HandlerFn;
 use super::outcome::{OrderedOutcome, Outcomes, Tried};
-use super::settings::{Receiving, Settings, StartFrom};
+use super::running::{Handle, Plan};
+use super::settings::{Receiving, StartFrom};
+use super::shared_methods::{shared_settings, status_and_stop};
 use crate::Delivery;
 use crate::core::Core;
 use crate::error::Result;
 use crate::figures::ConsumerFigures;
-use crate::filter::{Filter, Subscription};
+use crate::filter::Filter;
 use crate::hooks::ConsumeHook;
 use crate::rebalance::Allocation;
 
-/// The settings that push and pull consumers share.
-macro_rules! shared_settings {
-    () => {
-        /// Subscribes to a topic. Can be called for several topics. A second call for the same topic replaces the
-        /// first.
-        pub fn subscribe(mut self, topic: impl Into<String>, filter: impl Into<Filter>) -> Self {
-            let topic = topic.into();
-            self.subscriptions.retain(|(known, _)| *known != topic);
-            self.subscriptions.push((topic, filter.into()));
-            self
-        }
-
-        /// Every member gets every message. Offsets are stored in a file on this machine, and failed messages are not
-        /// delivered again. Off by default: members share the queues.
-        pub fn broadcast(mut self, on: bool) -> Self {
-            self.settings.broadcast = on;
-            self
-        }
-
-        /// Where the group starts in queues that it has never consumed. Default: [`StartFrom::End`].
-        pub fn start_from(mut self, from: StartFrom) -> Self {
-            self.settings.from = from;
-            self
-        }
-
-        /// How members share the queues. Default: [`Allocation::Average`].
-        pub fn allocation(mut self, allocation: Allocation) -> Self {
-            self.settings.allocation = allocation;
-            self
-        }
-
-        /// How many messages a pull requests: 256 by default, and fewer with a low limit of held messages.
-        pub fn pull_batch(mut self, messages: i32) -> Self {
-            self.settings.pull_batch = Some(messages);
-            self
-        }
-
-        /// Pulling pauses when this many messages of a queue are not consumed yet: 1000 by default.
-        pub fn max_held_messages(mut self, messages: usize) -> Self {
-            self.settings.limits.messages = messages;
-            self
-        }
-
-        /// Pulling pauses when unconsumed messages of a queue have this many bytes: 100 MiB by default.
-        pub fn max_held_bytes(mut self, bytes: usize) -> Self {
-            self.settings.limits.bytes = bytes;
-            self
-        }
-
-        /// Pulling pauses when the first and the last unconsumed message of a queue are this far apart: 2000 offsets
-        /// by default. Does not apply to ordered consumption.
-        pub fn max_span(mut self, offsets: i64) -> Self {
-            self.settings.limits.span = Some(offsets);
-            self
-        }
-
-        /// Pause after each pull that returned messages. None by default.
-        pub fn pull_pause(mut self, pause: Duration) -> Self {
-            self.settings.pull_pause = pause;
-            self
-        }
-
-        /// How long brokers may hold a pull if there are no messages: 15 s by default.
-        pub fn pull_hold(mut self, hold: Duration) -> Self {
-            self.settings.pull_hold = hold;
-            self
-        }
-
-        /// How often offsets are committed: every 5 s by default. Shutdown commits the last ones.
-        pub fn commit_every(mut self, period: Duration) -> Self {
-            self.settings.commit_every = period;
-            self
-        }
-
-        /// How often queues are shared, in addition to notifications from brokers: every 20 s by default.
-        pub fn rebalance_every(mut self, period: Duration) -> Self {
-            self.settings.rebalance_every = period;
-            self
-        }
-
-        /// How long a shutdown waits for running handlers: 10 s by default.
-        pub fn drain(mut self, time: Duration) -> Self {
-            self.settings.drain = time;
-            self
-        }
-
-        /// Called when the queues of this consumer in a topic have changed, with the topic and all its queues. Must
-        /// not block.
-        pub fn on_assignment(
-            mut self,
-            callback: impl Fn(&str, &[MessageQueue]) + Send + Sync + 'static,
-        ) -> Self {
-            self.settings.on_assignment = Some(Arc::new(callback));
-            self
-        }
-    };
-}
-pub(super) use shared_settings;
-
 /// Settings of a [`PushConsumer`]. One of three methods starts it, depending on the kind of handler.
+#[must_use = "a consumer starts only with one of the methods `run…`"]
 pub struct PushConsumerBuilder {
-    core: Arc<Core>,
-    group: String,
-    settings: Settings,
-    subscriptions: Vec<(String, Filter)>,
+    plan: Plan,
 }
 
 impl PushConsumerBuilder {
     pub(crate) fn new(core: Arc<Core>, group: String) -> Self {
         Self {
-            core,
-            group,
-            settings: Settings::default(),
-            subscriptions: Vec::new(),
+            plan: Plan::new(core, group),
         }
     }
 
@@ -144,9 +40,9 @@ impl PushConsumerBuilder {
     /// `max_retries` is the group's. An ordered handler gets each [message group](crate::Producer::send_in_group) in order, and different
     /// ones at the same time. The text of a handler's error reaches the dead letter, but not the next attempt.
     ///
-    /// The settings about queues, offsets and held messages do not apply. Off by default.
+    /// The settings about queues, offsets and the number of held messages do not apply. Off by default.
     pub fn receiving(mut self, on: bool) -> Self {
-        self.settings.receiving = on.then(|| Receiving {
+        self.plan.settings.receiving = on.then(|| Receiving {
             renews: true,
             ..Receiving::default()
         });
@@ -155,112 +51,132 @@ impl PushConsumerBuilder {
 
     /// How many handlers run at the same time, for all queues together: 20 by default.
     pub fn concurrency(mut self, handlers: usize) -> Self {
-        self.settings.concurrency = handlers;
+        self.plan.settings.concurrency = handlers;
         self
     }
 
-    /// A concurrent handler that takes longer is stopped, and its messages are delivered again: 15 min by default.
+    /// A handler that takes longer is stopped, and its messages are delivered again. The default is 15 min, and no limit for an
+    /// ordered handler that pulls.
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
-        self.settings.handler_timeout = timeout;
+        self.plan.settings.handler_timeout = Some(timeout);
         self
     }
 
     /// How often a failed message is delivered again before it becomes a dead letter. Default: 16 for concurrent
-    /// handlers, unlimited for ordered ones.
+    /// handlers, unlimited for ordered ones. A consumer that broadcasts has no dead letters.
     pub fn max_retries(mut self, retries: i32) -> Self {
-        self.settings.max_retries = Some(retries.max(0));
+        self.plan.settings.max_retries = Some(retries.max(0));
         self
     }
 
     /// How long a queue pauses after [`OrderedOutcome::Suspend`]: 1 s by default.
     pub fn suspend_for(mut self, time: Duration) -> Self {
-        self.settings.suspend = time;
+        self.plan.settings.suspend = time;
         self
     }
 
     /// Adds a hook. Hooks run in the order in which they were added.
     pub fn hook(mut self, hook: impl ConsumeHook + 'static) -> Self {
-        self.settings.hooks.push(Arc::new(hook));
+        self.plan.settings.hooks.push(Arc::new(hook));
         self
     }
 
     /// Records consumed messages and their results in the topic `RMQ_SYS_TRACE_TOPIC`. Off by default.
     pub fn trace(mut self, on: bool) -> Self {
-        self.settings.trace = on.then(String::new);
+        self.plan.settings.trace = on.then(String::new);
         self
     }
 
     /// As [`trace`](Self::trace), but records in this topic.
     pub fn trace_to(mut self, topic: impl Into<String>) -> Self {
-        self.settings.trace = Some(topic.into());
+        self.plan.settings.trace = Some(topic.into());
         self
     }
 
     /// Starts the consumer. Many calls of the handler run at the same time, each with one message. The handler
     /// returns `()`, a `Result<(), E>` or an [`Outcome`](crate::Outcome). After an error or a panic the message is
     /// delivered again, with the text as its [last error](Delivery::last_error).
+    ///
+    /// ```no_run
+    /// # async fn example(client: minimq_client::Client) -> minimq_client::Result<()> {
+    /// let consumer = client.push_consumer("billing").subscribe("Orders", "*");
+    /// let consumer = consumer.run(async |message| println!("{:?}", message.body())).await?;
+    /// consumer.run_until(tokio::signal::ctrl_c()).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn run<F, Fut, O>(self, handler: F) -> Result<PushConsumer>
     where
         F: Fn(Delivery) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = O> + Send + 'static,
         O: Into<Outcomes>,
     {
-        let handler = Arc::new(handler);
-        let handler: Handler = Arc::new(move |deliveries: Vec<Delivery>| {
-            let handler = handler.clone();
-            Box::pin(async move {
-                let mut deliveries = deliveries.into_iter();
-                match deliveries.next() {
-                    Some(delivery) => {
-                        let failures = [delivery.failure.clone()];
-                        outcomes(&failures, handler(delivery).await)
-                    }
-                    None => ().into(),
-                }
-            })
-        });
-        self.start(Mode::Concurrent(handler)).await
+        self.start(Box::new(move |mut deliveries| {
+            let delivery = deliveries.swap_remove(0);
+            let failures = [delivery.failure.clone()];
+            let handling = handler(delivery);
+            Box::pin(async move { outcomes(&failures, handling.await) })
+        }))
+        .await
     }
 
     /// Starts the consumer. Each call of the handler gets up to `batch` messages of one queue. The handler may return
     /// a `Vec<Outcome>` with a result for each message.
+    ///
+    /// ```no_run
+    /// # async fn example(client: minimq_client::Client) -> minimq_client::Result<()> {
+    /// let consumer = client.push_consumer("warehouse").subscribe("Clicks", "*");
+    /// let consumer = consumer.run_batched(100, async |rows| println!("{} rows", rows.len())).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn run_batched<F, Fut, O>(mut self, batch: usize, handler: F) -> Result<PushConsumer>
     where
         F: Fn(Vec<Delivery>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = O> + Send + 'static,
         O: Into<Outcomes>,
     {
-        self.settings.handler_batch = batch;
-        let handler = Arc::new(handler);
-        let handler: Handler = Arc::new(move |deliveries: Vec<Delivery>| {
-            let handler = handler.clone();
-            let failures: Vec<_> = deliveries.iter().map(|one| one.failure.clone()).collect();
-            Box::pin(async move { outcomes(&failures, handler(deliveries).await) })
-        });
-        self.start(Mode::Concurrent(handler)).await
+        self.plan.settings.handler_batch = batch;
+        self.start(Box::new(move |deliveries| {
+            let failures =
+                Vec::from_iter(deliveries.iter().map(|delivery| delivery.failure.clone()));
+            let handling = handler(deliveries);
+            Box::pin(async move { outcomes(&failures, handling.await) })
+        }))
+        .await
     }
 
     /// Starts the consumer. The messages of each queue are handled in order, one at a time. The handler returns `()`,
     /// a `Result<(), E>` or an [`OrderedOutcome`]. After an error the queue pauses, then the message is delivered again.
+    ///
+    /// ```no_run
+    /// # async fn example(client: minimq_client::Client) -> minimq_client::Result<()> {
+    /// let consumer = client.push_consumer("ledger").subscribe("Payments", "*");
+    /// let consumer = consumer.run_ordered(async |message| println!("{}", message.queue_offset())).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn run_ordered<F, Fut, O>(mut self, handler: F) -> Result<PushConsumer>
     where
         F: Fn(Delivery) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = O> + Send + 'static,
         O: Into<OrderedOutcome>,
     {
-        self.settings.limits.span = None;
-        if let Some(receiving) = &mut self.settings.receiving {
+        self.plan.settings.is_ordered = true;
+        self.plan.settings.limits.span = None;
+        if let Some(receiving) = &mut self.plan.settings.receiving {
             receiving.in_order = true;
-            self.settings.max_retries.get_or_insert(i32::MAX);
+            self.plan.settings.max_retries.get_or_insert(i32::MAX);
         }
-        let handler = Arc::new(handler);
-        let handler: OrderedHandler = Arc::new(move |delivery: Delivery| {
-            let handler = handler.clone();
-            Box::pin(
-                async move { ordered_outcome(delivery.failure.clone(), handler(delivery).await) },
-            )
-        });
-        self.start(Mode::Ordered(handler)).await
+        let pause = self.plan.settings.suspend;
+        self.start(Box::new(move |mut deliveries| {
+            let delivery = deliveries.swap_remove(0);
+            let failure = delivery.failure.clone();
+            let handling = handler(delivery);
+            Box::pin(async move {
+                ordered_outcome(failure, handling.await)
+                    .into_outcome(pause)
+                    .into()
+            })
+        }))
+        .await
     }
 
     /// Like [`Self::run`], for a handler that returns a `Result<Outcome, E>`.
@@ -301,26 +217,16 @@ impl PushConsumerBuilder {
         self.run_ordered(move |given| tried(handler(given))).await
     }
 
-    async fn start(self, mode: Mode) -> Result<PushConsumer> {
-        let handle = Engine::start(Start {
-            core: self.core,
-            group: self.group,
-            settings: self.settings,
-            mode,
-            subscriptions: self.subscriptions,
-            fixed: None,
-        })
-        .await?;
-        Ok(PushConsumer {
-            handle: Arc::new(handle),
-        })
+    async fn start(self, handler: HandlerFn) -> Result<PushConsumer> {
+        let handle = self.plan.start(Some(handler)).await?;
+        Ok(PushConsumer { handle })
     }
 }
 
 impl std::fmt::Debug for PushConsumerBuilder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("PushConsumerBuilder")
-            .field("group", &self.group)
+            .field("group", &self.plan.group)
             .finish_non_exhaustive()
     }
 }
@@ -332,75 +238,73 @@ impl std::fmt::Debug for PushConsumerBuilder {
 /// the offset is committed, and sometimes when the queue gets a new owner. All members of a group must have the same
 /// subscriptions.
 #[derive(Clone)]
+#[must_use = "the consumer stops when its last clone is dropped"]
 pub struct PushConsumer {
     handle: Arc<Handle>,
 }
 
 impl PushConsumer {
-    fn engine(&self) -> &Arc<Engine> {
-        &self.handle.0
-    }
+    status_and_stop!("PushConsumer");
 
     /// The group.
     pub fn group(&self) -> &str {
-        &self.engine().group
+        &self.handle.membership.group
     }
 
     /// Subscribes to a topic, or changes its filter. Consumption starts at once. If the filter is refused, nothing
     /// changes.
     pub async fn subscribe(&self, topic: &str, filter: impl Into<Filter>) -> Result<()> {
-        self.engine().subscribe(topic, filter.into()).await
+        self.handle.subscribe(topic, filter.into()).await
     }
 
     /// Cancels the subscription to a topic.
     pub async fn unsubscribe(&self, topic: &str) {
-        let engine = self.engine();
-        engine
-            .subscriptions
-            .write()
-            .remove(&engine.core.wrap(topic));
-        engine.core.heartbeat().await;
-        engine.want_rebalance();
+        self.handle.unsubscribe(topic).await;
     }
 
-    /// Stops pulling. Messages that were already pulled are still handled. Queues stay assigned.
+    /// Stops pulling. Messages that were already pulled are still handled. Queues stay assigned, but a member that joins still
+    /// gets its share.
     pub fn suspend(&self) {
-        self.engine().suspend();
+        self.handle.membership.suspended.send_replace(true);
     }
 
     /// Continues after [`suspend`](Self::suspend).
     pub fn resume(&self) {
-        self.engine().resume();
+        self.handle.membership.suspended.send_replace(false);
     }
 
     /// The queues that are assigned to this consumer.
     pub fn assignment(&self) -> Vec<MessageQueue> {
-        self.engine().queues.lock().keys().cloned().collect()
+        self.handle.positions().into_keys().collect()
     }
 
     /// The number of messages that were pulled and are not yet consumed.
     pub fn unfinished(&self) -> usize {
-        self.engine()
-            .queues
-            .lock()
-            .values()
-            .map(|queue| queue.messages.lock().len())
-            .fold(self.engine().inbox.unsettled(), usize::saturating_add)
+        self.handle.unfinished()
     }
 
     /// What this consumer has done since its start. For the lag it asks the brokers where its queues end.
     pub async fn figures(&self) -> ConsumerFigures {
-        self.engine().figures().await
+        self.handle.figures().await
     }
 
-    /// Commits the consumed messages and waits until the brokers have stored the offsets.
+    /// Commits the consumed messages and waits until the brokers have stored the offsets. It logs a failure, which
+    /// [`try_commit`](Self::try_commit) returns.
     pub async fn commit(&self) {
-        self.engine().commit_all(true).await;
+        if let Err(error) = self.try_commit().await {
+            tracing::warn!(group = self.group(), %error, "a commit has failed");
+        }
     }
 
-    /// Stops pulling, waits for running handlers, commits, unlocks the queues, and leaves the group.
+    /// As [`commit`](Self::commit). It also fails if a commit was [lost](crate::Error::CommitLost) since the last call.
+    pub async fn try_commit(&self) -> Result<()> {
+        self.handle.commit().await
+    }
+
+    /// Stops pulling, waits for running handlers, commits, unlocks the queues, and leaves the group. It is
+    /// [`stop`](Self::stop), but only logs a lost commit.
     pub async fn shutdown(&self) {
-        self.engine().stop().await;
+        _ = self.stop().await;
     }
 }
 
@@ -409,34 +313,6 @@ impl std::fmt::Debug for PushConsumer {
         f.debug_struct("PushConsumer")
             .field("group", &self.group())
             .finish_non_exhaustive()
-    }
-}
-
-impl Engine {
-    /// Adds or changes a subscription of a running consumer: fetches the route, has a broker check the filter, sends
-    /// a heartbeat and shares the queues, all at once.
-    pub(crate) async fn subscribe(&self, topic: &str, filter: Filter) -> Result<()> {
-        let topic = self.core.wrap(topic);
-        name::check_topic(&topic)?;
-        let subscription = Arc::new(Subscription::new(topic.clone(), filter)?);
-        if let Err(error) = self.core.route(&topic).await {
-            tracing::warn!(%topic, %error, "the topic is consumed once its route is known");
-        }
-        if let Err(refused) = self.check_filter(&subscription).await {
-            // Some filter servers may have accepted the new filter, so send them the old one again.
-            self.core.heartbeat().await;
-            return Err(refused);
-        }
-        {
-            let mut subscriptions = self.subscriptions.write();
-            if let Some(old) = subscriptions.get(&topic) {
-                subscription.supersede(old);
-            }
-            subscriptions.insert(topic, subscription);
-        }
-        self.core.heartbeat().await;
-        self.want_rebalance();
-        Ok(())
     }
 }
 

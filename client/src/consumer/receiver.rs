@@ -5,46 +5,39 @@ use std::time::Duration;
 
 use futures_util::Stream;
 
-use super::engine::{Engine, Mode, Start};
-use super::member::Handle;
-use super::settings::{Receiving, Settings, StartFrom};
-use super::taken::Taken;
+use super::receiving::{Inbox, Taken};
+use super::running::{Handle, Mode, Plan};
+use super::settings::{Receiving, StartFrom};
+use super::shared_methods::status_and_stop;
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::figures::ConsumerFigures;
 use crate::filter::Filter;
 
 /// Settings of a [`Receiver`].
+#[must_use = "a receiver joins its group only with `start`"]
 pub struct ReceiverBuilder {
-    start: Start,
+    plan: Plan,
     receiving: Receiving,
 }
 
 impl ReceiverBuilder {
     pub(crate) fn new(core: Arc<Core>, group: String) -> Self {
-        let start = Start {
-            core,
-            group,
-            settings: Settings::default(),
-            mode: Mode::Polled,
-            subscriptions: Vec::new(),
-            fixed: None,
-        };
         Self {
-            start,
+            plan: Plan::new(core, group),
             receiving: Receiving::default(),
         }
     }
 
     /// Subscribes to a topic, with tags or SQL. What the filter drops is passed for the whole group.
     pub fn subscribe(mut self, topic: impl Into<String>, filter: impl Into<Filter>) -> Self {
-        self.start.subscriptions.push((topic.into(), filter.into()));
+        self.plan.filters.insert(topic.into(), filter.into());
         self
     }
 
     /// Where a new group starts: at the [end](StartFrom::End), which is the default, or at the beginning.
     pub fn start_from(mut self, from: StartFrom) -> Self {
-        self.start.settings.from = from;
+        self.plan.settings.from = from;
         self
     }
 
@@ -70,24 +63,38 @@ impl ReceiverBuilder {
 
     /// How often a message comes again before it becomes a dead letter. Default: the group's `retryMaxTimes`.
     pub fn max_retries(mut self, retries: i32) -> Self {
-        self.start.settings.max_retries = Some(retries.max(0));
+        self.plan.settings.max_retries = Some(retries.max(0));
+        self
+    }
+
+    /// While the bodies of the messages that exist in this process have this many bytes, a call gets only one compressed message from
+    /// each broker: 100 MiB by default.
+    pub fn max_held_bytes(mut self, bytes: usize) -> Self {
+        self.plan.settings.limits.bytes = bytes;
         self
     }
 
     /// Joins the group.
     pub async fn start(mut self) -> Result<Receiver> {
-        if self.start.subscriptions.is_empty() {
+        if self.plan.filters.is_empty() {
             return Err(Error::invalid("receiver", "it needs a subscription"));
         }
-        self.start.settings.receiving = Some(self.receiving);
-        Ok(Receiver(Arc::new(Engine::start(self.start).await?)))
+        self.plan.settings.receiving = Some(self.receiving);
+        let handle = self.plan.start(None).await?;
+        let Mode::Receiving(inbox) = &handle.mode else {
+            unreachable!("its settings say that it receives")
+        };
+        Ok(Receiver {
+            inbox: inbox.clone(),
+            handle,
+        })
     }
 }
 
 impl std::fmt::Debug for ReceiverBuilder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ReceiverBuilder")
-            .field("group", &self.start.group)
+            .field("group", &self.plan.group)
             .finish_non_exhaustive()
     }
 }
@@ -109,38 +116,53 @@ impl std::fmt::Debug for ReceiverBuilder {
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
-pub struct Receiver(Arc<Handle>);
+#[must_use = "the receiver leaves its group when its last clone is dropped"]
+pub struct Receiver {
+    handle: Arc<Handle>,
+    inbox: Arc<Inbox>,
+}
 
 impl Receiver {
-    fn engine(&self) -> &Arc<Engine> {
-        &self.0.0
-    }
+    status_and_stop!("Receiver");
 
     /// Returns as soon as there are messages, with at most `most`; a broker gives 32 at a time. Returns none if none has come within
     /// `wait`. While brokers are away it keeps trying for that time. Dropping the future loses nothing.
+    ///
+    /// It asks all brokers at once. Messages that no call takes within 100 ms go back to their broker, and lose no attempt.
     pub async fn receive(&self, most: usize, wait: Duration) -> Result<Vec<Taken>> {
         if most == 0 {
             return Err(Error::invalid("most", "must be at least 1"));
         }
-        self.engine().receive(most, wait).await
+        self.inbox.receive(most, wait).await
     }
 
     /// Acknowledges messages of this receiver, with one request for each broker. If one is stale, the others are acknowledged all the same.
     pub async fn ack_all(&self, messages: &[Taken]) -> Result<()> {
-        self.engine()
-            .acknowledge(messages.iter().map(Taken::place))
-            .await
+        self.inbox.acknowledge(messages).await
     }
 
     /// The messages as a stream, which ends with the shutdown. It asks for one message at a time, so that none waits here while its
     /// invisible time runs. After an error it goes on.
+    ///
+    /// ```no_run
+    /// # async fn example(receiver: minimq_client::Receiver) -> minimq_client::Result<()> {
+    /// use minimq_client::StreamExt;
+    ///
+    /// let mut messages = receiver.messages();
+    /// while let Some(message) = messages.next().await {
+    ///     let message = message?;
+    ///     println!("{:?}", message.body());
+    ///     message.ack().await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn messages(&self) -> impl Stream<Item = Result<Taken>> + Send + Unpin + use<> {
         Box::pin(futures_util::stream::unfold(
             self.clone(),
             |receiver| async move {
                 loop {
                     match receiver
-                        .receive(1, receiver.engine().settings.pull_hold)
+                        .receive(1, receiver.handle.membership.settings.pull_hold)
                         .await
                         .map(|mut some| some.pop())
                     {
@@ -156,19 +178,19 @@ impl Receiver {
 
     /// What this consumer has done since its start. The lag is that of the whole group.
     pub async fn figures(&self) -> ConsumerFigures {
-        self.engine().figures().await
+        self.handle.figures().await
     }
 
     /// Leaves the group, and gives back the messages that [`receive`](Self::receive) has not returned yet.
     pub async fn shutdown(&self) {
-        self.engine().stop().await;
+        _ = self.stop().await;
     }
 }
 
 impl std::fmt::Debug for Receiver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Receiver")
-            .field("group", &self.engine().group)
+            .field("group", &self.handle.membership.group)
             .finish_non_exhaustive()
     }
 }

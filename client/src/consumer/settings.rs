@@ -10,11 +10,19 @@ use crate::hooks::ConsumeHook;
 use crate::process_queue::Limits;
 use crate::rebalance::Allocation;
 
+/// Nothing is repeated more often than this, so that a period of zero does not keep a core busy.
+pub(super) const MIN_PERIOD: Duration = Duration::from_millis(10);
+/// Brokers add the time for which they may hold a pull to their clocks. After it the consumer pulls again, so a limit costs nothing.
+pub(super) const MAX_HOLD: Duration = Duration::from_secs(3600);
+/// The longest time for which a broker hides a message.
+pub(super) const MAX_INVISIBLE: Duration =
+    Duration::from_millis(minimq_protocol::header::LONGEST_INVISIBLE_MS as u64);
+
 /// Where a group starts in a queue without a stored offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum StartFrom {
-    /// At the end, with new messages only. If a broker still has a queue's first message in memory, the group starts
-    /// at that message.
+    /// At the end: the group gets all that is sent after the start of its first consumer has returned. It also gets older messages
+    /// if a broker still has a queue's first message in memory, or did not answer at that start.
     #[default]
     End,
     /// At the beginning.
@@ -59,6 +67,8 @@ pub(crate) struct Settings {
     /// `None` if it pulls.
     pub(crate) receiving: Option<Receiving>,
     pub(crate) broadcast: bool,
+    /// Whether the handler gets messages in order.
+    pub(crate) is_ordered: bool,
     pub(crate) from: StartFrom,
     pub(crate) allocation: Allocation,
     pub(crate) concurrency: usize,
@@ -67,7 +77,8 @@ pub(crate) struct Settings {
     pub(crate) pull_batch: Option<i32>,
     pub(crate) limits: Limits,
     pub(crate) pull_pause: Duration,
-    pub(crate) handler_timeout: Duration,
+    /// `None`: see [`Settings::handler_timeout`].
+    pub(crate) handler_timeout: Option<Duration>,
     pub(crate) max_retries: Option<i32>,
     pub(crate) suspend: Duration,
     pub(crate) commit_every: Duration,
@@ -85,6 +96,7 @@ impl Default for Settings {
         Self {
             receiving: None,
             broadcast: false,
+            is_ordered: false,
             from: StartFrom::End,
             allocation: Allocation::Average,
             concurrency: 20,
@@ -96,7 +108,7 @@ impl Default for Settings {
                 span: Some(2000),
             },
             pull_pause: Duration::ZERO,
-            handler_timeout: Duration::from_secs(15 * 60),
+            handler_timeout: None,
             max_retries: None,
             suspend: Duration::from_secs(1),
             commit_every: Duration::from_secs(5),
@@ -125,6 +137,14 @@ impl Settings {
         self.pull_batch.unwrap_or(usual as i32)
     }
 
+    pub(crate) fn handler_timeout(&self) -> Duration {
+        match self.handler_timeout {
+            Some(time) => time,
+            None if self.is_ordered && self.receiving.is_none() => Duration::MAX,
+            None => Duration::from_secs(15 * 60),
+        }
+    }
+
     pub(crate) fn check(&self) -> Result<()> {
         let within = |what: &'static str, value: usize, most: usize| {
             if (1..=most).contains(&value) {
@@ -143,7 +163,7 @@ impl Settings {
                     .as_millis()
                     .try_into()
                     .unwrap_or(usize::MAX),
-                super::taken::LONGEST.as_millis() as usize,
+                MAX_INVISIBLE.as_millis() as usize,
             )?;
             if self.broadcast {
                 return Err(Error::invalid(
@@ -166,6 +186,6 @@ impl Settings {
             1024,
         )?;
         within("messages held per queue", self.limits.messages, 1 << 20)?;
-        within("bytes held per queue", self.limits.bytes, usize::MAX)
+        within("max_held_bytes", self.limits.bytes, usize::MAX)
     }
 }

@@ -4,14 +4,12 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use minimq_protocol::body::ConsumeStatus;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::engine::Engine;
-use crate::figures::{ConsumerFigures, Totals};
-use crate::queue_offsets::Source;
+use crate::clock::now_ms;
+use crate::figures::Totals;
 
 const WINDOW: u64 = 60;
 const HOUR: u64 = 3600;
@@ -37,6 +35,7 @@ struct Topic {
 #[derive(Debug)]
 pub(crate) struct Stats {
     begun: Instant,
+    pub(super) started_ms: i64,
     pub(super) totals: Totals,
     topics: Mutex<HashMap<String, Topic>>,
 }
@@ -45,6 +44,7 @@ impl Default for Stats {
     fn default() -> Self {
         Self {
             begun: Instant::now(),
+            started_ms: now_ms(),
             totals: Totals::default(),
             topics: Mutex::default(),
         }
@@ -116,19 +116,20 @@ impl Stats {
         self.add(second, topic, change, 0);
     }
 
-    /// Records how many messages were consumed, how many failed, and the total time.
-    pub(crate) fn consumed(&self, topic: &str, counts: [usize; 2], took: Duration) {
-        for (total, count) in [&self.totals.consumed, &self.totals.failed]
-            .into_iter()
-            .zip(counts)
-        {
-            total.fetch_add(count as u64, Ordering::Relaxed);
-        }
-        self.consumed_at(self.second(), topic, counts, took);
+    /// `took` is the time of all these messages together.
+    pub(crate) fn consumed(&self, topic: &str, messages: usize, took: Duration) {
+        self.totals
+            .consumed
+            .fetch_add(messages as u64, Ordering::Relaxed);
+        self.handled_at(self.second(), topic, messages as u64, 0, took);
     }
 
-    fn consumed_at(&self, second: u64, topic: &str, counts: [usize; 2], took: Duration) {
-        let [done, failed] = counts.map(|count| count as u64);
+    pub(crate) fn failed(&self, topic: &str, took: Duration) {
+        self.totals.failed.fetch_add(1, Ordering::Relaxed);
+        self.handled_at(self.second(), topic, 0, 1, took);
+    }
+
+    fn handled_at(&self, second: u64, topic: &str, done: u64, failed: u64, took: Duration) {
         let change = |sums: &mut Sums| {
             sums.done += done;
             sums.failed += failed;
@@ -190,41 +191,6 @@ impl Stats {
     }
 }
 
-impl Engine {
-    pub(super) async fn figures(&self) -> ConsumerFigures {
-        if self.settings.receiving.is_some() {
-            let queues = crate::Admin::new(self.core.clone())
-                .received_queues(&self.group)
-                .await;
-            let lag = queues.ok().map(|queues| {
-                queues
-                    .iter()
-                    .map(|one| (one.waiting + one.in_flight) as u64)
-                    .sum()
-            });
-            return self
-                .stats
-                .totals
-                .figures(self.inbox.unsettled() as u64, lag);
-        }
-        let queues: Vec<_> = self.queues.lock().values().cloned().collect();
-        // The end that the last pull named is old exactly when the consumer is stuck.
-        let timeout = self.core.settings.request_timeout;
-        let ends = queues
-            .iter()
-            .map(|one| self.core.max_offset(Source::Master, &one.queue, timeout));
-        let ends = join_all(ends).await.into_iter().zip(&queues);
-        let lag = ends
-            .map(|(end, one)| Some((end.ok()? - one.committable()).max(0) as u64))
-            .sum();
-        let in_flight = queues
-            .iter()
-            .map(|one| one.messages.lock().len() as u64)
-            .sum();
-        self.stats.totals.figures(in_flight, lag)
-    }
-}
-
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
@@ -238,9 +204,9 @@ mod tests {
         let stats = Stats::default();
         for second in 1..=10 {
             stats.pulled_at(second, "t", 6, Duration::from_millis(4));
-            stats.consumed_at(second, "t", [1, 0], Duration::from_millis(2));
+            stats.handled_at(second, "t", 1, 0, Duration::from_millis(2));
         }
-        stats.consumed_at(10, "t", [0, 1], Duration::from_millis(13));
+        stats.handled_at(10, "t", 0, 1, Duration::from_millis(13));
         let now = stats.all_at(10, &["t".to_owned(), "u".to_owned()]);
         assert_eq!(
             (now["t"].pull_tps, now["t"].pull_rt, now["t"].consume_rt),

@@ -1,31 +1,31 @@
-//! [`MessageStream`]: the messages of a [`PullConsumer`] as a stream in which each must be acknowledged.
+//! [`MessageStream`]: the messages of a [`PullConsumer`](crate::PullConsumer) as a stream in which each must be acknowledged.
 
 use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use futures_core::Stream;
 use futures_util::future::BoxFuture;
 
-use super::polled::PullConsumer;
-use super::queue::AssignedQueue;
+use super::pulling::{AssignedQueue, Polls};
+use super::running::Handle;
 use crate::Delivery;
 
 /// A message of a stream. Until it is acknowledged, no higher offset is committed. If it is dropped before, it is
-/// delivered again to the next owner of the queue.
+/// delivered again to the next owner of the queue. Until then the queue goes on only as far as the consumer may hold
+/// messages, and then reports [`Error::Stalled`](crate::Error::Stalled).
 #[derive(Clone)]
+#[must_use = "a message that is not acknowledged holds up its queue"]
 pub struct Received {
     delivery: Delivery,
     queue: Arc<AssignedQueue>,
-    offset: i64,
 }
 
 impl Received {
     /// Acknowledges the message.
     pub fn ack(self) {
-        self.queue.finish(self.offset);
+        self.queue.finish([self.delivery.queue_offset()]);
     }
 
     /// The message without its acknowledgement.
@@ -48,21 +48,24 @@ impl std::fmt::Debug for Received {
     }
 }
 
-/// The messages of a [`PullConsumer`] as a stream. Ends when the consumer is shut down.
+/// The messages of a [`PullConsumer`](crate::PullConsumer) as a stream. Ends when the consumer is shut down.
+#[must_use = "streams do nothing unless they are read"]
 pub struct MessageStream {
-    consumer: PullConsumer,
+    handle: Arc<Handle>,
+    polls: Arc<Polls>,
     next: Option<BoxFuture<'static, Option<Received>>>,
 }
 
 impl MessageStream {
-    pub(super) fn new(consumer: PullConsumer) -> Self {
+    pub(super) fn new(handle: Arc<Handle>, polls: Arc<Polls>) -> Self {
         Self {
-            consumer,
+            handle,
+            polls,
             next: None,
         }
     }
 
-    /// The next message. `None` if the consumer was shut down.
+    /// The next message. `None` if the consumer was shut down. Safe to cancel.
     pub async fn next(&mut self) -> Option<Received> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
@@ -72,10 +75,10 @@ impl Stream for MessageStream {
     type Item = Received;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Received>> {
-        let consumer = self.consumer.clone();
+        let polls = self.polls.clone();
         let next = self
             .next
-            .get_or_insert_with(|| Box::pin(next_message(consumer)));
+            .get_or_insert_with(|| Box::pin(next_message(polls)));
         let result = next.as_mut().poll(cx);
         if result.is_ready() {
             self.next = None;
@@ -84,28 +87,18 @@ impl Stream for MessageStream {
     }
 }
 
-async fn next_message(consumer: PullConsumer) -> Option<Received> {
-    loop {
-        match consumer.next_within(1, Duration::from_secs(60)).await {
-            Ok(Some((queue, taken))) => {
-                if let Some((offset, delivery)) = taken.into_iter().next() {
-                    return Some(Received {
-                        delivery,
-                        queue,
-                        offset,
-                    });
-                }
-            }
-            Ok(None) => {}
-            Err(_) => return None,
-        }
-    }
+async fn next_message(polls: Arc<Polls>) -> Option<Received> {
+    let mut batch = polls.next(1).await.ok()?;
+    Some(Received {
+        delivery: batch.messages.pop()?,
+        queue: batch.queue,
+    })
 }
 
 impl std::fmt::Debug for MessageStream {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("MessageStream")
-            .field("group", &self.consumer.group())
+            .field("group", &self.handle.membership.group)
             .finish_non_exhaustive()
     }
 }

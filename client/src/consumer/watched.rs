@@ -4,16 +4,17 @@ use minimq_protocol::body::MessageQueue;
 use tokio::time::Instant;
 use tracing::Span;
 
-use super::engine::Engine;
+use super::membership::Membership;
 use crate::Delivery;
 use crate::clock::now_ms;
 use crate::hooks::{Consuming, HandlerEnd};
+use crate::panics::contain;
 
 /// A call of the handler. `None` if there are no hooks.
 pub(super) struct Watched<'a>(Option<Run<'a>>);
 
 struct Run<'a> {
-    engine: &'a Engine,
+    membership: &'a Membership,
     queue: &'a MessageQueue,
     deliveries: Vec<Delivery>,
     id: String,
@@ -24,30 +25,29 @@ struct Run<'a> {
 impl<'a> Watched<'a> {
     /// Calls the hooks before the handler.
     pub(super) fn begin(
-        engine: &'a Engine,
+        membership: &'a Membership,
         queue: &'a MessageQueue,
         deliveries: &[Delivery],
     ) -> Self {
         deliveries.iter().for_each(|one| one.failure.clear());
-        if engine.settings.hooks.is_empty() {
+        if membership.settings.hooks.is_empty() {
             return Self(None);
         }
         let mut run = Run {
-            engine,
+            membership,
             queue,
             deliveries: deliveries.to_vec(),
-            id: engine.core.unique_keys.next(now_ms()),
+            id: membership.core.unique_keys.next(now_ms()),
             begun: Instant::now(),
             span: None,
         };
-        for hook in &engine.settings.hooks {
-            hook.before(&run.consuming());
+        for hook in &membership.settings.hooks {
+            _ = contain("ConsumeHook::before", || hook.before(&run.consuming()));
         }
-        run.span = engine
-            .settings
-            .hooks
-            .iter()
-            .find_map(|hook| hook.span(&run.consuming()));
+        run.span =
+            membership.settings.hooks.iter().find_map(|hook| {
+                contain("ConsumeHook::span", || hook.span(&run.consuming())).ok()?
+            });
         Self(Some(run))
     }
 
@@ -66,8 +66,10 @@ impl<'a> Watched<'a> {
             record_failure(span, end);
         }
         let elapsed = run.begun.elapsed();
-        for hook in &run.engine.settings.hooks {
-            hook.after(&run.consuming(), end, elapsed);
+        for hook in &run.membership.settings.hooks {
+            _ = contain("ConsumeHook::after", || {
+                hook.after(&run.consuming(), end, elapsed)
+            });
         }
     }
 }
@@ -87,7 +89,7 @@ fn record_failure(span: &Span, end: HandlerEnd) {
 impl Run<'_> {
     fn consuming(&self) -> Consuming<'_> {
         Consuming {
-            group: &self.engine.group,
+            group: &self.membership.group,
             queue: self.queue,
             id: &self.id,
             deliveries: &self.deliveries,

@@ -11,8 +11,9 @@ use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_protocol::timer::is_timer_property;
 use minimq_protocol::{Command, sys_flag};
 
-use super::engine::Engine;
 use crate::Delivery;
+use crate::consumer::membership::Membership;
+use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::producer::Outgoing;
 use crate::timers::ms_text;
@@ -23,10 +24,24 @@ const DEFAULT_RETRIES: i32 = 16;
 /// First delay level of retries.
 const FIRST_LEVEL: i32 = 3;
 
-impl Engine {
+pub(super) struct SendBack<'a> {
+    core: &'a Core,
+    group: &'a str,
+    max_retries: i32,
+}
+
+impl<'a> SendBack<'a> {
+    pub(super) fn of(membership: &'a Membership) -> Self {
+        Self {
+            core: &membership.core,
+            group: &membership.group,
+            max_retries: membership.settings.max_retries.unwrap_or(DEFAULT_RETRIES),
+        }
+    }
+
     /// Asks the broker to deliver a message again after the delay of a level. 0: the delay depends on the number of
     /// failures. −1: make it a dead letter.
-    pub(crate) async fn send_back(&self, delivery: &Delivery, level: i32) -> Result<()> {
+    pub(super) async fn at_level(&self, delivery: &Delivery, level: i32) -> Result<()> {
         match self.ask_broker(delivery, level).await {
             Ok(()) => Ok(()),
             Err(error) => {
@@ -38,27 +53,23 @@ impl Engine {
     }
 
     /// Makes a message a dead letter. The broker would not count the attempts that were made in this process.
-    pub(crate) async fn bury(&self, delivery: &Delivery) -> Result<()> {
+    pub(super) async fn bury(&self, delivery: &Delivery) -> Result<()> {
         if delivery.local_retries > 0 && self.send_to_retry_topic(delivery, None).await.is_ok() {
             return Ok(());
         }
-        self.send_back(delivery, -1).await
+        self.at_level(delivery, -1).await
     }
 
     /// Has a message delivered again after a time, or makes it a dead letter if it has had its last attempt.
-    pub(crate) async fn send_back_for(&self, delivery: &Delivery, delay: Duration) -> Result<()> {
-        let limit = self.settings.max_retries.unwrap_or(DEFAULT_RETRIES);
+    pub(super) async fn after_delay(&self, delivery: &Delivery, delay: Duration) -> Result<()> {
+        let limit = self.max_retries;
         if delivery.attempts() >= limit {
-            return self.send_back(delivery, -1).await;
+            return self.at_level(delivery, -1).await;
         }
         // Request 36 takes only levels. A send to the retry topic reaches the limit one attempt earlier than that request.
         let wait = (property::TIMER_DELAY_MS, ms_text(delay));
-        self.send_copy(
-            delivery,
-            (delivery.attempts() + 1, limit.saturating_add(1)),
-            Some(wait),
-        )
-        .await
+        self.send_copy(delivery, limit.saturating_add(1), Some(wait))
+            .await
     }
 
     async fn ask_broker(&self, delivery: &Delivery, level: i32) -> Result<()> {
@@ -71,12 +82,12 @@ impl Engine {
         let (id, topic) = (delivery.id(), self.core.wrap(delivery.topic()));
         let header = ConsumerSendMsgBackRequest {
             offset: delivery.record().physical_offset(),
-            group: &self.group,
+            group: self.group,
             delay_level: level,
             origin_msg_id: Some(&id),
             origin_topic: Some(&topic),
             unit_mode: false,
-            max_reconsume_times: Some(self.settings.max_retries.unwrap_or(DEFAULT_RETRIES)),
+            max_reconsume_times: Some(self.max_retries),
             bname: Some(&queue.broker_name),
         };
         let mut request = Command::request_with(request::CONSUMER_SEND_MSG_BACK, &header);
@@ -89,20 +100,19 @@ impl Engine {
     /// Sends a copy to the retry topic. The broker makes it a dead letter if it has reached the limit, or in any case if `level` is
     /// `None`.
     async fn send_to_retry_topic(&self, delivery: &Delivery, level: Option<i32>) -> Result<()> {
-        let times = delivery.attempts().saturating_add(1);
         let limit = match level {
-            Some(_) => self.settings.max_retries.unwrap_or(DEFAULT_RETRIES),
+            Some(_) => self.max_retries,
             None => delivery.attempts(),
         };
         let wait = level.map(|level| (property::DELAY, level.to_string()));
-        self.send_copy(delivery, (times, limit), wait).await
+        self.send_copy(delivery, limit, wait).await
     }
 
     /// `wait` is the property that delays the copy.
     async fn send_copy(
         &self,
         delivery: &Delivery,
-        (times, limit): (i32, i32),
+        limit: i32,
         wait: Option<(&str, String)>,
     ) -> Result<()> {
         let record = delivery.record();
@@ -135,7 +145,7 @@ impl Engine {
         let outgoing = Outgoing {
             born_ms: None,
             dedup_id: None,
-            topic: name::retry_topic(&self.group),
+            topic: name::retry_topic(self.group),
             code: request::SEND_MESSAGE_V2,
             sys_flag: record.sys_flag() & kept,
             flag: record.flag(),
@@ -146,7 +156,7 @@ impl Engine {
             delay_level: 0,
             is_timed: wait.is_some_and(|(name, _)| name != property::DELAY),
             batch: false,
-            reconsume_times: times,
+            reconsume_times: delivery.attempts().saturating_add(1),
             max_reconsume_times: Some(limit),
         };
         let route = self.core.route(&outgoing.topic).await?;

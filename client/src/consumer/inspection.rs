@@ -1,0 +1,70 @@
+//! What a consumer tells tools about itself.
+
+use std::sync::Arc;
+
+use minimq_protocol::body::{ConsumeType, ConsumerRunningInfo};
+
+use super::membership::Membership;
+use super::pulling::AssignedQueue;
+use crate::core::VERSION;
+
+pub(super) fn running_info(
+    membership: &Membership,
+    consume_type: ConsumeType,
+    topics: &[String],
+    queues: &[Arc<AssignedQueue>],
+) -> ConsumerRunningInfo {
+    let Membership {
+        core,
+        group,
+        settings,
+        stats,
+        ..
+    } = membership;
+    let name_servers = core
+        .name_servers
+        .list()
+        .iter()
+        .map(|addr| format!("{addr};"))
+        .collect();
+    let properties = [
+        (ConsumerRunningInfo::NAMESERVER_ADDR, name_servers),
+        (
+            ConsumerRunningInfo::CONSUME_TYPE,
+            consume_type.as_str().to_owned(),
+        ),
+        (
+            ConsumerRunningInfo::CONSUME_ORDERLY,
+            settings.is_ordered.to_string(),
+        ),
+        (
+            ConsumerRunningInfo::THREADPOOL_CORE_SIZE,
+            settings.concurrency.to_string(),
+        ),
+        (
+            ConsumerRunningInfo::CONSUMER_START_TIMESTAMP,
+            stats.started_ms.to_string(),
+        ),
+        (
+            ConsumerRunningInfo::CLIENT_VERSION,
+            format!("minimq-client {VERSION}"),
+        ),
+        ("consumerGroup", group.clone()),
+        ("messageModel", settings.model().as_str().to_owned()),
+        ("pullBatchSize", settings.pull_batch().to_string()),
+        ("allocateMessageQueueStrategy", settings.allocation.name()),
+    ];
+    ConsumerRunningInfo {
+        jstack: None,
+        mq_table: queues
+            .iter()
+            .map(|queue| ((*queue.queue).clone(), queue.info()))
+            .collect(),
+        properties: properties
+            .into_iter()
+            .map(|(key, value)| (key.to_owned(), value))
+            .collect(),
+        status_table: stats.all(topics),
+        subscription_set: membership.subscription_data(),
+    }
+}

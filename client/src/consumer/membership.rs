@@ -1,0 +1,183 @@
+//! A consumer as a member of its group: its subscriptions, and what else pulling and receiving have in common.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use minimq_protocol::body::{CheckClientRequestBody, SubscriptionData};
+use minimq_protocol::code::request;
+use minimq_protocol::{Command, name};
+use parking_lot::RwLock;
+use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::budget::Budget;
+use super::health::{Health, Indicator};
+use super::liveness::Liveness;
+use super::settings::Settings;
+use super::stats::Stats;
+use super::status::{ConsumerPart, ConsumerStatus};
+use crate::core::Core;
+use crate::error::{Error, Result};
+use crate::filter::Subscription;
+
+pub(super) struct Membership {
+    pub(super) core: Arc<Core>,
+    /// With the client's namespace, as all names from here on.
+    pub(super) group: String,
+    pub(super) settings: Settings,
+    topics: RwLock<BTreeMap<String, SubscribedTopic>>,
+    /// Notified when subscriptions, routes or the group's members have changed.
+    pub(super) changed: Notify,
+    pub(super) suspended: watch::Sender<bool>,
+    pub(super) budget: Arc<Budget>,
+    pub(super) health: Arc<Health>,
+    pub(super) liveness: Arc<Liveness>,
+    pub(super) stats: Stats,
+    /// Cancelled when the stop begins.
+    pub(super) stopping: CancellationToken,
+    /// Cancelled when it is complete.
+    pub(super) stopped: CancellationToken,
+}
+
+#[derive(Clone)]
+pub(super) struct SubscribedTopic {
+    pub(super) subscription: Arc<Subscription>,
+    pub(super) indicator: Arc<Indicator>,
+}
+
+impl SubscribedTopic {
+    pub(super) fn name(&self) -> &str {
+        &self.subscription.topic
+    }
+
+    pub(super) fn report(&self, result: &Result<()>) {
+        match result {
+            Ok(()) => self.indicator.works(),
+            // Brokers create it when they need it.
+            Err(Error::TopicNotFound { .. }) if self.name().starts_with(name::RETRY_PREFIX) => {
+                self.indicator.works()
+            }
+            Err(error) => self.indicator.fails(error),
+        }
+    }
+}
+
+impl Membership {
+    pub(super) fn new(core: Arc<Core>, group: String, settings: Settings) -> Arc<Self> {
+        let stopped = CancellationToken::new();
+        Arc::new(Self {
+            topics: RwLock::default(),
+            changed: Notify::new(),
+            suspended: watch::Sender::new(false),
+            budget: Budget::new(settings.limits.bytes),
+            health: Health::new(group.clone()),
+            liveness: Liveness::new(core.clone(), stopped.clone()),
+            stats: Stats::default(),
+            stopping: CancellationToken::new(),
+            stopped,
+            core,
+            group,
+            settings,
+        })
+    }
+
+    /// Starts a task that ends when the stop begins.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.core
+            .runtime
+            .spawn(self.stopping.clone().run_until_cancelled_owned(task));
+    }
+
+    pub(super) fn status(&self) -> ConsumerStatus {
+        self.health.status(self.budget.used())
+    }
+
+    pub(super) fn topics(&self) -> Vec<SubscribedTopic> {
+        self.topics.read().values().cloned().collect()
+    }
+
+    /// Whether the consumer runs, and knows which queues or brokers it is to read.
+    pub(super) fn knows_its_work(&self) -> bool {
+        !self.stopping.is_cancelled()
+            && self
+                .topics
+                .read()
+                .values()
+                .all(|topic| topic.indicator.is_working())
+    }
+
+    pub(super) fn subscription(&self, topic: &str) -> Option<Arc<Subscription>> {
+        Some(self.topics.read().get(topic)?.subscription.clone())
+    }
+
+    pub(super) fn subscription_data(&self) -> Vec<SubscriptionData> {
+        self.topics
+            .read()
+            .values()
+            .map(|topic| topic.subscription.data())
+            .collect()
+    }
+
+    /// Adds a subscription, or replaces that of its topic.
+    pub(super) fn subscribe(&self, subscription: Subscription) {
+        let mut topics = self.topics.write();
+        let name = subscription.topic.clone();
+        let indicator = match topics.get(&name) {
+            Some(old) => {
+                subscription.supersede(&old.subscription);
+                old.indicator.clone()
+            }
+            None => Arc::new(self.health.indicator(ConsumerPart::Topic(name.clone()))),
+        };
+        let subscription = Arc::new(subscription);
+        topics.insert(
+            name,
+            SubscribedTopic {
+                subscription,
+                indicator,
+            },
+        );
+    }
+
+    pub(super) fn unsubscribe(&self, topic: &str) {
+        self.topics.write().remove(topic);
+    }
+
+    /// Has a filter checked by the server that will run it: an SQL expression by a broker, a module by the filter
+    /// servers. If no server answers, the filter is accepted.
+    pub(super) async fn check_filter(&self, subscription: &Subscription) -> Result<()> {
+        if let Some(upload) = subscription.upload(&self.group) {
+            if self.settings.receiving.is_some() {
+                return Err(Error::invalid(
+                    "filter",
+                    "a consumer that receives cannot upload one: deploy it with `mqadmin filterDeploy`",
+                ));
+            }
+            return self.core.upload_to_all(&upload).await;
+        }
+        if !subscription.is_sql() {
+            return Ok(());
+        }
+        let Some(route) = self.core.routes.get(&subscription.topic) else {
+            return Ok(());
+        };
+        let Some(addr) = route.any_broker() else {
+            return Ok(());
+        };
+        let body = CheckClientRequestBody {
+            client_id: self.core.client_id.clone(),
+            group: self.group.clone(),
+            subscription_data: Some(subscription.data()),
+        };
+        let request = Command::request(request::CHECK_CLIENT_CONFIG).with_body(body.to_wire());
+        match self
+            .core
+            .call(addr, request, self.core.settings.request_timeout)
+            .await
+        {
+            Err(refused @ Error::Refused { .. }) => Err(refused),
+            // If the broker cannot be reached now, it will refuse the pull later.
+            _ => Ok(()),
+        }
+    }
+}

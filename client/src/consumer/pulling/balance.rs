@@ -1,0 +1,144 @@
+//! Decides which queues this member of the group gets (`RebalanceImpl` of RocketMQ 4.9.8).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join_all, select_ok};
+use minimq_protocol::Command;
+use minimq_protocol::body::{ConsumerIdList, MessageQueue};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::GetConsumerListByGroupRequest;
+
+use super::assignment::Assignment;
+use crate::consumer::membership::Membership;
+use crate::error::{Error, Result};
+use crate::panics::contain;
+use crate::rebalance::Allocation;
+use crate::route::Route;
+
+/// When to try again if a topic has no route or no broker has answered.
+const TRY_AGAIN: Duration = Duration::from_secs(1);
+/// If a broker has not named the members within this time, the next one is asked too.
+const ASK_NEXT_AFTER: Duration = Duration::from_millis(300);
+
+/// Shares the queues regularly, and after each change.
+pub(in crate::consumer) fn keep_balanced(assignment: Arc<Assignment>) -> impl Future<Output = ()> {
+    let mut first_round = Some(assignment.expect_queues());
+    async move {
+        let Membership {
+            settings, changed, ..
+        } = assignment.membership();
+        loop {
+            let pause = match rebalance(&assignment).await {
+                Ok(()) => settings.rebalance_every,
+                Err(_) => settings.rebalance_every.min(TRY_AGAIN),
+            };
+            drop(first_round.take());
+            _ = tokio::time::timeout(pause, changed.notified()).await;
+        }
+    }
+}
+
+/// A topic for which it fails keeps its queues.
+async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
+    let membership = assignment.membership();
+    let topics = membership.topics();
+    if assignment.is_fixed {
+        // The subscriptions only filter.
+        topics.iter().for_each(|topic| topic.indicator.works());
+        return Ok(());
+    }
+    for topic in assignment.topics() {
+        if membership.subscription(&topic).is_none() {
+            assignment.set_topic(&topic, BTreeSet::new());
+        }
+    }
+    let rounds = topics.iter().map(|topic| async {
+        let share = share_of(membership, topic.name()).await;
+        let result = share.map(|queues| assignment.set_topic(topic.name(), queues));
+        topic.report(&result);
+        result
+    });
+    join_all(rounds).await.into_iter().collect()
+}
+
+async fn share_of(membership: &Membership, topic: &str) -> Result<BTreeSet<MessageQueue>> {
+    let Membership {
+        core,
+        group,
+        settings,
+        ..
+    } = membership;
+    let route = core.route(topic).await?;
+    if settings.broadcast {
+        return Ok(route.readable.iter().cloned().collect());
+    }
+    let ids = member_ids(membership, topic, &route).await?;
+    let own = &core.client_id;
+    if ids.iter().filter(|id| *id == own).count() > 1 {
+        tracing::warn!(group, client_id = %own, "this client id is listed twice: by an old connection that the broker still considers open, or by another client, which must have an instance name of its own");
+    }
+    let share = contain("the allocation", || {
+        settings.allocation.allocate(own, &route.readable, &ids)
+    })
+    .map_err(|panic| Error::invalid("allocation", format!("it panicked: {panic}")))?
+    .map_err(|error| Error::invalid("allocation", error.to_string()))?;
+    Ok(share
+        .into_iter()
+        .filter(|queue| queue.topic == topic)
+        .collect())
+}
+
+/// All members ask the brokers in the same order, so that they get the same answer.
+async fn member_ids(membership: &Membership, topic: &str, route: &Route) -> Result<Vec<String>> {
+    let requests = Vec::from_iter(route.each_broker().zip(0..).map(|((_, addr), turn)| {
+        Box::pin(async move {
+            if turn > 0 {
+                tokio::time::sleep(ASK_NEXT_AFTER * turn).await;
+            }
+            // The broker may have restarted, and then does not know this client.
+            member_ids_at(membership, addr)
+                .await
+                .inspect_err(|_| membership.core.want_heartbeat())
+        })
+    }));
+    if requests.is_empty() {
+        return Err(Error::NoQueue {
+            topic: topic.to_owned(),
+            wanted: "consume from",
+        });
+    }
+    let ids = select_ok(requests).await.map(|(ids, _others)| ids);
+    if matches!(ids, Err(Error::Call(_))) {
+        membership.core.doubt_route(topic).await;
+    }
+    ids
+}
+
+async fn member_ids_at(membership: &Membership, addr: &str) -> Result<Vec<String>> {
+    let Membership {
+        core,
+        group,
+        settings,
+        ..
+    } = membership;
+    let header = GetConsumerListByGroupRequest {
+        consumer_group: group,
+    };
+    let request = Command::request_with(request::GET_CONSUMER_LIST_BY_GROUP, &header);
+    let answer = core
+        .call(addr, request, core.settings.request_timeout)
+        .await?;
+    let ids = ConsumerIdList::from_json(&answer.body)
+        .map_err(|error| Error::bad_answer(addr, error))?
+        .consumer_id_list;
+    if ids.contains(&core.client_id) || matches!(settings.allocation, Allocation::Fixed(_)) {
+        return Ok(ids);
+    }
+    Err(Error::Refused {
+        addr: addr.to_owned(),
+        code: response::CONSUMER_NOT_ONLINE,
+        remark: format!("this client is not among the members of group {group}"),
+    })
+}

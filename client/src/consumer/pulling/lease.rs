@@ -1,0 +1,121 @@
+//! What the lock of a queue allows its consumer to do, and for how long.
+
+use std::time::Duration;
+
+use minimq_remoting::Connection;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use crate::error::Error;
+
+/// A queue usually changes its owner within this time.
+pub(super) const HANDOVER: Duration = Duration::from_secs(3);
+/// For so long after a renewal, the consumer commits and starts ordered handlers.
+const CERTAIN_FOR: Duration = Duration::from_secs(30);
+/// So long after a renewal, ordered handlers are cancelled. The broker keeps the lock for 60 s.
+const EXPIRES_AFTER: Duration = Duration::from_secs(55);
+
+#[derive(Clone)]
+pub(super) enum LockState {
+    Requested,
+    /// The request has failed.
+    Unavailable(Error),
+    Refused(Holder),
+    Held {
+        /// When the last successful request was sent.
+        since: Instant,
+        connection: Connection,
+    },
+    /// It was held, and then another client got it.
+    Lost,
+}
+
+/// Who has a lock that was refused.
+#[derive(Clone, Copy)]
+pub(super) enum Holder {
+    /// The broker says that it is a running member of the group.
+    Member,
+    /// It may have crashed.
+    Unknown,
+}
+
+impl LockState {
+    fn is_lost(&self) -> bool {
+        matches!(self, Self::Lost | Self::Refused(Holder::Member))
+    }
+
+    fn is_owner(&self) -> bool {
+        match self {
+            Self::Held { since, connection } => {
+                since.elapsed() < CERTAIN_FOR && !connection.is_closed()
+            }
+            // A concurrent consumer may have taken the queue without its lock.
+            other => !other.is_lost(),
+        }
+    }
+}
+
+/// A view of one claim to a lock.
+#[derive(Clone)]
+pub(super) struct Lease(watch::Receiver<LockState>);
+
+impl Lease {
+    pub(super) fn new(state: watch::Receiver<LockState>) -> Self {
+        Self(state)
+    }
+
+    /// Waits for the result of the next request. A new lease returns the latest one at once.
+    pub(super) async fn next_state(&mut self) -> LockState {
+        match self.0.changed().await {
+            Ok(()) => self.0.borrow_and_update().clone(),
+            Err(_) => LockState::Lost,
+        }
+    }
+
+    /// How long ago the lock was renewed, if it is held.
+    pub(super) fn age(&self) -> Option<Duration> {
+        match *self.0.borrow() {
+            LockState::Held { since, .. } => Some(since.elapsed()),
+            _ => None,
+        }
+    }
+
+    /// Of a queue that was taken: whether no other member can have taken it since.
+    pub(super) fn is_owner(&self) -> bool {
+        self.0.borrow().is_owner()
+    }
+
+    /// Waits until it is certain whether this consumer owns the queue, and returns that.
+    pub(super) async fn confirm_owner(&self) -> bool {
+        let mut state = self.0.clone();
+        let certain = state
+            .wait_for(|state| state.is_owner() || state.is_lost())
+            .await;
+        certain.is_ok_and(|state| !state.is_lost())
+    }
+
+    /// Returns when another client has the lock.
+    pub(super) async fn lost(&self) {
+        _ = self.0.clone().wait_for(LockState::is_lost).await;
+    }
+
+    /// Returns when another client has the lock, or could get it soon.
+    pub(super) async fn expired(&self) {
+        let mut lease = self.clone();
+        let mut state = lease.0.borrow_and_update().clone();
+        while let LockState::Held { since, .. } = state {
+            state = timeout_at(since + EXPIRES_AFTER, lease.next_state())
+                .await
+                .unwrap_or(LockState::Lost);
+            // If the process was suspended, a late renewal may come before the timer.
+            if since.elapsed() >= EXPIRES_AFTER {
+                return;
+            }
+        }
+    }
+
+    /// Returns when the claim has been released.
+    pub(super) async fn ended(mut self) {
+        while self.0.changed().await.is_ok() {}
+    }
+}

@@ -1,0 +1,30 @@
+//! Pull mode: the members of a group divide the queues among themselves, and commit offsets.
+//!
+//! `balance` decides which queues this member gets, and `assignment` starts a task for each. That task is in `owner`, which is the
+//! place to begin reading. It has the queue pulled (`fetch`) and consumed (`concurrent`, `ordered` or `polls`).
+
+mod assignment;
+mod balance;
+mod commit;
+mod concurrent;
+mod continuity;
+mod fetch;
+mod filter_servers;
+mod lease;
+mod locks;
+mod offset_file;
+mod offset_store;
+mod ordered;
+mod owner;
+mod polls;
+mod queue;
+mod request;
+mod send_back;
+mod slot;
+mod start;
+
+pub(super) use assignment::Assignment;
+pub(super) use balance::keep_balanced;
+pub(super) use offset_store::TIMEOUT;
+pub(super) use polls::{Poller, Polls};
+pub(super) use queue::AssignedQueue;

@@ -1,0 +1,367 @@
+//! The offsets of a member that broadcasts, in the format of `LocalFileOffsetStore` of RocketMQ 4.9.8.
+//!
+//! Each member on a machine has its own file in the group's folder, and locks it. No path contains the client's address, so that
+//! the offsets remain when the address changes.
+//!
+//! | file | member |
+//! |---|---|
+//! | `offsets@NAME.json` | the one with this instance name |
+//! | `offsets.json`, `offsets-2.json`, … | one without a name takes the first that is not locked |
+//! | `inherited.json` | none: a copy of the `offsets.json` that all members share in releases up to 0.1.2 |
+
+use std::collections::BTreeMap;
+use std::fs::{File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use minimq_protocol::body::{LocalOffsetTable, MessageQueue};
+use parking_lot::Mutex;
+
+use crate::clock::now_ms;
+use crate::error::{Error, Result};
+
+/// File systems take their times from a clock that may be so far behind.
+const FILE_TIME_LAG_MS: i64 = 20;
+
+#[derive(Clone, Copy)]
+pub(super) struct Entry {
+    pub(super) offset: i64,
+    /// The offset was reached no later than this.
+    pub(super) written_ms: i64,
+}
+
+pub(super) struct OffsetFile {
+    path: PathBuf,
+    lock: File,
+    state: Mutex<State>,
+    /// Locked while the file is written. Two writes at the same time could damage it, or leave older offsets in it.
+    writing: Arc<tokio::sync::Mutex<()>>,
+}
+
+struct State {
+    entries: BTreeMap<MessageQueue, Entry>,
+    is_changed: bool,
+}
+
+impl OffsetFile {
+    /// `starts_at_end`: without offsets, the member would pass all that the queues have now.
+    pub(super) async fn open(
+        folder: PathBuf,
+        instance: Option<String>,
+        starts_at_end: bool,
+    ) -> Result<Arc<Self>> {
+        let what = format!(
+            "opening the broadcast offsets in {} (see ClientBuilder::offset_dir)",
+            folder.display()
+        );
+        in_background(what, move || {
+            Self::open_now(&folder, instance.as_deref(), starts_at_end)
+        })
+        .await
+    }
+
+    fn open_now(
+        folder: &Path,
+        instance: Option<&str>,
+        starts_at_end: bool,
+    ) -> io::Result<Arc<Self>> {
+        std::fs::create_dir_all(folder)?;
+        // Members that start together choose their files one after another.
+        let choosing = File::create(folder.join("folder.lock"))?;
+        choosing.lock()?;
+        let (shared, inherited) = (folder.join("offsets.json"), folder.join("inherited.json"));
+        if exists(&shared) && !shared.with_extension("lock").exists() {
+            write_file(&inherited, read_file(&shared)?)?;
+        }
+        let (path, lock) = claim(folder, instance)?;
+        let source = if exists(&path) {
+            path.clone()
+        } else if inherited.exists() || !starts_at_end {
+            inherited
+        } else {
+            // It may be a member whose instance name changes with each start.
+            last_stopped(folder)?.unwrap_or(inherited)
+        };
+        let since_1970 = modified(&source).and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let written_ms =
+            since_1970.map_or_else(now_ms, |time| time.as_millis() as i64 + FILE_TIME_LAG_MS);
+        let offsets = read_file(&source)?;
+        if source != path {
+            write_file(&path, offsets.clone())?;
+        }
+        let entries = offsets
+            .into_iter()
+            .map(|(queue, offset)| (queue, Entry { offset, written_ms }))
+            .collect();
+        let state = Mutex::new(State {
+            entries,
+            is_changed: false,
+        });
+        Ok(Arc::new(Self {
+            path,
+            lock,
+            state,
+            writing: Arc::default(),
+        }))
+    }
+
+    /// Lets the next member have the file, although handles of this one may live on.
+    pub(super) fn close(&self) {
+        if let Err(error) = self.lock.unlock() {
+            tracing::warn!(%error, "{} stays locked until the consumer is dropped", self.path.display());
+        }
+    }
+
+    pub(super) fn read(&self, queue: &MessageQueue) -> Option<Entry> {
+        self.state.lock().entries.get(queue).copied()
+    }
+
+    pub(super) fn has_topic(&self, topic: &str) -> bool {
+        self.state
+            .lock()
+            .entries
+            .keys()
+            .any(|queue| queue.topic == topic)
+    }
+
+    /// Returns when the offset is on the disk. Calls at the same time share a write, which goes on if they are cancelled.
+    pub(super) async fn write(self: &Arc<Self>, queue: &MessageQueue, offset: i64) -> Result<()> {
+        {
+            let mut state = self.state.lock();
+            let before = state.entries.insert(
+                queue.clone(),
+                Entry {
+                    offset,
+                    written_ms: now_ms(),
+                },
+            );
+            state.is_changed |= before.is_none_or(|before| before.offset != offset);
+        }
+        let writing = self.writing.clone().lock_owned().await;
+        let offsets = {
+            let mut state = self.state.lock();
+            if !std::mem::take(&mut state.is_changed) {
+                return Ok(());
+            }
+            state
+                .entries
+                .iter()
+                .map(|(queue, entry)| (queue.clone(), entry.offset))
+                .collect()
+        };
+        let file = self.clone();
+        in_background(format!("writing {}", self.path.display()), move || {
+            let _writing = writing;
+            write_file(&file.path, offsets).inspect_err(|_| file.state.lock().is_changed = true)
+        })
+        .await
+    }
+}
+
+async fn in_background<T: Send + 'static>(
+    what: String,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T> {
+    let result = tokio::task::spawn_blocking(work)
+        .await
+        .map_err(io::Error::other);
+    result.flatten().map_err(|source| Error::io(what, source))
+}
+
+/// Returns the path of this member's file, and its lock.
+fn claim(folder: &Path, instance: Option<&str>) -> io::Result<(PathBuf, File)> {
+    if let Some(instance) = instance {
+        let path = folder.join(format!("offsets@{}.json", escaped(instance)));
+        let in_use = || {
+            io::Error::other(format!(
+                "a running member has the instance name {instance}; give each client its own"
+            ))
+        };
+        let lock = try_lock(&path)?.ok_or_else(in_use)?;
+        return Ok((path, lock));
+    }
+    let mut path = folder.join("offsets.json");
+    let mut number = 1;
+    loop {
+        if let Some(lock) = try_lock(&path)? {
+            return Ok((path, lock));
+        }
+        number += 1;
+        if number == 2 {
+            tracing::warn!(
+                "several broadcast members without a name share {}, and may swap their offsets when they restart; name each with ClientBuilder::instance",
+                folder.display()
+            );
+        }
+        path = folder.join(format!("offsets-{number}.json"));
+    }
+}
+
+/// Different names give different files, also where the file system ignores case.
+fn escaped(name: &str) -> String {
+    let escape = |byte: u8| match byte {
+        b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    name.bytes().map(escape).collect()
+}
+
+/// The lock is a file of its own, because each write replaces the one with the offsets.
+fn try_lock(path: &Path) -> io::Result<Option<File>> {
+    let lock = File::create(path.with_extension("lock"))?;
+    match lock.try_lock() {
+        Ok(()) => Ok(Some(lock)),
+        Err(TryLockError::WouldBlock) => Ok(None),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+/// The newest file whose member is not running.
+fn last_stopped(folder: &Path) -> io::Result<Option<PathBuf>> {
+    let mut stopped = Vec::new();
+    for entry in folder.read_dir()? {
+        let path = entry?.path();
+        if path.extension() == Some("json".as_ref())
+            && let Some(lock) = try_lock(&path)?
+        {
+            lock.unlock()?;
+            stopped.push(path);
+        }
+    }
+    Ok(stopped.into_iter().max_by_key(|path| modified(path)))
+}
+
+fn modified(path: &Path) -> Option<SystemTime> {
+    path.metadata()
+        .and_then(|metadata| metadata.modified())
+        .ok()
+}
+
+fn exists(path: &Path) -> bool {
+    path.exists() || backup(path).exists()
+}
+
+fn backup(path: &Path) -> PathBuf {
+    path.with_extension("json.bak")
+}
+
+/// Reads the backup if the file is missing or damaged.
+fn read_file(path: &Path) -> io::Result<BTreeMap<MessageQueue, i64>> {
+    let mut broken = None;
+    for path in [path.to_owned(), backup(path)] {
+        match std::fs::read(&path) {
+            Ok(bytes) if bytes.is_empty() => {}
+            Ok(bytes) => match LocalOffsetTable::from_json(&bytes) {
+                Ok(table) => return Ok(table.offset_table),
+                Err(error) => broken = Some(io::Error::other(error)),
+            },
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => broken = Some(error),
+        }
+    }
+    match broken {
+        Some(error) => Err(error),
+        None => Ok(BTreeMap::new()),
+    }
+}
+
+/// Writes a new file and keeps the old one as backup. The file is complete at every moment.
+fn write_file(path: &Path, offset_table: BTreeMap<MessageQueue, i64>) -> io::Result<()> {
+    use std::io::Write;
+    if let Some(dir) = path.parent() {
+        std::fs::create_dir_all(dir)?;
+    }
+    let temporary = path.with_extension("json.tmp");
+    let mut file = std::fs::File::create(&temporary)?;
+    file.write_all(&LocalOffsetTable { offset_table }.to_json_pretty(LocalOffsetTable::WIRE))?;
+    file.sync_all()?;
+    if path.exists() {
+        std::fs::copy(path, backup(path))?;
+    }
+    std::fs::rename(&temporary, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn queue() -> MessageQueue {
+        MessageQueue::new("t", "b", 3)
+    }
+
+    fn open(folder: &Path, instance: Option<&str>) -> Arc<OffsetFile> {
+        OffsetFile::open_now(folder, instance, true).unwrap()
+    }
+
+    fn offset_and_close(file: Arc<OffsetFile>) -> Option<i64> {
+        file.close();
+        file.read(&queue()).map(|entry| entry.offset)
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn offsets_written_at_the_same_time_leave_the_last_ones() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = open(dir.path(), None);
+        let writes = (1..=200).map(|offset| {
+            let file = file.clone();
+            tokio::spawn(async move { file.write(&queue(), offset).await })
+        });
+        for write in writes.collect::<Vec<_>>() {
+            write.await.unwrap().unwrap();
+        }
+        assert_eq!(
+            offset_and_close(file),
+            offset_and_close(open(dir.path(), None))
+        );
+    }
+
+    #[tokio::test]
+    async fn offsets_outlive_their_process_and_a_broken_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = open(dir.path(), None);
+        assert!(file.read(&queue()).is_none());
+        for offset in [7, 8] {
+            file.write(&queue(), offset).await.unwrap();
+        }
+        file.close();
+        assert_eq!(offset_and_close(open(dir.path(), None)), Some(8));
+        std::fs::write(dir.path().join("offsets.json"), "{").unwrap();
+        assert_eq!(offset_and_close(open(dir.path(), None)), Some(7));
+        std::fs::write(dir.path().join("offsets.json.bak"), "{").unwrap();
+        assert!(OffsetFile::open_now(dir.path(), None, true).is_err());
+    }
+
+    #[tokio::test]
+    async fn every_member_inherits_the_shared_file_as_it_was() {
+        let dir = tempfile::tempdir().unwrap();
+        let released = r#"{"offsetTable":{{"brokerName":"b","queueId":3,"topic":"t"}:5}}"#;
+        std::fs::write(dir.path().join("offsets.json"), released).unwrap();
+        let mut running = Vec::new();
+        for instance in [Some("a"), None, None, Some("A"), Some("../a")] {
+            let file = open(dir.path(), instance);
+            assert_eq!(file.path.parent(), Some(dir.path()));
+            assert_eq!(file.read(&queue()).unwrap().offset, 5, "{instance:?}");
+            file.write(&queue(), 9).await.unwrap();
+            running.push(file);
+        }
+        let twin = OffsetFile::open_now(dir.path(), Some("a"), true)
+            .err()
+            .unwrap();
+        assert!(twin.to_string().contains("instance name a"), "{twin}");
+    }
+
+    #[tokio::test]
+    async fn a_new_name_continues_a_stopped_member_instead_of_starting_at_the_end() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = open(dir.path(), Some("pod-1"));
+        first.write(&queue(), 4).await.unwrap();
+        let beside = open(dir.path(), Some("pod-2"));
+        assert!(beside.read(&queue()).is_none());
+        first.close();
+        assert_eq!(offset_and_close(open(dir.path(), Some("pod-3"))), Some(4));
+        let from_beginning = OffsetFile::open_now(dir.path(), Some("pod-4"), false);
+        assert_eq!(offset_and_close(from_beginning.unwrap()), None);
+    }
+}

@@ -1,0 +1,87 @@
+//! Where a consumer's offsets are stored: at the brokers, or in a file if it broadcasts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_protocol::body::MessageQueue;
+
+use super::offset_file::OffsetFile;
+use crate::consumer::membership::Membership;
+use crate::consumer::settings::StartFrom;
+use crate::core::Core;
+use crate::error::Result;
+use crate::queue_offsets::store_offset;
+
+/// Time for a request about offsets.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether a commit waits until the broker has stored the offset.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CommitKind {
+    Confirmed,
+    Oneway,
+}
+
+#[derive(Clone)]
+pub(super) enum OffsetStore {
+    Broker { core: Arc<Core>, group: String },
+    File(Arc<OffsetFile>),
+}
+
+impl OffsetStore {
+    pub(super) async fn open(membership: &Membership) -> Result<Self> {
+        let Membership {
+            core,
+            group,
+            settings,
+            ..
+        } = membership;
+        if !settings.broadcast {
+            return Ok(Self::Broker {
+                core: core.clone(),
+                group: group.clone(),
+            });
+        }
+        let folder = core.settings.offset_dir.join(group);
+        let file = OffsetFile::open(
+            folder,
+            core.settings.instance.clone(),
+            settings.from == StartFrom::End,
+        );
+        Ok(Self::File(file.await?))
+    }
+
+    /// The stored offset. `None` only if there certainly is none.
+    pub(super) async fn read(&self, queue: &MessageQueue) -> Result<Option<i64>> {
+        match self {
+            Self::Broker { core, group } => {
+                let addr = core
+                    .master_or_slave(&queue.topic, &queue.broker_name)
+                    .await?;
+                core.stored_offset(&addr, group, queue, TIMEOUT).await
+            }
+            Self::File(file) => Ok(file.read(queue).map(|entry| entry.offset)),
+        }
+    }
+
+    pub(super) async fn write(
+        &self,
+        queue: &MessageQueue,
+        offset: i64,
+        kind: CommitKind,
+    ) -> Result<()> {
+        match self {
+            Self::Broker { core, group } => {
+                let addr = core
+                    .master_or_slave(&queue.topic, &queue.broker_name)
+                    .await?;
+                let request = store_offset(group, queue, offset);
+                match kind {
+                    CommitKind::Confirmed => core.call(&addr, request, TIMEOUT).await.map(drop),
+                    CommitKind::Oneway => Ok(core.remoting.oneway(&addr, request).await?),
+                }
+            }
+            Self::File(file) => file.write(queue, offset).await,
+        }
+    }
+}

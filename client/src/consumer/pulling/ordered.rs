@@ -1,0 +1,122 @@
+//! Ordered consumption: each queue delivers its next message only after the previous one was consumed
+//! (`ConsumeMessageOrderlyService` of RocketMQ 4.9.8).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::lease::Lease;
+use super::queue::AssignedQueue;
+use super::send_back::SendBack;
+use crate::Delivery;
+use crate::clock::now_ms;
+use crate::consumer::handler::Handler;
+use crate::consumer::membership::Membership;
+use crate::consumer::outcome::Outcome;
+use crate::consumer::settings::MIN_PERIOD;
+use crate::consumer::status::ConsumerPart;
+use crate::error::Error;
+use crate::process_queue::ProcessQueue;
+
+/// After so many failures of one message, its queue counts as stalled.
+const STALLED_AFTER_FAILURES: i32 = 3;
+
+/// Consumes a queue until it drains. A handler that is running then continues.
+pub(super) async fn work(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
+    let Membership {
+        settings,
+        stats,
+        health,
+        ..
+    } = &*queue.membership;
+    let mut stalled = None;
+    while let Some(Some(permit)) = queue
+        .draining
+        .run_until_cancelled(wait_for_turn(&queue, &handler))
+        .await
+    {
+        let Some(mut delivery) = queue.take(1).pop() else {
+            continue;
+        };
+        let offset = delivery.queue_offset();
+        queue.last_consume_ms.store(now_ms(), Ordering::Relaxed);
+        let handled = handler.call(&queue.queue, vec![delivery.clone()]).await;
+        drop(permit);
+        let outcome = handled.outcomes.of(0);
+        match outcome {
+            Outcome::Done => stats.consumed(&queue.queue.topic, 1, handled.took),
+            _ => stats.failed(&queue.queue.topic, handled.took),
+        }
+        if outcome == Outcome::Done || give_up(&queue.membership, &delivery, outcome).await {
+            stalled = None;
+            queue.finish([offset]);
+            continue;
+        }
+        delivery.failed_here();
+        if delivery.local_retries >= STALLED_AFTER_FAILURES {
+            let reason = format!(
+                "its handler has failed {} times: {}",
+                delivery.local_retries,
+                delivery.last_error().unwrap_or("it gave no reason")
+            );
+            let queue = (*queue.queue).clone();
+            let indicator =
+                stalled.get_or_insert_with(|| health.indicator(ConsumerPart::Queue(queue.clone())));
+            indicator.fails(&Error::Stalled {
+                queue,
+                offset,
+                reason,
+            });
+        }
+        queue.put_back(vec![delivery]);
+        let pause = outcome.delay().unwrap_or(settings.suspend).max(MIN_PERIOD);
+        queue
+            .draining
+            .run_until_cancelled(tokio::time::sleep(pause))
+            .await;
+    }
+}
+
+/// Waits until there is a message, a handler may run, and the lock is certain. `None` if the lock is lost.
+async fn wait_for_turn(queue: &AssignedQueue, handler: &Handler) -> Option<OwnedSemaphorePermit> {
+    while queue.read(ProcessQueue::waiting) == 0 {
+        queue.arrived.notified().await;
+    }
+    loop {
+        let permit = handler.permit().await;
+        if queue.lease.as_ref().is_none_or(Lease::is_owner) {
+            return Some(permit);
+        }
+        drop(permit);
+        if !queue.lease.as_ref()?.confirm_owner().await {
+            return None;
+        }
+    }
+}
+
+/// Makes a message a dead letter if it is rejected or has failed too often. Returns whether the queue may pass it.
+async fn give_up(membership: &Membership, delivery: &Delivery, outcome: Outcome) -> bool {
+    let is_rejected = outcome == Outcome::Reject;
+    if membership.settings.broadcast {
+        if is_rejected {
+            tracing::warn!(
+                id = delivery.id(),
+                "a broadcast message that is rejected is skipped"
+            );
+        }
+        return is_rejected;
+    }
+    let is_last = membership
+        .settings
+        .max_retries
+        .is_some_and(|max| delivery.attempts() >= max);
+    if !is_rejected && !is_last {
+        return false;
+    }
+    let buried = SendBack::of(membership).bury(delivery).await;
+    if let Err(error) = &buried {
+        tracing::warn!(id = delivery.id(), %error, "a message cannot be put into the dead-letter topic");
+    }
+    buried.is_ok()
+}

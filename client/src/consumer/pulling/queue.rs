@@ -1,0 +1,295 @@
+//! A queue while this consumer owns it: the messages between their pull and their commit. A seek replaces it with a new one.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use minimq_protocol::body::{MessageQueue, ProcessQueueInfo};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::continuity::Continuity;
+use super::lease::Lease;
+use super::start::Start;
+use crate::Delivery;
+use crate::clock::now_ms;
+use crate::consumer::budget::Charge;
+use crate::consumer::membership::Membership;
+use crate::consumer::status::ConsumerEvent;
+use crate::error::{Error, Result};
+use crate::process_queue::ProcessQueue;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    Open,
+    /// The queue continues at this offset. What was pulled so far no longer counts.
+    MovesTo(i64),
+    /// Its last offset is fixed.
+    Closed {
+        has_reported_loss: bool,
+    },
+}
+
+struct State {
+    phase: Phase,
+    messages: ProcessQueue<Delivery>,
+    charge: Charge,
+}
+
+/// What the offset store was last told.
+pub(super) struct LastCommit {
+    pub(super) offset: Option<i64>,
+    pub(super) at: Instant,
+    pub(super) is_confirmed: bool,
+    /// The queue is handed over, so no commit may follow.
+    pub(super) is_final: bool,
+}
+
+pub(in crate::consumer) struct AssignedQueue {
+    pub(super) membership: Arc<Membership>,
+    pub(in crate::consumer) queue: Arc<MessageQueue>,
+    /// `None` if the consumer does not share queues with its group.
+    pub(super) lease: Option<Lease>,
+    pub(super) continuity: Continuity,
+    state: Mutex<State>,
+    /// Locked during a commit, so that an older offset never follows a newer one.
+    pub(super) last_commit: tokio::sync::Mutex<LastCommit>,
+    /// Notified when there are messages to consume.
+    pub(super) arrived: Notify,
+    /// Notified when the application has finished or returned messages.
+    pub(super) freed: Notify,
+    /// Once this is cancelled, nothing is pulled or handed out.
+    pub(super) draining: CancellationToken,
+    /// Cancels all tasks of the queue, also running handlers.
+    pub(super) cancelled: CancellationToken,
+    pub(super) tasks: TaskTracker,
+    pub(super) last_pull_ms: AtomicI64,
+    pub(super) last_consume_ms: AtomicI64,
+}
+
+impl AssignedQueue {
+    pub(super) fn new(
+        membership: Arc<Membership>,
+        queue: Arc<MessageQueue>,
+        start: Start,
+        continuity: Continuity,
+        lease: Option<Lease>,
+        draining: CancellationToken,
+    ) -> Arc<Self> {
+        let is_stored = matches!(start, Start::Stored(_));
+        let last_commit = LastCommit {
+            offset: is_stored.then_some(start.offset()),
+            at: Instant::now(),
+            is_confirmed: is_stored,
+            is_final: false,
+        };
+        let state = State {
+            phase: Phase::Open,
+            messages: ProcessQueue::new(start.offset()),
+            charge: membership.budget.charge(0),
+        };
+        Arc::new(Self {
+            membership,
+            queue,
+            lease,
+            continuity,
+            state: Mutex::new(state),
+            last_commit: tokio::sync::Mutex::new(last_commit),
+            arrived: Notify::new(),
+            freed: Notify::new(),
+            draining,
+            cancelled: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+            last_pull_ms: AtomicI64::new(now_ms()),
+            last_consume_ms: AtomicI64::new(now_ms()),
+        })
+    }
+
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks
+            .spawn(self.cancelled.clone().run_until_cancelled_owned(task));
+    }
+
+    /// Starts a task that the drain does not wait for.
+    pub(super) fn spawn_until_draining(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks
+            .spawn(self.draining.clone().run_until_cancelled_owned(task));
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        self.state.lock().phase
+    }
+
+    pub(in crate::consumer) fn read<T>(
+        &self,
+        read: impl FnOnce(&ProcessQueue<Delivery>) -> T,
+    ) -> T {
+        read(&self.state.lock().messages)
+    }
+
+    /// The offset that may be committed now.
+    pub(in crate::consumer) fn committable(&self) -> i64 {
+        self.read(ProcessQueue::committable)
+    }
+
+    /// Whether the application has messages that it has not finished.
+    pub(super) fn has_handed_out(&self) -> bool {
+        self.read(|messages| messages.len() > messages.waiting())
+    }
+
+    /// Adds pulled messages. The next pull starts at `next`.
+    pub(super) fn put(&self, messages: Vec<Delivery>, next: i64) {
+        let state = &mut *self.state.lock();
+        if state.phase != Phase::Open {
+            return;
+        }
+        match messages.last() {
+            Some(last) => {
+                self.continuity
+                    .pulled_message(last.queue_offset(), last.stored_ms());
+                self.arrived.notify_one();
+            }
+            None => self.continuity.passed_to(next),
+        }
+        let sized = messages
+            .into_iter()
+            .map(|message| (message.queue_offset(), message.body().len(), message));
+        state.messages.put(sized, next);
+        state.charge.set(state.messages.bytes());
+    }
+
+    /// Hands out up to `max` messages.
+    pub(super) fn take(&self, max: usize) -> Vec<Delivery> {
+        let mut state = self.state.lock();
+        // Checked under the lock, so that the drain knows all that was handed out.
+        if state.messages.waiting() == 0 || self.draining.is_cancelled() {
+            return Vec::new();
+        }
+        state
+            .messages
+            .take(max)
+            .into_iter()
+            .map(|(_, message)| message)
+            .collect()
+    }
+
+    /// These messages are the next to be handed out.
+    pub(super) fn put_back(&self, messages: Vec<Delivery>) {
+        let messages = messages
+            .into_iter()
+            .map(|message| (message.queue_offset(), message));
+        self.state.lock().messages.put_back(messages.collect());
+        self.arrived.notify_one();
+        self.freed.notify_one();
+    }
+
+    /// Marks messages as consumed. This may allow a higher commit, and makes room for other messages.
+    pub(in crate::consumer) fn finish(&self, offsets: impl IntoIterator<Item = i64>) {
+        let state = &mut *self.state.lock();
+        match &mut state.phase {
+            Phase::Open => {
+                offsets
+                    .into_iter()
+                    .for_each(|offset| state.messages.finish(offset));
+                state.charge.set(state.messages.bytes());
+                self.freed.notify_one();
+            }
+            Phase::Closed { has_reported_loss } if !*has_reported_loss => {
+                if let Some(last) = offsets.into_iter().max() {
+                    *has_reported_loss = true;
+                    self.membership
+                        .health
+                        .commit_lost(&self.queue, last + 1, self.not_owner());
+                }
+            }
+            Phase::Closed { .. } | Phase::MovesTo(_) => {}
+        }
+    }
+
+    pub(super) fn not_owner(&self) -> Error {
+        Error::NotOwner {
+            queue: (*self.queue).clone(),
+        }
+    }
+
+    /// Asks the owner's task to continue at another offset. Returns false if it is too late for that.
+    pub(super) fn move_to(&self, offset: i64) -> bool {
+        let mut state = self.state.lock();
+        let is_open = state.phase == Phase::Open;
+        if is_open {
+            state.phase = Phase::MovesTo(offset);
+            self.draining.cancel();
+        }
+        is_open
+    }
+
+    /// Continues at an offset that the broker's messages call for.
+    pub(super) fn correct_offset(&self, to: i64) {
+        let Membership { group, health, .. } = &*self.membership;
+        let from = self.read(ProcessQueue::next);
+        if to > from {
+            // What was pulled before is still consumed.
+            self.put(Vec::new(), to);
+            tracing::warn!(queue = %self.queue, group, from, to, "the offset is outside of the queue; consumption continues at another offset");
+        } else if self.move_to(to.min(self.committable())) {
+            tracing::warn!(queue = %self.queue, group, from, to, "the broker no longer has the messages that were read; consumption goes back");
+        } else {
+            return;
+        }
+        health.emit(ConsumerEvent::OffsetMoved {
+            queue: (*self.queue).clone(),
+            from,
+            to,
+        });
+    }
+
+    /// Whether the offsets of this queue hold at this master. If not, the queue goes back.
+    pub(super) async fn continues_at(&self, master: &str) -> Result<bool> {
+        let Membership { core, group, .. } = &*self.membership;
+        let differs_from = self
+            .continuity
+            .check(core, group, &self.queue, master)
+            .await?;
+        Ok(differs_from
+            .inspect(|offset| self.correct_offset(*offset))
+            .is_none())
+    }
+
+    /// Fixes the last offset, and frees the messages. Returns the phase in which the queue ends.
+    pub(super) fn close(&self) -> Phase {
+        let mut state = self.state.lock();
+        if state.phase == Phase::Open {
+            state.phase = Phase::Closed {
+                has_reported_loss: false,
+            };
+        }
+        state.messages = ProcessQueue::new(state.messages.committable());
+        state.charge.set(0);
+        state.phase
+    }
+
+    pub(in crate::consumer) fn info(&self) -> ProcessQueueInfo {
+        let messages = &self.state.lock().messages;
+        let (first, last) = messages.bounds().unwrap_or((0, 0));
+        let count = |value: usize| i32::try_from(value).unwrap_or(i32::MAX);
+        let lock_age = self.lease.as_ref().and_then(Lease::age);
+        ProcessQueueInfo {
+            cached_msg_count: count(messages.len()),
+            cached_msg_max_offset: last,
+            cached_msg_min_offset: first,
+            cached_msg_size_in_mib: count(messages.bytes() >> 20),
+            commit_offset: messages.committable(),
+            dropped: self.draining.is_cancelled(),
+            last_consume_timestamp: self.last_consume_ms.load(Ordering::Relaxed),
+            last_lock_timestamp: now_ms() - lock_age.unwrap_or_default().as_millis() as i64,
+            last_pull_timestamp: self.last_pull_ms.load(Ordering::Relaxed),
+            locked: self.lease.as_ref().is_none_or(Lease::is_owner),
+            transaction_msg_count: count(messages.len() - messages.waiting()),
+            transaction_msg_max_offset: 0,
+            transaction_msg_min_offset: 0,
+            try_unlock_times: 0,
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! Sends one pull, to a broker or to one of its filter servers (`PullAPIWrapper` of RocketMQ 4.9.8).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minimq_protocol::Command;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{OWN_FILTER, PullMessageRequest, PullMessageResponse};
+use minimq_protocol::sys_flag::pull;
+use tokio::time::Instant;
+
+use super::filter_servers::FilterServers;
+use super::lease::Lease;
+use super::queue::AssignedQueue;
+use crate::consumer::health::Indicator;
+use crate::consumer::liveness::LongPoll;
+use crate::consumer::membership::Membership;
+use crate::error::{Error, Result};
+use crate::filter::Subscription;
+use crate::process_queue::ProcessQueue;
+use crate::route::{Route, address_to_read};
+
+/// Part of the remark with which a filter server asks for the filter.
+const UPLOAD_FIRST: &str = "upload first";
+
+pub(super) enum Pulled {
+    /// Perhaps none.
+    Records(PullMessageResponse, Bytes),
+    /// The offset does not exist, perhaps because its messages were deleted.
+    OffsetMoved(PullMessageResponse),
+    /// The broker is overloaded, or the filter, the server or the offset has changed during the pull.
+    TryAgain,
+}
+
+pub(super) struct Pull<'a> {
+    pub(super) queue: &'a AssignedQueue,
+    /// Assigned queues without a subscription get all messages.
+    pub(super) subscription: Option<&'a Arc<Subscription>>,
+    /// The member of the broker set that the last answer suggested.
+    pub(super) broker_id: i64,
+    pub(super) is_polled: bool,
+    pub(super) indicator: &'a Indicator,
+    pub(super) filter_servers: &'a FilterServers,
+}
+
+struct Broker<'r> {
+    addr: &'r str,
+    is_slave: bool,
+}
+
+impl Pull<'_> {
+    fn membership(&self) -> &Membership {
+        &self.queue.membership
+    }
+
+    fn topic(&self) -> &str {
+        &self.queue.queue.topic
+    }
+
+    fn has_uploaded_filter(&self) -> bool {
+        self.subscription
+            .is_some_and(|subscription| subscription.is_class_filter())
+    }
+
+    /// The server may hold the pull until there are messages.
+    pub(super) async fn send(&self) -> Result<Pulled> {
+        let core = &self.membership().core;
+        let route = core.route(self.topic()).await?;
+        let broker = self
+            .broker_in(&route)
+            .ok_or_else(|| Error::BrokerNotFound {
+                broker_name: self.queue.queue.broker_name.clone(),
+            })?;
+        if !broker.is_slave && !self.queue.continues_at(broker.addr).await? {
+            return Ok(Pulled::TryAgain);
+        }
+        let request = self.request(&broker);
+        let pulled = if self.has_uploaded_filter() {
+            Box::pin(self.through_filter_server(&route, broker.addr, request)).await?
+        } else {
+            let has_other = |route: &Route| {
+                self.broker_in(route)
+                    .is_some_and(|now| now.addr != broker.addr)
+            };
+            self.call(broker.addr, request, has_other).await?
+        };
+        match (
+            self.subscription,
+            self.membership().subscription(self.topic()),
+        ) {
+            // The messages have passed only the old filter.
+            (Some(before), Some(now)) if !Arc::ptr_eq(before, &now) => Ok(Pulled::TryAgain),
+            _ => Ok(pulled),
+        }
+    }
+
+    /// The suggested member of the queue's broker set, or another one if it hangs.
+    fn broker_in<'r>(&self, route: &'r Route) -> Option<Broker<'r>> {
+        let liveness = &self.membership().liveness;
+        let addrs = route.broker(&self.queue.queue.broker_name)?;
+        let (addr, is_slave) = address_to_read(addrs, self.broker_id)?;
+        if liveness.is_silent(addr)
+            && let Some((id, addr)) = addrs.iter().find(|(_, addr)| !liveness.is_silent(addr))
+        {
+            return Some(Broker {
+                addr,
+                is_slave: *id != 0,
+            });
+        }
+        Some(Broker { addr, is_slave })
+    }
+
+    fn request(&self, broker: &Broker<'_>) -> Command {
+        let Membership {
+            group, settings, ..
+        } = self.membership();
+        let subscription = self.subscription.map(Arc::as_ref);
+        let class_filter = self.has_uploaded_filter();
+        let committable = self.queue.committable();
+        // A filter server might forward the offset after a later one that was sent directly.
+        let commit = !self.is_polled
+            && !broker.is_slave
+            && !class_filter
+            && committable > 0
+            && self.queue.lease.as_ref().is_some_and(Lease::is_owner);
+        let send_expression = self.is_polled && !class_filter;
+        let header = PullMessageRequest {
+            consumer_group: group,
+            topic: self.topic(),
+            queue_id: self.queue.queue.queue_id,
+            queue_offset: self.queue.read(ProcessQueue::next),
+            max_msg_nums: settings.pull_batch(),
+            sys_flag: pull::build(commit, true, send_expression, class_filter, false),
+            commit_offset: if commit { committable } else { 0 },
+            suspend_timeout_millis: settings.pull_hold.as_millis() as i64,
+            subscription: send_expression
+                .then(|| subscription.map_or("*", Subscription::expression)),
+            sub_version: subscription.map_or(0, Subscription::version),
+            expression_type: Some(subscription.map_or("TAG", Subscription::expression_type)),
+            max_msg_bytes: None,
+            bname: Some(&self.queue.queue.broker_name),
+        };
+        let request = Command::request_with(request::PULL_MESSAGE, &header);
+        // Members that broadcast may have different filters. That of another member would drop this one's messages.
+        match class_filter && settings.broadcast {
+            true => request.with_ext(OWN_FILTER, "true"),
+            false => request,
+        }
+    }
+
+    /// If the server hangs, `has_other` says whether the present route has one to take its place.
+    async fn call(
+        &self,
+        addr: &str,
+        request: Command,
+        has_other: impl Fn(&Route) -> bool,
+    ) -> Result<Pulled> {
+        let Membership {
+            core,
+            settings,
+            liveness,
+            ..
+        } = self.membership();
+        let poll = LongPoll {
+            addr,
+            topic: self.topic(),
+            hold: settings.pull_hold,
+            indicator: self.indicator,
+        };
+        let has_alternative = || {
+            core.routes
+                .get(self.topic())
+                .is_some_and(|route| has_other(&route))
+        };
+        let Some(answer) = liveness.call(poll, request, has_alternative).await? else {
+            return Ok(Pulled::TryAgain);
+        };
+        let header = || {
+            answer
+                .header()
+                .map_err(|error| Error::bad_answer(addr, error))
+        };
+        match answer.code {
+            response::SUCCESS => Ok(Pulled::Records(header()?, answer.body)),
+            response::PULL_NOT_FOUND | response::PULL_RETRY_IMMEDIATELY => {
+                Ok(Pulled::Records(header()?, Bytes::new()))
+            }
+            response::PULL_OFFSET_MOVED => Ok(Pulled::OffsetMoved(header()?)),
+            response::FLOW_CONTROL => Ok(Pulled::TryAgain),
+            _ => Err(Error::refused(addr, &answer)),
+        }
+    }
+
+    /// The filter servers of a broker that are not known to hang.
+    fn live_filter_servers(&self, route: &Route, broker: &str) -> Vec<String> {
+        let servers = route.filter_servers(broker).iter();
+        servers
+            .filter(|addr| !self.membership().liveness.is_silent(addr))
+            .cloned()
+            .collect()
+    }
+
+    /// Uploads the filter if the server asks for it.
+    async fn through_filter_server(
+        &self,
+        route: &Route,
+        broker: &str,
+        request: Command,
+    ) -> Result<Pulled> {
+        let Membership { core, group, .. } = self.membership();
+        let live = self.live_filter_servers(route, broker);
+        let servers = if live.is_empty() {
+            route.filter_servers(broker)
+        } else {
+            &live
+        };
+        let addr = self.filter_servers.pick(servers, Instant::now());
+        let addr = addr.ok_or_else(|| Error::NoFilterServer {
+            topic: self.topic().to_owned(),
+            broker_addr: broker.to_owned(),
+        })?;
+        let has_other = |route: &Route| !self.live_filter_servers(route, broker).is_empty();
+        let mut pulled = self.call(addr, request.clone(), has_other).await;
+        if let Err(Error::Refused {
+            code: response::SYSTEM_ERROR,
+            remark,
+            ..
+        }) = &pulled
+            && remark.contains(UPLOAD_FIRST)
+            && let Some(upload) = self
+                .subscription
+                .and_then(|subscription| subscription.upload(group))
+        {
+            pulled = match core.upload_to(&upload, addr).await {
+                Ok(()) => self.call(addr, request, has_other).await,
+                // The other servers would refuse the filter too.
+                Err(refused @ Error::Refused { .. }) => return Err(refused),
+                Err(error) => Err(error),
+            };
+        }
+        match &pulled {
+            Err(
+                Error::Call(_)
+                | Error::Refused {
+                    code: response::SYSTEM_ERROR,
+                    ..
+                },
+            ) => self.filter_servers.failed(addr, Instant::now()),
+            _ => self.filter_servers.worked(addr),
+        }
+        match pulled {
+            Err(Error::Call(_)) if self.filter_servers.has_good(servers, Instant::now()) => {
+                Ok(Pulled::TryAgain)
+            }
+            pulled => pulled,
+        }
+    }
+}

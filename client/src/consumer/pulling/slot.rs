@@ -1,0 +1,40 @@
+//! A queue that this consumer is meant to have, from that decision until it is handed over.
+
+use std::sync::Arc;
+
+use minimq_protocol::body::MessageQueue;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::queue::AssignedQueue;
+use crate::consumer::health::Indicator;
+use crate::consumer::membership::Membership;
+use crate::consumer::status::ConsumerPart;
+
+pub(super) struct Slot {
+    pub(super) queue: Arc<MessageQueue>,
+    /// `None` while the consumer waits for the lock or the offset.
+    pub(super) owned: watch::Sender<Option<Arc<AssignedQueue>>>,
+    pub(super) paused: watch::Sender<bool>,
+    /// Cancelled by a rebalance or by the stop.
+    pub(super) revoked: CancellationToken,
+    pub(super) indicator: Indicator,
+}
+
+impl Slot {
+    pub(super) fn new(membership: &Membership, queue: MessageQueue) -> Arc<Self> {
+        Arc::new(Self {
+            owned: watch::Sender::new(None),
+            paused: watch::Sender::new(false),
+            revoked: membership.stopping.child_token(),
+            indicator: membership
+                .health
+                .indicator(ConsumerPart::Queue(queue.clone())),
+            queue: Arc::new(queue),
+        })
+    }
+
+    pub(super) fn owned(&self) -> Option<Arc<AssignedQueue>> {
+        self.owned.borrow().clone()
+    }
+}

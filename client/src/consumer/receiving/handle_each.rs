@@ -1,0 +1,128 @@
+//! A push consumer that receives: it asks for as many messages as it has free handlers, and settles each by its outcome.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use minimq_protocol::delay_level::DelayLevels;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::inbox::Inbox;
+use super::receipt::{Settler, is_transient};
+use super::taken::Taken;
+use crate::Delivery;
+use crate::consumer::handler::Handler;
+use crate::consumer::membership::Membership;
+use crate::consumer::outcome::Outcome;
+use crate::consumer::settings::MAX_INVISIBLE;
+use crate::error::Error;
+
+/// A call keeps its permit while it is settled, so that the consumer does not outrun its broker. After this time it frees it for the
+/// messages of other brokers.
+const SLOW_BROKER: Duration = Duration::from_secs(1);
+
+pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Handler>) {
+    let Membership {
+        settings,
+        budget,
+        suspended,
+        ..
+    } = inbox.membership();
+    // The drain must not end while this task can still start a call.
+    let _running = inbox.handlers.token();
+    let mut suspended = suspended.subscribe();
+    loop {
+        drop(handler.permit().await);
+        budget.wait_until(|| budget.free() > 0).await;
+        _ = suspended.wait_for(|is_suspended| !is_suspended).await;
+        let max = (handler.permits.available_permits().max(1) * settings.handler_batch)
+            .min(settings.pull_batch() as usize);
+        let received = tokio::select! {
+            received = inbox.receive(max, Duration::MAX) => received,
+            _ = suspended.changed() => continue,
+        };
+        let mut messages = match received {
+            Ok(messages) => messages.into_iter(),
+            Err(Error::Closed) => return,
+            // The inbox reports errors, and pauses after them.
+            Err(_) => continue,
+        };
+        while messages.len() > 0 {
+            let permit = handler.permit().await;
+            let batch = messages.by_ref().take(settings.handler_batch).collect();
+            inbox.handlers.spawn(handle(
+                inbox.settler.clone(),
+                handler.clone(),
+                batch,
+                permit,
+            ));
+        }
+    }
+}
+
+async fn handle(
+    settler: Arc<Settler>,
+    handler: Arc<Handler>,
+    messages: Vec<Taken>,
+    permit: OwnedSemaphorePermit,
+) {
+    let deliveries = messages
+        .iter()
+        .map(|message| Delivery::clone(message))
+        .collect();
+    let Some(handled) = settler
+        .drained
+        .run_until_cancelled(handler.call(messages[0].queue(), deliveries))
+        .await
+    else {
+        // The broker takes the messages back when this member leaves.
+        return;
+    };
+    let outcomes = messages.iter().enumerate();
+    let mut settling =
+        join_all(outcomes.map(|(index, message)| {
+            settle(&settler.membership, message, handled.outcomes.of(index))
+        }));
+    if tokio::time::timeout(SLOW_BROKER, &mut settling)
+        .await
+        .is_err()
+    {
+        drop(permit);
+        settling.await;
+    }
+}
+
+async fn settle(membership: &Membership, message: &Taken, outcome: Outcome) {
+    loop {
+        let settled = match outcome {
+            Outcome::Done => message.ack().await,
+            Outcome::Retry => message.retry().await,
+            Outcome::RetryAtLevel(level) => {
+                let delay = outcome.delay().unwrap_or_else(|| delay_of(level));
+                message.retry_after(delay.min(MAX_INVISIBLE)).await
+            }
+            Outcome::Reject => message.reject().await,
+        };
+        match settled {
+            // While the broker renews the message, nobody else gets it.
+            Err(error) if is_transient(&error) && !membership.stopping.is_cancelled() => {}
+            Err(error) => {
+                return membership.health.commit_lost(
+                    message.queue(),
+                    message.queue_offset(),
+                    error,
+                );
+            }
+            Ok(()) => return,
+        }
+    }
+}
+
+fn delay_of(level: i32) -> Duration {
+    let levels = DelayLevels::default();
+    Duration::from_millis(
+        levels
+            .delay_ms(level.clamp(1, levels.max_level()))
+            .unwrap_or(0) as u64,
+    )
+}

@@ -1,0 +1,212 @@
+//! Tells the brokers what has become of received messages.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use minimq_protocol::Command;
+use minimq_protocol::body::{BatchAck, BatchAckRequest, MessageQueue};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{AckMessageRequest, LAST_ERROR, ReceiptHandle, STALE, error_text};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::consumer::membership::Membership;
+use crate::consumer::settings::MAX_INVISIBLE;
+use crate::error::{Error, Result};
+use crate::timers::ms_text;
+
+/// How long a request is repeated while its broker has no master. An election takes some seconds.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
+const TRY_AGAIN: Duration = Duration::from_millis(200);
+
+/// Names one delivery of a message. Receipts that can share an item of a batch acknowledgement sort next to each other.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Receipt {
+    pub(super) queue: Arc<MessageQueue>,
+    pub(super) pop_time: i64,
+    /// RocketMQ has the id of its revive queue here.
+    pub(super) checksum: i32,
+    pub(super) offset: i64,
+}
+
+impl Receipt {
+    fn shares_item_with(&self, other: &Self) -> bool {
+        self.queue == other.queue
+            && self.pop_time == other.pop_time
+            && self.checksum == other.checksum
+            && self.offset / BatchAck::SPAN == other.offset / BatchAck::SPAN
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Change {
+    Extend(Duration),
+    /// After the pause of the group's policy.
+    Retry,
+    RetryAfter(Duration),
+    Reject,
+    /// The application has not seen the message, so the delivery does not count as an attempt.
+    GiveBack,
+}
+
+pub(super) struct Settler {
+    pub(super) membership: Arc<Membership>,
+    /// How many received messages exist in this process.
+    pub(super) held: AtomicUsize,
+    /// Cancelled at the end of a stop's drain. From then on no request is repeated, and no handler runs.
+    pub(super) drained: CancellationToken,
+}
+
+impl Settler {
+    /// Sends one request to each broker.
+    pub(super) async fn acknowledge(&self, mut receipts: Vec<&Receipt>) -> Result<()> {
+        receipts.sort_unstable();
+        let mut by_broker = BTreeMap::<&str, Vec<BatchAck>>::new();
+        for run in receipts.chunk_by(|a, b| a.shares_item_with(b)) {
+            let Receipt {
+                queue,
+                pop_time,
+                checksum,
+                ..
+            } = run[0];
+            let mut item = BatchAck {
+                group: self.membership.group.clone(),
+                topic: queue.topic.clone(),
+                queue_id: queue.queue_id,
+                pop_time: *pop_time,
+                revive_qid: *checksum,
+                ..BatchAck::default()
+            };
+            item.set_offsets(&Vec::from_iter(run.iter().map(|receipt| receipt.offset)));
+            self.membership
+                .stats
+                .consumed(&queue.topic, run.len(), Duration::ZERO);
+            by_broker.entry(&queue.broker_name).or_default().push(item);
+        }
+        let mut requests = Vec::new();
+        for (broker_name, acks) in by_broker {
+            let body = BatchAckRequest {
+                broker_name: broker_name.to_owned(),
+                acks,
+            };
+            requests.push(Box::pin(async move {
+                let request =
+                    Command::request(request::BATCH_ACK_MESSAGE).with_body(body.to_wire());
+                self.send(&body.acks[0].topic, &body.broker_name, request)
+                    .await
+            }));
+        }
+        join_all(requests).await.into_iter().collect()
+    }
+
+    pub(super) async fn change(
+        &self,
+        receipt: &Receipt,
+        change: Change,
+        error: Option<String>,
+    ) -> Result<()> {
+        let Membership {
+            group,
+            settings,
+            stats,
+            ..
+        } = &*self.membership;
+        let queue = &receipt.queue;
+        let invisible_ms = match change {
+            Change::Extend(time) | Change::RetryAfter(time) if time > MAX_INVISIBLE => {
+                return Err(Error::invalid(
+                    "time",
+                    "a message is hidden for 12 hours at most",
+                ));
+            }
+            Change::Extend(time) | Change::RetryAfter(time) => ms_text(time),
+            Change::Retry | Change::Reject => "-1".to_owned(),
+            Change::GiveBack => "0".to_owned(),
+        };
+        let handle = ReceiptHandle {
+            pop_time: receipt.pop_time,
+            invisible_time: 0,
+            revive_qid: receipt.checksum,
+            broker_name: &queue.broker_name,
+            queue_id: queue.queue_id,
+            offset: receipt.offset,
+        };
+        let header = AckMessageRequest {
+            consumer_group: group,
+            topic: &queue.topic,
+            queue_id: queue.queue_id,
+            offset: receipt.offset,
+            extra_info: &handle.to_string(),
+        };
+        let request = Command::request_with(request::CHANGE_MESSAGE_INVISIBLETIME, &header)
+            .with_ext("invisibleTime", &invisible_ms);
+        let mut request = match change {
+            Change::Extend(_) => request,
+            Change::Retry | Change::RetryAfter(_) => request.with_ext("outcome", "retry"),
+            Change::Reject => request.with_ext("outcome", "reject"),
+            Change::GiveBack => request.with_ext("suspend", "true"),
+        };
+        if let Some(retries) = settings.max_retries {
+            request = request.with_ext("maxReconsumeTimes", &retries.to_string());
+        }
+        if let Some(error) = error {
+            request = request.with_ext(LAST_ERROR, &error_text(&error));
+        }
+        if matches!(
+            change,
+            Change::Retry | Change::RetryAfter(_) | Change::Reject
+        ) {
+            stats.failed(&queue.topic, Duration::ZERO);
+        }
+        self.send(&queue.topic, &queue.broker_name, request).await
+    }
+
+    async fn send(&self, topic: &str, broker_name: &str, request: Command) -> Result<()> {
+        let core = &self.membership.core;
+        let begun = Instant::now();
+        loop {
+            let called = async {
+                let addr = core.master(topic, broker_name).await?;
+                core.call(&addr, request.clone(), core.settings.request_timeout)
+                    .await
+            };
+            match called.await {
+                Ok(answer) if answer.ext.contains(STALE) => {
+                    return Err(Error::StaleReceipt {
+                        reason: answer.remark().to_owned(),
+                    });
+                }
+                Ok(_) => return Ok(()),
+                Err(Error::Refused {
+                    code: response::NO_MESSAGE,
+                    remark: reason,
+                    ..
+                }) => return Err(Error::StaleReceipt { reason }),
+                Err(error)
+                    if is_transient(&error)
+                        && begun.elapsed() < FAILOVER_TIMEOUT
+                        && !self.drained.is_cancelled() =>
+                {
+                    tokio::join!(core.doubt_route(topic), tokio::time::sleep(TRY_AGAIN));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+/// Whether an error may pass without anybody's help.
+pub(super) fn is_transient(error: &Error) -> bool {
+    error.refusal_kind().is_some()
+        || matches!(
+            error,
+            Error::Call(_)
+                | Error::NameServers { .. }
+                | Error::BrokerNotFound { .. }
+                | Error::TopicNotFound { .. }
+                | Error::NoQueue { .. }
+        )
+}

@@ -1,0 +1,473 @@
+//! Starts a consumer, connects it to its client, and stops it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::sync::{Arc, Once};
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all, try_join_all};
+use minimq_protocol::body::{
+    ConsumeMessageDirectlyResult, ConsumeType, ConsumerData, ConsumerRunningInfo, MessageQueue,
+};
+use minimq_protocol::message::MessageView;
+use minimq_protocol::name;
+
+use super::handler::{Handler, HandlerFn};
+use super::inspection::running_info;
+use super::membership::Membership;
+use super::pulling::{AssignedQueue, Assignment, keep_balanced};
+use super::receiving::{Inbox, handle_each};
+use super::settings::Settings;
+use crate::Delivery;
+use crate::core::{ConsumerMember, Core};
+use crate::error::{Error, Result};
+use crate::figures::ConsumerFigures;
+use crate::filter::{Filter, Subscription, Upload};
+use crate::trace::{Kind, Tracer};
+
+/// What the builders collect.
+pub(super) struct Plan {
+    pub(super) core: Arc<Core>,
+    pub(super) group: String,
+    pub(super) settings: Settings,
+    /// By topic.
+    pub(super) filters: BTreeMap<String, Filter>,
+    /// Queues that the application has chosen itself, with the namespace.
+    pub(super) fixed: Option<Vec<MessageQueue>>,
+}
+
+pub(super) enum Mode {
+    Pulling(Arc<Assignment>),
+    Receiving(Arc<Inbox>),
+}
+
+pub(super) struct Consumer {
+    pub(super) membership: Arc<Membership>,
+    pub(super) mode: Mode,
+    /// `None` if the application asks for messages.
+    handler: Option<Arc<Handler>>,
+    tracer: Option<Arc<Tracer>>,
+    stop: Once,
+}
+
+/// Keeps a consumer running. When it is dropped, the consumer stops, even outside of the runtime.
+pub(super) struct Handle(Arc<Consumer>);
+
+impl Deref for Handle {
+    type Target = Arc<Consumer>;
+
+    fn deref(&self) -> &Arc<Consumer> {
+        &self.0
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.0.begin_stop();
+    }
+}
+
+impl Plan {
+    pub(super) fn new(core: Arc<Core>, group: String) -> Self {
+        Self {
+            core,
+            group,
+            settings: Settings::default(),
+            filters: BTreeMap::new(),
+            fixed: None,
+        }
+    }
+
+    /// If the future is dropped before it ends, the consumer leaves the group.
+    pub(super) async fn start(self, handler: Option<HandlerFn>) -> Result<Arc<Handle>> {
+        let fixed = self.fixed.clone().unwrap_or_default();
+        let consumer = self.build(handler).await?;
+        let membership = consumer.membership.clone();
+        let subscribed = membership.topics();
+        let mut topics = BTreeSet::from_iter(subscribed.iter().map(|topic| topic.name()));
+        topics.extend(fixed.iter().map(|queue| &*queue.topic));
+        // Before the group knows this member, and leaves queues to it.
+        try_join_all(Vec::from_iter(
+            topics.into_iter().map(|topic| consumer.look_up(topic)),
+        ))
+        .await?;
+        let handle = consumer.register()?;
+        for topic in &subscribed {
+            membership.check_filter(&topic.subscription).await?;
+        }
+        membership.core.heartbeat_alone().await;
+        match &handle.mode {
+            Mode::Pulling(assignment) => {
+                assignment.set(fixed);
+                membership.spawn(keep_balanced(assignment.clone()));
+                assignment.start().await;
+            }
+            Mode::Receiving(inbox) => {
+                membership.spawn(inbox.clone().follow_routes());
+                inbox.begun().await;
+                if let Some(handler) = &handle.handler {
+                    membership.spawn(handle_each(inbox.clone(), handler.clone()));
+                }
+            }
+        }
+        membership.health.started();
+        Ok(Arc::new(handle))
+    }
+
+    async fn build(self, handler: Option<HandlerFn>) -> Result<Arc<Consumer>> {
+        let Self {
+            core, mut settings, ..
+        } = self;
+        core.check_open()?;
+        let group = core.wrap(&self.group);
+        name::check_group(&group)?;
+        if group == name::DEFAULT_CONSUMER_GROUP {
+            return Err(Error::invalid(
+                "consumer group",
+                format!("{group} is reserved"),
+            ));
+        }
+        settings.check()?;
+        let mut subscriptions = Vec::new();
+        for (topic, filter) in self.filters {
+            subscriptions.push(subscription(&core, &topic, filter)?);
+        }
+        if !settings.broadcast && (handler.is_some() || settings.receiving.is_some()) {
+            subscriptions.push(Subscription::new(name::retry_topic(&group), Filter::all())?);
+        }
+        wait_for_predecessor(&core, &group).await?;
+        let tracer = settings
+            .trace
+            .as_ref()
+            .map(|topic| Tracer::start(&core, &group, Kind::Consume, topic))
+            .transpose()?;
+        if let Some(tracer) = &tracer {
+            settings.hooks.push(tracer.clone());
+        }
+        let membership = Membership::new(core, group, settings);
+        for subscription in subscriptions {
+            membership.subscribe(subscription);
+        }
+        let handler = handler.map(|function| Handler::new(membership.clone(), function));
+        let mode = match membership.settings.receiving {
+            Some(receiving) => Mode::Receiving(Inbox::new(membership.clone(), receiving)),
+            None => Mode::Pulling(
+                Assignment::open(membership.clone(), handler.clone(), self.fixed.is_some()).await?,
+            ),
+        };
+        Ok(Arc::new(Consumer {
+            membership,
+            mode,
+            handler,
+            tracer,
+            stop: Once::new(),
+        }))
+    }
+}
+
+fn subscription(core: &Core, topic: &str, filter: Filter) -> Result<Subscription> {
+    let topic = core.wrap(topic);
+    name::check_topic(&topic)?;
+    Subscription::new(topic, filter)
+}
+
+/// Brokers cannot tell two consumers of one client and group apart. The new one would get the locks of one that still drains.
+async fn wait_for_predecessor(core: &Core, group: &str) -> Result<()> {
+    let predecessor = core
+        .consumers
+        .get(group)
+        .map(|member| member.value().clone());
+    match predecessor {
+        Some(member) if member.is_stopping() => member.stop().await,
+        Some(_) => return Err(group_taken(group)),
+        None => {}
+    }
+    Ok(())
+}
+
+fn group_taken(group: &str) -> Error {
+    Error::GroupTaken {
+        kind: "consumer",
+        group: group.to_owned(),
+    }
+}
+
+impl Consumer {
+    /// Fetches the route of a topic, and notes where to start in it. The topic need not exist yet.
+    async fn look_up(&self, topic: &str) -> Result<()> {
+        let route = self.membership.core.route(topic).await;
+        if let Mode::Pulling(assignment) = &self.mode {
+            assignment.note_start(topic).await;
+        }
+        match route {
+            Ok(_) => {}
+            Err(Error::TopicNotFound { .. }) if topic.starts_with(name::RETRY_PREFIX) => {}
+            Err(Error::TopicNotFound { .. }) => {
+                tracing::warn!(%topic, group = self.membership.group, "the topic does not exist yet; it is consumed once it does");
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// From now on the client's heartbeats contain the group.
+    fn register(self: Arc<Self>) -> Result<Handle> {
+        let Membership { core, group, .. } = &*self.membership;
+        match core.consumers.entry(group.clone()) {
+            dashmap::Entry::Occupied(_) => return Err(group_taken(group)),
+            dashmap::Entry::Vacant(entry) => _ = entry.insert(Arc::new(Member(self.clone()))),
+        }
+        let handle = Handle(self);
+        // A shutdown of the client that began meanwhile has missed this consumer.
+        handle.membership.core.check_open()?;
+        Ok(handle)
+    }
+
+    /// Adds or changes a subscription.
+    pub(super) async fn subscribe(&self, topic: &str, filter: Filter) -> Result<()> {
+        let membership = &self.membership;
+        if membership.stopping.is_cancelled() {
+            return Err(Error::Closed);
+        }
+        let subscription = subscription(&membership.core, topic, filter)?;
+        if let Err(error) = self.look_up(&subscription.topic).await {
+            tracing::warn!(%topic, %error, "the topic is consumed once its route is known");
+        }
+        if let Err(refused) = membership.check_filter(&subscription).await {
+            // Some filter servers may have accepted the new filter, so send them the old one again.
+            membership.core.heartbeat().await;
+            return Err(refused);
+        }
+        membership.subscribe(subscription);
+        membership.core.heartbeat().await;
+        membership.changed.notify_one();
+        if let Mode::Receiving(inbox) = &self.mode {
+            inbox.begun().await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn unsubscribe(&self, topic: &str) {
+        let membership = &self.membership;
+        membership.unsubscribe(&membership.core.wrap(topic));
+        membership.changed.notify_one();
+        membership.core.heartbeat().await;
+    }
+
+    fn queues(&self) -> Vec<Arc<AssignedQueue>> {
+        match &self.mode {
+            Mode::Pulling(assignment) => assignment.active(),
+            Mode::Receiving(_) => Vec::new(),
+        }
+    }
+
+    /// For each assigned queue, the offset that would be committed now.
+    pub(super) fn positions(&self) -> BTreeMap<MessageQueue, i64> {
+        self.queues()
+            .iter()
+            .map(|queue| ((*queue.queue).clone(), queue.committable()))
+            .collect()
+    }
+
+    pub(super) fn unfinished(&self) -> usize {
+        match &self.mode {
+            Mode::Pulling(assignment) => assignment.unfinished(),
+            Mode::Receiving(inbox) => inbox.unfinished(),
+        }
+    }
+
+    pub(super) async fn figures(&self) -> ConsumerFigures {
+        let lag = match &self.mode {
+            _ if !self.membership.knows_its_work() => None,
+            Mode::Pulling(assignment) => assignment.lag().await,
+            Mode::Receiving(inbox) => inbox.lag().await,
+        };
+        self.membership
+            .stats
+            .totals
+            .figures(self.unfinished() as u64, lag)
+    }
+
+    pub(super) async fn commit(&self) -> Result<()> {
+        match &self.mode {
+            Mode::Pulling(assignment) => assignment.commit().await,
+            Mode::Receiving(_) => self.membership.health.check_commits(),
+        }
+    }
+
+    pub(super) async fn stop(self: &Arc<Self>) -> Result<()> {
+        self.begin_stop();
+        self.membership.stopped.cancelled().await;
+        self.membership.health.check_commits()
+    }
+
+    /// The stop runs in its own task, so that no caller can leave it half done.
+    fn begin_stop(self: &Arc<Self>) {
+        self.stop.call_once(|| {
+            self.membership.health.stopping();
+            self.membership.stopping.cancel();
+            // Callers must not wait for ever if the runtime drops the task.
+            let stopped = self.membership.stopped.clone().drop_guard();
+            let consumer = self.clone();
+            self.membership.core.clean_up(async move {
+                consumer.wind_down().await;
+                drop(stopped);
+            });
+        });
+    }
+
+    async fn wind_down(&self) {
+        let Membership {
+            core,
+            group,
+            health,
+            ..
+        } = &*self.membership;
+        match &self.mode {
+            Mode::Pulling(assignment) => assignment.drained().await,
+            Mode::Receiving(inbox) => inbox.drained().await,
+        }
+        core.consumers.remove(group);
+        core.unregister_consumer(group).await;
+        match &self.mode {
+            Mode::Pulling(assignment) => assignment.handed_over().await,
+            Mode::Receiving(inbox) => inbox.handed_over().await,
+        }
+        if let Some(tracer) = &self.tracer {
+            tracer.flush().await;
+        }
+        health.stopped();
+    }
+
+    fn consume_type(&self) -> ConsumeType {
+        match (&self.mode, &self.handler) {
+            (Mode::Receiving(_), _) => ConsumeType::ConsumePop,
+            (Mode::Pulling(_), None) => ConsumeType::ConsumeActively,
+            (Mode::Pulling(_), Some(_)) => ConsumeType::ConsumePassively,
+        }
+    }
+}
+
+/// A consumer as its client sees it.
+struct Member(Arc<Consumer>);
+
+impl ConsumerMember for Member {
+    fn heartbeat(&self) -> ConsumerData {
+        let membership = &self.0.membership;
+        ConsumerData {
+            consume_from_where: Some(membership.settings.from.wire()),
+            consume_type: Some(self.0.consume_type()),
+            group_name: membership.group.clone(),
+            message_model: Some(membership.settings.model()),
+            subscription_data_set: membership.subscription_data(),
+            unit_mode: false,
+        }
+    }
+
+    fn topics(&self) -> Vec<String> {
+        let mut topics = BTreeSet::from_iter(
+            self.0
+                .membership
+                .topics()
+                .iter()
+                .map(|topic| topic.name().to_owned()),
+        );
+        if let Mode::Pulling(assignment) = &self.0.mode {
+            topics.extend(assignment.topics());
+        }
+        topics.into_iter().collect()
+    }
+
+    fn wake(&self) {
+        self.0.membership.changed.notify_one();
+    }
+
+    fn uploads(&self) -> Vec<Upload> {
+        let membership = &self.0.membership;
+        membership
+            .topics()
+            .iter()
+            .filter_map(|topic| topic.subscription.upload(&membership.group))
+            .collect()
+    }
+
+    fn reset_offsets(
+        &self,
+        topic: String,
+        mut offsets: BTreeMap<MessageQueue, i64>,
+    ) -> BoxFuture<'static, ()> {
+        let consumer = self.0.clone();
+        async move {
+            let Mode::Pulling(assignment) = &consumer.mode else {
+                return;
+            };
+            let group = &consumer.membership.group;
+            offsets.retain(|queue, _| {
+                queue.topic == topic && assignment.check_assigned(queue).is_ok()
+            });
+            tracing::info!(group, %topic, "a broker moves the offsets of {} queues", offsets.len());
+            let seeks = offsets
+                .iter()
+                .map(|(queue, offset)| assignment.seek(queue, *offset));
+            for error in join_all(seeks).await.into_iter().filter_map(Result::err) {
+                tracing::warn!(group, %error, "an offset was not moved");
+            }
+        }
+        .boxed()
+    }
+
+    fn offsets(&self, topic: &str) -> BTreeMap<MessageQueue, i64> {
+        let mut positions = self.0.positions();
+        positions.retain(|queue, _| queue.topic == topic);
+        positions
+    }
+
+    fn running_info(&self) -> ConsumerRunningInfo {
+        running_info(
+            &self.0.membership,
+            self.0.consume_type(),
+            &self.topics(),
+            &self.0.queues(),
+        )
+    }
+
+    fn consume_directly(
+        &self,
+        message: MessageView,
+        broker: Option<String>,
+    ) -> BoxFuture<'static, Option<ConsumeMessageDirectlyResult>> {
+        let handler = self.0.handler.clone();
+        async move {
+            let handler = handler?;
+            let queue = Arc::new(MessageQueue::new(
+                message.topic(),
+                broker.unwrap_or_default(),
+                message.queue_id(),
+            ));
+            match Delivery::new(
+                &handler.membership.core.settings,
+                message,
+                Some(&queue),
+                0,
+                0,
+            ) {
+                Ok(delivery) => Some(handler.call_for_tool(delivery).await),
+                Err(error) => {
+                    tracing::warn!(%error, "a message to be consumed directly cannot be read");
+                    None
+                }
+            }
+        }
+        .boxed()
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.0.membership.stopping.is_cancelled()
+    }
+
+    fn stop(&self) -> BoxFuture<'static, ()> {
+        let consumer = self.0.clone();
+        // A lost commit is logged.
+        async move { _ = consumer.stop().await }.boxed()
+    }
+}

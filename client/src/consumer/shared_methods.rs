@@ -1,0 +1,183 @@
+//! The public methods that several kinds of consumer have, so that each is written and documented once.
+
+/// The settings that push and pull consumers share.
+macro_rules! shared_settings {
+    () => {
+        /// Subscribes to a topic. Can be called for several topics. A second call for the same topic replaces the
+        /// first.
+        pub fn subscribe(mut self, topic: impl Into<String>, filter: impl Into<Filter>) -> Self {
+            self.plan.filters.insert(topic.into(), filter.into());
+            self
+        }
+
+        /// Every member gets every message. Offsets are stored in a file on this machine, and failed messages are not
+        /// delivered again. Off by default: members share the queues.
+        ///
+        /// If a machine runs several members, give each client a lasting [name](crate::ClientBuilder::instance), by which it finds its
+        /// file again.
+        pub fn broadcast(mut self, on: bool) -> Self {
+            self.plan.settings.broadcast = on;
+            self
+        }
+
+        /// Where the group starts in queues that it has never consumed. Default: [`StartFrom::End`].
+        pub fn start_from(mut self, from: StartFrom) -> Self {
+            self.plan.settings.from = from;
+            self
+        }
+
+        /// How members share the queues. Default: [`Allocation::Average`].
+        pub fn allocation(mut self, allocation: Allocation) -> Self {
+            self.plan.settings.allocation = allocation;
+            self
+        }
+
+        /// How many messages a pull requests: 256 by default, and fewer with a low limit of held messages.
+        pub fn pull_batch(mut self, messages: i32) -> Self {
+            self.plan.settings.pull_batch = Some(messages);
+            self
+        }
+
+        /// Pulling pauses when this many messages of a queue are not consumed yet: 1000 by default.
+        pub fn max_held_messages(mut self, messages: usize) -> Self {
+            self.plan.settings.limits.messages = messages;
+            self
+        }
+
+        /// The consumer fetches and unpacks no more while the bodies of its unconsumed messages have this many bytes: 100 MiB by
+        /// default. One unpacked body, or one answer of a broker, may go beyond it. The limit is for all queues together, and one of
+        /// several queues takes at most half.
+        pub fn max_held_bytes(mut self, bytes: usize) -> Self {
+            self.plan.settings.limits.bytes = bytes;
+            self
+        }
+
+        /// Pulling pauses when the first and the last unconsumed message of a queue are this far apart: 2000 offsets
+        /// by default. Does not apply to ordered consumption.
+        pub fn max_span(mut self, offsets: i64) -> Self {
+            self.plan.settings.limits.span = Some(offsets);
+            self
+        }
+
+        /// Pause after each pull that returned messages. None by default.
+        pub fn pull_pause(mut self, pause: Duration) -> Self {
+            self.plan.settings.pull_pause = pause;
+            self
+        }
+
+        /// How long brokers may hold a pull if there are no messages: 15 s by default.
+        pub fn pull_hold(mut self, hold: Duration) -> Self {
+            self.plan.settings.pull_hold = hold.min(super::settings::MAX_HOLD);
+            self
+        }
+
+        /// How often offsets are committed: every 5 s by default, and every 10 ms at most. Shutdown commits the last ones.
+        pub fn commit_every(mut self, period: Duration) -> Self {
+            self.plan.settings.commit_every = period.max(super::settings::MIN_PERIOD);
+            self
+        }
+
+        /// How often queues are shared, in addition to notifications from brokers: every 20 s by default, and every
+        /// 10 ms at most.
+        pub fn rebalance_every(mut self, period: Duration) -> Self {
+            self.plan.settings.rebalance_every = period.max(super::settings::MIN_PERIOD);
+            self
+        }
+
+        /// How long a stop or a rebalance waits for running handlers: 10 s by default. Then it cancels them, and their messages are
+        /// delivered again. A rebalance also waits so long for polled messages. Choose more than your longest job.
+        pub fn drain(mut self, time: Duration) -> Self {
+            self.plan.settings.drain = time;
+            self
+        }
+
+        /// Called when the queues of this consumer in a topic have changed, with the topic and all its queues. Must
+        /// not block.
+        pub fn on_assignment(
+            mut self,
+            callback: impl Fn(&str, &[MessageQueue]) + Send + Sync + 'static,
+        ) -> Self {
+            self.plan.settings.on_assignment = Some(Arc::new(callback));
+            self
+        }
+    };
+}
+pub(super) use shared_settings;
+
+/// The methods of every running consumer. `$kind` is the name of its type.
+macro_rules! status_and_stop {
+    ($kind:literal) => {
+        /// Waits until the consumer has tried all its queues or brokers, and [is ready](crate::ConsumerStatus::is_ready). While no
+        /// broker has its topics, it keeps waiting, so give it a timeout if that is an error for you.
+        ///
+        /// You need not call this before you send. Safe to cancel.
+        ///
+        /// # Errors
+        /// A problem that will not pass by itself, such as a wrong secret. The consumer keeps trying all the same.
+        ///
+        /// ```no_run
+        #[doc = concat!("# async fn example(consumer: minimq_client::", $kind, ") {")]
+        /// if let Err(error) = consumer.ready().await {
+        ///     eprintln!("cannot consume ({:?}): {error}", error.kind());
+        /// }
+        /// # }
+        /// ```
+        pub async fn ready(&self) -> Result<()> {
+            self.handle.membership.health.ready().await
+        }
+
+        /// How the consumer is now. It asks no server, so it suits a readiness probe.
+        ///
+        /// ```no_run
+        #[doc = concat!("# fn example(consumer: minimq_client::", $kind, ") {")]
+        /// for problem in consumer.status().problems {
+        ///     eprintln!("{problem}");
+        /// }
+        /// # }
+        /// ```
+        #[must_use]
+        pub fn status(&self) -> crate::ConsumerStatus {
+            self.handle.membership.status()
+        }
+
+        /// A stream that begins with the present state and problems, and then has each change.
+        ///
+        /// ```no_run
+        #[doc = concat!("# async fn example(consumer: minimq_client::", $kind, ") {")]
+        /// let mut events = consumer.events();
+        /// while let Some(event) = events.next().await {
+        ///     println!("{event:?}");
+        /// }
+        /// # }
+        /// ```
+        pub fn events(&self) -> crate::ConsumerEvents {
+            self.handle.membership.health.events()
+        }
+
+        /// Stops the consumer and all its clones. It waits for running handlers for the
+        /// [drain time](crate::PushConsumerBuilder::drain), commits what is consumed, and leaves the group. Messages that the
+        /// application has got and not acknowledged or committed are delivered again, also those of the last poll.
+        ///
+        /// The stop runs in its own task. It goes on if this call is cancelled, and every caller waits for its end.
+        ///
+        /// # Errors
+        /// [`Error::CommitLost`](crate::Error::CommitLost). The consumer has stopped all the same.
+        pub async fn stop(&self) -> Result<()> {
+            self.handle.stop().await
+        }
+
+        /// Waits for the signal, and then calls [`stop`](Self::stop). It also returns if something else stops the consumer.
+        ///
+        /// ```no_run
+        #[doc = concat!("# async fn example(consumer: minimq_client::", $kind, ") -> minimq_client::Result<()> {")]
+        /// consumer.run_until(tokio::signal::ctrl_c()).await?;
+        /// # Ok(()) }
+        /// ```
+        pub async fn run_until(&self, signal: impl Future) -> Result<()> {
+            let stopping = &self.handle.membership.stopping;
+            stopping.run_until_cancelled(signal).await;
+            self.stop().await
+        }
+    };
+}
+pub(super) use status_and_stop;

@@ -1,0 +1,180 @@
+//! What a consumer tells the application about itself.
+
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::SystemTime;
+
+use futures_util::stream::{self, Stream, StreamExt};
+use minimq_protocol::body::MessageQueue;
+use tokio::sync::broadcast::{self, error::RecvError};
+
+use crate::error::Error;
+
+/// Whether a consumer gets its messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ConsumerState {
+    /// It has not tried all its queues or brokers yet.
+    Starting,
+    /// It has no problem. This includes a member that is suspended, or for which the group has no queue left.
+    Ready,
+    /// It has problems, but some of its queues or brokers work.
+    Degraded,
+    /// None of its queues or brokers works. It keeps trying.
+    Failing,
+    /// It waits for its handlers, and hands its queues over.
+    Stopping,
+    /// It has left its group.
+    Stopped,
+}
+
+/// See [`PushConsumer::status`](crate::PushConsumer::status). It prints as a line for the state and one for each problem.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ConsumerStatus {
+    /// The summary.
+    pub state: ConsumerState,
+    /// What does not work at present.
+    pub problems: Vec<ConsumerProblem>,
+    /// The bytes that count towards [`max_held_bytes`](crate::PushConsumerBuilder::max_held_bytes).
+    pub held_bytes: usize,
+}
+
+impl ConsumerStatus {
+    /// The answer to a readiness probe. A degraded consumer is ready, so that one broker cannot take a whole service out of use.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        matches!(self.state, ConsumerState::Ready | ConsumerState::Degraded)
+    }
+}
+
+impl fmt::Display for ConsumerStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.state)?;
+        self.problems
+            .iter()
+            .try_for_each(|problem| write!(f, "\n{problem}"))
+    }
+}
+
+/// Something that keeps messages from the application. The consumer keeps trying.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ConsumerProblem {
+    /// Which messages are affected.
+    pub part: ConsumerPart,
+    /// The latest error. If it is not [retryable](Error::is_retryable), somebody has to act.
+    pub error: Error,
+    /// When the part began to fail.
+    pub since: SystemTime,
+}
+
+impl fmt::Display for ConsumerProblem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.part, self.error)
+    }
+}
+
+/// A part of a consumer's work. Names include the client's namespace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ConsumerPart {
+    /// Finding the queues of a topic, and sharing them with the group.
+    Topic(String),
+    /// Pulling a queue and consuming its messages.
+    Queue(MessageQueue),
+    /// Receiving the messages of a topic from one broker.
+    Broker {
+        /// The topic.
+        topic: String,
+        /// The broker's name.
+        broker_name: String,
+    },
+}
+
+impl fmt::Display for ConsumerPart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Topic(topic) => write!(f, "topic {topic}"),
+            Self::Queue(queue) => write!(
+                f,
+                "queue {} of topic {} at {}",
+                queue.queue_id, queue.topic, queue.broker_name
+            ),
+            Self::Broker { topic, broker_name } => write!(f, "topic {topic} at {broker_name}"),
+        }
+    }
+}
+
+/// See [`PushConsumer::events`](crate::PushConsumer::events).
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum ConsumerEvent {
+    /// The consumer is now in this state.
+    State(ConsumerState),
+    /// A part has begun to fail, or fails with another kind of error.
+    Problem(ConsumerProblem),
+    /// A part works again, or is no longer this consumer's.
+    Resolved(ConsumerPart),
+    /// The consumer's queues in a topic have changed.
+    Assigned {
+        /// The topic.
+        topic: String,
+        /// All queues that the consumer has in it now.
+        queues: Vec<MessageQueue>,
+    },
+    /// A queue continues at another offset: forwards if the broker has deleted unread messages, backwards if it has lost messages
+    /// and given their offsets to new ones.
+    OffsetMoved {
+        /// The queue.
+        queue: MessageQueue,
+        /// The offset that was to be pulled next.
+        from: i64,
+        /// The offset that is pulled instead.
+        to: i64,
+    },
+    /// Consumed messages may be delivered again. The error is an [`Error::CommitLost`].
+    CommitLost(Error),
+    /// The stream was read too slowly, and has left out this many events. The consumer's status is always complete.
+    Missed(u64),
+}
+
+/// The events of a consumer, as a [`Stream`]. It ends after [`ConsumerState::Stopped`], and does not keep the consumer running.
+#[must_use = "streams do nothing unless they are read"]
+pub struct ConsumerEvents(Pin<Box<dyn Stream<Item = ConsumerEvent> + Send + Sync>>);
+
+impl ConsumerEvents {
+    pub(super) fn new(
+        first: Vec<ConsumerEvent>,
+        later: Option<broadcast::Receiver<ConsumerEvent>>,
+    ) -> Self {
+        let later = stream::unfold(later, |mut later| async move {
+            match later.as_mut()?.recv().await {
+                Ok(event) => Some((event, later)),
+                Err(RecvError::Lagged(count)) => Some((ConsumerEvent::Missed(count), later)),
+                Err(RecvError::Closed) => None,
+            }
+        });
+        Self(Box::pin(stream::iter(first).chain(later).fuse()))
+    }
+
+    /// The next event, or `None` after the last one. Safe to cancel.
+    pub async fn next(&mut self) -> Option<ConsumerEvent> {
+        self.0.next().await
+    }
+}
+
+impl Stream for ConsumerEvents {
+    type Item = ConsumerEvent;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<ConsumerEvent>> {
+        self.0.as_mut().poll_next(cx)
+    }
+}
+
+impl fmt::Debug for ConsumerEvents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConsumerEvents").finish_non_exhaustive()
+    }
+}
