@@ -13,6 +13,7 @@ mod demo;
 mod filtersrv;
 mod first_hour;
 mod kit;
+mod kit_layers;
 mod metrics;
 mod mqadmin;
 mod namesrv;

@@ -10,6 +10,7 @@
 //! | a port that stays free while its role is down | [`ports`] |
 //! | a test that measures or changes the whole process | [`alone`] |
 //! | a test whose tool or right is missing | [`skip`] |
+//! | the order in which a crate's modules may import each other | [`layers`] |
 //!
 //! A test of a whole cluster in one process uses `minimq::Cluster`, as users do.
 #![forbid(unsafe_code)]
@@ -17,6 +18,7 @@
 pub mod alone;
 mod folder;
 mod keys;
+pub mod layers;
 mod local;
 pub mod ports;
 mod program;
