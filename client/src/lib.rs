@@ -46,6 +46,7 @@ mod consumer;
 mod core;
 mod credentials;
 mod delivery;
+mod delivery_builder;
 mod endpoint;
 mod error;
 mod error_kind;
@@ -65,6 +66,7 @@ mod name_servers;
 mod panics;
 mod process_queue;
 mod producer;
+pub mod protocol;
 mod queue_offsets;
 mod random;
 pub mod rebalance;
@@ -89,6 +91,7 @@ pub use consumer::{
     PushConsumer, PushConsumerBuilder, Received, Receiver, ReceiverBuilder, StartFrom, Taken,
 };
 pub use delivery::Delivery;
+pub use delivery_builder::DeliveryBuilder;
 pub use error::{Error, Result};
 pub use error_kind::ErrorKind;
 pub use figures::{ConsumerFigures, ProducerFigures};
@@ -103,6 +106,16 @@ pub use producer::{
     Batching, Producer, ProducerBuilder, SendReceipt, SendStatus, Transaction, TransactionState,
     split_batch,
 };
+
+// What the signatures name from other crates, so that an application need not depend on those.
+#[doc(no_inline)]
+pub use bytes::Bytes;
+#[doc(no_inline)]
+pub use futures_util::{Stream, StreamExt};
+pub use minimq_protocol::{ClientNameError, MessageView, Properties};
+pub use minimq_remoting::{CallError, CloseReason, SendError, TlsError};
+#[doc(no_inline)]
+pub use tracing::Span;
 
 /// Compiles the code of the README as doc tests.
 #[cfg(all(doctest, feature = "json"))]
