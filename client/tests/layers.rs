@@ -1,0 +1,69 @@
+//! The files of the consumers import each other in one direction only. These tests read their source, and keep it so.
+
+use minimq_testkit::layers::{Order, SourceTree};
+
+/// The files of `src/consumer`, from the bottom up. Each may import only those before it. A folder's name stands for its `mod.rs`.
+const ORDER: &[&str] = &[
+    "failure",
+    "outcome",
+    "settings",
+    "stats",
+    "budget",
+    "status",
+    "health",
+    "liveness",
+    "membership",
+    "watched",
+    "handler",
+    "pulling/offset_file",
+    "pulling/offset_store",
+    "pulling/start",
+    "pulling/continuity",
+    "pulling/locks",
+    "pulling/queue",
+    "pulling/commit",
+    "pulling/filter_servers",
+    "pulling/request",
+    "pulling/send_back",
+    "pulling/fetch",
+    "pulling/concurrent",
+    "pulling/ordered",
+    "pulling/slot",
+    "pulling/owner",
+    "pulling/assignment",
+    "pulling/balance",
+    "pulling/polls",
+    "pulling",
+    "receiving/receipt",
+    "receiving/taken",
+    "receiving/source",
+    "receiving/inbox",
+    "receiving/handle_each",
+    "receiving",
+    "inspection",
+    "running",
+    "shared_methods",
+    "push",
+    "stream",
+    "polled",
+    "receiver",
+];
+
+fn tree() -> SourceTree {
+    SourceTree::of_folder(env!("CARGO_MANIFEST_DIR"), "consumer")
+}
+
+#[test]
+fn each_file_has_its_own_place_in_the_order() {
+    tree().assert_each_file_is_in(Order(ORDER));
+}
+
+#[test]
+fn no_file_imports_one_above_it() {
+    tree().assert_follows(Order(ORDER));
+}
+
+#[test]
+fn pulling_and_receiving_never_import_each_other() {
+    tree().assert_independent("pulling", "receiving");
+}
