@@ -16,7 +16,18 @@ use crate::clock::now_ms;
 use crate::error::{Error, Result};
 
 /// Selects the messages of a topic that a consumer gets. All members of a group must use the same filter.
+///
+/// ```
+/// # use minimq_client::{Client, Filter};
+/// # fn subscribe(client: &Client) {
+/// let consumer = client
+///     .push_consumer("billing")
+///     .subscribe("orders", Filter::tags("paid"))
+///     .subscribe("refunds", Filter::all());
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use = "a filter does nothing until a consumer subscribes with it"]
 pub struct Filter {
     kind: Kind,
 }
@@ -35,6 +46,12 @@ impl Filter {
     }
 
     /// Messages with one of these tags, as in `a || b`.
+    ///
+    /// ```
+    /// # use minimq_client::Filter;
+    /// let filter = Filter::tags("new || paid");
+    /// assert_eq!(filter, "new || paid".into());
+    /// ```
     pub fn tags(expression: impl Into<String>) -> Self {
         Self {
             kind: Kind::Tags(expression.into()),
@@ -53,6 +70,11 @@ impl Filter {
     ///
     /// Letter case counts in names and texts, not in operators. `CONTAINS`, `STARTSWITH` and `ENDSWITH` are those of RocketMQ 5.x: if
     /// the property is missing or the text in quotes is empty, both `a CONTAINS 'x'` and `a NOT CONTAINS 'x'` are false.
+    ///
+    /// ```
+    /// # use minimq_client::Filter;
+    /// let filter = Filter::sql("region IN ('eu', 'uk') AND price BETWEEN 10 AND 100");
+    /// ```
     pub fn sql(expression: impl Into<String>) -> Self {
         Self {
             kind: Kind::Sql(expression.into()),
@@ -69,6 +91,12 @@ impl Filter {
     }
 
     /// As [`wasm`](Self::wasm), from a file in binary or text form.
+    ///
+    /// ```no_run
+    /// # use minimq_client::Filter;
+    /// let filter = Filter::wasm_file("affordable.wasm")?.named("shop.Affordable");
+    /// # Ok::<(), minimq_client::Error>(())
+    /// ```
     pub fn wasm_file(path: impl AsRef<Path>) -> Result<Self> {
         let path = path.as_ref();
         let module = std::fs::read(path).map_err(|source| {

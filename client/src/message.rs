@@ -21,6 +21,7 @@ use crate::timers::ms_text;
 /// let message = Message::new("orders", "hello").tag("new").key("order-17").property("price", "12");
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[must_use = "a message does nothing until a producer sends it"]
 pub struct Message {
     pub(crate) topic: String,
     pub(crate) body: Bytes,
@@ -40,6 +41,12 @@ pub struct Message {
 
 impl Message {
     /// A message to `topic`. The body must not be empty.
+    ///
+    /// ```
+    /// # use minimq_client::Message;
+    /// let text = Message::new("orders", "hello");
+    /// let binary = Message::new("readings", vec![0x01, 0xff]);
+    /// ```
     pub fn new(topic: impl Into<String>, body: impl Into<Bytes>) -> Self {
         Self {
             topic: topic.into(),
@@ -49,6 +56,11 @@ impl Message {
     }
 
     /// Sets the tag, by which consumers can filter.
+    ///
+    /// ```
+    /// # use minimq_client::Message;
+    /// let message = Message::new("orders", "17").tag("paid"); // matches Filter::tags("new || paid")
+    /// ```
     pub fn tag(mut self, tag: impl Into<String>) -> Self {
         self.tag = Some(tag.into());
         self
@@ -56,6 +68,11 @@ impl Message {
 
     /// Adds a key that can be used to find the message. Keys are separated by blanks, so a key with a blank is
     /// refused when the message is sent.
+    ///
+    /// ```
+    /// # use minimq_client::Message;
+    /// let message = Message::new("orders", "paid").key("order-17").key("customer-4");
+    /// ```
     pub fn key(mut self, key: impl AsRef<str>) -> Self {
         let key = key.as_ref();
         if key.contains(' ') {
@@ -69,6 +86,11 @@ impl Message {
     }
 
     /// Adds a property of the application. Reserved names are refused when the message is sent.
+    ///
+    /// ```
+    /// # use minimq_client::Message;
+    /// let message = Message::new("orders", "17").property("price", "12"); // matches Filter::sql("price > 10")
+    /// ```
     pub fn property(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         let name = name.into();
         self.user.retain(|(known, _)| *known != name);
@@ -86,6 +108,12 @@ impl Message {
 
     /// Delivers the message when this time has passed since the broker got it. Brokers allow up to a year by default. The send
     /// fails if the broker has no timers. Until then it can be [recalled](crate::Producer::recall).
+    ///
+    /// ```
+    /// # use minimq_client::Message;
+    /// # use std::time::Duration;
+    /// let reminder = Message::new("reminders", "order-17").deliver_after(Duration::from_secs(15 * 60));
+    /// ```
     pub fn deliver_after(self, delay: Duration) -> Self {
         self.timed(name::TIMER_DELAY_MS, delay)
     }
@@ -140,6 +168,11 @@ impl Message {
     /// others [say so](crate::SendReceipt::is_duplicate).
     ///
     /// On other topics the id is just the property `DEDUP_ID`.
+    ///
+    /// ```
+    /// # use minimq_client::Message;
+    /// let payment = Message::new("payments", "12.50").dedup_id("order-17");
+    /// ```
     pub fn dedup_id(self, id: impl Into<String>) -> Self {
         self.property(DEDUP_ID, id)
     }
@@ -162,11 +195,13 @@ impl Message {
     }
 
     /// The topic.
+    #[must_use]
     pub fn topic(&self) -> &str {
         &self.topic
     }
 
     /// The body.
+    #[must_use]
     pub fn body(&self) -> &Bytes {
         &self.body
     }

@@ -10,6 +10,7 @@ use minimq_protocol::body::MessageQueue;
 
 /// How the members of a group share queues. All members must use the same.
 #[derive(Clone, Default)]
+#[must_use = "an allocation does nothing until a consumer is built with it"]
 pub enum Allocation {
     /// Each member gets adjacent queues, as evenly as possible.
     #[default]
@@ -66,6 +67,15 @@ pub enum AllocationError {
 
 impl Allocation {
     /// The queues of member `own`. Both lists may be unsorted.
+    ///
+    /// ```
+    /// # use minimq_client::{MessageQueue, rebalance::Allocation};
+    /// let queues = [0, 1, 2].map(|id| MessageQueue::new("orders", "broker-a", id));
+    /// let members = ["a", "b"].map(String::from);
+    /// assert_eq!(Allocation::Average.allocate("a", &queues, &members)?, queues[..2]);
+    /// assert_eq!(Allocation::Average.allocate("b", &queues, &members)?, queues[2..]);
+    /// # Ok::<(), minimq_client::rebalance::AllocationError>(())
+    /// ```
     pub fn allocate(
         &self,
         own: &str,
@@ -168,6 +178,7 @@ impl Allocation {
     }
 
     /// The name in stock clients.
+    #[must_use]
     pub fn name(&self) -> String {
         match self {
             Allocation::Average => "AVG".to_owned(),
