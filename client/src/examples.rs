@@ -1,5 +1,5 @@
 //! The examples, a page each. They are run as `cargo run -p minimq-client --example NAME` against `NAMESRV_ADDR`, or
-//! 127.0.0.1:9876; each checks what it shows and ends by itself.
+//! 127.0.0.1:9876; each checks what it shows and ends by itself, except `axum_service`, which runs until a signal.
 
 macro_rules! pages {
     ($($name:ident $title:literal)*) => {$(
@@ -26,4 +26,5 @@ pages! {
     stream "Messages as a stream, each acknowledged."
     blocking "Sending and consuming without tokio."
     broadcast "Every message to everybody."
+    axum_service "A web service with a readiness probe, which stops cleanly on SIGTERM."
 }
