@@ -25,6 +25,7 @@ mod producer_settings;
 mod receiving;
 mod reexports;
 mod returning;
+mod seeded;
 mod sending;
 mod slaves;
 mod spans;
