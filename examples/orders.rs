@@ -137,12 +137,15 @@ async fn main() -> Result<()> {
 
     let consumer = serve(&client, Arc::default()).await?;
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-    tokio::select! {
-        _ = tokio::signal::ctrl_c() => {}
-        _ = terminate.recv() => {}
-    }
+    let signal = async move {
+        tokio::select! {
+            _ = tokio::signal::ctrl_c() => {}
+            _ = terminate.recv() => {}
+        }
+    };
+    // After the signal, this waits for running handlers and commits. The next start goes on from there.
+    consumer.run_until(signal).await?;
     println!("{:?}", consumer.figures().await);
-    // Waits for running handlers and sends, and commits. The next start goes on from there.
     client.shutdown().await;
     Ok(())
 }
@@ -191,13 +194,15 @@ mod tests {
             .rebalance_every(Duration::from_millis(100))
             .start()
             .await?;
-        let (mut dead, mut reasons) = (dead.messages(), Vec::new());
+        let (mut letters, mut reasons) = (dead.messages(), Vec::new());
         while reasons.len() < 2 {
-            let letter = tokio::time::timeout(patience, dead.next())
+            let letter = tokio::time::timeout(patience, letters.next())
                 .await?
                 .context("the consumer ended")?;
             reasons.push(letter.last_error().context("no reason")?.to_owned());
+            letter.ack();
         }
+        dead.stop().await?;
         reasons.sort();
         assert!(
             reasons[0] == "a payment of nothing" && reasons[1].contains("Event in JSON"),

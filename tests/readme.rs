@@ -94,10 +94,8 @@ async fn consume(name_server: &str, folder: &Path) -> Result<(), Box<dyn std::er
         .start_from(StartFrom::Beginning)
         .run(|order| async move { println!("{}: {:?}", order.id(), order.body()) })
         .await?;
-    while orders.unfinished() > 0 || orders.assignment().is_empty() {
-        tokio::task::yield_now().await;
-    }
-    orders.shutdown().await;
+    orders.ready().await?;
+    orders.stop().await?;
 
     let sdk = minimq_filter_sdk::Message::new("Orders").with_property("price", "99.5");
     assert!(passes(&sdk), "the function runs in a test like this one");
@@ -161,9 +159,13 @@ async fn the_rust_block_of_sql_filters_gets_only_the_match()
         .subscribe("Sales", filter);
     let consumer = consumer.start_from(StartFrom::Beginning).start().await?;
     let sales = consumer.poll(Duration::from_secs(20)).await?;
+    for sale in &sales {
+        println!("{:?}", sale.body());
+    }
+    consumer.commit().await?;
+    consumer.stop().await?;
     let bodies: Vec<_> = sales.iter().map(|sale| sale.body().clone()).collect();
     assert_eq!(bodies, ["book"]);
-    consumer.shutdown().await;
     client.shutdown().await;
     Ok(())
 }

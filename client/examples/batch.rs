@@ -53,7 +53,8 @@ async fn main() -> anyhow::Result<()> {
         bodies.extend(polled.iter().map(|message| message.body().clone()));
     }
     println!("all {} came", bodies.len());
-    consumer.shutdown().await;
+    consumer.commit().await?;
+    consumer.stop().await?;
     client.shutdown().await;
     Ok(())
 }

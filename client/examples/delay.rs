@@ -31,7 +31,7 @@ async fn main() -> anyhow::Result<()> {
         anyhow::ensure!(message.body() == expected, "expected {expected:?}");
         message.ack();
     }
-    consumer.shutdown().await;
+    consumer.stop().await?;
     client.shutdown().await;
     Ok(())
 }

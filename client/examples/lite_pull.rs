@@ -1,10 +1,11 @@
-//! The application asks for messages itself: poll, commit, seek, pause.
+//! The application asks for messages itself: poll, commit, seek, pause, and a loop that a signal ends.
 
 mod common;
 
 use std::time::Duration;
 
-use minimq_client::Message;
+use minimq_client::{Delivery, Message};
+use tokio::sync::Notify;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -37,15 +38,28 @@ async fn main() -> anyhow::Result<()> {
     anyhow::ensure!(committed == Some(first.len() as i64));
 
     consumer.seek(&queue, 8).await?;
-    let next = consumer.poll(Duration::from_secs(20)).await?;
-    anyhow::ensure!(
-        next.first()
-            .is_some_and(|message| message.queue_offset() == 8),
-        "it goes on at 8"
-    );
     consumer.pause(std::slice::from_ref(&queue))?;
     consumer.resume(std::slice::from_ref(&queue))?;
-    consumer.shutdown().await;
+
+    // A service would wait for SIGTERM. This example gives itself the signal after the last message.
+    let stop_signal = Notify::new();
+    let mut offsets = Vec::new();
+    loop {
+        // Only the poll races with the signal, so whatever it returns is processed to the end.
+        let polled = tokio::select! {
+            () = stop_signal.notified() => break,
+            polled = consumer.poll(Duration::from_secs(20)) => polled?,
+        };
+        anyhow::ensure!(!polled.is_empty(), "only {offsets:?} came");
+        offsets.extend(polled.iter().map(Delivery::queue_offset));
+        consumer.commit().await?;
+        if offsets.contains(&9) {
+            stop_signal.notify_one();
+        }
+    }
+    anyhow::ensure!(offsets == [8, 9], "it goes on at 8");
+    // Unlike `shutdown`, this never marks the last poll as consumed: what was not committed comes again.
+    consumer.stop().await?;
     client.shutdown().await;
     Ok(())
 }

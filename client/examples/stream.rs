@@ -2,8 +2,7 @@
 
 mod common;
 
-use futures_util::StreamExt;
-use minimq_client::{Filter, Message};
+use minimq_client::{Filter, Message, StreamExt};
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -31,7 +30,7 @@ async fn main() -> anyhow::Result<()> {
     bodies.dedup();
     println!("{} messages", bodies.len());
     anyhow::ensure!(bodies.len() == 20);
-    consumer.shutdown().await;
+    consumer.stop().await?;
     client.shutdown().await;
     Ok(())
 }

@@ -31,7 +31,8 @@ async fn main() -> anyhow::Result<()> {
             count += 1;
         }
     }
-    consumer.shutdown().await;
+    consumer.commit().await?;
+    consumer.stop().await?;
     client.shutdown().await;
     Ok(())
 }

@@ -42,7 +42,7 @@ async fn main() -> anyhow::Result<()> {
 
     // The customer has paid.
     producer.recall(handle).await?;
-    consumer.shutdown().await;
+    consumer.stop().await?;
     client.shutdown().await;
     Ok(())
 }
