@@ -4,6 +4,7 @@ mod dead_letters;
 mod priorities;
 mod proxies;
 
+use futures_util::future::join_all;
 use minimq_protocol::Command;
 use minimq_protocol::body::{BatchAck, BatchAckRequest, ConsumeProgress, ReceivedQueues};
 use minimq_protocol::code::{request, response};
@@ -440,8 +441,9 @@ async fn a_waiter_gets_a_match_from_any_queue_and_behind_many_others() {
         &[("pollTime", "60000"), ("exp", "m"), ("expType", "TAG")],
     );
     let (answer, ()) = tokio::join!(scene.broker.call(waits), async {
-        for _ in 0..900 {
-            scene.broker.send("T", &[("TAGS", "other")], "x").await;
+        // On a busy machine, 900 round trips can outlast the time limit of the waiting request.
+        for _ in 0..18 {
+            join_all((0..50).map(|_| scene.broker.send("T", &[("TAGS", "other")], "x"))).await;
         }
         scene
             .broker
