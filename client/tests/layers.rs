@@ -4,8 +4,8 @@ use minimq_testkit::layers::{Order, SourceTree};
 
 /// The files of `src/consumer`, from the bottom up. Each may import only those before it. A folder's name stands for its `mod.rs`.
 const ORDER: &[&str] = &[
-    "failure",
     "outcome",
+    "failure",
     "settings",
     "stats",
     "budget",
@@ -19,16 +19,17 @@ const ORDER: &[&str] = &[
     "pulling/offset_store",
     "pulling/start",
     "pulling/continuity",
+    "pulling/lease",
     "pulling/locks",
     "pulling/queue",
     "pulling/commit",
     "pulling/filter_servers",
     "pulling/request",
     "pulling/send_back",
+    "pulling/slot",
     "pulling/fetch",
     "pulling/concurrent",
     "pulling/ordered",
-    "pulling/slot",
     "pulling/owner",
     "pulling/assignment",
     "pulling/balance",
