@@ -1,10 +1,11 @@
 //! Measures the client with a running cluster (`NAMESRV_ADDR`, or 127.0.0.1:9876):
 //!
-//! `cargo bench -p minimq-client -- send|batched|consume|idle|latency|wake [SECONDS]`
+//! `cargo bench -p minimq-client -- send|batched|consume|poll|stream|receive|idle|latency|wake [SECONDS]`
 //!
 //! * `send`: rate and processor time of sending 1 KiB messages, 512 in flight on one connection. `HEADERS=ROCKETMQ`: binary headers
 //! * `batched`: the same with automatic batches, and 4096 messages in flight
 //! * `consume`: sends for the given seconds, then measures how fast a handler that does nothing consumes these messages
+//! * `poll`, `stream`, `receive`: the same with a `PullConsumer`, its stream, and a `Receiver`
 //! * `idle`: processor time of a consumer of 100 empty queues
 //! * `latency`: time from the send to the handler, one message at a time
 //! * `wake`: the client's share of that latency, from the answer to a held pull until the handler runs. It needs no cluster: a socket in
@@ -132,7 +133,73 @@ async fn send(client: &Client, seconds: Duration, batched: bool) -> Result<()> {
     Ok(())
 }
 
-async fn consume(client: &Client, seconds: Duration) -> Result<()> {
+/// How the application gets its messages.
+#[derive(Clone, Copy)]
+enum Way {
+    Handler,
+    Poll,
+    Stream,
+    Receive,
+}
+
+/// Returns when so many messages are consumed. The consumer stops in the background.
+async fn drain(client: &Client, topic: &str, mut count: u64, way: Way) -> Result<()> {
+    const WAIT: Duration = Duration::from_secs(1);
+    let (group, from) = (format!("{topic}-readers"), StartFrom::Beginning);
+    let polled = || {
+        client
+            .pull_consumer(&group)
+            .subscribe(topic, "*")
+            .start_from(from)
+            .start()
+    };
+    match way {
+        Way::Handler => {
+            let arrived = Arc::new(AtomicU64::new(0));
+            let handled = arrived.clone();
+            let _consumer = client
+                .push_consumer(&group)
+                .subscribe(topic, "*")
+                .start_from(from)
+                .run(move |_| {
+                    handled.fetch_add(1, Ordering::Relaxed);
+                    async {}
+                })
+                .await?;
+            while arrived.load(Ordering::Relaxed) < count {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        }
+        Way::Poll => {
+            let consumer = polled().await?;
+            while count > 0 {
+                count = count.saturating_sub(consumer.poll(WAIT).await?.len() as u64);
+            }
+        }
+        Way::Stream => {
+            let mut messages = polled().await?.messages();
+            for _ in 0..count {
+                messages.next().await.context("the stream has ended")?.ack();
+            }
+        }
+        Way::Receive => {
+            let receiver = client
+                .receiver(&group)
+                .subscribe(topic, "*")
+                .start_from(from)
+                .start()
+                .await?;
+            while count > 0 {
+                let messages = receiver.receive(32, WAIT).await?;
+                receiver.ack_all(&messages).await?;
+                count = count.saturating_sub(messages.len() as u64);
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn consume(client: &Client, seconds: Duration, way: Way) -> Result<()> {
     let topic = topic(client, 8).await?;
     let producer = client
         .producer("client-bench")
@@ -144,21 +211,8 @@ async fn consume(client: &Client, seconds: Duration) -> Result<()> {
     );
     let message = || Message::new(&*topic, body.clone());
     let count = many(|| producer.send_batched(message()), 4096, end).await?;
-    let arrived = Arc::new(AtomicU64::new(0));
-    let handled = arrived.clone();
     let (begun, before) = (Instant::now(), cpu()?);
-    let consumer = client
-        .push_consumer("client-bench-consume")
-        .subscribe(&topic, Filter::all())
-        .start_from(StartFrom::Beginning)
-        .run(move |_| {
-            handled.fetch_add(1, Ordering::Relaxed);
-            async {}
-        })
-        .await?;
-    while arrived.load(Ordering::Relaxed) < count {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    drain(client, &topic, count, way).await?;
     let (time, used) = (begun.elapsed().as_secs_f64(), cpu()? - before);
     println!(
         "consume 1 KiB, {count} messages of 8 queues: {:.0} messages/s, {:.0} % of a core, {:.2} CPU seconds a million",
@@ -166,7 +220,6 @@ async fn consume(client: &Client, seconds: Duration) -> Result<()> {
         100.0 * used / time,
         1e6 * used / count as f64
     );
-    consumer.shutdown().await;
     Ok(())
 }
 
@@ -303,7 +356,10 @@ async fn main() -> Result<()> {
     match mode {
         "send" => send(&client, seconds, false).await?,
         "batched" => send(&client, seconds, true).await?,
-        "consume" => consume(&client, seconds).await?,
+        "consume" => consume(&client, seconds, Way::Handler).await?,
+        "poll" => consume(&client, seconds, Way::Poll).await?,
+        "stream" => consume(&client, seconds, Way::Stream).await?,
+        "receive" => consume(&client, seconds, Way::Receive).await?,
         "idle" => idle(&client, seconds).await?,
         "latency" => latency(&client, seconds).await?,
         _ => println!(
