@@ -15,7 +15,7 @@
 //! # }
 //! ```
 //!
-//! To consume messages. A message may be delivered more than once, see [`PushConsumer`]:
+//! To consume messages:
 //!
 //! ```no_run
 //! # async fn consume() -> minimq_client::Result<()> {
@@ -26,15 +26,54 @@
 //! let consumer = consumer
 //!     .run(|message| async move { println!("{}: {:?}", message.id(), message.body()) })
 //!     .await?;
-//! consumer.shutdown().await;
+//! consumer.run_until(tokio::signal::ctrl_c()).await?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! Programs without tokio use [`blocking`].
+//! # Which consumer to take
 //!
-//! To read the code, begin with [`client`](Client), the shared part. Continue with `core` (requests, groups,
-//! heartbeats) and [`route`], then `producer/` and `consumer/`, whose pure parts are [`rebalance`] and
+//! | you want | take |
+//! |---|---|
+//! | a function called with each message; start here | [`PushConsumerBuilder::run`] |
+//! | the same in order | [`PushConsumerBuilder::run_ordered`] |
+//! | the same for long or uneven jobs, or with more members than queues | either, with [`receiving(true)`](PushConsumerBuilder::receiving) |
+//! | every message in every member | either, with [`broadcast(true)`](PushConsumerBuilder::broadcast) |
+//! | your own loop, with retries and dead letters | [`Receiver`] |
+//! | your own loop over whole queues, with offsets and seeking | [`PullConsumer`] |
+//! | no tokio | [`blocking`] |
+//!
+//! [`PushConsumer`], [`Receiver`] and [`PullConsumer`] all have
+//! [`ready`](PushConsumer::ready), [`status`](PushConsumer::status), [`events`](PushConsumer::events),
+//! [`stop`](PushConsumer::stop) and [`run_until`](PushConsumer::run_until). The [`examples`] include an axum service that uses
+//! them. [`Delivery::builder`] makes messages for the tests of your handlers.
+//!
+//! # What is guaranteed
+//!
+//! * **At least once.** A group passes a message only when your code has consumed it, or when it is a dead letter. A message that
+//!   cannot be unpacked becomes a dead letter or stops its queue. A concurrent handler that broadcasts gets each message once, even
+//!   if it fails.
+//! * **From the start.** All that is sent after `run` or `start` has returned is delivered, even to a topic that comes later.
+//! * **No duplicates from a join or a stop,** if your handlers end within the [drain time](PushConsumerBuilder::drain). A crash, a
+//!   failover or a repeated send can cause them, so make handlers idempotent.
+//! * **Order.** An ordered handler gets the messages of a queue, or of a message group if it receives, one after another. It is
+//!   cancelled before its queue goes to another member.
+//! * **One hung server** fails no send that can choose another broker, and does not stop the messages of the other brokers.
+//!
+//! # What is safe to cancel
+//!
+//! | if you drop the future of | then |
+//! |---|---|
+//! | `poll`, `receive`, a stream's `next`, `ready` | no message is lost |
+//! | `run`, `start` | the consumer leaves its group |
+//! | `stop`, `shutdown` | it goes on in its own task |
+//! | a send, `ack`, `commit`, `seek` | it may or may not take effect |
+//! | your loop around `poll` | call [`PullConsumer::stop`]; `shutdown` would commit the half-processed poll |
+//!
+//! # Reading the code
+//!
+//! Begin with [`client`](Client), the shared part. Continue with `core` (requests and
+//! groups) and [`route`], then `producer/` and `consumer/`, whose pure parts are [`rebalance`] and
 //! `process_queue`. [`admin`] is independent of these.
 #![forbid(unsafe_code)]
 
