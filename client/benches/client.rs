@@ -363,7 +363,7 @@ async fn main() -> Result<()> {
         "idle" => idle(&client, seconds).await?,
         "latency" => latency(&client, seconds).await?,
         _ => println!(
-            "usage: cargo bench -p minimq-client -- send|batched|consume|idle|latency|wake [SECONDS]"
+            "usage: cargo bench -p minimq-client -- send|batched|consume|poll|stream|receive|idle|latency|wake [SECONDS]"
         ),
     }
     client.shutdown().await;
