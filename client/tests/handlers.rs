@@ -329,7 +329,7 @@ async fn a_delivery_has_all_data_of_its_message() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_whose_body_would_become_too_large_is_skipped() {
+async fn a_message_whose_body_would_become_too_large_is_a_dead_letter() {
     let cluster = Cluster::start().await;
     cluster.topic("bombs", 1).await;
     let client = cluster.client_builder().max_plain_body(50_000);
@@ -344,6 +344,8 @@ async fn a_message_whose_body_would_become_too_large_is_skipped() {
     WAIT.until_async("the other one comes", async || seen.len() == 1)
         .await;
     assert!(seen.bodies()[0].starts_with('y'));
+    let dead = crate::daily::dead_letters(&cluster.client().await, "bombs-consumer", 1).await;
+    assert!(dead.contains_key(&"x".repeat(50_001)));
     consumer.shutdown().await;
 }
 

@@ -12,8 +12,8 @@ use minimq_protocol::code::request::{
     REGISTER_MESSAGE_FILTER_CLASS, SEND_BATCH_MESSAGE, SEND_MESSAGE_V2, UNREGISTER_CLIENT,
 };
 
-use crate::support::WAIT;
 use crate::support::fake::{Fake, Reply};
+use crate::support::{WAIT, ends};
 
 /// Leaves a loaded machine time for the second attempt.
 const SEND_TIMEOUT: Duration = Duration::from_secs(9);
@@ -41,12 +41,6 @@ fn hang(server: &Fake) {
 async fn patient_client(server: &Fake) -> Client {
     let builder = server.client_builder().request_timeout(Duration::MAX);
     server.client_of(builder.heartbeat(SHORT)).await
-}
-
-async fn ends<T>(call: impl Future<Output = T>) -> T {
-    tokio::time::timeout(WAIT.0, call)
-        .await
-        .expect("the call does not wait for the hung server")
 }
 
 struct TwoBrokers {

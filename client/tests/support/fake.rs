@@ -51,6 +51,8 @@ struct State {
     own: Mutex<String>,
     /// Whether its routes name it as a filter server.
     filters: Mutex<bool>,
+    other_filter_servers: Mutex<Vec<String>>,
+    is_hung: Mutex<bool>,
     members: Mutex<Vec<String>>,
     /// Number of filter uploads to refuse because the filter is still being compiled. Pulls with a filter are refused until then.
     refused_uploads: Mutex<usize>,
@@ -77,6 +79,8 @@ impl Fake {
             broker: broker.to_owned(),
             own: Mutex::default(),
             filters: Mutex::new(true),
+            other_filter_servers: Mutex::default(),
+            is_hung: Mutex::default(),
             members: Mutex::default(),
             refused_uploads: Mutex::default(),
             wants_upload: Mutex::default(),
@@ -113,6 +117,19 @@ impl Fake {
 
     pub fn filters(&self, on: bool) {
         *self.state.filters.lock() = on;
+    }
+
+    /// Adds another fake to the routes as a filter server.
+    pub fn add_filter_server(&self, other: &Fake) {
+        self.state
+            .other_filter_servers
+            .lock()
+            .push(other.addr.to_string());
+    }
+
+    /// From now on it answers no request.
+    pub fn hang(&self) {
+        *self.state.is_hung.lock() = true;
     }
 
     /// Refuses this many filter uploads, as if the filter were still being compiled.
@@ -253,6 +270,7 @@ impl Service for Serving {
         let id = command.id();
         state.requests.lock().push(command.clone());
         let reply = match state.scripts.lock().get_mut(&command.code) {
+            _ if *state.is_hung.lock() => Reply::Wait,
             Some(script) => script(&command),
             None => Reply::Usual,
         };
@@ -351,11 +369,14 @@ impl State {
     fn route(&self, topic: &str) -> TopicRouteData {
         let own = self.own.lock().clone();
         let queues = if topic.starts_with('%') { 1 } else { 4 };
-        let servers = if *self.filters.lock() {
+        let mut servers = if *self.filters.lock() {
             BTreeMap::from([(own.clone(), vec![own.clone()])])
         } else {
             BTreeMap::new()
         };
+        for other in &*self.other_filter_servers.lock() {
+            servers.entry(own.clone()).or_default().push(other.clone());
+        }
         let mut brokers = vec![(self.broker.clone(), own)];
         brokers.extend(self.beside.lock().iter().cloned());
         let queue_data = |(name, _): &(String, String)| QueueData {

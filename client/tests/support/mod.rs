@@ -4,7 +4,10 @@
 pub mod applications;
 pub mod fake;
 pub mod invariants;
+pub mod jobs;
+pub mod kinds;
 pub mod proxy;
+pub mod scene;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -104,6 +107,22 @@ impl Cluster {
     pub async fn start_second_broker(&mut self) {
         let running = self.run_broker("broker-b", self.second_port).await;
         self.second = Some(running);
+    }
+
+    /// Starts the second broker of a cluster behind a proxy, and returns its own proxy.
+    pub async fn start_second_broker_behind_proxy(&mut self) -> proxy::Proxy {
+        self.start_second_broker().await;
+        let addr = |host| format!("{host}:{}", self.second_port).parse().unwrap();
+        proxy::Proxy::start(addr(BEHIND), addr("127.0.0.1")).await
+    }
+
+    /// Restarts the broker with the store of another cluster's broker.
+    pub async fn replace_store(&mut self, mut other: Self) {
+        tokio::join!(self.stop_broker(), other.stop_broker());
+        let store = self.folder().join("broker-a");
+        std::fs::remove_dir_all(&store).unwrap();
+        std::fs::rename(other.folder().join("broker-a"), store).unwrap();
+        self.start_broker().await;
     }
 
     pub async fn stop_second_broker(&mut self) {
@@ -237,6 +256,13 @@ impl Cluster {
 /// How long a condition may take to come true.
 pub const WAIT: Within = Within::seconds(40);
 
+/// Fails if the call takes longer than [`WAIT`].
+pub async fn ends<T>(call: impl Future<Output = T>) -> T {
+    tokio::time::timeout(WAIT.0, call)
+        .await
+        .expect("the call ends")
+}
+
 /// Counts deliveries by body.
 #[derive(Clone, Default)]
 pub struct Seen(Arc<Mutex<BTreeMap<String, usize>>>);
@@ -245,6 +271,26 @@ impl Seen {
     pub fn add(&self, delivery: &minimq_client::Delivery) {
         let body = String::from_utf8(delivery.body().to_vec()).unwrap();
         *self.0.lock().entry(body).or_default() += 1;
+    }
+
+    /// Waits for the bodies that are these numbers.
+    pub async fn gets(&self, numbers: std::ops::Range<usize>) {
+        let has_all = async || {
+            numbers
+                .clone()
+                .all(|number| self.count(&number.to_string()) > 0)
+        };
+        let found = WAIT.attempt_async(has_all).await;
+        assert!(
+            found.is_some(),
+            "wanted {numbers:?}, got {:?}",
+            self.bodies()
+        );
+    }
+
+    /// Deliveries of bodies that had come before.
+    pub fn doubles(&self) -> usize {
+        self.0.lock().values().map(|count| count - 1).sum()
     }
 
     pub fn bodies(&self) -> Vec<String> {

@@ -1,0 +1,48 @@
+//! Each clone of a polling consumer answers for its own messages.
+
+use minimq_client::PullConsumer;
+
+use crate::support::WAIT;
+use crate::support::scene::Scene;
+
+async fn next_offset(consumer: &PullConsumer) -> i64 {
+    consumer.poll(WAIT.0).await.unwrap()[0].queue_offset()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clone_does_not_commit_what_another_still_has() {
+    for auto_commit in [true, false] {
+        let scene = Scene::start(1, 0..3).await;
+        let builder = scene.polling().await.auto_commit(auto_commit);
+        let slow = builder.start().await.unwrap();
+        let quick = slow.clone();
+        assert_eq!(next_offset(&slow).await, 0);
+        assert_eq!(next_offset(&quick).await, 1);
+        assert_eq!(next_offset(&quick).await, 2);
+        quick.commit().await.unwrap();
+        assert_eq!(scene.committed().await, 0);
+        slow.commit().await.unwrap();
+        assert_eq!(scene.committed().await, 3);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_messages_of_a_dropped_clone_go_to_another() {
+    let scene = Scene::start(1, 0..1).await;
+    let consumer = scene.polling().await.start().await.unwrap();
+    assert_eq!(next_offset(&consumer.clone()).await, 0);
+    assert_eq!(next_offset(&consumer).await, 0);
+    consumer.commit().await.unwrap();
+    assert_eq!(scene.committed().await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shutdown_commits_only_the_last_poll_of_its_clone() {
+    let scene = Scene::start(1, 0..2).await;
+    let first = scene.polling().await.start().await.unwrap();
+    let second = first.clone();
+    assert_eq!(next_offset(&first).await, 0);
+    assert_eq!(next_offset(&second).await, 1);
+    first.shutdown().await;
+    assert_eq!(scene.committed().await, 1);
+}

@@ -1,0 +1,102 @@
+//! Where a consumer begins.
+
+use futures_util::future::join_all;
+use minimq_client::{ConsumerState, StartFrom};
+
+use crate::support::applications::writing;
+use crate::support::kinds::{KINDS, Member};
+use crate::support::scene::{Scene, queue};
+use crate::support::{Cluster, Seen, WAIT, ends};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_sent_right_after_the_start_arrives() {
+    let scene = Scene::start(4, 0..4).await;
+    for (first, kind) in (4..).step_by(4).zip(KINDS) {
+        let member = Member::start(&scene.client, kind).await;
+        join_all((first..first + 4).map(|number| scene.send(number..number + 1))).await;
+        member.gets(first..first + 4).await;
+        assert_eq!(member.seen.len(), 4, "{kind:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_comes_later_is_read_from_its_beginning() {
+    let cluster = Scene::cold_cluster().await;
+    let members = Member::of_each_kind(&cluster.client().await).await;
+    for member in &members {
+        member.reaches(ConsumerState::Failing).await;
+        assert_eq!(member.lag().await, None, "{:?}", member.kind);
+    }
+    let scene = Scene::on(cluster, 2).await;
+    scene.send(0..4).await;
+    for member in &members {
+        member.gets(0..4).await;
+        member.ready().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receiver_begins_at_its_start_and_not_at_its_first_call() {
+    let scene = Scene::start(1, 0..1).await;
+    let builder = scene.receiving().await.start_from(StartFrom::End);
+    let receiver = builder.start().await.unwrap();
+    scene.send(1..2).await;
+    assert_eq!(receiver.receive(1, WAIT.0).await.unwrap()[0].body(), "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_start_of_a_receiver_takes_no_message() {
+    let scene = Scene::start(1, 0..1).await;
+    let receiver = scene.receiving().await.start().await.unwrap();
+    ends(receiver.ready()).await.unwrap();
+    let queues = scene.client.admin().received_queues("G").await.unwrap();
+    assert!(queues.iter().any(|queue| queue.waiting == 1));
+    assert!(
+        queues
+            .iter()
+            .all(|queue| queue.cursor == 0 && queue.in_flight == 0)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broadcast_members_on_one_machine_continue_at_their_own_offsets() {
+    let scene = Scene::start(1, 0..2).await;
+    let (one, two) = (Seen::default(), Seen::default());
+    let read = async |instance, seen: &Seen, numbers| {
+        let builder = scene.broadcasting(instance).await;
+        let consumer = builder.run(writing(seen)).await.unwrap();
+        seen.gets(numbers).await;
+        consumer
+    };
+    let first = read("one", &one, 0..2).await;
+    let second = read("two", &two, 0..2).await;
+    first.stop().await.unwrap();
+    scene.send(2..4).await;
+    two.gets(2..4).await;
+    second.stop().await.unwrap();
+    read("one", &one, 2..4).await.stop().await.unwrap();
+    assert_eq!(one.doubles(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_seek_works_right_after_the_start() {
+    let scene = Scene::start(1, 0..4).await;
+    let builder = scene.client.pull_consumer("G").assign([queue(0)]);
+    let consumer = builder.start().await.unwrap();
+    consumer.seek(&queue(0), 2).await.unwrap();
+    assert_eq!(consumer.poll(WAIT.0).await.unwrap()[0].queue_offset(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_from_a_time_leaves_out_older_messages_in_memory() {
+    let scene = Scene::on(Cluster::start().await, 1).await;
+    scene.send(0..2).await;
+    let now_ms = || std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+    let time = now_ms() + 1;
+    WAIT.until_async("the time has passed", async || now_ms() > time + 20)
+        .await;
+    scene.send(2..4).await;
+    let builder = scene.polling().await.start_from(StartFrom::Time(time));
+    let consumer = builder.start().await.unwrap();
+    assert_eq!(consumer.poll(WAIT.0).await.unwrap()[0].body(), "2");
+}

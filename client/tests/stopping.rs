@@ -1,0 +1,100 @@
+//! A consumer stops once, every caller waits for that, and no handler outlives it.
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use minimq_client::{ConsumerState, StreamExt};
+use tokio::time::timeout;
+
+use crate::support::applications::reading;
+use crate::support::jobs::Jobs;
+use crate::support::kinds::{Kind, Member};
+use crate::support::scene::{LONG, SHORT, Scene};
+use crate::support::{WAIT, ends};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stop_leaves_the_last_poll_and_shutdown_commits_it() {
+    let scene = Scene::start(1, 0..3).await;
+    let poll_twice = async || {
+        let consumer = scene.polling().await.start().await.unwrap();
+        for _ in 0..2 {
+            assert_eq!(consumer.poll(WAIT.0).await.unwrap().len(), 1);
+        }
+        consumer
+    };
+    poll_twice().await.stop().await.unwrap();
+    assert_eq!(scene.committed().await, 1);
+    poll_twice().await.shutdown().await;
+    assert_eq!(scene.committed().await, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_caller_waits_for_the_handlers() {
+    let (scene, jobs) = (Scene::start(1, 0..2).await, Jobs::default());
+    let client = scene.cluster.client().await;
+    let builder = reading(&client, "G", "T").drain(LONG);
+    let consumer = builder.run(jobs.holding(|_| true)).await.unwrap();
+    jobs.until_running(2).await;
+    let mut callers = [
+        consumer.stop().map(Result::unwrap).boxed(),
+        consumer.shutdown().boxed(),
+        client.shutdown().boxed(),
+    ];
+    for caller in &mut callers {
+        timeout(SHORT, caller).await.unwrap_err();
+    }
+    assert_eq!(consumer.status().state, ConsumerState::Stopping);
+    jobs.release();
+    ends(join_all(callers)).await;
+    assert_eq!(scene.committed().await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_stop_goes_on() {
+    let (scene, jobs) = (Scene::start(1, 0..2).await, Jobs::default());
+    let builder = scene.pushing().await.commit_every(LONG);
+    let consumer = builder.run(jobs.holding(|_| true)).await.unwrap();
+    jobs.until_running(2).await;
+    assert!(consumer.stop().now_or_never().is_none());
+    jobs.release();
+    ends(consumer.events().count()).await;
+    assert_eq!(scene.committed().await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn handlers_are_cancelled_after_the_drain_and_their_messages_come_again() {
+    let check = async |kind| {
+        let (scene, jobs) = (Scene::start(1, 0..1).await, Jobs::default());
+        let start = async || {
+            let builder = scene
+                .pushing()
+                .await
+                .drain(SHORT)
+                .receiving(matches!(kind, Kind::PushReceiving));
+            match kind {
+                Kind::Ordered => builder.run_ordered(jobs.holding(|_| true)).await.unwrap(),
+                _ => builder.run(jobs.holding(|_| true)).await.unwrap(),
+            }
+        };
+        let first = start().await;
+        jobs.until_running(1).await;
+        ends(first.stop()).await.unwrap();
+        assert_eq!(jobs.running(), 0, "{kind:?}");
+        jobs.release();
+        let _second = start().await;
+        jobs.done.gets(0..1).await;
+    };
+    join_all([Kind::Push, Kind::Ordered, Kind::PushReceiving].map(check)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn run_until_ends_with_its_signal_or_with_another_stop() {
+    let scene = Scene::start(1, 0..0).await;
+    for member in Member::of_each_kind(&scene.client).await {
+        let mut without_signal = Box::pin(member.run_until(std::future::pending::<()>()));
+        assert!((&mut without_signal).now_or_never().is_none());
+        member.ready().await.unwrap();
+        ends(member.run_until(async {})).await.unwrap();
+        assert_eq!(member.status().state, ConsumerState::Stopped);
+        ends(without_signal).await.unwrap();
+    }
+}

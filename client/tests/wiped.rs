@@ -1,0 +1,82 @@
+//! A broker loses its store, and new messages get the offsets of old ones.
+
+use futures_util::future::join_all;
+
+use crate::support::applications::writing;
+use crate::support::kinds::Member;
+use crate::support::scene::Scene;
+use crate::support::{Seen, WAIT};
+
+const OLD: std::ops::Range<usize> = 0..3;
+const NEW: std::ops::Range<usize> = 10..15;
+
+/// The broker returns with more messages than it had, so the old offsets look valid.
+async fn wipe(scene: &mut Scene) {
+    let other = Scene::start(1, NEW).await;
+    scene.cluster.replace_store(other.cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_consumers_get_all_new_messages() {
+    let mut scene = Scene::start(1, 0..0).await;
+    let members = Member::of_each_kind(&scene.client).await;
+    scene.send(OLD).await;
+    for member in &members {
+        member.gets(OLD).await;
+    }
+    wipe(&mut scene).await;
+    for member in &members {
+        member.gets(NEW).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consumers_that_never_got_a_message_get_all_new_ones() {
+    let mut scene = Scene::start(1, OLD).await;
+    let members = Member::of_each_kind(&scene.client).await;
+    for member in &members {
+        member.ready().await.unwrap();
+    }
+    wipe(&mut scene).await;
+    for member in &members {
+        member.gets(NEW).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broadcast_member_that_was_stopped_gets_all_new_messages() {
+    let (mut scene, seen) = (Scene::start(1, OLD).await, Seen::default());
+    let before = scene.broadcasting("one").await.run(writing(&seen)).await;
+    seen.gets(OLD).await;
+    before.unwrap().stop().await.unwrap();
+    wipe(&mut scene).await;
+    let _after = scene
+        .broadcasting("one")
+        .await
+        .run(writing(&seen))
+        .await
+        .unwrap();
+    seen.gets(NEW).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plain_restart_repeats_nothing() {
+    let check = async |consumed: std::ops::Range<usize>| {
+        let mut scene = Scene::start(1, OLD).await;
+        let members = Member::of_each_kind(&scene.client).await;
+        scene.send(consumed.clone()).await;
+        for member in &members {
+            WAIT.until_async("no lag", async || member.lag().await == Some(0))
+                .await;
+        }
+        scene.cluster.stop_broker().await;
+        scene.cluster.start_broker().await;
+        scene.send(NEW).await;
+        for member in &members {
+            member.gets(NEW).await;
+            let deliveries = member.seen.len() + member.seen.doubles();
+            assert_eq!(deliveries, consumed.len() + NEW.len(), "{:?}", member.kind);
+        }
+    };
+    join_all([3..3, 3..5].map(check)).await;
+}
