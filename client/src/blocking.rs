@@ -30,8 +30,8 @@ use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
 use crate::{
-    ClientBuilder, Error, Message, ProducerBuilder, PullConsumer, PullConsumerBuilder, Received,
-    Result, SendReceipt,
+    ClientBuilder, ConsumerEvent, ConsumerStatus, Error, Message, ProducerBuilder, PullConsumer,
+    PullConsumerBuilder, Received, Result, SendReceipt,
 };
 
 /// A runtime on a thread of its own. Both end when this is dropped.
@@ -196,6 +196,38 @@ pub struct Consumer {
 }
 
 impl Consumer {
+    /// As [`PullConsumer::ready`].
+    pub fn ready(&self) -> Result<()> {
+        let consumer = self.consumer.clone();
+        self.shared
+            .background
+            .run(async move { consumer.ready().await })
+    }
+
+    /// As [`PullConsumer::status`].
+    #[must_use]
+    pub fn status(&self) -> ConsumerStatus {
+        self.consumer.status()
+    }
+
+    /// As [`PullConsumer::events`]. Each step of the iteration waits for the next event.
+    pub fn events(&self) -> impl Iterator<Item = Result<ConsumerEvent>> + '_ {
+        let events = Arc::new(tokio::sync::Mutex::new(self.consumer.events()));
+        std::iter::from_fn(move || {
+            let events = events.clone();
+            let next = async move { Ok(events.lock().await.next().await) };
+            self.shared.background.run(next).transpose()
+        })
+    }
+
+    /// As [`shutdown`](Self::shutdown), but returns a [lost commit](Error::CommitLost).
+    pub fn stop(&self) -> Result<()> {
+        let consumer = self.consumer.clone();
+        self.shared
+            .background
+            .run(async move { consumer.stop().await })
+    }
+
     /// The next message, or `None` if none comes in time. After a shutdown it returns [`Error::Closed`].
     pub fn next_within(&self, timeout: Duration) -> Result<Option<Received>> {
         let mut messages = self.consumer.messages();

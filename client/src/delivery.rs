@@ -111,6 +111,10 @@ impl Delivery {
         }
     }
 
+    pub(crate) fn has_clone(&self) -> bool {
+        Arc::strong_count(&self.failure) > 1
+    }
+
     pub(crate) fn for_recipient(mut self, recipient: &Arc<Recipient>) -> Self {
         self.recipient = Some(recipient.clone());
         self

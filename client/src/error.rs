@@ -314,6 +314,9 @@ impl Error {
                 *code,
                 response::SYSTEM_ERROR
                     | response::SYSTEM_BUSY
+                    | response::FLUSH_DISK_TIMEOUT
+                    | response::FLUSH_SLAVE_TIMEOUT
+                    | response::SLAVE_NOT_AVAILABLE
                     | response::SERVICE_NOT_AVAILABLE
                     | response::NO_PERMISSION
                     | response::TOPIC_NOT_EXIST

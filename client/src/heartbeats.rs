@@ -53,7 +53,7 @@ impl Core {
             .collect()
     }
 
-    fn start_heartbeat(&self, broker: &str) -> Pending {
+    pub(crate) fn start_heartbeat(&self, broker: &str) -> Pending {
         let (core, remoting) = (self.weak.clone(), self.remoting.clone());
         let (addr, timeout) = (broker.to_owned(), self.settings.request_timeout);
         let heartbeat = async move {

@@ -4,9 +4,12 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 
 use minimq_client::blocking::{Client, Consumer};
-use minimq_client::{Admin, Error, Filter, Message, PullConsumerBuilder, StartFrom};
+use minimq_client::{
+    Admin, ConsumerEvent, ConsumerState, Error, Filter, Message, PullConsumerBuilder, StartFrom,
+};
 use tokio::runtime::Runtime;
 
+use crate::support::scene::Scene;
 use crate::support::{Cluster, WAIT};
 
 /// A cluster with the topic `jobs` of one queue. The test's own thread is outside of the runtime, which has to be
@@ -122,4 +125,22 @@ fn a_call_from_a_callback_is_refused_instead_of_waiting_for_ever() {
     let _consumer = client.consumer("workers", |settings| jobs(settings).on_assignment(callback));
     let error = told.recv_timeout(Duration::from_secs(40)).unwrap();
     assert!(error.unwrap_err().to_string().contains("another thread"));
+}
+
+#[test]
+fn a_blocking_consumer_says_how_it_is() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let scene = runtime.block_on(Scene::start(1, 0..0));
+    let client = Client::connect(scene.cluster.name_server_addr()).unwrap();
+    let consumer = client
+        .consumer("G", |builder| builder.subscribe("T", "*"))
+        .unwrap();
+    consumer.ready().unwrap();
+    assert!(consumer.status().is_ready());
+    let events = consumer.events();
+    consumer.stop().unwrap();
+    assert!(matches!(
+        events.last(),
+        Some(Ok(ConsumerEvent::State(ConsumerState::Stopped)))
+    ));
 }

@@ -46,3 +46,32 @@ async fn shutdown_commits_only_the_last_poll_of_its_clone() {
     first.shutdown().await;
     assert_eq!(scene.committed().await, 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_clone_for_each_call_works_like_one_consumer() {
+    for auto_commit in [true, false] {
+        let scene = Scene::start(1, 0..3).await;
+        let consumer = scene
+            .polling()
+            .await
+            .auto_commit(auto_commit)
+            .start()
+            .await
+            .unwrap();
+        for offset in 0..3 {
+            let messages = consumer.clone().poll(WAIT.0).await.unwrap();
+            assert_eq!(messages[0].queue_offset(), offset);
+        }
+        consumer.clone().commit().await.unwrap();
+        assert_eq!(scene.committed().await, 3);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_that_replaces_a_failed_one_gets_its_messages() {
+    let scene = Scene::start(1, 0..2).await;
+    let consumer = scene.polling().await.start().await.unwrap();
+    for _ in 0..3 {
+        assert_eq!(next_offset(&consumer.clone()).await, 0);
+    }
+}

@@ -188,3 +188,36 @@ async fn every_caller_of_stop_learns_of_a_lost_commit() {
     assert_lost(consumer.run_until(async {}).await);
     assert_eq!(consumer.status().state, ConsumerState::Stopped);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_restarts_under_its_name_frees_the_locks_of_its_crashed_run() {
+    let (scene, jobs, seen) = (
+        Scene::start(2, 0..2).await,
+        Jobs::default(),
+        Seen::default(),
+    );
+    let named = scene.cluster.client_builder().instance("named");
+    let (builder, handler) = (named.clone(), jobs.holding(|_| true));
+    let process = tokio::runtime::Runtime::new().unwrap();
+    process.spawn(async move {
+        let client = builder.build().await.unwrap();
+        let _consumer = reading(&client, "G", "T").run(handler).await.unwrap();
+        std::future::pending::<()>().await;
+    });
+    jobs.until_running(2).await;
+    process.shutdown_background();
+
+    let _other = scene
+        .pushing()
+        .await
+        .run_ordered(writing(&seen))
+        .await
+        .unwrap();
+    let client = named.build().await.unwrap();
+    let _restarted = reading(&client, "G", "T")
+        .run_ordered(writing(&seen))
+        .await
+        .unwrap();
+    // The locks last for 60 s, which is longer than this waits.
+    seen.gets(0..2).await;
+}

@@ -30,6 +30,7 @@ const ORDER: &[&str] = &[
     "pulling/fetch",
     "pulling/concurrent",
     "pulling/ordered",
+    "pulling/stall",
     "pulling/owner",
     "pulling/assignment",
     "pulling/balance",

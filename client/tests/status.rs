@@ -9,8 +9,10 @@ use minimq_client::{
     Client, ConsumerEvent, ConsumerState, Credentials, Error, ErrorKind, Message, MessageQueue,
     Producer, StreamExt,
 };
+use minimq_testkit::wait::Within;
 
 use crate::support::applications::{producer, writing};
+use crate::support::jobs::Jobs;
 use crate::support::kinds::{Kind, Member, event, problem};
 use crate::support::scene::Scene;
 use crate::support::{Cluster, Seen, WAIT, ends};
@@ -243,4 +245,26 @@ async fn a_panicking_allocation_is_reported_and_tried_again() {
     .await;
     repair.send_replace(true);
     seen.gets(0..1).await;
+}
+
+#[tokio::test]
+async fn a_handler_that_hangs_is_reported_as_stalled() {
+    for receiving in [false, true] {
+        let (scene, jobs) = (Scene::start(1, 0..3).await, Jobs::default());
+        let builder = scene.pushing().await.receiving(receiving).concurrency(1);
+        let consumer = builder.run(jobs.holding(|_| true)).await.unwrap();
+        jobs.until_running(1).await;
+        Within::seconds(600)
+            .until_async("it is reported", async || {
+                tokio::time::pause();
+                tokio::time::advance(Duration::from_secs(5)).await;
+                tokio::time::resume();
+                consumer
+                    .status()
+                    .problems
+                    .iter()
+                    .any(|problem| matches!(problem.error, Error::Stalled { offset: 0, .. }))
+            })
+            .await;
+    }
 }

@@ -80,3 +80,18 @@ async fn a_plain_restart_repeats_nothing() {
     };
     join_all([3..3, 3..5].map(check)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_restore_consumers_get_what_has_replaced_messages_that_they_never_saw() {
+    let backup = Scene::start(1, 0..1).await;
+    let mut scene = Scene::start(1, OLD).await;
+    let members = Member::of_each_kind(&scene.client).await;
+    for member in &members {
+        member.ready().await.unwrap();
+    }
+    backup.send(NEW).await;
+    scene.cluster.replace_store(backup.cluster).await;
+    for member in &members {
+        member.gets(NEW).await;
+    }
+}

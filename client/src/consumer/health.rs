@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::name;
@@ -15,6 +15,8 @@ use super::status::{
 };
 use crate::error::{Error, Result};
 
+/// A message that stays with the application for this long is reported.
+pub(super) const STALLED_AFTER: Duration = Duration::from_secs(60);
 /// How far a reader of events may fall behind.
 const MAX_UNREAD_EVENTS: usize = 256;
 

@@ -70,11 +70,18 @@ impl Liveness {
         tokio::select! {
             biased;
             answer = self.core.remoting.call(poll.addr, request, poll.hold + SLACK) => Ok(Some(answer?)),
-            () = async {
-                sleep(WATCH_AFTER).await;
-                Box::pin(self.watch(poll, has_alternative)).await;
-            } => Ok(None),
+            () = self.abandoned(poll, has_alternative) => Ok(None),
         }
+    }
+
+    /// Watches a long poll as [`Self::call`] does, and returns when that would give it up.
+    pub(super) async fn abandoned(
+        self: &Arc<Self>,
+        poll: LongPoll<'_>,
+        has_alternative: impl Fn() -> bool,
+    ) {
+        sleep(WATCH_AFTER).await;
+        Box::pin(self.watch(poll, has_alternative)).await;
     }
 
     async fn watch(self: &Arc<Self>, poll: LongPoll<'_>, has_alternative: impl Fn() -> bool) {

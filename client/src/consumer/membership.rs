@@ -96,14 +96,18 @@ impl Membership {
         self.topics.read().values().cloned().collect()
     }
 
-    /// Whether the consumer runs, and knows which queues or brokers it is to read.
+    /// Whether the consumer runs, knows which queues or brokers it is to read, and may read them.
     pub(super) fn knows_its_work(&self) -> bool {
-        !self.stopping.is_cancelled()
-            && self
-                .topics
-                .read()
-                .values()
-                .all(|topic| topic.indicator.is_working())
+        let has_topics = self
+            .topics()
+            .iter()
+            .all(|topic| topic.indicator.is_working());
+        let is_refused = self
+            .status()
+            .problems
+            .iter()
+            .any(|problem| problem.error.is_access_failure());
+        has_topics && !is_refused && !self.stopping.is_cancelled()
     }
 
     pub(super) fn subscription(&self, topic: &str) -> Option<Arc<Subscription>> {

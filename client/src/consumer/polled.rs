@@ -89,7 +89,7 @@ impl std::fmt::Debug for PullConsumerBuilder {
 /// A consumer that the application polls. Cheap to clone. When the last clone is dropped, it ends as after
 /// [`stop`](Self::stop).
 ///
-/// Give each worker a clone, and let it keep that clone. A clone's polls and commits mark only its own messages as consumed. If it is
+/// Give each worker a clone, and let it keep that clone. A clone that polls marks only its own messages as consumed. If it is
 /// dropped before that, the other clones get them.
 #[derive(Clone)]
 #[must_use = "the consumer stops when its last clone is dropped"]
@@ -140,6 +140,7 @@ impl PullConsumer {
     /// # Ok(()) }
     /// ```
     pub async fn poll(&self, timeout: Duration) -> Result<Vec<Delivery>> {
+        self.poller.begin_poll();
         if self.auto_commit {
             self.poller.finish_own();
         }
@@ -147,7 +148,7 @@ impl PullConsumer {
     }
 
     /// Marks all polled messages as consumed, and waits until the brokers have stored the offsets. A clone that
-    /// polls marks only its own messages.
+    /// polls marks only its own messages. One that has never polled marks those of all clones, even if they are still being processed.
     ///
     /// # Errors
     /// An offset was not stored. It is [`Error::CommitLost`] if its queue has gone to another member, which gets the messages again.

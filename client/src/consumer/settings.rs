@@ -22,7 +22,7 @@ pub(super) const MAX_INVISIBLE: Duration =
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum StartFrom {
     /// At the end: the group gets all that is sent after the start of its first consumer has returned. It also gets older messages
-    /// if a broker still has a queue's first message in memory, or did not answer at that start.
+    /// if a broker still has a queue's first message in memory, or did not serve the consumer at that start.
     #[default]
     End,
     /// At the beginning.
@@ -135,6 +135,13 @@ impl Settings {
     pub(crate) fn pull_batch(&self) -> i32 {
         let usual = (self.limits.messages / 2).clamp(32, 256);
         self.pull_batch.unwrap_or(usual as i32)
+    }
+
+    /// How many bytes a pull requests, so that one answer does not use up a small budget. `None` leaves it to the broker.
+    pub(crate) fn pull_bytes(&self) -> Option<i32> {
+        const LARGEST_ANSWER: usize = 16 << 20;
+        let bytes = self.limits.bytes.div_ceil(4);
+        (bytes < LARGEST_ANSWER).then_some(bytes as i32)
     }
 
     pub(crate) fn handler_timeout(&self) -> Duration {

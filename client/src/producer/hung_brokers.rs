@@ -90,7 +90,15 @@ impl Shared {
 
     fn observe_silence(&self, queue: &MessageQueue, silence: Duration) {
         let mut probes = self.hung.probes.write();
-        if silence < self.hung_after() || probes.contains_key(&queue.broker_name) {
+        if silence < self.hung_after() {
+            return;
+        }
+        // Sends that are bound to this broker set fail until the route names a new master.
+        let (core, topic) = (self.core.clone(), queue.topic.clone());
+        self.core
+            .runtime
+            .spawn(async move { core.doubt_route(&topic).await });
+        if probes.contains_key(&queue.broker_name) {
             return;
         }
         let probing = self.ending.child_token();

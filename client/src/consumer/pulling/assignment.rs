@@ -45,6 +45,8 @@ struct Table {
     wanted: BTreeMap<String, BTreeSet<MessageQueue>>,
     /// Also has the revoked slots whose tasks still run. Their queues are taken again only after that.
     slots: BTreeMap<MessageQueue, Arc<Slot>>,
+    /// See [`Assignment::disown_others`].
+    disowned: BTreeSet<String>,
     /// The queues take turns in polls.
     last_polled: Option<Arc<MessageQueue>>,
 }
@@ -127,6 +129,27 @@ impl Assignment {
         }
         if !queues.is_empty() {
             table.wanted.insert(topic.to_owned(), queues);
+        }
+    }
+
+    /// Unlocks those queues of a topic that this member does not want, once for each topic.
+    pub(super) fn disown_others(&self, topic: &str) {
+        let core = &self.membership().core;
+        // Only a client with an instance name has the id of an earlier run.
+        let (Some(locks), Some(_), Some(route)) = (
+            &self.owner.locks,
+            &core.settings.instance,
+            core.routes.get(topic),
+        ) else {
+            return;
+        };
+        let mut table = self.table.lock();
+        if table.disowned.insert(topic.to_owned()) {
+            route
+                .readable
+                .iter()
+                .filter(|queue| !table.wants(queue))
+                .for_each(|queue| locks.disown(queue));
         }
     }
 

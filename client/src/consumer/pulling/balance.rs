@@ -56,7 +56,10 @@ async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
     }
     let rounds = topics.iter().map(|topic| async {
         let share = share_of(membership, topic.name()).await;
-        let result = share.map(|queues| assignment.set_topic(topic.name(), queues));
+        let result = share.map(|queues| {
+            assignment.set_topic(topic.name(), queues);
+            assignment.disown_others(topic.name());
+        });
         topic.report(&result);
         result
     });
@@ -97,10 +100,14 @@ async fn member_ids(membership: &Membership, topic: &str, route: &Route) -> Resu
             if turn > 0 {
                 tokio::time::sleep(ASK_NEXT_AFTER * turn).await;
             }
-            // The broker may have restarted, and then does not know this client.
-            member_ids_at(membership, addr)
-                .await
-                .inspect_err(|_| membership.core.want_heartbeat())
+            match member_ids_at(membership, addr).await {
+                // The broker does not know this client: it has restarted, or it refuses the heartbeats.
+                Err(Error::Refused { .. }) => {
+                    membership.core.start_heartbeat(addr).await?;
+                    member_ids_at(membership, addr).await
+                }
+                ids => ids,
+            }
         })
     }));
     if requests.is_empty() {

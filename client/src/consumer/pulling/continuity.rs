@@ -5,7 +5,7 @@
 
 use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::PullMessageRequest;
 use minimq_protocol::message::split_records;
 use minimq_protocol::sys_flag::pull;
@@ -17,23 +17,24 @@ use crate::core::Core;
 use crate::error::{Error, Result};
 
 /// All messages before `offset` were stored no later than `time_ms`.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Landmark {
     offset: i64,
     time_ms: i64,
-    clock: Clock,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Clock {
-    Broker,
-    /// Serves until a message has been pulled. It may be behind, so it is believed only if the whole queue is newer.
-    Client,
+#[derive(Clone, Copy, Default)]
+struct Landmarks {
+    /// Behind the last message that was pulled, by the broker's clock.
+    pulled: Landmark,
+    /// Behind messages that this consumer has not seen: they are older than its start, or a filter has dropped them. The time is the
+    /// client's. If its clock is behind, these messages may be read again.
+    passed: Landmark,
 }
 
 pub(super) struct Continuity {
-    landmark: Mutex<Landmark>,
-    /// The id of the connection for which the landmark is known to hold.
+    landmarks: Mutex<Landmarks>,
+    /// The id of the connection for which the landmarks are known to hold.
     checked_on: Mutex<Option<u64>>,
 }
 
@@ -52,29 +53,29 @@ impl Continuity {
     /// For an offset that was right at an earlier time.
     pub(super) fn since(offset: i64, time_ms: i64) -> Self {
         Self {
-            landmark: Mutex::new(Landmark {
-                offset,
-                time_ms,
-                clock: Clock::Client,
+            landmarks: Mutex::new(Landmarks {
+                passed: Landmark { offset, time_ms },
+                ..Landmarks::default()
             }),
             checked_on: Mutex::default(),
         }
     }
 
     pub(super) fn pulled_message(&self, offset: i64, stored_ms: i64) {
-        *self.landmark.lock() = Landmark {
+        self.landmarks.lock().pulled = Landmark {
             offset: offset + 1,
             time_ms: stored_ms,
-            clock: Clock::Broker,
         };
     }
 
-    /// A filter has dropped the messages before this offset.
+    /// The next pull begins at this offset.
     pub(super) fn passed_to(&self, offset: i64) {
-        let mut landmark = self.landmark.lock();
-        if landmark.clock == Clock::Client && landmark.offset < offset {
-            landmark.offset = offset;
-            landmark.time_ms = now_ms();
+        let mut landmarks = self.landmarks.lock();
+        if offset > landmarks.passed.offset.max(landmarks.pulled.offset) {
+            landmarks.passed = Landmark {
+                offset,
+                time_ms: now_ms(),
+            };
         }
     }
 
@@ -95,6 +96,11 @@ impl Continuity {
         }
         match Box::pin(self.find_break(core, group, queue, master)).await {
             Ok(None) => {}
+            Err(error)
+                if error.is_access_failure() || error.code() == Some(response::SYSTEM_BUSY) =>
+            {
+                return Err(error);
+            }
             // The search may need an archive that is away, which must not stop the reading of new messages.
             Err(error @ (Error::Refused { .. } | Error::BadAnswer { .. })) => {
                 tracing::warn!(%queue, group, %error, "cannot check whether the broker has lost messages; the queue keeps its offset");
@@ -112,21 +118,26 @@ impl Continuity {
         queue: &MessageQueue,
         master: &str,
     ) -> Result<Option<i64>> {
-        let landmark = *self.landmark.lock();
-        if landmark.offset <= 0 {
-            return Ok(None);
+        let Landmarks { pulled, passed } = *self.landmarks.lock();
+        let mut holds_until = 0;
+        for landmark in [pulled, passed] {
+            if landmark.offset <= holds_until {
+                continue;
+            }
+            let newer = core
+                .first_offset_since(queue, landmark.time_ms + 1, TIMEOUT)
+                .await?;
+            if newer < landmark.offset {
+                // RocketMQ 4.x finds the nearest message, which may be an older one, and a broker's clock may have been set back.
+                let stored_ms =
+                    stored_ms_at(core, group, queue, master, landmark.offset - 1).await?;
+                if stored_ms.is_none_or(|stored_ms| stored_ms > landmark.time_ms) {
+                    return Ok(Some(newer.max(holds_until)));
+                }
+            }
+            holds_until = landmark.offset;
         }
-        let newer = core
-            .first_offset_since(queue, landmark.time_ms + 1, TIMEOUT)
-            .await?;
-        if newer >= landmark.offset || landmark.clock == Clock::Client && newer > 0 {
-            return Ok(None);
-        }
-        // RocketMQ 4.x finds the nearest message, which may be an older one, and a broker's clock may have been set back.
-        let stored_ms = stored_ms_at(core, group, queue, master, landmark.offset - 1).await?;
-        Ok(stored_ms
-            .is_none_or(|stored_ms| stored_ms > landmark.time_ms)
-            .then_some(newer))
+        Ok(None)
     }
 }
 
@@ -158,6 +169,9 @@ async fn stored_ms_at(
             TIMEOUT,
         )
         .await?;
+    if answer.code == response::SYSTEM_BUSY {
+        return Err(Error::refused(master, &answer));
+    }
     let record = split_records(answer.body)
         .flatten()
         .find(|record| record.queue_offset() == offset);

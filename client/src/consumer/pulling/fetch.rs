@@ -41,8 +41,8 @@ const EARLY_PULLS: u32 = 10;
 const BEFORE_TRYING_AGAIN: Duration = Duration::from_millis(20);
 /// Pause at a message that cannot be read. A new filter may leave it out.
 const AFTER_UNREADABLE: Duration = Duration::from_secs(30);
-/// A full queue counts as stalled if its oldest message stays with the application for this long.
-const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// A queue that has used up its part of the budget gets more when other queues free theirs.
+const CHECK_BUDGET_EVERY: Duration = Duration::from_secs(1);
 /// A broker that hangs must not keep a part of the budget from the other queues.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -139,27 +139,7 @@ impl Fetcher {
                 })
         };
         while !has_room() {
-            if timeout(STALLED_AFTER, self.queue.freed.notified())
-                .await
-                .is_ok()
-            {
-                self.slot.indicator.works();
-            } else if self.queue.read(ProcessQueue::waiting) == 0 {
-                let reason = match self.is_polled {
-                    true => {
-                        "the application has neither acknowledged nor committed it, and the consumer may hold no more messages"
-                    }
-                    false => {
-                        "its handler has not ended, and the consumer may hold no more messages"
-                    }
-                };
-                let queue = (*self.queue.queue).clone();
-                self.slot.indicator.fails(&Error::Stalled {
-                    queue,
-                    offset: self.queue.committable(),
-                    reason: reason.to_owned(),
-                });
-            }
+            _ = timeout(CHECK_BUDGET_EVERY, self.queue.freed.notified()).await;
         }
     }
 
@@ -179,7 +159,7 @@ impl Fetcher {
         let (header, records) = match pulled? {
             Pulled::Records(header, records) => (header, records),
             Pulled::OffsetMoved(header) => {
-                queue.correct_offset(header.next_begin_offset);
+                queue.correct_offset(header.next_begin_offset, header.min_offset);
                 (header, Bytes::new())
             }
             Pulled::TryAgain => {

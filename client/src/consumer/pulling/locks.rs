@@ -24,7 +24,8 @@ const RENEW_EVERY: Duration = Duration::from_secs(20);
 /// How often to ask for a lock that another member is probably about to release.
 const ASK_DURING_HANDOVER: Duration = Duration::from_millis(50);
 const ASK_AGAIN: Duration = Duration::from_millis(500);
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// Short, because a stop waits for it.
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Locks {
     membership: Arc<Membership>,
@@ -39,8 +40,7 @@ impl Locks {
         }
     }
 
-    /// Asks for the lock and renews it, until the claim is released.
-    pub(super) fn claim(&self, queue: &MessageQueue) -> Claim {
+    fn keeper(&self, queue: &MessageQueue) -> Arc<Keeper> {
         let new_keeper = || {
             Arc::new(Keeper {
                 membership: self.membership.clone(),
@@ -49,12 +49,27 @@ impl Locks {
                 changed: Notify::new(),
             })
         };
-        let keeper = self
-            .keepers
+        self.keepers
             .lock()
             .entry(queue.broker_name.clone())
             .or_insert_with(new_keeper)
-            .clone();
+            .clone()
+    }
+
+    /// Frees a lock that an earlier run with this client id may have left. The broker would take it for one of a running member.
+    pub(super) fn disown(&self, queue: &MessageQueue) {
+        let keeper = self.keeper(queue);
+        let mut table = keeper.table.lock();
+        if !table.claimed.contains_key(queue) {
+            table.to_unlock.insert(queue.clone());
+            table.unlock_due = Some(Instant::now());
+            keeper.wake(&mut table);
+        }
+    }
+
+    /// Asks for the lock and renews it, until the claim is released.
+    pub(super) fn claim(&self, queue: &MessageQueue) -> Claim {
+        let keeper = self.keeper(queue);
         let (state, watched) = watch::channel(LockState::Requested);
         let now = Instant::now();
         let mut table = keeper.table.lock();
@@ -68,11 +83,8 @@ impl Locks {
             },
         );
         debug_assert!(before.is_none(), "a queue has one claim at a time");
-        if !std::mem::replace(&mut table.has_task, true) {
-            tokio::spawn(keeper.clone().run());
-        }
+        keeper.wake(&mut table);
         drop(table);
-        keeper.changed.notify_one();
         Claim {
             keeper,
             queue: queue.clone(),
@@ -164,6 +176,13 @@ struct Answer {
 }
 
 impl Keeper {
+    fn wake(self: &Arc<Self>, table: &mut Table) {
+        if !std::mem::replace(&mut table.has_task, true) {
+            tokio::spawn(self.clone().run());
+        }
+        self.changed.notify_one();
+    }
+
     async fn run(self: Arc<Self>) {
         loop {
             self.unlock().await;
@@ -267,7 +286,9 @@ impl Keeper {
             request = request.with_ext(FROM_FORMER_MEMBERS, "true");
         }
         let connection = core.remoting.connect(&addr).await?;
-        let answer = core.call(&addr, request, TIMEOUT).await?;
+        let answer = core
+            .call(&addr, request, core.settings.request_timeout)
+            .await?;
         let body = LockBatchResponseBody::from_json(&answer.body)
             .map_err(|error| Error::bad_answer(&addr, error))?;
         Ok(Answer {
@@ -306,7 +327,7 @@ impl Keeper {
                 core.call(
                     &addr,
                     self.request(request::UNLOCK_BATCH_MQ, queues.clone()),
-                    TIMEOUT,
+                    UNLOCK_TIMEOUT,
                 )
                 .await
             }

@@ -21,6 +21,7 @@ mod queue;
 mod request;
 mod send_back;
 mod slot;
+mod stall;
 mod start;
 
 pub(super) use assignment::Assignment;

@@ -128,16 +128,16 @@ impl OffsetFile {
 
     /// Returns when the offset is on the disk. Calls at the same time share a write, which goes on if they are cancelled.
     pub(super) async fn write(self: &Arc<Self>, queue: &MessageQueue, offset: i64) -> Result<()> {
-        {
+        if self.read(queue).is_none_or(|entry| entry.offset != offset) {
             let mut state = self.state.lock();
-            let before = state.entries.insert(
+            state.entries.insert(
                 queue.clone(),
                 Entry {
                     offset,
                     written_ms: now_ms(),
                 },
             );
-            state.is_changed |= before.is_none_or(|before| before.offset != offset);
+            state.is_changed = true;
         }
         let writing = self.writing.clone().lock_owned().await;
         let offsets = {

@@ -20,6 +20,7 @@ use super::locks::Locks;
 use super::offset_store::{CommitKind, OffsetStore};
 use super::queue::{AssignedQueue, Phase};
 use super::slot::Slot;
+use super::stall::report_stalls;
 use super::start::{Start, Starts};
 use super::{concurrent, ordered};
 use crate::consumer::handler::{CANCEL_TIMEOUT, Handler};
@@ -263,6 +264,7 @@ impl Owner {
                 End::LockLost
             }
             () = drained => End::Drained,
+            () = report_stalls(queue, self.handler.is_none()) => unreachable!("it never returns"),
             () = keep_committed(&self.store, queue) => unreachable!("it never returns"),
         };
         queue.draining.cancel();

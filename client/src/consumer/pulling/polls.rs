@@ -16,6 +16,14 @@ pub(in crate::consumer) struct Polls {
     next_id: AtomicU64,
     /// By the id of each poller that has polled: what it has got and not marked as consumed.
     unfinished: Mutex<BTreeMap<u64, Vec<Batch>>>,
+    left_behind: Mutex<Option<LeftBehind>>,
+}
+
+/// The messages of the only clone that polled, which the application has kept longer than that clone. This is a program that makes
+/// a new clone for each call, so the next new clone continues the dropped one.
+struct LeftBehind {
+    batches: Vec<Batch>,
+    first_new_id: u64,
 }
 
 impl Polls {
@@ -24,7 +32,19 @@ impl Polls {
             assignment,
             next_id: AtomicU64::new(0),
             unfinished: Mutex::default(),
+            left_behind: Mutex::default(),
         })
+    }
+
+    fn deliver_again(&self, batches: Vec<Batch>) {
+        tracing::warn!(
+            group = self.assignment.membership().group,
+            "a clone of the consumer was dropped before its next poll or commit, so its messages are delivered again; keep one clone for each worker"
+        );
+        for batch in batches {
+            batch.queue.put_back(batch.messages);
+        }
+        self.assignment.arrived().notify_waiters();
     }
 
     /// Waits for messages, and returns up to `max` of one queue. Safe to cancel.
@@ -58,12 +78,22 @@ impl Poller {
         }
     }
 
+    /// To be called before each poll, and before its automatic commit.
+    pub(in crate::consumer) fn begin_poll(&self) {
+        let mut unfinished = self.polls.unfinished.lock();
+        let own = unfinished.entry(self.id).or_default();
+        match self.polls.left_behind.lock().take() {
+            Some(left) if self.id >= left.first_new_id => own.extend(left.batches),
+            Some(left) => self.polls.deliver_again(left.batches),
+            None => {}
+        }
+    }
+
     pub(in crate::consumer) async fn poll(
         &self,
         max: usize,
         timeout: Duration,
     ) -> Result<Vec<Delivery>> {
-        self.polls.unfinished.lock().entry(self.id).or_default();
         let Ok(batch) = tokio::time::timeout(timeout, self.polls.next(max)).await else {
             return Ok(Vec::new());
         };
@@ -94,6 +124,9 @@ impl Poller {
         self.finish_own();
         let mut unfinished = self.polls.unfinished.lock();
         if !unfinished.contains_key(&self.id) && unfinished.len() <= max_others {
+            if let Some(left) = self.polls.left_behind.lock().take() {
+                left.batches.into_iter().for_each(finish);
+            }
             unfinished
                 .values_mut()
                 .flat_map(std::mem::take)
@@ -115,25 +148,26 @@ impl Clone for Poller {
 }
 
 impl Drop for Poller {
-    /// Its task may have panicked or been cancelled, so the other clones get its messages.
     fn drop(&mut self) {
-        let batches = self
-            .polls
-            .unfinished
-            .lock()
-            .remove(&self.id)
-            .unwrap_or_default();
-        let membership = self.polls.assignment.membership();
-        if batches.is_empty() || membership.stopping.is_cancelled() {
+        let polls = &self.polls;
+        let mut unfinished = polls.unfinished.lock();
+        let batches = unfinished.remove(&self.id).unwrap_or_default();
+        let Some(last) = batches.last() else { return };
+        if polls.assignment.membership().stopping.is_cancelled() {
             return;
         }
-        tracing::warn!(
-            group = membership.group,
-            "a clone of the consumer was dropped before its next poll or commit; its messages are delivered again"
-        );
-        for batch in batches {
-            batch.queue.put_back(batch.messages);
+        if unfinished.is_empty()
+            && !std::thread::panicking()
+            && last.messages.iter().all(Delivery::has_clone)
+        {
+            let first_new_id = polls.next_id.load(Ordering::Relaxed);
+            *polls.left_behind.lock() = Some(LeftBehind {
+                batches,
+                first_new_id,
+            });
+        } else {
+            // Its task may have failed or been cancelled.
+            polls.deliver_again(batches);
         }
-        self.polls.assignment.arrived().notify_waiters();
     }
 }

@@ -145,14 +145,12 @@ impl AssignedQueue {
         if state.phase != Phase::Open {
             return;
         }
-        match messages.last() {
-            Some(last) => {
-                self.continuity
-                    .pulled_message(last.queue_offset(), last.stored_ms());
-                self.arrived.notify_one();
-            }
-            None => self.continuity.passed_to(next),
+        if let Some(last) = messages.last() {
+            self.continuity
+                .pulled_message(last.queue_offset(), last.stored_ms());
+            self.arrived.notify_one();
         }
+        self.continuity.passed_to(next);
         let sized = messages
             .into_iter()
             .map(|message| (message.queue_offset(), message.body().len(), message));
@@ -225,19 +223,21 @@ impl AssignedQueue {
         is_open
     }
 
-    /// Continues at an offset that the broker's messages call for.
-    pub(super) fn correct_offset(&self, to: i64) {
+    /// Continues at an offset that the broker's messages call for. `first` is the offset of its oldest message.
+    pub(super) fn correct_offset(&self, to: i64, first: i64) {
         let Membership { group, health, .. } = &*self.membership;
         let from = self.read(ProcessQueue::next);
-        if to > from {
-            // What was pulled before is still consumed.
+        if to > from && to <= first {
+            // The broker has deleted old messages. Those that were pulled before are still consumed.
             self.put(Vec::new(), to);
-            tracing::warn!(queue = %self.queue, group, from, to, "the offset is outside of the queue; consumption continues at another offset");
-        } else if self.move_to(to.min(self.committable())) {
-            tracing::warn!(queue = %self.queue, group, from, to, "the broker no longer has the messages that were read; consumption goes back");
+        } else if !self.move_to(if to > from {
+            to
         } else {
+            to.min(self.committable())
+        }) {
             return;
         }
+        tracing::warn!(queue = %self.queue, group, from, to, "the broker's queue has changed; consumption continues at another offset");
         health.emit(ConsumerEvent::OffsetMoved {
             queue: (*self.queue).clone(),
             from,
@@ -253,7 +253,7 @@ impl AssignedQueue {
             .check(core, group, &self.queue, master)
             .await?;
         Ok(differs_from
-            .inspect(|offset| self.correct_offset(*offset))
+            .inspect(|offset| self.correct_offset(*offset, 0))
             .is_none())
     }
 

@@ -75,13 +75,22 @@ impl Pull<'_> {
             return Ok(Pulled::TryAgain);
         }
         let request = self.request(&broker);
+        let has_other = |route: &Route| {
+            self.broker_in(route)
+                .is_some_and(|now| now.addr != broker.addr)
+        };
         let pulled = if self.has_uploaded_filter() {
-            Box::pin(self.through_filter_server(&route, broker.addr, request)).await?
+            // The broker may hang behind a filter server that answers.
+            let abandoned = self
+                .membership()
+                .liveness
+                .abandoned(self.long_poll(broker.addr), || self.route_has(has_other));
+            tokio::select! {
+                biased;
+                pulled = Box::pin(self.through_filter_server(&route, broker.addr, request)) => pulled?,
+                () = abandoned => Pulled::TryAgain,
+            }
         } else {
-            let has_other = |route: &Route| {
-                self.broker_in(route)
-                    .is_some_and(|now| now.addr != broker.addr)
-            };
             self.call(broker.addr, request, has_other).await?
         };
         match (
@@ -137,7 +146,7 @@ impl Pull<'_> {
                 .then(|| subscription.map_or("*", Subscription::expression)),
             sub_version: subscription.map_or(0, Subscription::version),
             expression_type: Some(subscription.map_or("TAG", Subscription::expression_type)),
-            max_msg_bytes: None,
+            max_msg_bytes: settings.pull_bytes(),
             bname: Some(&self.queue.queue.broker_name),
         };
         let request = Command::request_with(request::PULL_MESSAGE, &header);
@@ -148,6 +157,23 @@ impl Pull<'_> {
         }
     }
 
+    fn long_poll<'a>(&'a self, addr: &'a str) -> LongPoll<'a> {
+        LongPoll {
+            addr,
+            topic: self.topic(),
+            hold: self.membership().settings.pull_hold,
+            indicator: self.indicator,
+        }
+    }
+
+    fn route_has(&self, wanted: impl Fn(&Route) -> bool) -> bool {
+        self.membership()
+            .core
+            .routes
+            .get(self.topic())
+            .is_some_and(|route| wanted(&route))
+    }
+
     /// If the server hangs, `has_other` says whether the present route has one to take its place.
     async fn call(
         &self,
@@ -155,24 +181,11 @@ impl Pull<'_> {
         request: Command,
         has_other: impl Fn(&Route) -> bool,
     ) -> Result<Pulled> {
-        let Membership {
-            core,
-            settings,
-            liveness,
-            ..
-        } = self.membership();
-        let poll = LongPoll {
-            addr,
-            topic: self.topic(),
-            hold: settings.pull_hold,
-            indicator: self.indicator,
-        };
-        let has_alternative = || {
-            core.routes
-                .get(self.topic())
-                .is_some_and(|route| has_other(&route))
-        };
-        let Some(answer) = liveness.call(poll, request, has_alternative).await? else {
+        let answer = self
+            .membership()
+            .liveness
+            .call(self.long_poll(addr), request, || self.route_has(&has_other));
+        let Some(answer) = answer.await? else {
             return Ok(Pulled::TryAgain);
         };
         let header = || {

@@ -12,9 +12,11 @@ use super::receipt::{Settler, is_transient};
 use super::taken::Taken;
 use crate::Delivery;
 use crate::consumer::handler::Handler;
+use crate::consumer::health::STALLED_AFTER;
 use crate::consumer::membership::Membership;
 use crate::consumer::outcome::Outcome;
 use crate::consumer::settings::MAX_INVISIBLE;
+use crate::consumer::status::ConsumerPart;
 use crate::error::Error;
 
 /// A call keeps its permit while it is settled, so that the consumer does not outrun its broker. After this time it frees it for the
@@ -70,13 +72,12 @@ async fn handle(
         .iter()
         .map(|message| Delivery::clone(message))
         .collect();
-    let Some(handled) = settler
-        .drained
-        .run_until_cancelled(handler.call(messages[0].queue(), deliveries))
-        .await
-    else {
+    let handled = tokio::select! {
+        biased;
         // The broker takes the messages back when this member leaves.
-        return;
+        () = settler.drained.cancelled() => return,
+        handled = handler.call(messages[0].queue(), deliveries) => handled,
+        () = report_stall(&settler.membership, &messages[0]) => unreachable!("it never returns"),
     };
     let outcomes = messages.iter().enumerate();
     let mut settling =
@@ -89,6 +90,23 @@ async fn handle(
     {
         drop(permit);
         settling.await;
+    }
+}
+
+async fn report_stall(membership: &Membership, message: &Delivery) {
+    tokio::time::sleep(STALLED_AFTER).await;
+    let queue = message.queue().clone();
+    let indicator = membership
+        .health
+        .indicator(ConsumerPart::Queue(queue.clone()));
+    let error = Error::Stalled {
+        queue,
+        offset: message.queue_offset(),
+        reason: "no handler has finished it".to_owned(),
+    };
+    loop {
+        indicator.fails(&error);
+        tokio::time::sleep(STALLED_AFTER).await;
     }
 }
 

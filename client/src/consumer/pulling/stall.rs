@@ -1,0 +1,66 @@
+//! Reports a queue whose oldest message stays with the application.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::queue::AssignedQueue;
+use crate::consumer::health::STALLED_AFTER;
+use crate::consumer::status::ConsumerPart;
+use crate::error::Error;
+
+/// If the message also keeps all later ones from the application, one such period is enough for a report.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_WHILE_STALLED: Duration = Duration::from_millis(250);
+
+/// Never returns.
+pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
+    let oldest = || queue.has_handed_out().then(|| queue.committable());
+    loop {
+        let Some(offset) = oldest() else {
+            sleep(CHECK_EVERY).await;
+            continue;
+        };
+        let since = Instant::now();
+        let mut problem = None;
+        loop {
+            sleep(if problem.is_some() {
+                CHECK_WHILE_STALLED
+            } else {
+                CHECK_EVERY
+            })
+            .await;
+            if oldest() != Some(offset) {
+                break;
+            }
+            if since.elapsed() >= STALLED_AFTER || is_blocked(queue) {
+                let reason = match is_polled {
+                    true => "the application has neither acknowledged nor committed it",
+                    false => "no handler has finished it",
+                };
+                let name = (*queue.queue).clone();
+                let indicator = problem.get_or_insert_with(|| {
+                    queue
+                        .membership
+                        .health
+                        .indicator(ConsumerPart::Queue(name.clone()))
+                });
+                indicator.fails(&Error::Stalled {
+                    queue: name,
+                    offset,
+                    reason: reason.to_owned(),
+                });
+            }
+        }
+    }
+}
+
+/// Whether the queue has nothing to hand out, and no room for more.
+fn is_blocked(queue: &AssignedQueue) -> bool {
+    let membership = &queue.membership;
+    queue.read(|messages| {
+        let is_full = messages.is_full(&membership.settings.limits)
+            || messages.bytes() >= membership.budget.free();
+        messages.waiting() == 0 && is_full
+    })
+}
