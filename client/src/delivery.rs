@@ -10,24 +10,29 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::properties::{Properties, name};
 use minimq_protocol::{name as names, sys_flag};
 
-use crate::consumer::Failure;
+use crate::failure_notes::Failure;
 use crate::settings::Settings;
 
 /// A received message. Cheap to clone: clones share the memory.
 #[derive(Clone)]
 pub struct Delivery {
+    shared: Arc<Shared>,
+    /// How often the message has failed without being sent back to the broker.
+    pub(crate) local_retries: i32,
+    local_error: Option<Arc<str>>,
+}
+
+/// In one allocation, because a consumer clones every message that it hands out.
+struct Shared {
     view: MessageView,
     body: Bytes,
     topic: Arc<str>,
     queue: Arc<MessageQueue>,
     min_offset: i64,
     max_offset: i64,
-    /// How often the message has failed without being sent back to the broker.
-    pub(crate) local_retries: i32,
-    local_error: Option<Arc<str>>,
-    pub(crate) failure: Arc<Failure>,
+    failure: Failure,
     /// `None` if no consumer has fetched it.
-    pub(crate) recipient: Option<Arc<Recipient>>,
+    recipient: Option<Arc<Recipient>>,
 }
 
 /// The consumer of a message, as its span names it.
@@ -97,61 +102,75 @@ impl Delivery {
             Some(queue) => queue.clone(),
             None => Arc::new(MessageQueue::new(view.topic(), "", view.queue_id())),
         };
-        Self {
+        let shared = Shared {
             view,
             body,
             topic,
             queue,
             min_offset,
             max_offset,
+            failure: Failure::default(),
+            recipient: None,
+        };
+        Self {
+            shared: Arc::new(shared),
             local_retries: 0,
             local_error: None,
-            failure: Arc::default(),
-            recipient: None,
         }
     }
 
     pub(crate) fn has_clone(&self) -> bool {
-        Arc::strong_count(&self.failure) > 1
+        Arc::strong_count(&self.shared) > 1
     }
 
     pub(crate) fn for_recipient(mut self, recipient: &Arc<Recipient>) -> Self {
-        self.recipient = Some(recipient.clone());
+        let shared = Arc::get_mut(&mut self.shared).expect("a new delivery has no clone");
+        shared.recipient = Some(recipient.clone());
         self
+    }
+
+    #[cfg(feature = "opentelemetry")]
+    pub(crate) fn recipient(&self) -> Option<&Recipient> {
+        self.shared.recipient.as_deref()
+    }
+
+    pub(crate) fn failure(&self) -> &Failure {
+        &self.shared.failure
     }
 
     /// The topic to which the message was sent. This is also true if it was delivered again from the group's retry
     /// topic.
     pub fn topic(&self) -> &str {
-        &self.topic
+        &self.shared.topic
     }
 
     /// The body, decompressed.
     pub fn body(&self) -> &Bytes {
-        &self.body
+        &self.shared.body
     }
 
     /// The unique key that the producer assigned, or the offset message id if there is none.
     pub fn id(&self) -> String {
-        match self.view.unique_key() {
+        match self.shared.view.unique_key() {
             Some(key) => key.to_owned(),
-            None => self.view.message_id().to_string(),
+            None => self.shared.view.message_id().to_string(),
         }
     }
 
     /// The offset message id, which the broker assigned to this copy.
     pub fn offset_id(&self) -> String {
-        self.view.message_id().to_string()
+        self.shared.view.message_id().to_string()
     }
 
     /// The tag.
     pub fn tag(&self) -> Option<&str> {
-        self.view.tags()
+        self.shared.view.tags()
     }
 
     /// The index keys.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
-        self.view
+        self.shared
+            .view
             .keys()
             .unwrap_or_default()
             .split(' ')
@@ -160,22 +179,22 @@ impl Delivery {
 
     /// The value of a property, which may be a reserved one.
     pub fn property(&self, name: &str) -> Option<&str> {
-        self.view.properties().get(name)
+        self.shared.view.properties().get(name)
     }
 
     /// All properties.
     pub fn properties(&self) -> Properties<'_> {
-        self.view.properties()
+        self.shared.view.properties()
     }
 
     /// The queue from which it was pulled. If the message is delivered again, this is a queue of the retry topic.
     pub fn queue(&self) -> &MessageQueue {
-        &self.queue
+        &self.shared.queue
     }
 
     /// Position in the queue.
     pub fn queue_offset(&self) -> i64 {
-        self.view.queue_offset()
+        self.shared.view.queue_offset()
     }
 
     /// The [message group](crate::Producer::send_in_group), if it has one.
@@ -191,7 +210,8 @@ impl Delivery {
 
     /// The number of failed deliveries.
     pub fn attempts(&self) -> i32 {
-        self.view
+        self.shared
+            .view
             .reconsume_times()
             .saturating_add(self.local_retries)
     }
@@ -205,7 +225,7 @@ impl Delivery {
     /// Counts a failure after which this process delivers it again.
     pub(crate) fn failed_here(&mut self) {
         self.local_retries += 1;
-        if let Some(text) = self.failure.text() {
+        if let Some(text) = self.shared.failure.text() {
             self.local_error = Some(minimq_protocol::header::error_text(&text).into());
         }
     }
@@ -213,59 +233,59 @@ impl Delivery {
     /// The text that a retry or a dead letter gets, unless it keeps the one that it has.
     pub(crate) fn new_error(&self) -> Option<String> {
         let earlier = || self.local_error.as_deref().map(str::to_owned);
-        self.failure.text().or_else(earlier)
+        self.shared.failure.text().or_else(earlier)
     }
 
     /// Says why the handler rejects this message, or has it delivered again. A handler that returns an error need not.
     pub fn explain(&self, why: impl std::fmt::Display) {
-        self.failure.set(why);
+        self.shared.failure.set(why);
     }
 
     /// When the producer created it, ms since 1970.
     pub fn born_ms(&self) -> i64 {
-        self.view.born_timestamp()
+        self.shared.view.born_timestamp()
     }
 
     /// When the broker stored it, ms since 1970.
     pub fn stored_ms(&self) -> i64 {
-        self.view.store_timestamp()
+        self.shared.view.store_timestamp()
     }
 
     /// The producer's address.
     pub fn born_host(&self) -> SocketAddr {
-        self.view.born_host()
+        self.shared.view.born_host()
     }
 
     /// The application's flag.
     pub fn flag(&self) -> i32 {
-        self.view.flag()
+        self.shared.view.flag()
     }
 
     /// The first offset of the queue at the time of the pull.
     pub fn queue_min_offset(&self) -> i64 {
-        self.min_offset
+        self.shared.min_offset
     }
 
     /// The offset after the last message of the queue at the time of the pull.
     pub fn queue_max_offset(&self) -> i64 {
-        self.max_offset
+        self.shared.max_offset
     }
 
     /// The record as the broker stored it.
     pub fn record(&self) -> &MessageView {
-        &self.view
+        &self.shared.view
     }
 }
 
 impl std::fmt::Debug for Delivery {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Delivery")
-            .field("topic", &self.topic)
+            .field("topic", &self.shared.topic)
             .field("id", &self.id())
-            .field("queue", &self.queue.to_string())
+            .field("queue", &self.shared.queue.to_string())
             .field("queue_offset", &self.queue_offset())
             .field("attempts", &self.attempts())
-            .field("body_len", &self.body.len())
+            .field("body_len", &self.shared.body.len())
             .finish_non_exhaustive()
     }
 }

@@ -34,7 +34,7 @@ impl Delivery {
                     std::any::type_name::<T>()
                 )
                 .into();
-                self.failure.cannot_decode(reason.clone());
+                self.failure().cannot_decode(reason.clone());
                 Error::Undecodable { reason }
             },
         )

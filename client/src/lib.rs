@@ -91,6 +91,7 @@ mod error;
 mod error_kind;
 #[cfg(doc)]
 pub mod examples;
+mod failure_notes;
 mod fan_out;
 mod features;
 mod figures;

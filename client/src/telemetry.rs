@@ -83,7 +83,7 @@ fn new_span(message: &Delivery, batch: &[Delivery]) -> Span {
     // A batch of retries may have several topics.
     let topic =
         Some(message.topic()).filter(|topic| batch.iter().all(|other| other.topic() == *topic));
-    let recipient = message.recipient.as_deref();
+    let recipient = message.recipient();
     let broker = message.record().store_host();
     tracing::info_span!(
         parent: None,

@@ -43,15 +43,14 @@ impl Budget {
     /// Waits until some of the budget is free, and then counts these bytes.
     pub(super) async fn reserve(self: &Arc<Self>, bytes: usize) -> Charge {
         let _turn = self.turn.lock().await;
-        self.wait_until(|| self.free() > 0).await;
+        self.wait_for_room().await;
         self.charge(bytes)
     }
 
-    /// Checks the condition each time that bytes are freed.
-    pub(super) async fn wait_until(&self, condition: impl Fn() -> bool) {
+    pub(super) async fn wait_for_room(&self) {
         loop {
             let freed = self.freed.notified();
-            if condition() {
+            if self.free() > 0 {
                 return;
             }
             freed.await;
@@ -74,8 +73,7 @@ impl Charge {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes >= before {
             self.budget.used.fetch_add(bytes - before, SeqCst);
-        } else {
-            self.budget.used.fetch_sub(before - bytes, SeqCst);
+        } else if self.budget.used.fetch_sub(before - bytes, SeqCst) >= self.budget.limit {
             self.budget.freed.notify_waiters();
         }
     }

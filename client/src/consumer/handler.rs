@@ -57,7 +57,7 @@ impl Handler {
             .expect("the semaphore is never closed")
     }
 
-    pub(super) async fn call(&self, queue: &MessageQueue, deliveries: Vec<Delivery>) -> Handled {
+    pub(super) async fn call(&self, queue: &MessageQueue, deliveries: &[Delivery]) -> Handled {
         let Membership {
             group,
             settings,
@@ -65,19 +65,25 @@ impl Handler {
             ..
         } = &*self.membership;
         let begun = Instant::now();
-        let failures = Vec::from_iter(deliveries.iter().map(|delivery| delivery.failure.clone()));
-        let watched = Watched::begin(&self.membership, queue, &deliveries);
+        let watched = Watched::begin(&self.membership, queue, deliveries);
         let retry = |why: String| {
-            failures.iter().for_each(|failure| failure.set(&why));
+            deliveries
+                .iter()
+                .for_each(|delivery| delivery.explain(&why));
             Outcomes::All(if settings.is_ordered {
                 Outcome::retry_after(settings.suspend)
             } else {
                 Outcome::Retry
             })
         };
-        let (outcomes, end) = match self.run(deliveries).instrument(watched.span()).await {
+        let (outcomes, end) = match self
+            .run(deliveries.to_vec())
+            .instrument(watched.span())
+            .await
+        {
             Ok(Some(outcomes)) => {
-                let is_done = (0..failures.len()).all(|index| outcomes.of(index) == Outcome::Done);
+                let is_done =
+                    (0..deliveries.len()).all(|index| outcomes.of(index) == Outcome::Done);
                 (
                     outcomes,
                     if is_done {

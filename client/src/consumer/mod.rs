@@ -26,7 +26,6 @@ mod status;
 mod stream;
 mod watched;
 
-pub(crate) use failure::Failure;
 pub use outcome::{OrderedOutcome, Outcome, Outcomes};
 pub use polled::{PullConsumer, PullConsumerBuilder};
 pub use push::{PushConsumer, PushConsumerBuilder};

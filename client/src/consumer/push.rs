@@ -112,9 +112,9 @@ impl PushConsumerBuilder {
     {
         self.start(Box::new(move |mut deliveries| {
             let delivery = deliveries.swap_remove(0);
-            let failures = [delivery.failure.clone()];
+            let kept = [delivery.clone()];
             let handling = handler(delivery);
-            Box::pin(async move { outcomes(&failures, handling.await) })
+            Box::pin(async move { outcomes(&kept, handling.await) })
         }))
         .await
     }
@@ -136,10 +136,9 @@ impl PushConsumerBuilder {
     {
         self.plan.settings.handler_batch = batch;
         self.start(Box::new(move |deliveries| {
-            let failures =
-                Vec::from_iter(deliveries.iter().map(|delivery| delivery.failure.clone()));
+            let kept = deliveries.clone();
             let handling = handler(deliveries);
-            Box::pin(async move { outcomes(&failures, handling.await) })
+            Box::pin(async move { outcomes(&kept, handling.await) })
         }))
         .await
     }
@@ -168,10 +167,10 @@ impl PushConsumerBuilder {
         let pause = self.plan.settings.suspend;
         self.start(Box::new(move |mut deliveries| {
             let delivery = deliveries.swap_remove(0);
-            let failure = delivery.failure.clone();
+            let kept = delivery.clone();
             let handling = handler(delivery);
             Box::pin(async move {
-                ordered_outcome(failure, handling.await)
+                ordered_outcome(kept, handling.await)
                     .into_outcome(pause)
                     .into()
             })

@@ -29,7 +29,7 @@ impl<'a> Watched<'a> {
         queue: &'a MessageQueue,
         deliveries: &[Delivery],
     ) -> Self {
-        deliveries.iter().for_each(|one| one.failure.clear());
+        deliveries.iter().for_each(|one| one.failure().clear());
         if membership.settings.hooks.is_empty() {
             return Self(None);
         }

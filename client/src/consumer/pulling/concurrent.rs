@@ -122,7 +122,7 @@ async fn consume(
         outcomes,
         end,
         took,
-    } = handler.call(&queue.queue, batch.clone()).await;
+    } = handler.call(&queue.queue, &batch).await;
     if end == HandlerEnd::Done {
         return Consumed { batch, took };
     }

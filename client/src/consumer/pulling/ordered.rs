@@ -41,7 +41,9 @@ pub(super) async fn work(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
         };
         let offset = delivery.queue_offset();
         queue.last_consume_ms.store(now_ms(), Ordering::Relaxed);
-        let handled = handler.call(&queue.queue, vec![delivery.clone()]).await;
+        let handled = handler
+            .call(&queue.queue, std::slice::from_ref(&delivery))
+            .await;
         drop(permit);
         let outcome = handled.outcomes.of(0);
         match outcome {

@@ -58,7 +58,7 @@ pub(in crate::consumer) struct AssignedQueue {
     pub(super) last_commit: tokio::sync::Mutex<LastCommit>,
     /// Notified when there are messages to consume.
     pub(super) arrived: Notify,
-    /// Notified when the application has finished or returned messages.
+    /// Notified when there may be room for a pull, or a drain may be complete.
     pub(super) freed: Notify,
     /// Once this is cancelled, nothing is pulled or handed out.
     pub(super) draining: CancellationToken,
@@ -192,7 +192,12 @@ impl AssignedQueue {
                     .into_iter()
                     .for_each(|offset| state.messages.finish(offset));
                 state.charge.set(state.messages.bytes());
-                self.freed.notify_one();
+                let is_all_finished = state.messages.len() == state.messages.waiting();
+                if !state.messages.is_full(&self.membership.settings.limits)
+                    || is_all_finished && self.draining.is_cancelled()
+                {
+                    self.freed.notify_one();
+                }
             }
             Phase::Closed { has_reported_loss } if !*has_reported_loss => {
                 if let Some(last) = offsets.into_iter().max() {

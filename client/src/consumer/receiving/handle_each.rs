@@ -35,7 +35,7 @@ pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Han
     let mut suspended = suspended.subscribe();
     loop {
         drop(handler.permit().await);
-        budget.wait_until(|| budget.free() > 0).await;
+        budget.wait_for_room().await;
         _ = suspended.wait_for(|is_suspended| !is_suspended).await;
         let max = (handler.permits.available_permits().max(1) * settings.handler_batch)
             .min(settings.pull_batch() as usize);
@@ -68,7 +68,7 @@ async fn handle(
     messages: Vec<Taken>,
     permit: OwnedSemaphorePermit,
 ) {
-    let deliveries = messages
+    let deliveries: Vec<_> = messages
         .iter()
         .map(|message| Delivery::clone(message))
         .collect();
@@ -76,7 +76,7 @@ async fn handle(
         biased;
         // The broker takes the messages back when this member leaves.
         () = settler.drained.cancelled() => return,
-        handled = handler.call(messages[0].queue(), deliveries) => handled,
+        handled = handler.call(messages[0].queue(), &deliveries) => handled,
         () = report_stall(&settler.membership, &messages[0]) => unreachable!("it never returns"),
     };
     let outcomes = messages.iter().enumerate();
