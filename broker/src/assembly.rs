@@ -169,6 +169,13 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         timers: Timers::default(),
         waits: Waits::default(),
     });
+    let dedup = Arc::new(Dedup::new(
+        clock.clone(),
+        store.clone(),
+        log.clone(),
+        slaves.clone(),
+        waiting.clone(),
+    ));
     let transactions = Arc::new(Transactions {
         config: config.clone(),
         identity: identity.clone(),
@@ -182,18 +189,12 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         catalog: catalog.clone(),
         waiting: waiting.clone(),
         producers,
+        repeats: dedup.clone(),
         unasked: Default::default(),
         stopping: stopping.clone(),
     });
-    let dedup = Dedup::new(
-        clock.clone(),
-        store.clone(),
-        log.clone(),
-        slaves.clone(),
-        waiting.clone(),
-    );
     let sends = Arc::new(Sends {
-        dedup: Arc::new(dedup),
+        dedup,
         identity: identity.clone(),
         clock: clock.clone(),
         store: store.clone(),

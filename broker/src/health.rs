@@ -42,7 +42,6 @@ impl Broker {
         let reason = self.log.trouble().or(timers).or(rival).or(unreadable);
         reason
             .or_else(|| self.access.as_ref()?.trouble())
-            .or_else(|| self.sends.dedup.trouble())
             .or_else(|| minimq_common::tls::trouble(&*self.config.to_arc()))
             .or_else(|| {
                 self.registration

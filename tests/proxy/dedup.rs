@@ -36,7 +36,8 @@ async fn a_repeat_reaches_the_set_of_the_first_copy_through_any_proxy_or_no_set_
         }
     }
     let half = with(message("T", "half"), |system| system.message_type = 4);
-    assert_eq!(
+    // The first may still be rolled back, so the second is a transaction of its own.
+    assert_ne!(
         sdk.send(half.clone()).await.transaction_id,
         other.send(half).await.transaction_id
     );

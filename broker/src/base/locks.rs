@@ -24,12 +24,12 @@ pub(crate) mod rank {
     pub(crate) const RECENT_LETTERS: u8 = 2;
     /// Timers are being delivered.
     pub(crate) const SCHEDULE: u8 = 3;
-    /// Sends to topics with `dedup.window` are being stored. No thread needs both this and the journal.
-    pub(crate) const DEDUP: u8 = JOURNAL;
     /// The right to change the tables.
     pub(crate) const JOURNAL: u8 = 4;
     /// A file of `config/` is being written from a table.
     pub(crate) const FILE: u8 = 5;
+    /// The windows of topics with `dedup.window`. No thread needs both this and a file.
+    pub(crate) const DEDUP: u8 = FILE;
     /// The in-sync set, which decides what the store shows.
     pub(crate) const SLAVES: u8 = 6;
     /// What a batch of dispatched messages concerns.

@@ -9,19 +9,19 @@ use std::ops::Range;
 use minimq_protocol::code::response;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::{AppendError, AppendMessage, AppendOutcome, Appended, RoomTicket};
-use tokio::time::{timeout, timeout_at};
+use tokio::time::timeout;
 
 use crate::base::{Refusal, may_block};
 use crate::log::records::{ROOM_WAIT, wait_for_room};
 
+use super::Dedup;
 use super::first_copy::FirstCopy;
 use super::identity::Identity;
 use super::window::{Entry, Window};
 use super::windows::Windows;
-use super::{Dedup, window_ms};
 
 /// The most messages with one hash that a send is compared with. A client can make many bodies with one checksum.
-const MOST_COMPARED: usize = 16;
+pub(super) const MOST_COMPARED: usize = 16;
 
 /// Why a message was not appended.
 #[derive(Clone, Debug)]
@@ -69,7 +69,8 @@ struct Appending<'a, 'm> {
 }
 
 impl Dedup {
-    /// Gives each message an outcome. `windows_ms` has the window of each message's topic.
+    /// Gives each message an outcome. `windows_ms` has the window of each message's topic. A send whose window is loading is
+    /// refused at once, so that it holds up no other: see [`Dedup::wait_for_window`].
     pub(crate) async fn append(
         &self,
         messages: &[AppendMessage<'_>],
@@ -83,9 +84,7 @@ impl Dedup {
             outcomes,
             skipped: Skipped::new(),
         };
-        let mut deadline = None;
         while appending.outcomes.len() < messages.len() {
-            let rebuilt = self.rebuild.done.notified();
             match appending.step() {
                 Ok(()) => {}
                 Err(Obstacle::Matches(matches)) => may_block(|| appending.compare(matches)),
@@ -94,10 +93,7 @@ impl Dedup {
                         continue;
                     }
                     self.rebuild.wanted.notify_one();
-                    let deadline = *deadline.get_or_insert_with(|| self.rebuild.deadline());
-                    if timeout_at(deadline, rebuilt).await.is_err() {
-                        appending.refuse_incomplete();
-                    }
+                    appending.refuse_incomplete();
                 }
                 Err(Obstacle::NoRoom(ticket)) => {
                     if timeout(ROOM_WAIT, wait_for_room(&self.store, ticket))
@@ -156,7 +152,7 @@ impl Dedup {
     }
 
     /// A topic's window, if it has all messages that this master found in its log.
-    fn complete<'w>(&self, windows: &'w Windows, topic: &str) -> Option<&'w Window> {
+    pub(super) fn complete<'w>(&self, windows: &'w Windows, topic: &str) -> Option<&'w Window> {
         let has_caught_up = windows.noted_below >= self.slaves.end_at_start();
         windows
             .get(topic)
@@ -274,11 +270,18 @@ impl Appending<'_, '_> {
             candidate.compared_below = candidate.compared_below.max(at + 1);
             match self
                 .dedup
-                .compare(&self.messages[index], candidate.window_ms, at)
+                .compare(candidate.identity, candidate.window_ms, at)
             {
-                Ok(skip) => self.skipped.extend(skip.map(|skip| (index, skip))),
-                // Each of the others could take as long to fail.
-                Err(refusal) => return self.refuse(&refusal, |candidate| candidate.is_some()),
+                Ok(first) => self
+                    .skipped
+                    .extend(first.map(|first| (index, Skip::Repeat(first)))),
+                // Each of the topic's others could take as long to fail.
+                Err(refusal) => {
+                    let topic = candidate.identity.topic;
+                    return self.refuse(&refusal, |other| {
+                        other.is_some_and(|other| other.identity.topic == topic)
+                    });
+                }
             }
         }
     }
@@ -339,8 +342,7 @@ impl Appending<'_, '_> {
         else {
             return false;
         };
-        let topics = &self.dedup.log.tables().topics;
-        let is_removed = topics.read_extras(topic, window_ms).flatten().is_none();
+        let is_removed = self.dedup.window_ms_of(topic).is_none();
         if is_removed {
             for candidate in &mut self.candidates {
                 candidate.take_if(|candidate| candidate.identity.topic == topic);
@@ -351,9 +353,7 @@ impl Appending<'_, '_> {
 
     fn refuse_incomplete(&mut self) {
         let dedup = self.dedup;
-        let why = dedup.trouble().unwrap_or_else(|| {
-            "The broker is reading the topic's recent messages, to recognise repeats (dedup.window): try again".to_owned()
-        });
+        let why = "The broker is reading the topic's recent messages, to recognise repeats (dedup.window): try again";
         let windows = dedup.windows.lock();
         self.refuse(
             &Refusal::unavailable(RefusalKind::ReadingLog, why),

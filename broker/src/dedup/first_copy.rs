@@ -1,23 +1,24 @@
 //! Decides by a stored record whether a send is a repeat. Only a record that consumers get, or have got, makes it one.
 
-use minimq_protocol::code::response;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::message_id::OffsetId;
-use minimq_protocol::name::TIMER_TOPIC;
+use minimq_protocol::name::{TIMER_TOPIC, TRANS_HALF_TOPIC};
 use minimq_protocol::properties::{Properties, name as property};
+use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::timer::{RecallHandle, stored_due_ms};
-use minimq_store::{AppendMessage, AppendResult, PhysicalOffset, QueueOffset, ReadError};
+use minimq_store::{AppendMessage, AppendResult, PhysicalOffset, QueueOffset};
 
 use crate::base::Refusal;
 use crate::log::records::message_at;
-use crate::transaction::{is_rolled_back, real_queue};
+use crate::transaction::real_queue;
 
-use super::identity::{Identity, WAITING_TOPICS, as_appended};
-use super::{Dedup, Skip};
+use super::Dedup;
+use super::identity::{Identity, WAITING_TOPICS, as_appended, is_commit};
 
 /// What the first send of a message was answered with.
 #[derive(Clone, Debug)]
 pub(crate) struct FirstCopy {
+    /// The answer waits until this is durable.
     pub(crate) place: AppendResult,
     /// It names the master that stored it, which may have been another one.
     pub(crate) id: OffsetId,
@@ -49,67 +50,77 @@ impl Dedup {
         }
     }
 
-    /// Why the record at `at` keeps a message from being stored, if it does. May wait for the disk and for the index.
+    /// The record at `at`, if it is the first copy of a message. May wait for the disk and for the index.
     pub(super) fn compare(
         &self,
-        message: &AppendMessage<'_>,
+        identity: Identity<'_>,
         window_ms: i64,
         at: i64,
-    ) -> Result<Option<Skip>, Refusal> {
-        if at < self.store.log().min_offset().get() {
-            return Ok(None);
-        }
-        let record = message_at(&self.store, at).map_err(ReadError::into_store_error)?;
-        let (Some(record), Some(identity)) = (record, Identity::of(message)) else {
+    ) -> Result<Option<FirstCopy>, Refusal> {
+        let Some(record) = self.same_message_at(identity, at) else {
             return Ok(None);
         };
+        if !self.counts(&record, window_ms) || self.is_taken_back(&record, identity)? {
+            return Ok(None);
+        }
         let first = as_appended(&record);
-        // Read before the outcome is, so that a rollback in between does not pass for a commit.
-        let is_open = identity.is_half && !self.has_ended(&record);
-        if Identity::of(&first) != Some(identity)
-            || self.clock.now_ms() - record.store_timestamp() > window_ms
-            || self.store.is_deleted(identity.topic, PhysicalOffset(at))
-            || self.log.is_purged(&record)
-            || self.is_taken_back(&record, identity)?
-        {
-            return Ok(None);
+        if !is_commit(&first) {
+            return Ok(Some(self.first_copy(&first, place_of(&record))));
         }
-        if is_open && !is_same_transaction(&first, message) {
-            let why = "another transaction with the DEDUP_ID or the key of this message is open: send it again when that one has ended";
-            return Ok(Some(Skip::Refused(Refusal::new(
-                response::ILLEGAL_OPERATION,
-                why,
-            ))));
-        }
-        let place = AppendResult {
-            physical_offset: PhysicalOffset(at),
-            queue_offset: QueueOffset(record.queue_offset()),
-            size: record.size() as i32,
-            store_timestamp: record.store_timestamp(),
-        };
-        Ok(Some(Skip::Repeat(self.first_copy(&first, place))))
+        // The sender needs the offsets of a half message, but it is the commit that has to be durable.
+        let half = self.record_at(record.prepared_transaction_offset());
+        Ok(half
+            .filter(|half| half.topic() == TRANS_HALF_TOPIC)
+            .map(|half| FirstCopy {
+                place: AppendResult {
+                    queue_offset: QueueOffset(half.queue_offset()),
+                    ..place_of(&record)
+                },
+                ..self.first_copy(&as_appended(&half), place_of(&half))
+            }))
     }
 
-    fn has_ended(&self, half: &MessageView) -> bool {
-        self.log.tables().ended.contains(half.queue_offset())
+    /// The record at `at`, if it has this identity and its topic has not been deleted since.
+    pub(super) fn same_message_at(&self, identity: Identity<'_>, at: i64) -> Option<MessageView> {
+        self.record_at(at).filter(|record| {
+            Identity::of(&as_appended(record)) == Some(identity)
+                && !self.store.is_deleted(identity.topic, PhysicalOffset(at))
+        })
     }
 
-    /// Whether a message was rolled back or recalled.
+    /// A record that cannot be read proves nothing, and consumers may not get it either.
+    fn record_at(&self, at: i64) -> Option<MessageView> {
+        if at < self.store.log().min_offset().get() {
+            return None;
+        }
+        message_at(&self.store, at).ok()?
+    }
+
+    /// Whether a record can be a first copy. A half message cannot: its rollback may be on the way.
+    pub(super) fn counts(&self, record: &MessageView, window_ms: i64) -> bool {
+        record.topic() != TRANS_HALF_TOPIC
+            && self.clock.now_ms() - record.store_timestamp() <= window_ms
+            && !self.log.is_purged(record)
+    }
+
+    /// Whether a message was recalled, or may have been.
     fn is_taken_back(&self, record: &MessageView, identity: Identity<'_>) -> Result<bool, Refusal> {
-        if identity.is_half && self.has_ended(record) {
-            // Without the index the outcome is unknown, and a double is better than a loss.
-            return Ok(self.store.indexer().is_none()
-                || is_rolled_back(&self.store, record.queue_offset(), self.log.end())?);
+        if record.topic() != TIMER_TOPIC {
+            return Ok(false);
         }
-        Ok(record.topic() == TIMER_TOPIC && self.waiting.is_recalled(record, identity.topic)?)
+        match self.waiting.is_recalled(record, identity.topic) {
+            // The slaves or the index lag, so the producer's next attempt can be judged.
+            Err(refusal) if refusal.kind == Some(RefusalKind::TooFewInSync) => Err(refusal),
+            recalled => Ok(recalled.unwrap_or(true)),
+        }
     }
 }
 
-/// Two transactions cannot share a half message, since the rollback of one would swallow the commit of the other.
-fn is_same_transaction(first: &AppendMessage<'_>, second: &AppendMessage<'_>) -> bool {
-    let first = Properties::from_bytes(first.properties);
-    let second = Properties::from_bytes(second.properties);
-    [property::UNIQ_KEY, property::PGROUP]
-        .iter()
-        .all(|name| first.get(name) == second.get(name))
+fn place_of(record: &MessageView) -> AppendResult {
+    AppendResult {
+        physical_offset: PhysicalOffset(record.physical_offset()),
+        queue_offset: QueueOffset(record.queue_offset()),
+        size: record.size() as i32,
+        store_timestamp: record.store_timestamp(),
+    }
 }

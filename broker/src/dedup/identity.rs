@@ -1,5 +1,6 @@
 //! When two messages are the same. A send and the record that is stored for it have the same identity.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
 
 use minimq_protocol::batch;
@@ -9,14 +10,40 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
 use minimq_protocol::properties::{Properties, name as property};
 use minimq_protocol::sys_flag::message::{TRANSACTION_COMMIT, TRANSACTION_NONE, transaction};
+use minimq_protocol::timer;
 use minimq_store::AppendMessage;
 
 use crate::log::records::copy_of;
+use crate::transaction::BEGUN_MS;
 
 /// The property that tells apart the messages of a batch that has one id for all of them.
 pub(crate) const BATCH_INDEX: &str = "DEDUP_BATCH_INDEX";
 /// A message in one of these counts for the topic that it waits for.
 pub(super) const WAITING_TOPICS: [&str; 3] = [SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC];
+/// These, and the marks of a timer, tell how a message has travelled. They can differ between two attempts of one send.
+const TRANSPORT_PROPERTIES: [&str; 8] = [
+    property::WAIT,
+    property::CLUSTER,
+    property::REAL_TOPIC,
+    property::REAL_QID,
+    property::TRANSACTION_CHECK_TIMES,
+    property::TRAN_PREPARED_QUEUE_OFFSET,
+    BEGUN_MS,
+    SDK_BORN_TIMESTAMP,
+];
+/// The proxy stores the time of an SDK's attempt under this name.
+const SDK_BORN_TIMESTAMP: &str = "BORN_TIMESTAMP";
+
+/// Whether a received message that is sent on can be a repeat. Without one of these, a consumer that postpones a message twice
+/// may send the same bytes twice.
+pub(crate) fn can_judge_received(sent: Properties<'_>) -> bool {
+    sent.get(DEDUP_ID).is_some() || sent.get(property::CONSUME_START_TIME).is_some()
+}
+
+/// Whether a record is the message that a commit has stored.
+pub(super) fn is_commit(message: &AppendMessage<'_>) -> bool {
+    message.prepared_transaction_offset > 0 && transaction(message.sys_flag) == TRANSACTION_COMMIT
+}
 
 /// Whether any message of a batch takes its id from the `shared` properties.
 pub(crate) fn needs_batch_index(shared: Properties<'_>, body: &[u8]) -> bool {
@@ -30,15 +57,47 @@ pub(crate) fn needs_batch_index(shared: Properties<'_>, body: &[u8]) -> bool {
             && batch::records(body).map_while(Result::ok).any(lacks_own_id)
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Identity<'m> {
     pub(super) topic: &'m str,
-    /// A half message may never be delivered, and its sender needs the offsets of a half message.
-    pub(super) is_half: bool,
+    /// A half message, or the message of its commit. It repeats no other kind, since its sender needs the offsets of a half message.
+    pub(super) is_transactional: bool,
     id: &'m [u8],
     batch_index: &'m [u8],
-    /// `None` with a `DEDUP_ID`. A unique key is not enough: Java keeps it when a message object gets another body.
-    body: Option<&'m [u8]>,
+    /// `None` with a `DEDUP_ID`. A unique key is not enough: Java keeps it when a message object is changed and sent again.
+    content: Option<Content<'m>>,
+}
+
+/// What an application has put into a message.
+#[derive(Clone, Copy, Debug)]
+struct Content<'m> {
+    body: &'m [u8],
+    flag: i32,
+    /// Its own text, and that of its batch.
+    properties: [&'m [u8]; 2],
+}
+
+impl Content<'_> {
+    /// By name, since clients write them in the order of a hash table.
+    fn compared_properties(&self) -> BTreeMap<&[u8], &[u8]> {
+        let texts = self.properties.into_iter().map(Properties::from_bytes);
+        let mut properties: BTreeMap<_, _> = texts
+            .flat_map(|text| text.iter_bytes())
+            .filter(|(_, value)| !value.is_empty())
+            .collect();
+        for name in TRANSPORT_PROPERTIES.iter().chain(&timer::MARKS) {
+            properties.remove(name.as_bytes());
+        }
+        properties
+    }
+}
+
+impl PartialEq for Content<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.body == other.body
+            && self.flag == other.flag
+            && self.compared_properties() == other.compared_properties()
+    }
 }
 
 impl<'m> Identity<'m> {
@@ -47,7 +106,8 @@ impl<'m> Identity<'m> {
     pub(super) fn of(message: &AppendMessage<'m>) -> Option<Self> {
         let is_in_queue =
             [TRANSACTION_NONE, TRANSACTION_COMMIT].contains(&transaction(message.sys_flag));
-        if message.prepared_transaction_offset != 0 || message.reconsume_times > 0 || !is_in_queue {
+        let is_copy = message.prepared_transaction_offset != 0 && !is_commit(message);
+        if is_copy || message.reconsume_times > 0 || !is_in_queue {
             return None;
         }
         let mut unique_key = None;
@@ -77,17 +137,22 @@ impl<'m> Identity<'m> {
         };
         Some(Self {
             topic,
-            is_half: message.topic == TRANS_HALF_TOPIC,
+            is_transactional: message.topic == TRANS_HALF_TOPIC || is_commit(message),
             id: dedup_id.or(unique_key)?,
             batch_index: batch_index.unwrap_or_default(),
-            body: dedup_id.is_none().then_some(message.body),
+            content: dedup_id.is_none().then_some(Content {
+                body: message.body,
+                flag: message.flag,
+                properties: [message.properties, message.appended_properties],
+            }),
         })
     }
 
+    /// Leaves out the properties, which few messages with one key and body differ in.
     pub(super) fn hash(&self, hasher: &RandomState) -> u64 {
         let mut hasher = hasher.build_hasher();
         hasher.write(self.id);
-        hasher.write_i32(self.body.map_or(-1, body_crc));
+        hasher.write_i32(self.content.map_or(-1, |content| body_crc(content.body)));
         hasher.write(self.batch_index);
         hasher.write(self.topic.as_bytes());
         hasher.finish()

@@ -10,11 +10,14 @@
 //! | `window`, `windows` | the entries of one topic, and of all within the limit of memory |
 //! | `first_copy` | whether a stored record makes a send a repeat |
 //! | `append` | looks up, appends and notes messages in one step |
-//! | `rebuild`, `newest_first` | fill the windows from the log: on a slave, after a start, and for a new attribute |
+//! | `commits` | finds the transactions that have the same message |
+//! | `rebuild`, `load`, `newest_first` | fill the windows from the log: on a slave, after a start, and for a new attribute |
 
 mod append;
+mod commits;
 mod first_copy;
 mod identity;
+mod load;
 mod newest_first;
 mod rebuild;
 mod window;
@@ -34,7 +37,7 @@ use crate::state::attributes::{DEDUP_WINDOW, RESERVE_TIME};
 use crate::waiting::Waiting;
 
 pub(crate) use append::{Skip, Skipped};
-pub(crate) use identity::{BATCH_INDEX, needs_batch_index};
+pub(crate) use identity::{BATCH_INDEX, can_judge_received, needs_batch_index};
 
 /// Recognises repeated sends.
 pub(crate) struct Dedup {
@@ -88,6 +91,10 @@ impl Dedup {
             windows: Mutex::default(),
             rebuild: rebuild::Rebuild::default(),
         }
+    }
+
+    pub(crate) fn window_ms_of(&self, topic: &str) -> Option<i64> {
+        self.log.tables().topics.read_extras(topic, window_ms)?
     }
 
     pub(crate) fn figures(&self) -> Vec<WindowFigures> {

@@ -95,6 +95,10 @@ impl NewestFirst {
         Ok(chunk)
     }
 
+    pub(super) fn is_at_end(&self) -> bool {
+        self.heads.is_empty()
+    }
+
     /// Leaves the rest of a queue out of later chunks.
     pub(super) fn close(&mut self, index: usize) {
         self.cursors[index].is_closed = true;

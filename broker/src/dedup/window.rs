@@ -132,6 +132,10 @@ impl Window {
     }
 
     pub(super) fn finish_loading(&mut self) {
+        // The topic's own queues and those of waiting messages are read side by side.
+        if !self.entries.iter().is_sorted_by_key(|entry| entry.at) {
+            self.entries.make_contiguous().sort_by_key(|entry| entry.at);
+        }
         self.resize(self.capacity());
         self.is_loaded = true;
     }

@@ -9,7 +9,7 @@ const LEAST_CAPACITY: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Windows {
-    /// The loaded windows have the messages below this log offset.
+    /// The windows have the messages below this log offset, or are loading them.
     pub(super) noted_below: i64,
     by_topic: BTreeMap<String, Window>,
     by_capacity: BTreeSet<(usize, String)>,
@@ -41,10 +41,9 @@ impl Windows {
         self.slots * SLOT_BYTES
     }
 
-    /// Keeps a window of the given length for exactly these topics. One that was loaded only in part begins anew.
+    /// Keeps a window of the given length for exactly these topics.
     pub(super) fn set_topics(&mut self, lengths_ms: BTreeMap<String, i64>) {
-        let is_obsolete =
-            |topic: &str, window: &Window| !lengths_ms.contains_key(topic) || !window.is_loaded();
+        let is_obsolete = |topic: &str, _: &Window| !lengths_ms.contains_key(topic);
         for topic in self.topics_where(is_obsolete) {
             self.resize(&topic, |_| 0);
             self.by_topic.remove(&topic);
@@ -123,7 +122,7 @@ impl Windows {
         }
     }
 
-    fn topics_where(&self, holds: impl Fn(&str, &Window) -> bool) -> Vec<String> {
+    pub(super) fn topics_where(&self, holds: impl Fn(&str, &Window) -> bool) -> Vec<String> {
         let chosen = self.iter().filter(|(topic, window)| holds(topic, window));
         chosen.map(|(topic, _)| topic.to_owned()).collect()
     }

@@ -273,6 +273,11 @@ impl Planner<'_> {
         let cluster = (property::CLUSTER, self.sends.identity.cluster.as_str());
         let mut text = plan.header.properties.unwrap_or_default().as_bytes();
         let mut found = rewrite(text, &[cluster], scratch)?;
+        // Only a message that was received names a cluster.
+        if found.has_replaced {
+            plan.dedup_window_ms
+                .take_if(|_| !dedup::can_judge_received(Properties::from_bytes(text)));
+        }
         let mut without_priority = Vec::new();
         // A retry or a dead letter keeps its priority, and has the queues of its group.
         if let Some(priority) = found.priority

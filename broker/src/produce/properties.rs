@@ -28,6 +28,8 @@ pub(crate) struct Rewritten {
     /// It asks for a time.
     pub(crate) is_timed: bool,
     pub(crate) priority: Option<i32>,
+    /// It had one of the added properties already.
+    pub(crate) has_replaced: bool,
 }
 
 /// Appends the stored form of `text` to `buffer`. Pieces that are no property, or have no value, are left out, as in
@@ -46,6 +48,7 @@ pub(crate) fn rewrite(
     let mut asks = false;
     let mut is_timed = false;
     let mut priority = None;
+    let mut has_replaced = false;
     for end in memchr::memchr_iter(PAIR_SEPARATOR, text).chain([text.len()]) {
         let piece = text.get(start..end).unwrap_or_default();
         start = end + 1;
@@ -80,6 +83,8 @@ pub(crate) fn rewrite(
         if more.iter().all(|(added, _)| added.as_bytes() != name) {
             buffer.extend_from_slice(piece);
             buffer.push(PAIR_SEPARATOR);
+        } else {
+            has_replaced = true;
         }
     }
     for (name, value) in more.iter().filter(|(_, value)| !value.is_empty()) {
@@ -105,6 +110,7 @@ pub(crate) fn rewrite(
         asks,
         is_timed,
         priority,
+        has_replaced,
     })
 }
 

@@ -10,7 +10,7 @@ use minimq_protocol::header::{SDK_PASSED_ON, WATCH_RIGHTS};
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 
 use crate::base::Peer;
-use crate::requests::context::Session;
+use crate::requests::context::{Queued, Session, removes_messages};
 use crate::services::Broker;
 
 use super::clients::consumer_group_left;
@@ -30,6 +30,25 @@ impl BrokerService {
     /// Serves this broker.
     pub(crate) fn new(broker: Arc<Broker>) -> Self {
         Self { broker }
+    }
+
+    /// Serves each queued request after the sends before it. The sends after the last one stay collected.
+    async fn serve_queued(&self, session: &mut Session, answers: &mut Answers<'_>) {
+        let mut sends = std::mem::take(&mut session.sends.requests).into_iter();
+        let mut served = 0;
+        for queued in std::mem::take(&mut session.queued) {
+            if queued.sends_before > served {
+                session
+                    .sends
+                    .requests
+                    .extend(sends.by_ref().take(queued.sends_before - served));
+                served = queued.sends_before;
+                send::append_collected(&self.broker, session, answers).await;
+            }
+            answers.answers_to(queued.command.code);
+            self.request(session, queued.command, answers);
+        }
+        session.sends.requests.extend(sends);
     }
 }
 
@@ -56,6 +75,15 @@ impl Service for BrokerService {
         if command.serialize == minimq_protocol::SerializeType::Rocketmq {
             command.code = whole_code(command.code);
         }
+        if !session.sends.is_empty()
+            && (command.code == request::END_TRANSACTION || removes_messages(command.code))
+        {
+            let sends_before = session.sends.requests.len();
+            return session.queued.push(Queued {
+                sends_before,
+                command,
+            });
+        }
         let rights = match access::check(&self.broker, session.peer, &command) {
             Ok(rights) => rights,
             Err(refusal) => return answers.answer(command.id(), refusal.to_answer(command.id())),
@@ -70,17 +98,12 @@ impl Service for BrokerService {
     }
 
     async fn end_of_read(&self, session: &mut Session, answers: &mut Answers<'_>) {
-        if !session.sends.is_empty() {
-            let Session {
-                sends,
-                forwarded,
-                timer,
-                ..
-            } = session;
-            send::append_collected(&self.broker, sends, forwarded, timer, answers).await;
+        if !session.queued.is_empty() {
+            // Boxed, like the rare future below.
+            Box::pin(self.serve_queued(session, answers)).await;
         }
-        if !session.ends.is_empty() {
-            transactions::end_collected(&self.broker, &mut session.ends, answers);
+        if !session.sends.is_empty() {
+            send::append_collected(&self.broker, session, answers).await;
         }
         if !session.forwarded.is_empty() {
             // Boxed, because the task of every connection would otherwise have room for this rare future.
@@ -124,7 +147,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         }
         // Nobody answers an end that decides nothing, so it is not passed on.
         request::END_TRANSACTION if !transactions::decides(&command) => {
-            cx.session.ends.push(command)
+            transactions::end_transaction(cx.broker, &command, cx.answers)
         }
         request::UPDATE_CONSUMER_OFFSET
         | request::CONSUMER_SEND_MSG_BACK
@@ -196,7 +219,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => cx.slow_as(command, groups::get_all),
         request::DELETE_SUBSCRIPTIONGROUP => cx.slow(command, groups::delete),
         request::SEND_REPLY_MESSAGE | request::SEND_REPLY_MESSAGE_V2 => send::reply(cx, command),
-        request::END_TRANSACTION => cx.session.ends.push(command),
+        request::END_TRANSACTION => transactions::end_transaction(cx.broker, &command, cx.answers),
         request::RESUME_CHECK_HALF_MESSAGE => cx.slow(command, transactions::resume),
         request::QUERY_MESSAGE => cx.slow_as(command, query::by_key),
         request::VIEW_MESSAGE_BY_ID => cx.slow(command, query::view),

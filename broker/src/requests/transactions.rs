@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
 use minimq_protocol::header::{
     EndTransactionRequest, ResumeCheckHalfMessageRequest, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
     sdk_peer,
@@ -11,7 +10,6 @@ use minimq_protocol::header::{
 use minimq_remoting::Answers;
 
 use crate::base::{Refusal, spawn};
-use crate::requests::context::Ends;
 use crate::services::Broker;
 use crate::transaction::EndOutcome;
 
@@ -26,30 +24,27 @@ pub(crate) fn decides(command: &Command) -> bool {
     matches!(how, Some(TRANSACTION_COMMIT | TRANSACTION_ROLLBACK))
 }
 
-/// Executes and answers the collected requests. Blocks this thread if the log has to wait for its next file.
-pub(super) fn end_collected(broker: &Arc<Broker>, ends: &mut Ends, answers: &mut Answers<'_>) {
-    answers.answers_to(request::END_TRANSACTION);
-    for command in std::mem::take(&mut ends.commands) {
-        let id = command.id();
-        match end(broker, &command) {
-            // Not decided: there is nothing to do and nothing to answer.
-            Ok((EndOutcome::Undecided, _)) => {}
-            Ok((EndOutcome::Stored(change), answer)) => {
-                PendingResponse::after(change, answer).send(broker, id, answers)
-            }
-            Ok((EndOutcome::Repeated(repeated), answer)) => {
-                let responder = answers.later(id);
-                let broker = broker.clone();
-                spawn(async move {
-                    let checked = repeated
-                        .check(&broker.transactions, &broker.admin_permits)
-                        .await;
-                    responder
-                        .respond(checked.map_or_else(|refusal| refusal.to_answer(id), |()| answer));
-                });
-            }
-            Err(refusal) => answers.answer(id, refusal.to_answer(id)),
+/// Code 37. Blocks this thread if the log has to wait for its next file.
+pub(super) fn end_transaction(broker: &Arc<Broker>, command: &Command, answers: &mut Answers<'_>) {
+    let id = command.id();
+    match end(broker, command) {
+        // Not decided: there is nothing to do and nothing to answer.
+        Ok((EndOutcome::Undecided, _)) => {}
+        Ok((EndOutcome::Stored(change), answer)) => {
+            PendingResponse::after(change, answer).send(broker, id, answers)
         }
+        Ok((EndOutcome::Repeated(repeated), answer)) => {
+            let responder = answers.later(id);
+            let broker = broker.clone();
+            spawn(async move {
+                let checked = repeated
+                    .check(&broker.transactions, &broker.admin_permits)
+                    .await;
+                responder
+                    .respond(checked.map_or_else(|refusal| refusal.to_answer(id), |()| answer));
+            });
+        }
+        Err(refusal) => answers.answer(id, refusal.to_answer(id)),
     }
 }
 

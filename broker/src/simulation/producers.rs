@@ -190,7 +190,10 @@ impl Client {
             .filter(|(_, (request, at))| {
                 let message = &model.messages[request.number];
                 let is_taken_back = message.commits == Some(false) || message.recall.is_some();
+                // Until its commit, a transaction's repeat is another transaction, and a purge between their ends lets both deliver.
+                let may_be_open = request.is_half && message.arrived_at.is_none();
                 *at >= kept_from
+                    && !may_be_open
                     && !is_taken_back
                     && (!wants_unknown || message.sent == Outcome::Unknown)
             });

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use crate::base::{Refusal, in_thread, may_block};
 use crate::config::BrokerConfig;
-use crate::log::journal::{Origin, first_half};
+use crate::log::journal::{Origin, StoreLog, Writer, first_half};
 use crate::log::records::{append_refusal, copy_of, delay_place, with_properties};
 use crate::log::{Durability, PendingChange};
 use crate::statistics::{Ending, MessageType};
@@ -176,7 +176,7 @@ pub(super) fn rollback_properties(first: i64) -> PropertiesBuf {
 }
 
 /// Whether the log has a rollback below `log_end` for the transaction that began with the half message `first`.
-pub(crate) fn is_rolled_back(store: &Store, first: i64, log_end: i64) -> Result<bool, Refusal> {
+fn is_rolled_back(store: &Store, first: i64, log_end: i64) -> Result<bool, Refusal> {
     let unknown = |why: &str| {
         Refusal::error(format!(
             "The transaction has ended before, but it is not known how: {why}"
@@ -280,7 +280,6 @@ impl End {
         };
         let op = AppendMessage {
             prepared_transaction_offset: Origin::Ends(first).mark(),
-            joins_previous: self.commit,
             ..half::op(
                 &body,
                 self.half.queue_id(),
@@ -289,20 +288,34 @@ impl End {
                 &properties,
             )
         };
-        let records = [self.message(), op];
-        let records = &records[usize::from(!self.commit)..];
         let mut writer = transactions.log.copier()?;
         if transactions.log.tables().ended.contains(first) {
             return Ok(Stored::Before);
         }
+        let mut twins = None;
         if self.commit {
             half::refuse_deleted_topic(transactions, &self.half)?;
+            let topic = self.half.properties().get(property::REAL_TOPIC);
+            twins = topic.and_then(|topic| transactions.repeats.twins_of(topic, &self.half));
         }
+        let delivers = self.commit && !twins.as_ref().is_some_and(|twins| twins.has_committed);
+        let op = AppendMessage {
+            joins_previous: delivers,
+            ..op
+        };
+        let records = [self.message(), op];
+        let records = &records[usize::from(!delivers)..];
         let outcomes = transactions.log.append_copies(&mut writer, records)?;
         if let Some(Err(error)) = outcomes.first() {
             return Err(append_refusal(&transactions.store, config, error));
         }
-        if self.commit {
+        if delivers {
+            if let (Some(twins), Some(Ok(place))) = (twins, outcomes.first()) {
+                transactions.repeats.note_commit(&self.half, place);
+                for twin in &twins.halves {
+                    end_twin(transactions, &mut writer, twin);
+                }
+            }
             transactions.stats.stored_by_broker_as(
                 MessageType::Transaction,
                 &records[..1],
@@ -319,6 +332,31 @@ impl End {
             },
         );
         Ok(Stored::Now)
+    }
+}
+
+/// Ends a transaction whose message another one has committed. Its own check could come after the window, and store a double.
+fn end_twin(transactions: &Transactions, writer: &mut Writer<'_, StoreLog>, twin: &MessageView) {
+    let first = first_half(twin);
+    if transactions.log.tables().ended.contains(first) {
+        return;
+    }
+    let body = twin.queue_offset().to_string();
+    let properties = half::op_properties();
+    let host = transactions.identity.store_host;
+    let op = AppendMessage {
+        prepared_transaction_offset: Origin::Ends(first).mark(),
+        ..half::op(
+            &body,
+            half::QUEUE,
+            transactions.clock.now_ms(),
+            host,
+            &properties,
+        )
+    };
+    // After a failure the transaction stays open, and is checked like any other.
+    if let Ok([Ok(_)]) = transactions.log.append_copies(writer, &[op]).as_deref() {
+        half::ended(transactions, twin, Ending::Commit);
     }
 }
 

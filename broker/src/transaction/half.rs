@@ -27,7 +27,7 @@ const DISPATCH_WAIT: Duration = Duration::from_secs(2);
 /// Tag of an op message.
 const OP_TAG: &str = "d";
 /// Property of a copy: [`begun_ms`] of the half message, if that is not its born time.
-pub(super) const BEGUN_MS: &str = "TRANSACTION_BEGUN_MS";
+pub(crate) const BEGUN_MS: &str = "TRANSACTION_BEGUN_MS";
 /// Half messages read at once.
 pub(super) const BATCH: usize = 32;
 

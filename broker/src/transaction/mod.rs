@@ -33,8 +33,8 @@ use crate::statistics::Stats;
 use crate::waiting::Waiting;
 
 pub(crate) use asker::Asker;
-pub(crate) use end::{EndOutcome, is_rolled_back};
-pub(crate) use half::real_queue;
+pub(crate) use end::EndOutcome;
+pub(crate) use half::{BEGUN_MS, real_queue};
 
 /// Ends and checks transactions.
 pub(crate) struct Transactions {
@@ -50,8 +50,27 @@ pub(crate) struct Transactions {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) producers: Arc<dyn Producers>,
+    pub(crate) repeats: Arc<dyn Repeats>,
     pub(crate) unasked: Mutex<unasked::Unasked>,
     pub(crate) stopping: CancellationToken,
+}
+
+/// Knows which transactions have the same message. It is called with the journal's writer, so commits see each other.
+pub(crate) trait Repeats: Send + Sync {
+    /// `None`: this message for `topic` is not deduplicated.
+    fn twins_of(&self, topic: &str, half: &MessageView) -> Option<Twins>;
+
+    /// The commit of this half message has stored its message.
+    fn note_commit(&self, half: &MessageView, place: &AppendResult);
+}
+
+/// The transactions that have the same message as one that commits.
+#[derive(Default)]
+pub(crate) struct Twins {
+    /// One of them has stored the message.
+    pub(crate) has_committed: bool,
+    /// Their half messages. Some may have ended.
+    pub(crate) halves: Vec<MessageView>,
 }
 
 /// The producers that are asked about their transactions.

@@ -6,7 +6,7 @@
 #![allow(unreachable_pub)]
 
 mod invariants;
-mod support;
+pub(crate) mod support;
 
 mod acknowledged;
 mod consumers;

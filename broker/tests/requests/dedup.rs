@@ -1,5 +1,8 @@
 //! Topics with `dedup.window`: a repeat is stored once, and nothing else is taken for one.
 
+mod commits;
+mod order;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -10,9 +13,7 @@ use minimq_protocol::Command;
 use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::crc::body_crc;
-use minimq_protocol::header::{
-    CreateTopicRequest, SendMessageRequest, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK, TROUBLE,
-};
+use minimq_protocol::header::{CreateTopicRequest, SendMessageRequest};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::io::{Operation, SimulatedDisk};
 use minimq_testkit::wait::until_async;
@@ -22,7 +23,7 @@ use super::in_sync::{Slave, in_sync};
 use super::promotion::{elect, texts};
 use super::support::{Harness, TIMEOUT, new_client, send_request};
 use super::timers::{RETENTION, Time, clean, fill, recall};
-use super::transactions::{self, GROUP, Half};
+use super::transactions;
 
 const WINDOW: &str = "+dedup.window=600";
 
@@ -75,7 +76,8 @@ fn batch_with(key_property: &str, shared: &str, messages: &[(&str, &str)]) -> Co
             format!("{key_property}\u{1}{key}")
         };
         let record = BatchRecord {
-            flag: 0,
+            // As in `send_request`.
+            flag: 7,
             body: text.as_bytes(),
             properties: properties.as_bytes(),
         };
@@ -309,46 +311,6 @@ async fn a_timer_or_a_level_comes_once_and_a_recalled_timer_can_be_sent_again() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_half_message_counts_unless_it_was_rolled_back() {
-    let time = Time::new();
-    let broker = start(&time, &[]).await;
-    let half = |key| {
-        send_request(
-            "T",
-            &[
-                ("TRAN_MSG", "true"),
-                ("PGROUP", GROUP),
-                ("UNIQ_KEY", key),
-                ("DEDUP_ID", "order"),
-            ],
-            "a",
-        )
-    };
-    let finish = async |broker: &Harness, sent: &Command, how| {
-        let ended = broker
-            .call(transactions::end(&Half::of(sent), GROUP, how))
-            .await;
-        assert_eq!(ended.code, 0, "{ended:?}");
-        broker.broker.settle().await;
-    };
-    let first = is_new(&broker, &half("U1")).await;
-    repeats(&broker, &half("U1"), &first).await;
-    let rival = send(&broker, &half("U2")).await;
-    assert_eq!(rival.code, response::ILLEGAL_OPERATION, "{rival:?}");
-    finish(&broker, &first, TRANSACTION_ROLLBACK).await;
-
-    let second = is_new(&broker, &half("U1")).await;
-    let broker = broker.restart().await;
-    for key in ["U1", "U1", "U2"] {
-        broker.broker.settle().await;
-        repeats(&broker, &half(key), &second).await;
-        finish(&broker, &second, TRANSACTION_COMMIT).await;
-    }
-    assert_eq!(time.at(0, &broker).await, ["a"]);
-    broker.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_crash_exactly_the_messages_in_the_log_count() {
     let settings = ["mappedFileSizeConsumeQueue=2000"];
     let broker = start(&Time::new(), &settings).await;
@@ -424,7 +386,7 @@ async fn a_repeat_is_confirmed_only_when_the_disk_has_the_first_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_window_that_cannot_be_read_stops_only_its_topic_and_the_broker_says_so() {
+async fn messages_that_cannot_be_read_block_no_send_and_the_broker_says_so() {
     let disk = SimulatedDisk::new();
     let mut time = Time::new();
     time.environment.disk = Arc::new(disk.clone());
@@ -436,25 +398,11 @@ async fn a_window_that_cannot_be_read_stops_only_its_topic_and_the_broker_says_s
     let io_error = rustix::io::Errno::IO.raw_os_error();
     disk.fail(Operation::Read, "commitlog/00000000000000000000", io_error);
     set_attributes(&broker, "T", WINDOW).await;
-    let (refused, other) = tokio::join!(
-        broker.call(keyed("A", "a")),
-        broker.call(send_request("Other", &[], "x"))
-    );
-    assert_eq!(
-        (RefusalKind::of(&refused), other.code),
-        (Some(RefusalKind::ReadingLog), 0)
-    );
-    let has_trouble = async || {
-        broker
-            .figures()
-            .await
-            .get(TROUBLE)
-            .is_some_and(|why| why.contains("dedup.window"))
-    };
-    until_async("the trouble", &has_trouble).await;
+    let second = is_new(&broker, &keyed("A", "a")).await;
+    assert_ne!(ids(&first), ids(&second));
+    repeats(&broker, &keyed("A", "a"), &second).await;
     disk.heal();
-    repeats(&broker, &keyed("A", "a"), &first).await;
-    until_async("its end", async || !has_trouble().await).await;
+    assert_eq!(broker.figures().await["dedupShortWindow@T"], "0");
     broker.stop().await;
 }
 
@@ -629,4 +577,56 @@ async fn a_waiting_message_counts_until_it_is_delivered_and_purged() {
         is_new(&broker, &message).await;
         broker.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_delay_tag_or_property_makes_another_message_unless_it_has_a_dedup_id() {
+    let mut broker = start(&Time::new(), &[]).await;
+    let key = ("UNIQ_KEY", "K");
+    let id = ("DEDUP_ID", "order");
+    is_new(&broker, &keyed("K", "a")).await;
+    is_new(&broker, &with_field(keyed("K", "a"), "flag", "8")).await;
+    let with_id = is_new(&broker, &send_request("T", &[id], "a")).await;
+    let mut sent = Vec::new();
+    for change in [
+        ("DELAY", "1"),
+        ("DELAY", "2"),
+        ("TIMER_DELAY_MS", "5000"),
+        ("TIMER_DELAY_MS", "6000"),
+        ("TAGS", "paid"),
+        ("KEYS", "k"),
+        ("step", "1"),
+        ("step", "2"),
+    ] {
+        sent.push((
+            change,
+            is_new(&broker, &send_request("T", &[key, change], "a")).await,
+        ));
+        repeats(&broker, &send_request("T", &[id, change], "a"), &with_id).await;
+    }
+    broker = broker.restart().await;
+    for (change, first) in sent {
+        let attempt = send_request("T", &[change, ("BORN_TIMESTAMP", "5"), key], "a");
+        repeats(&broker, &with_field(attempt, "queueId", "1"), &first).await;
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_received_message_can_be_postponed_again_and_again() {
+    let broker = start(&Time::new(), &[]).await;
+    let postponed = |added| {
+        send_request(
+            "T",
+            &[("UNIQ_KEY", "K"), ("CLUSTER", "C"), ("DELAY", "1"), added],
+            "a",
+        )
+    };
+    for time in ["1", "2"] {
+        is_new(&broker, &postponed(("MAX_OFFSET", "1"))).await;
+        let pushed = postponed(("CONSUME_START_TIME", time));
+        let first = is_new(&broker, &pushed).await;
+        repeats(&broker, &pushed, &first).await;
+    }
+    broker.stop().await;
 }

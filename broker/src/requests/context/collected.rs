@@ -12,6 +12,8 @@ use crate::produce::{Plan, SendMessage};
 use crate::quota::Exceeded;
 use crate::statistics::PutCache;
 
+use super::lanes::Lanes;
+
 /// Sends of one read, and buffers used again for the next.
 #[derive(Debug)]
 pub(crate) struct Collected {
@@ -23,6 +25,7 @@ pub(crate) struct Collected {
     pub(crate) outcomes: Vec<AppendOutcome>,
     /// The last refusal by a quota, by the hash of producer group and queue, until that producer resumes.
     pub(crate) interrupted: HashMap<u64, Exceeded>,
+    pub(crate) lanes: Lanes,
     pub(crate) counted: PutCache,
     pub(crate) pending: PendingDispatch,
 }
@@ -37,6 +40,7 @@ impl Collected {
             scratch: Vec::new(),
             outcomes: Vec::new(),
             interrupted: HashMap::new(),
+            lanes: Lanes::default(),
             counted: PutCache::default(),
             pending: PendingDispatch { store, any: false },
         }

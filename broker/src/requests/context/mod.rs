@@ -3,6 +3,7 @@
 mod audit;
 mod collected;
 mod forward;
+mod lanes;
 mod session;
 mod turns;
 
@@ -19,9 +20,9 @@ use crate::clients::Admission;
 use crate::log::PendingChange;
 use crate::services::Broker;
 
-pub(crate) use collected::{Collected, Planned, SendRequest};
-pub(crate) use forward::Forwarded;
-pub(crate) use session::{Ends, Session};
+pub(crate) use collected::{Planned, SendRequest};
+pub(crate) use lanes::{Lanes, removes_messages};
+pub(crate) use session::{Queued, Session};
 
 /// One request's surroundings.
 pub(crate) struct RequestContext<'r, 'a> {
@@ -178,6 +179,7 @@ impl RequestContext<'_, '_> {
             Ok(admission) => admission,
             Err(refusal) => return self.reply(request.id(), Err(refusal)),
         };
+        let removal = self.session.sends.lanes.hold_for(self.broker, &request);
         let responder = self.later_audited(&request);
         let broker = self.broker.clone();
         let id = request.id();
@@ -188,6 +190,7 @@ impl RequestContext<'_, '_> {
             // The request keeps the read buffer alive, so it is dropped with the work.
             let worker = broker.clone();
             let done = tokio::task::spawn_blocking(move || work(&worker, &request)).await;
+            drop(removal);
             drop(permit);
             drop(admission);
             match done {

@@ -21,8 +21,8 @@ const VIP_LISTENER: usize = 1;
 pub(crate) struct Session {
     /// Sends of this read, appended together at its end.
     pub(crate) sends: Collected,
-    /// Ends of transactions of this read.
-    pub(crate) ends: Ends,
+    /// Requests of this read that wait for some of its sends.
+    pub(crate) queued: Vec<Queued>,
     /// Requests of this read that go to a new master.
     pub(crate) forwarded: Forwarded,
     /// What this connection's pulls count to.
@@ -42,7 +42,7 @@ impl Session {
     pub(crate) fn new(store: Arc<Store>, connection: &Connection) -> Self {
         Self {
             sends: Collected::new(store),
-            ends: Ends::default(),
+            queued: Vec::new(),
             forwarded: Forwarded::new(),
             gets: GetCache::default(),
             timer: ReadTimer::default(),
@@ -53,20 +53,9 @@ impl Session {
     }
 }
 
-/// Ends of transactions of one read.
-#[derive(Debug, Default)]
-pub(crate) struct Ends {
-    pub(crate) commands: Vec<Command>,
-}
-
-impl Ends {
-    /// Keeps one for the end of the read.
-    pub(crate) fn push(&mut self, command: Command) {
-        self.commands.push(command);
-    }
-
-    /// Whether the read held none.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.commands.is_empty()
-    }
+/// A request that has to take effect after the sends that were read before it.
+#[derive(Debug)]
+pub(crate) struct Queued {
+    pub(crate) sends_before: usize,
+    pub(crate) command: Command,
 }

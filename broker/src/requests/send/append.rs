@@ -11,7 +11,7 @@ use minimq_protocol::properties::{Properties, name as property};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::timer::RecallHandle;
 use minimq_protocol::{Command, RequestId};
-use minimq_remoting::{Answers, DeferredAnswers};
+use minimq_remoting::{Answers, Connection, DeferredAnswers};
 use minimq_store::{AppendError, AppendOutcome, AppendResult, Store};
 use tokio::time::Instant;
 
@@ -21,10 +21,11 @@ use crate::dedup::{Skip, Skipped};
 use crate::log::records::append_refusal;
 use crate::log::{Awaited, Waited};
 use crate::produce::Plan;
-use crate::requests::context::{Collected, Forwarded, Planned, SendRequest};
+use crate::requests::context::{Planned, SendRequest, Session};
 use crate::services::Broker;
-use crate::statistics::{PutCache, ReadTimer, Sizes, StoredMessages};
+use crate::statistics::{PutCache, Sizes, StoredMessages};
 
+use super::parked::park;
 use super::quota::QuotaCheck;
 
 /// Buffers larger than this are not kept.
@@ -56,14 +57,21 @@ enum MessageIds {
     Many(String),
 }
 
-/// Stores and answers what was collected. What only a new master can take goes to `forwarded`.
+/// Stores and answers what was collected. What only a new master can take is kept to be forwarded.
 pub(crate) async fn append_collected(
     broker: &Arc<Broker>,
-    collected: &mut Collected,
-    forwarded: &mut Forwarded,
-    timer: &mut ReadTimer,
+    session: &mut Session,
     answers: &mut Answers<'_>,
 ) {
+    let Session {
+        sends: collected,
+        forwarded,
+        timer,
+        ..
+    } = session;
+    if !collected.lanes.is_empty() {
+        Box::pin(collected.lanes.drain(broker)).await;
+    }
     let mut requests = std::mem::take(&mut collected.requests);
     let config = broker.config.to_arc();
     let replying = Replying { config: &config };
@@ -106,6 +114,9 @@ pub(crate) async fn append_collected(
                     Ok(None) => plans.push((request, plan)),
                     Err(refusal) => refuse(answers, request, &refusal),
                 },
+                Ok(plan) if collected.lanes.contains(plan.header.topic) => {
+                    park(broker, &mut collected.lanes, request, &plan, answers)
+                }
                 Ok(plan) => plans.push((request, plan)),
                 Err(refusal) => refuse(answers, request, &refusal),
             }
@@ -114,12 +125,7 @@ pub(crate) async fn append_collected(
     }
     let mut messages = emptied(std::mem::take(&mut collected.messages));
     for (_, plan) in &plans {
-        if plan.asks
-            && let Some(client) = Properties::new(plan.header.properties.unwrap_or_default())
-                .get(property::REPLY_TO_CLIENT)
-        {
-            broker.clients.asks(client, answers.connection());
-        }
+        note_asker(broker, plan, answers.connection());
         planner.messages(plan, &scratch, &mut messages);
     }
     timer.messages(messages.len());
@@ -152,30 +158,18 @@ pub(crate) async fn append_collected(
         let (own, behind) = rest.split_at(plan.count.min(rest.len()));
         rest = behind;
         answers.answers_to(request.code());
-        let skip = skipped.range(first..first + own.len()).next();
-        if let Some((_, Skip::Refused(refusal))) = skip {
-            refuse(answers, request, refusal);
-            continue;
-        }
-        let (mut stored, mut end) = match stored(broker, request.id(), plan, own) {
+        let (stored, end) = match outcome_of(broker, request.id(), plan, own, first, &skipped) {
             Ok(stored) => stored,
-            Err(error) => {
-                refuse(
-                    answers,
-                    request,
-                    &append_refusal(&broker.store, &config, &error),
-                );
+            Err(refusal) if refusal.kind == Some(RefusalKind::ReadingLog) => {
+                park(broker, &mut collected.lanes, request, plan, answers);
+                continue;
+            }
+            Err(refusal) => {
+                refuse(answers, request, &refusal);
                 continue;
             }
         };
-        if skip.is_some() {
-            end = stored.name_first_copies(broker, own, |index| skipped.get(&(first + index)));
-        }
-        let code = if plan.waits && awaited.lacks_slave {
-            response::SLAVE_NOT_AVAILABLE
-        } else {
-            response::SUCCESS
-        };
+        let code = code_if_in_time(plan, awaited);
         let waits = plan.waits && awaited.any();
         if plan.made_topic || waits {
             let waiting = if plan.made_topic {
@@ -220,6 +214,105 @@ pub(crate) async fn append_collected(
         collected.scratch = scratch;
     }
     timer.stage();
+}
+
+/// Stores and answers one send that has passed the quotas, outside the task of its connection.
+pub(super) async fn append_alone(
+    broker: &Arc<Broker>,
+    request: &SendRequest,
+    connection: &Connection,
+    mut deferred: DeferredAnswers,
+) {
+    let config = broker.config.to_arc();
+    let awaited = broker.log.awaited(&config, Instant::now());
+    let storing = async {
+        let mut planner = broker.sends.planner(&config, connection.peer());
+        let mut scratch = Vec::new();
+        let plans = [(request, planner.plan(request.message()?, &mut scratch)?)];
+        let [(_, plan)] = &plans;
+        note_asker(broker, plan, connection);
+        let mut messages = Vec::new();
+        planner.messages(plan, &scratch, &mut messages);
+        let mut outcomes = Vec::new();
+        let skipped = broker
+            .sends
+            .append_planned(&plans, &messages, &mut outcomes)
+            .await;
+        broker.store.log_store().tell_followers();
+        count(
+            broker,
+            &mut PutCache::default(),
+            &plans,
+            &outcomes,
+            &skipped,
+        );
+        let stored = outcome_of(broker, request.id(), plan, &outcomes, 0, &skipped)?;
+        drop(messages);
+        let [(_, plan)] = plans;
+        Ok::<_, Refusal>((plan, stored))
+    };
+    match storing.await {
+        Ok((plan, (stored, end))) => {
+            let all = vec![(code_if_in_time(&plan, awaited), stored)];
+            let waiting = WaitingAnswers {
+                deferred,
+                all,
+                end,
+                awaited,
+            };
+            if plan.made_topic {
+                spawn(waiting.for_topics(broker.clone()));
+            } else if plan.waits && awaited.any() {
+                waiting.until_durable(broker);
+            } else {
+                waiting.answer(&config, Ok(response::SUCCESS));
+            }
+        }
+        Err(refusal) => {
+            let replying = Replying { config: &config };
+            deferred.answer(request.id(), replying.refusal(request.id(), &refusal));
+            deferred.send();
+        }
+    }
+}
+
+/// Remembers the connection on which the sender of a request waits for its reply.
+fn note_asker(broker: &Broker, plan: &Plan<'_>, connection: &Connection) {
+    if plan.asks
+        && let Some(client) = Properties::new(plan.header.properties.unwrap_or_default())
+            .get(property::REPLY_TO_CLIENT)
+    {
+        broker.clients.asks(client, connection);
+    }
+}
+
+fn code_if_in_time(plan: &Plan<'_>, awaited: Awaited) -> i32 {
+    if plan.waits && awaited.lacks_slave {
+        response::SLAVE_NOT_AVAILABLE
+    } else {
+        response::SUCCESS
+    }
+}
+
+/// What came of a send. `own` has the outcomes of its messages, which begin at the index `first` of their read.
+fn outcome_of(
+    broker: &Broker,
+    id: RequestId,
+    plan: &Plan<'_>,
+    own: &[AppendOutcome],
+    first: usize,
+    skipped: &Skipped,
+) -> Result<(Stored, i64), Refusal> {
+    let skip = skipped.range(first..first + own.len()).next();
+    if let Some((_, Skip::Refused(refusal))) = skip {
+        return Err(refusal.clone());
+    }
+    let (mut stored, mut end) = stored(broker, id, plan, own)
+        .map_err(|error| append_refusal(&broker.store, &broker.config.get(), &error))?;
+    if skip.is_some() {
+        end = stored.name_first_copies(broker, own, |index| skipped.get(&(first + index)));
+    }
+    Ok((stored, end))
 }
 
 /// Where the dead letter that a send would make is stored already.
