@@ -1,19 +1,24 @@
 //! Sending (`SendMessageProcessor` of RocketMQ 4.9.8). `plan` turns each send into what is to be stored or refuses it, and
-//! `properties` rewrites its properties. All sends of one read are then stored together.
+//! `properties` rewrites its properties. All sends of one read are then stored together, and `count` counts them. `receipt` says
+//! where each one is, and `confirmation` when its sender may be told.
 
+mod confirmation;
+mod count;
 mod plan;
 mod properties;
+mod receipt;
 mod topic_rules;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use minimq_common::clock::Clock;
+use minimq_protocol::code::response;
 use minimq_protocol::delay_level::DelayLevels;
 use minimq_protocol::name::TRANS_HALF_TOPIC;
 use minimq_store::{AppendMessage, AppendOutcome, Appended, Store};
 
-use crate::base::{Identity, may_block};
+use crate::base::{Identity, Refusal, may_block};
 use crate::catalog::Catalog;
 use crate::config::BrokerConfig;
 use crate::dedup::{Dedup, Skipped};
@@ -25,8 +30,10 @@ use crate::waiting::Waiting;
 
 use plan::Planner;
 
+pub(crate) use confirmation::{Confirmation, Wait};
 pub(crate) use plan::{Plan, RECONSUME_LIMIT_VERSION, SendMessage};
 pub(crate) use properties::rewrite;
+pub(crate) use receipt::{MessageIds, Receipt};
 
 /// Checks and stores what producers send.
 pub(crate) struct Sends {
@@ -43,6 +50,18 @@ pub(crate) struct Sends {
 }
 
 impl Sends {
+    /// The refusal of all sends while the append lock is held too long.
+    pub(crate) fn busy(&self, config: &BrokerConfig) -> Option<Refusal> {
+        let held = self.store.log_store().append_lock_held_ms();
+        let busy = held > config.store.os_page_cache_busy_time_out_mills && held < 10_000_000;
+        busy.then(|| {
+        let remark = format!(
+            "[REJECTREQUEST]system busy, start flow control for a while: an append has been running for {held} ms"
+        );
+        Refusal::new(response::SYSTEM_BUSY, remark)
+    })
+    }
+
     /// For the sends of one read from this address.
     pub(crate) fn planner<'p>(&'p self, config: &'p BrokerConfig, peer: SocketAddr) -> Planner<'p> {
         Planner {

@@ -20,7 +20,7 @@ use crate::clients::Admission;
 use crate::log::PendingChange;
 use crate::services::Broker;
 
-pub(crate) use collected::{Planned, SendRequest};
+pub(crate) use collected::SendRequest;
 pub(crate) use lanes::{Lanes, removes_messages};
 pub(crate) use session::{Queued, Session};
 

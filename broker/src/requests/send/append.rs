@@ -4,26 +4,23 @@ use std::sync::Arc;
 
 use minimq_protocol::code::response;
 use minimq_protocol::header::{SendMessageAnswer, SendMessageRefusal};
-use minimq_protocol::internal::dedup::{Placement, SendAnswer};
-use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
-use minimq_protocol::name::{SCHEDULE_TOPIC, group_of_retry_topic};
+use minimq_protocol::internal::dedup::SendAnswer;
+use minimq_protocol::message_id::MAX_ID_LEN;
+use minimq_protocol::name::group_of_retry_topic;
 use minimq_protocol::properties::{Properties, name as property};
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::timer::RecallHandle;
 use minimq_protocol::{Command, RequestId};
 use minimq_remoting::{Answers, Connection, DeferredAnswers};
-use minimq_store::{AppendError, AppendOutcome, AppendResult, Store};
+use minimq_store::AppendResult;
 use tokio::time::Instant;
 
 use crate::base::{Refusal, may_block, spawn};
 use crate::config::BrokerConfig;
-use crate::dedup::{Skip, Skipped};
-use crate::log::records::append_refusal;
 use crate::log::{Awaited, Waited};
-use crate::produce::Plan;
-use crate::requests::context::{Planned, SendRequest, Session};
+use crate::produce::{Confirmation, MessageIds, Plan, Receipt, Wait};
+use crate::requests::context::{SendRequest, Session};
 use crate::services::Broker;
-use crate::statistics::{PutCache, Sizes, StoredMessages};
+use crate::statistics::PutCache;
 
 use super::parked::park;
 use super::quota::QuotaCheck;
@@ -39,22 +36,11 @@ fn emptied<A, B>(mut list: Vec<A>) -> Vec<B> {
     list.into_iter().filter_map(|_| None).collect()
 }
 
-/// What a stored send is answered with.
-#[derive(Debug)]
+/// A stored send that is to be answered.
 struct Stored {
     id: RequestId,
-    queue_id: i32,
-    queue_offset: i64,
-    message_ids: MessageIds,
-    recall_handle: Option<String>,
-    /// Only if some of its messages were stored before.
-    placements: Option<String>,
-}
-
-#[derive(Debug)]
-enum MessageIds {
-    One(OffsetId),
-    Many(String),
+    receipt: Receipt,
+    confirmation: Confirmation,
 }
 
 /// Stores and answers what was collected. What only a new master can take is kept to be forwarded.
@@ -85,7 +71,7 @@ pub(crate) async fn append_collected(
         answers.answers_to(request.code());
         answers.answer(request.id(), replying.refusal(request.id(), refusal));
     };
-    if let Some(refusal) = busy(&broker.store, &config) {
+    if let Some(refusal) = broker.sends.busy(&config) {
         for request in &requests {
             refuse(answers, request, &refusal);
         }
@@ -142,7 +128,9 @@ pub(crate) async fn append_collected(
     if messages.capacity() <= KEPT_MESSAGES {
         collected.messages = emptied(messages);
     }
-    count(broker, &mut collected.counted, &plans, &outcomes, &skipped);
+    broker
+        .sends
+        .count(&mut collected.counted, &plans, &outcomes, &skipped);
     // These are answered as if they had been stored now, so their answers wait until the letters are durable.
     for (planned, letter) in stored_before {
         plans.push(planned);
@@ -158,8 +146,8 @@ pub(crate) async fn append_collected(
         let (own, behind) = rest.split_at(plan.count.min(rest.len()));
         rest = behind;
         answers.answers_to(request.code());
-        let (stored, end) = match outcome_of(broker, request.id(), plan, own, first, &skipped) {
-            Ok(stored) => stored,
+        let receipt = match broker.sends.receipt(plan, own, first, &skipped) {
+            Ok(receipt) => receipt,
             Err(refusal) if refusal.kind == Some(RefusalKind::ReadingLog) => {
                 park(broker, &mut collected.lanes, request, plan, answers);
                 continue;
@@ -169,28 +157,30 @@ pub(crate) async fn append_collected(
                 continue;
             }
         };
-        let code = code_if_in_time(plan, awaited);
-        let waits = plan.waits && awaited.any();
-        if plan.made_topic || waits {
-            let waiting = if plan.made_topic {
-                &mut making
-            } else {
-                &mut storing
-            };
-            let waiting = waiting.get_or_insert_with(|| WaitingAnswers {
-                deferred: answers.deferred(),
-                all: Vec::new(),
-                end: 0,
-                awaited,
-            });
-            waiting.deferred.promise(request.id());
-            waiting.all.push((code, stored));
-            waiting.end = end.max(waiting.end);
-        } else {
-            replying.stored(&stored, code, |id, code, header| {
-                answers.answer_head(id, code, None, Some(header), &[]);
-            });
-        }
+        let stored = Stored {
+            id: request.id(),
+            confirmation: Confirmation::of(plan, awaited),
+            receipt,
+        };
+        let waiting = match stored.confirmation.wait {
+            Wait::NewTopic => &mut making,
+            Wait::Durability => &mut storing,
+            Wait::Nothing => {
+                replying.stored(&stored, response::SUCCESS, |id, code, header| {
+                    answers.answer_head(id, code, None, Some(header), &[]);
+                });
+                continue;
+            }
+        };
+        let waiting = waiting.get_or_insert_with(|| WaitingAnswers {
+            deferred: answers.deferred(),
+            all: Vec::new(),
+            end: 0,
+            awaited,
+        });
+        waiting.deferred.promise(request.id());
+        waiting.end = stored.receipt.end.max(waiting.end);
+        waiting.all.push(stored);
     }
     if let Some(waiting) = storing {
         waiting.until_durable(broker);
@@ -239,33 +229,30 @@ pub(super) async fn append_alone(
             .append_planned(&plans, &messages, &mut outcomes)
             .await;
         broker.store.log_store().tell_followers();
-        count(
-            broker,
-            &mut PutCache::default(),
-            &plans,
-            &outcomes,
-            &skipped,
-        );
-        let stored = outcome_of(broker, request.id(), plan, &outcomes, 0, &skipped)?;
-        drop(messages);
-        let [(_, plan)] = plans;
-        Ok::<_, Refusal>((plan, stored))
+        broker
+            .sends
+            .count(&mut PutCache::default(), &plans, &outcomes, &skipped);
+        Ok::<_, Refusal>(Stored {
+            id: request.id(),
+            confirmation: Confirmation::of(plan, awaited),
+            receipt: broker.sends.receipt(plan, &outcomes, 0, &skipped)?,
+        })
     };
     match storing.await {
-        Ok((plan, (stored, end))) => {
-            let all = vec![(code_if_in_time(&plan, awaited), stored)];
+        Ok(stored) => {
+            let wait = stored.confirmation.wait;
             let waiting = WaitingAnswers {
                 deferred,
-                all,
-                end,
+                end: stored.receipt.end,
+                all: vec![stored],
                 awaited,
             };
-            if plan.made_topic {
-                spawn(waiting.for_topics(broker.clone()));
-            } else if plan.waits && awaited.any() {
-                waiting.until_durable(broker);
-            } else {
-                waiting.answer(&config, Ok(response::SUCCESS));
+            match wait {
+                Wait::NewTopic => {
+                    spawn(waiting.for_topics(broker.clone()));
+                }
+                Wait::Durability => waiting.until_durable(broker),
+                Wait::Nothing => waiting.answer(&config, Ok(response::SUCCESS)),
             }
         }
         Err(refusal) => {
@@ -286,35 +273,6 @@ fn note_asker(broker: &Broker, plan: &Plan<'_>, connection: &Connection) {
     }
 }
 
-fn code_if_in_time(plan: &Plan<'_>, awaited: Awaited) -> i32 {
-    if plan.waits && awaited.lacks_slave {
-        response::SLAVE_NOT_AVAILABLE
-    } else {
-        response::SUCCESS
-    }
-}
-
-/// What came of a send. `own` has the outcomes of its messages, which begin at the index `first` of their read.
-fn outcome_of(
-    broker: &Broker,
-    id: RequestId,
-    plan: &Plan<'_>,
-    own: &[AppendOutcome],
-    first: usize,
-    skipped: &Skipped,
-) -> Result<(Stored, i64), Refusal> {
-    let skip = skipped.range(first..first + own.len()).next();
-    if let Some((_, Skip::Refused(refusal))) = skip {
-        return Err(refusal.clone());
-    }
-    let (mut stored, mut end) = stored(broker, id, plan, own)
-        .map_err(|error| append_refusal(&broker.store, &broker.config.get(), &error))?;
-    if skip.is_some() {
-        end = stored.name_first_copies(broker, own, |index| skipped.get(&(first + index)));
-    }
-    Ok((stored, end))
-}
-
 /// Where the dead letter that a send would make is stored already.
 #[cold]
 fn earlier_letter(broker: &Broker, plan: &Plan<'_>) -> Result<Option<AppendResult>, Refusal> {
@@ -328,162 +286,6 @@ fn earlier_letter(broker: &Broker, plan: &Plan<'_>) -> Result<Option<AppendResul
     })
 }
 
-/// The refusal of all sends while the append lock is held too long.
-fn busy(store: &Store, config: &BrokerConfig) -> Option<Refusal> {
-    let held = store.log_store().append_lock_held_ms();
-    let busy = held > config.store.os_page_cache_busy_time_out_mills && held < 10_000_000;
-    busy.then(|| {
-        let remark = format!(
-            "[REJECTREQUEST]system busy, start flow control for a while: an append has been running for {held} ms"
-        );
-        Refusal::new(response::SYSTEM_BUSY, remark)
-    })
-}
-
-/// Counts what was stored. Consecutive sends to one topic are counted together; only delayed messages are counted by queue.
-fn count(
-    broker: &Broker,
-    counted: &mut PutCache,
-    plans: &[Planned<'_>],
-    outcomes: &[AppendOutcome],
-    skipped: &Skipped,
-) {
-    let mut run: Option<StoredMessages<'_>> = None;
-    let mut rest = outcomes;
-    for (_, plan) in plans {
-        let first = outcomes.len() - rest.len();
-        let (own, behind) = rest.split_at(plan.count.min(rest.len()));
-        rest = behind;
-        let mut sizes = Sizes::default();
-        for (index, outcome) in (first..).zip(own) {
-            if let Ok(result) = outcome
-                && !skipped.contains_key(&index)
-            {
-                sizes.add(result.size);
-            }
-        }
-        if sizes.bytes == 0 {
-            continue;
-        }
-        match &mut run {
-            Some(run)
-                if run.topic == plan.topic
-                    && (run.queue_id == plan.queue_id || run.topic != SCHEDULE_TOPIC)
-                    && run.ordered == plan.ordered =>
-            {
-                run.calls += 1;
-                run.sizes.join(&sizes);
-            }
-            other => {
-                let next = StoredMessages {
-                    topic: &plan.topic,
-                    queue_id: plan.queue_id,
-                    calls: 1,
-                    ordered: plan.ordered,
-                    sizes,
-                };
-                if let Some(done) = other.replace(next) {
-                    counted.count_messages(&broker.stats, &done);
-                }
-            }
-        }
-    }
-    if let Some(done) = run {
-        counted.count_messages(&broker.stats, &done);
-    }
-}
-
-/// The answer to a send whose messages are all stored, and the end of the last one in the log.
-fn stored(
-    broker: &Broker,
-    id: RequestId,
-    plan: &Plan<'_>,
-    outcomes: &[AppendOutcome],
-) -> Result<(Stored, i64), AppendError> {
-    let host = broker.identity.store_host;
-    let id_of = |result: &AppendResult| OffsetId {
-        host,
-        physical_offset: result.physical_offset.get(),
-    };
-    let mut results = outcomes.iter();
-    let first = match results.next() {
-        Some(Ok(result)) => result,
-        Some(Err(error)) => return Err(error.clone()),
-        None => return Err(AppendError::Closed),
-    };
-    let mut end = first.end();
-    let message_ids = if outcomes.len() == 1 {
-        MessageIds::One(id_of(first))
-    } else {
-        let mut text = String::with_capacity(outcomes.len() * (MAX_ID_LEN + 1));
-        let mut buffer = [0; MAX_ID_LEN];
-        text.push_str(id_of(first).write(&mut buffer));
-        for outcome in results {
-            let result = outcome.as_ref().map_err(Clone::clone)?;
-            end = result.end();
-            text.push(',');
-            text.push_str(id_of(result).write(&mut buffer));
-        }
-        MessageIds::Many(text)
-    };
-    let recall_handle = plan.due_ms.and_then(|due_ms| {
-        let properties = Properties::new(plan.header.properties.unwrap_or_default());
-        RecallHandle::text(plan.header.topic, &broker.identity.name, due_ms, properties)
-    });
-    Ok((
-        Stored {
-            id,
-            queue_id: plan.answered_queue_id,
-            recall_handle,
-            queue_offset: first.queue_offset.get(),
-            message_ids,
-            placements: None,
-        },
-        end.get(),
-    ))
-}
-
-impl Stored {
-    /// Answers each repeat as its first copy was answered. Returns the end of the last of all records in the log.
-    #[cold]
-    fn name_first_copies<'s>(
-        &mut self,
-        broker: &Broker,
-        outcomes: &[AppendOutcome],
-        skip_of: impl Fn(usize) -> Option<&'s Skip>,
-    ) -> i64 {
-        let mut ids = Vec::new();
-        let mut placements = Vec::new();
-        let mut end = 0;
-        for (index, place) in outcomes.iter().flatten().enumerate() {
-            let mut id = OffsetId {
-                host: broker.identity.store_host,
-                physical_offset: place.physical_offset.get(),
-            };
-            let mut placement = Placement {
-                queue_id: self.queue_id,
-                queue_offset: place.queue_offset.get(),
-                first_key: None,
-            };
-            if let Some(Skip::Repeat(first)) = skip_of(index) {
-                id = first.id;
-                placement.queue_id = first.queue_id;
-                placement.first_key = Some(&first.unique_key);
-            }
-            ids.push(id.to_string());
-            placements.push(placement.to_string());
-            end = end.max(place.end().get());
-        }
-        if let Some(Skip::Repeat(first)) = skip_of(0) {
-            self.queue_id = first.queue_id;
-            self.recall_handle = first.recall_handle.clone().filter(|_| outcomes.len() == 1);
-        }
-        self.message_ids = MessageIds::Many(ids.join(","));
-        self.placements = Some(placements.join(","));
-        end
-    }
-}
-
 /// How sends of this broker are answered.
 struct Replying<'r> {
     config: &'r BrokerConfig,
@@ -493,27 +295,27 @@ impl Replying<'_> {
     fn stored(
         &self,
         stored: &Stored,
-        code: i32,
+        waited: i32,
         answer: impl FnOnce(RequestId, i32, &SendAnswer<'_>),
     ) {
         let mut buffer = [0; MAX_ID_LEN];
-        let msg_id = match &stored.message_ids {
+        let msg_id = match &stored.receipt.message_ids {
             MessageIds::One(id) => id.write(&mut buffer),
             MessageIds::Many(text) => text,
         };
         let header = SendMessageAnswer {
             msg_id,
-            queue_id: stored.queue_id,
-            queue_offset: stored.queue_offset,
-            recall_handle: stored.recall_handle.as_deref(),
+            queue_id: stored.receipt.queue_id,
+            queue_offset: stored.receipt.queue_offset,
+            recall_handle: stored.receipt.recall_handle.as_deref(),
             msg_region: Some(&self.config.broker.region_id),
             trace_on: Some(self.config.broker.trace_on),
         };
         let header = SendAnswer {
             stored: header,
-            placements: stored.placements.as_deref(),
+            placements: stored.receipt.placements.as_deref(),
         };
-        answer(stored.id, code, &header);
+        answer(stored.id, stored.confirmation.code(waited), &header);
     }
 
     fn refusal(&self, id: RequestId, refusal: &Refusal) -> Command {
@@ -528,8 +330,7 @@ impl Replying<'_> {
 /// A read's sends that are stored and answered when they are durable: one waiter, one wake of the connection.
 struct WaitingAnswers {
     deferred: DeferredAnswers,
-    /// Each with its code if all is done in time.
-    all: Vec<(i32, Stored)>,
+    all: Vec<Stored>,
     /// End of the last of them in the log.
     end: i64,
     awaited: Awaited,
@@ -554,20 +355,11 @@ impl WaitingAnswers {
 
     fn answer(mut self, config: &BrokerConfig, waited: Waited) {
         let replying = Replying { config };
-        for (code, stored) in &self.all {
+        for stored in &self.all {
             match &waited {
-                // That there is no slave matters more than a slow disk.
-                Ok(late) => replying.stored(
-                    stored,
-                    if *code == response::SUCCESS {
-                        *late
-                    } else {
-                        *code
-                    },
-                    |id, code, header| {
-                        self.deferred.answer_head(id, code, None, Some(header), &[]);
-                    },
-                ),
+                Ok(waited) => replying.stored(stored, *waited, |id, code, header| {
+                    self.deferred.answer_head(id, code, None, Some(header), &[]);
+                }),
                 Err(refusal) => self
                     .deferred
                     .answer(stored.id, replying.refusal(stored.id, refusal)),

@@ -1,0 +1,64 @@
+//! Adds stored sends to the statistics.
+
+use minimq_protocol::name::SCHEDULE_TOPIC;
+use minimq_store::AppendOutcome;
+
+use crate::dedup::Skipped;
+use crate::statistics::{PutCache, Sizes, StoredMessages};
+
+use super::{Plan, Sends};
+
+impl Sends {
+    /// Counts what was stored. Consecutive sends to one topic are counted together; only delayed messages are counted by queue.
+    pub(crate) fn count<R>(
+        &self,
+        counted: &mut PutCache,
+        plans: &[(R, Plan<'_>)],
+        outcomes: &[AppendOutcome],
+        skipped: &Skipped,
+    ) {
+        let mut run: Option<StoredMessages<'_>> = None;
+        let mut rest = outcomes;
+        for (_, plan) in plans {
+            let first = outcomes.len() - rest.len();
+            let (own, behind) = rest.split_at(plan.count.min(rest.len()));
+            rest = behind;
+            let mut sizes = Sizes::default();
+            for (index, outcome) in (first..).zip(own) {
+                if let Ok(result) = outcome
+                    && !skipped.contains_key(&index)
+                {
+                    sizes.add(result.size);
+                }
+            }
+            if sizes.bytes == 0 {
+                continue;
+            }
+            match &mut run {
+                Some(run)
+                    if run.topic == plan.topic
+                        && (run.queue_id == plan.queue_id || run.topic != SCHEDULE_TOPIC)
+                        && run.ordered == plan.ordered =>
+                {
+                    run.calls += 1;
+                    run.sizes.join(&sizes);
+                }
+                other => {
+                    let next = StoredMessages {
+                        topic: &plan.topic,
+                        queue_id: plan.queue_id,
+                        calls: 1,
+                        ordered: plan.ordered,
+                        sizes,
+                    };
+                    if let Some(done) = other.replace(next) {
+                        counted.count_messages(&self.stats, &done);
+                    }
+                }
+            }
+        }
+        if let Some(done) = run {
+            counted.count_messages(&self.stats, &done);
+        }
+    }
+}

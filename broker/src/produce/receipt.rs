@@ -1,0 +1,143 @@
+//! Turns the outcomes of a send's messages into what its sender is told.
+
+use minimq_protocol::internal::dedup::Placement;
+use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
+use minimq_protocol::properties::Properties;
+use minimq_protocol::timer::RecallHandle;
+use minimq_store::{AppendError, AppendOutcome, AppendResult};
+
+use crate::base::{Identity, Refusal};
+use crate::dedup::{Skip, Skipped};
+use crate::log::records::append_refusal;
+
+use super::{Plan, Sends};
+
+/// What a stored send is answered with.
+#[derive(Debug)]
+pub(crate) struct Receipt {
+    /// The end of the last of its records in the log.
+    pub(crate) end: i64,
+    pub(crate) queue_id: i32,
+    pub(crate) queue_offset: i64,
+    pub(crate) message_ids: MessageIds,
+    pub(crate) recall_handle: Option<String>,
+    /// Only if some of its messages were stored before.
+    pub(crate) placements: Option<String>,
+}
+
+#[derive(Debug)]
+pub(crate) enum MessageIds {
+    One(OffsetId),
+    Many(String),
+}
+
+impl Sends {
+    /// What came of a send. `own` has the outcomes of its messages, which begin at the index `first` of their read.
+    #[inline]
+    pub(crate) fn receipt(
+        &self,
+        plan: &Plan<'_>,
+        own: &[AppendOutcome],
+        first: usize,
+        skipped: &Skipped,
+    ) -> Result<Receipt, Refusal> {
+        let skip = skipped.range(first..first + own.len()).next();
+        if let Some((_, Skip::Refused(refusal))) = skip {
+            return Err(refusal.clone());
+        }
+        let mut receipt = stored(&self.identity, plan, own)
+            .map_err(|error| append_refusal(&self.store, &self.log.config(), &error))?;
+        if skip.is_some() {
+            receipt.name_first_copies(&self.identity, own, |index| skipped.get(&(first + index)));
+        }
+        Ok(receipt)
+    }
+}
+
+/// Fails unless all messages of the send are stored.
+#[inline]
+fn stored(
+    broker: &Identity,
+    plan: &Plan<'_>,
+    outcomes: &[AppendOutcome],
+) -> Result<Receipt, AppendError> {
+    let host = broker.store_host;
+    let id_of = |result: &AppendResult| OffsetId {
+        host,
+        physical_offset: result.physical_offset.get(),
+    };
+    let mut results = outcomes.iter();
+    let first = match results.next() {
+        Some(Ok(result)) => result,
+        Some(Err(error)) => return Err(error.clone()),
+        None => return Err(AppendError::Closed),
+    };
+    let mut end = first.end();
+    let message_ids = if outcomes.len() == 1 {
+        MessageIds::One(id_of(first))
+    } else {
+        let mut text = String::with_capacity(outcomes.len() * (MAX_ID_LEN + 1));
+        let mut buffer = [0; MAX_ID_LEN];
+        text.push_str(id_of(first).write(&mut buffer));
+        for outcome in results {
+            let result = outcome.as_ref().map_err(Clone::clone)?;
+            end = result.end();
+            text.push(',');
+            text.push_str(id_of(result).write(&mut buffer));
+        }
+        MessageIds::Many(text)
+    };
+    let recall_handle = plan.due_ms.and_then(|due_ms| {
+        let properties = Properties::new(plan.header.properties.unwrap_or_default());
+        RecallHandle::text(plan.header.topic, &broker.name, due_ms, properties)
+    });
+    Ok(Receipt {
+        end: end.get(),
+        queue_id: plan.answered_queue_id,
+        recall_handle,
+        queue_offset: first.queue_offset.get(),
+        message_ids,
+        placements: None,
+    })
+}
+
+impl Receipt {
+    /// Answers each repeat as its first copy was answered.
+    #[cold]
+    fn name_first_copies<'s>(
+        &mut self,
+        broker: &Identity,
+        outcomes: &[AppendOutcome],
+        skip_of: impl Fn(usize) -> Option<&'s Skip>,
+    ) {
+        let mut ids = Vec::new();
+        let mut placements = Vec::new();
+        let mut end = 0;
+        for (index, place) in outcomes.iter().flatten().enumerate() {
+            let mut id = OffsetId {
+                host: broker.store_host,
+                physical_offset: place.physical_offset.get(),
+            };
+            let mut placement = Placement {
+                queue_id: self.queue_id,
+                queue_offset: place.queue_offset.get(),
+                first_key: None,
+            };
+            if let Some(Skip::Repeat(first)) = skip_of(index) {
+                id = first.id;
+                placement.queue_id = first.queue_id;
+                placement.first_key = Some(&first.unique_key);
+            }
+            ids.push(id.to_string());
+            placements.push(placement.to_string());
+            end = end.max(place.end().get());
+        }
+        if let Some(Skip::Repeat(first)) = skip_of(0) {
+            self.queue_id = first.queue_id;
+            self.recall_handle = first.recall_handle.clone().filter(|_| outcomes.len() == 1);
+        }
+        self.message_ids = MessageIds::Many(ids.join(","));
+        self.placements = Some(placements.join(","));
+        self.end = end;
+    }
+}
