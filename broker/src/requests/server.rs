@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::command::UsualSend;
@@ -107,7 +108,17 @@ impl Service for BrokerService {
         }
         if !session.forwarded.is_empty() {
             // Boxed, because the task of every connection would otherwise have room for this rare future.
-            Box::pin(session.forwarded.pass_on(&self.broker, answers)).await;
+            for query in Box::pin(session.forwarded.pass_on(&self.broker, answers)).await {
+                answers.answers_to(query.code);
+                let mut cx = RequestContext {
+                    broker: &self.broker,
+                    session,
+                    answers,
+                    // The sender's rights were checked when the query arrived.
+                    rights: Rights::UNLIMITED,
+                };
+                offsets::query(&mut cx, query);
+            }
         }
     }
 
@@ -150,6 +161,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
             transactions::end_transaction(cx.broker, &command, cx.answers)
         }
         request::UPDATE_CONSUMER_OFFSET
+        | request::QUERY_CONSUMER_OFFSET
         | request::CONSUMER_SEND_MSG_BACK
         | request::END_TRANSACTION
         | request::RECALL_MESSAGE

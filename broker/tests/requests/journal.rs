@@ -28,6 +28,13 @@ pub(crate) fn commit(group: &str, topic: &str, offset: i64) -> Command {
         .with_ext("commitOffset", &offset.to_string())
 }
 
+pub(crate) fn query_offset(group: &str, topic: &str) -> Command {
+    Command::request(request::QUERY_CONSUMER_OFFSET)
+        .with_ext("consumerGroup", group)
+        .with_ext("topic", topic)
+        .with_ext("queueId", "0")
+}
+
 pub(crate) fn delete_topic(topic: &str) -> Command {
     Command::request(request::DELETE_TOPIC_IN_BROKER).with_ext("topic", topic)
 }

@@ -10,7 +10,9 @@ use tokio::net::TcpStream;
 
 use super::copies::{NameServer, SLAVE, end, has_all};
 use super::in_sync::{Slave, in_sync};
-use super::journal::{commit, delete_topic, done, gets_lock, lock, newest, send_back, set_group};
+use super::journal::{
+    commit, delete_topic, done, gets_lock, lock, newest, query_offset, send_back, set_group,
+};
 use super::promotion::{elect, texts};
 use super::support::{Harness, TIMEOUT, new_client, pull_request, records, send_request};
 use super::transactions::{self, GROUP, TX, half};
@@ -302,4 +304,23 @@ async fn connections_that_do_not_sign_in_are_limited_in_number_size_and_time() {
     .await;
     assert!(bytes < 4096);
     master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_master_answers_its_successor_s_offsets_or_else_its_own() {
+    let (_server, name_server) = NameServer::default().start();
+    let former = Harness::start(&[&name_server]).await;
+    let master = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
+    former.send("T", &[], "0").await;
+    done(&former, commit("Idle", "T", 1)).await;
+    has_all(&master, &former).await;
+    assert_eq!(elect(&master, false).await.code, 0);
+    done(&former, commit("G", "T", 1)).await;
+    let answer = former.call(query_offset("G", "T")).await;
+    assert_eq!(answer.ext.get("offset"), Some("1"));
+    assert!(answer.ext.contains(FORWARDED));
+
+    master.stop().await;
+    let answer = former.call(query_offset("Idle", "T")).await;
+    assert_eq!(answer.ext.get("offset"), Some("1"), "{}", answer.remark());
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::FOR_ACCOUNT;
 use minimq_protocol::refusal::{FORWARDED, RefusalKind};
 use minimq_remoting::{Answers, Connection};
@@ -53,7 +54,14 @@ impl Forwarded {
     }
 
     /// Passes the requests on in their order, and answers them. The connection is not read meanwhile.
-    pub(crate) async fn pass_on(&mut self, broker: &Broker, answers: &mut Answers<'_>) {
+    ///
+    /// Returns the queries for offsets that the master has not answered. They must not be refused: a stock consumer takes any refusal
+    /// for "no offset", and skips to the end of the queue.
+    pub(crate) async fn pass_on(
+        &mut self,
+        broker: &Broker,
+        answers: &mut Answers<'_>,
+    ) -> Vec<Command> {
         let mut left = std::mem::take(&mut self.requests);
         // Two former masters must not pass a request back and forth.
         let again: Vec<Command> = left
@@ -76,11 +84,17 @@ impl Forwarded {
             RefusalKind::NotMaster,
             "Another broker becomes master in the place of this one",
         );
-        for request in left.iter().chain(&again) {
+        left.extend(again);
+        for request in left.extract_if(.., |request| !is_offset_query(request)) {
             answers.answers_to(request.code);
             answers.answer(request.id(), refusal.to_answer(request.id()));
         }
+        left
     }
+}
+
+fn is_offset_query(request: &Command) -> bool {
+    request.code == request::QUERY_CONSUMER_OFFSET
 }
 
 /// A connection to the master. That is this broker again if the handover was called off.
@@ -136,12 +150,18 @@ async fn call_all(
             |error| unknown(error).to_answer(request.id()),
             |answer| *answer,
         );
-        if !is_last
-            && matches!(
-                RefusalKind::of(&answer),
-                Some(RefusalKind::NotMaster | RefusalKind::TooFewInSync)
-            )
-        {
+        let is_left = if is_offset_query(&request) {
+            // A successor that still refuses commits answers queries, which would overtake them.
+            !left.is_empty()
+                || !matches!(answer.code, response::SUCCESS | response::QUERY_NOT_FOUND)
+        } else {
+            !is_last
+                && matches!(
+                    RefusalKind::of(&answer),
+                    Some(RefusalKind::NotMaster | RefusalKind::TooFewInSync)
+                )
+        };
+        if is_left {
             left.push(request);
             continue;
         }
