@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use minimq_filter_engine::Deployment;
+use minimq_filter_engine::{Deployment, Failure, InstanceError};
 use minimq_protocol::Command;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
@@ -22,6 +22,8 @@ use crate::upload::hash_of;
 
 /// The broker does not say when a filter is detached. So one counts as in use for this long after it has judged.
 const IN_USE: Duration = Duration::from_secs(60);
+
+const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stands for a missing one, -3 for one that is no number)";
 
 struct Entry {
     filter: Arc<ActiveFilter>,
@@ -138,8 +140,10 @@ async fn load(state: &State, command: &Command) -> Result<Command, String> {
             started.map(|()| Arc::new(filter))
         };
         let started = tokio::task::spawn_blocking(start).await.map_err(text)?;
-        let filter =
-            started.map_err(|error| format!("it does not start with these parameters (-1 stands for a missing one, -3 for one that is no number): {error}"))?;
+        let filter = started.map_err(|failure| match failure.error {
+            InstanceError::Start(Failure::Guest(_)) => format!("{WRONG_PARAMETERS}: {failure}"),
+            _ => format!("it does not start: {failure}"),
+        })?;
         state.deployed.insert(attachment.id, filter);
     }
     Ok(Command::response_to(command, response::SUCCESS))

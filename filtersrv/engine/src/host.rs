@@ -96,7 +96,7 @@ impl Host {
             limits: Limits {
                 share,
                 grow_failed: false,
-                was_refused: false,
+                refused_by: None,
                 times: 1,
                 max_memory: config.max_memory,
                 max_table_elements: config.max_table_elements,
@@ -111,7 +111,7 @@ impl Host {
         self.message = Some(message.clone());
         (self.read, self.last_words) = (0, None);
         self.error_text = None;
-        (self.limits.times, self.limits.was_refused) = (1, false);
+        (self.limits.times, self.limits.refused_by) = (1, None);
     }
 
     /// Raises the limits for a filter that has copied more of a body of this length.
@@ -179,13 +179,30 @@ impl Host {
     }
 }
 
+/// A limit that can keep a filter's memory from growing.
+#[derive(Clone, Copy)]
+pub(crate) enum MemoryLimit {
+    Instance,
+    Total,
+}
+
+impl MemoryLimit {
+    /// Tells an operator which key to raise.
+    pub(crate) fn refusal(self) -> &'static str {
+        match self {
+            Self::Instance => "it was refused more memory (maxFilterMemory)",
+            Self::Total => "the memory for all filters ran out (maxFilterMemoryTotal)",
+        }
+    }
+}
+
 /// Limits for the growth of one instance.
 pub(crate) struct Limits {
     pub(crate) share: Share,
     /// Set when the budget granted memory but allocating it failed.
     pub(crate) grow_failed: bool,
     /// The filter has asked for more memory than it may have.
-    pub(crate) was_refused: bool,
+    pub(crate) refused_by: Option<MemoryLimit>,
     max_memory: usize,
     /// How many times the current call gets `max_memory`.
     times: usize,
@@ -199,10 +216,15 @@ impl ResourceLimiter for Limits {
         desired: usize,
         _maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        let is_granted =
-            desired <= self.max_memory.saturating_mul(self.times) && self.share.grow_to(desired);
-        self.was_refused |= !is_granted;
-        Ok(is_granted)
+        let limit = if desired > self.max_memory.saturating_mul(self.times) {
+            MemoryLimit::Instance
+        } else if self.share.grow_to(desired) {
+            return Ok(true);
+        } else {
+            MemoryLimit::Total
+        };
+        self.refused_by = Some(limit);
+        Ok(false)
     }
 
     fn memory_grow_failed(&mut self, _error: wasmtime::Error) -> wasmtime::Result<()> {

@@ -33,7 +33,7 @@ pub struct FilterContext {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InstanceError {
     /// The limit of instances is reached.
-    #[error("{0} filter instances run already, that is the limit")]
+    #[error("{0} filter instances run already, that is the limit (maxFilterInstances)")]
     TooMany(usize),
     /// The start function, `_initialize` or `init` failed, or the memory does not fit.
     #[error("{0}")]
@@ -242,16 +242,21 @@ fn failure(error: &wasmtime::Error, host: &mut Host) -> Failure {
     if let Some(failure) = error.downcast_ref::<Failure>() {
         return failure.clone();
     }
-    match (error.downcast_ref::<Trap>(), host.last_words.take()) {
-        (Some(Trap::Interrupt), _) => Failure::TimedOut(host.time.allowed()),
-        (_, Some(text)) => Failure::Aborted(text),
-        (Some(trap), None) if host.limits.was_refused => Failure::Trapped(format!(
-            "{trap}, after it was refused more memory (maxFilterMemory)"
-        )),
-        (Some(trap @ Trap::UnreachableCodeReached), None) => Failure::Trapped(format!(
+    let refusal = host.limits.refused_by.map(|limit| limit.refusal());
+    match (
+        error.downcast_ref::<Trap>(),
+        host.last_words.take(),
+        refusal,
+    ) {
+        (Some(Trap::Interrupt), ..) => Failure::TimedOut(host.time.allowed()),
+        (_, Some(text), Some(refusal)) => Failure::Aborted(format!("{text}, after {refusal}")),
+        (_, Some(text), None) => Failure::Aborted(text),
+        (Some(trap), None, Some(refusal)) => Failure::Trapped(format!("{trap}, after {refusal}")),
+        (Some(trap @ Trap::UnreachableCodeReached), None, None) => Failure::Trapped(format!(
             "{trap}; in Rust that is a panic, whose text the SDK's feature panic-text shows"
         )),
-        (Some(trap), None) => Failure::Trapped(trap.to_string()),
-        (None, None) => Failure::Trapped(format!("{error:#}")),
+        (Some(trap), None, None) => Failure::Trapped(trap.to_string()),
+        (None, None, Some(refusal)) => Failure::Trapped(refusal.to_owned()),
+        (None, None, None) => Failure::Trapped(format!("{error:#}")),
     }
 }

@@ -585,9 +585,11 @@ fn instances_and_their_memory_are_bounded_over_all_filters() {
         .unwrap();
     let first = filter.instantiate(context()).unwrap();
     let second = filter.instantiate(context()).unwrap();
+    let refusal = filter.instantiate(context()).unwrap_err();
+    assert!(matches!(refusal, InstanceError::Start(_)));
     assert!(
-        matches!(filter.instantiate(context()), Err(InstanceError::Start(_))),
-        "memory used up"
+        refusal.to_string().contains("maxFilterMemoryTotal"),
+        "{refusal}"
     );
     drop(first);
     let third = filter.instantiate(context()).unwrap();
@@ -603,7 +605,7 @@ fn instances_and_their_memory_are_bounded_over_all_filters() {
     assert!(
         refused
             .to_string()
-            .contains("0 filter instances run already"),
+            .contains("0 filter instances run already, that is the limit (maxFilterInstances)"),
         "{refused}"
     );
 }
