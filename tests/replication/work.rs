@@ -15,6 +15,7 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::message::split_records;
 use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::refusal::RefusalKind;
 use minimq_remoting::{Client, ClientConfig};
 use tokio::task::JoinHandle;
 
@@ -184,7 +185,9 @@ impl Caller {
             ),
             _ => (true, create_topic(&topic)),
         };
-        match self.call(change).await {
+        // A slave agrees to a deletion without making it.
+        let answer = self.call(change).await;
+        match answer.filter(|answer| RefusalKind::of(answer).is_none()) {
             Some(_) => promised.topics.insert(topic, exists),
             None => promised.topics.remove(&topic),
         };

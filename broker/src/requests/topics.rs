@@ -61,8 +61,17 @@ pub(crate) fn update_and_create_list(
 
 /// Code 215.
 pub(crate) fn delete(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
-    broker.log.refuse_on_slave()?;
     let DeleteTopicRequest { topic, .. } = request.header()?;
+    if let Err(not_master) = broker.log.refuse_on_slave() {
+        broker.catalog.check_name(topic)?;
+        // The tools of 5.x ask every member of a set, in any order, and stop at the first error. The deletion comes from the master,
+        // so a slave only agrees. The remark and the kind of the refusal stay, for a client that has taken it for the master.
+        let mut answer = not_master.to_answer(request.id());
+        if !*broker.master.watch_away().borrow() {
+            answer.code = response::SUCCESS;
+        }
+        return Ok(answer.into());
+    }
     let change = broker.catalog.delete_topic(topic, || {
         broker.positions.outdate_offsets(topic);
         broker.pulls.release_pulls_of(topic);

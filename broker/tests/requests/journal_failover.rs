@@ -324,3 +324,22 @@ async fn a_former_master_answers_its_successor_s_offsets_or_else_its_own() {
     let answer = former.call(query_offset("Idle", "T")).await;
     assert_eq!(answer.ext.get("offset"), Some("1"), "{}", answer.remark());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_agrees_to_the_deletion_of_a_topic_while_it_has_a_master() {
+    let (_server, name_server) = NameServer::default().start();
+    let master = Harness::start(&[&name_server]).await;
+    let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
+    master.create_topic("T", 1).await;
+    until_async("the topic", async || slave.broker.topics.contains("T")).await;
+    let agrees = async || slave.call(delete_topic("T")).await.code == 0;
+    until_async("the slave's agreement", &agrees).await;
+    assert!(slave.broker.topics.contains("T"));
+    done(&master, delete_topic("T")).await;
+    until_async("the deletion", async || !slave.broker.topics.contains("T")).await;
+    let answer = slave.call(delete_topic("T")).await;
+    assert_eq!(answer.code, 0);
+    assert_eq!(RefusalKind::of(&answer), Some(RefusalKind::NotMaster));
+    master.stop().await;
+    until_async("the refusal", async || !agrees().await).await;
+}

@@ -7,12 +7,13 @@ use minimq_protocol::body::{
     Attributes, FullTopic, FullTopicTable, TopicConfig, TopicConfigWrapper, TopicList,
     TopicStatsTable, attribute_changes,
 };
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     CreateTopicRequest, DeleteTopicFromNamesrvRequest, DeleteTopicRequest,
     GetTopicStatsInfoRequest, GetTopicsByClusterRequest,
 };
 use minimq_protocol::name::{self, AUTO_CREATE_TOPIC};
+use minimq_protocol::refusal::RefusalKind;
 
 use super::{Admin, body, dropped, masters};
 use crate::error::{Error, Result};
@@ -136,7 +137,16 @@ impl Admin {
             request::DELETE_TOPIC_IN_BROKER,
             &DeleteTopicRequest { topic },
         );
-        self.call(addr, request).await.map(drop)
+        let answer = self.call(addr, request).await?;
+        // A slave answers with success for the sake of stock tools, but deletes nothing.
+        if RefusalKind::of(&answer) == Some(RefusalKind::NotMaster) {
+            return Err(Error::Refused {
+                addr: addr.to_owned(),
+                code: response::SYSTEM_ERROR,
+                remark: answer.remark().to_owned(),
+            });
+        }
+        Ok(())
     }
 
     /// Deletes a topic at one name server (216), for one cluster or for all.
