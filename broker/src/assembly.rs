@@ -21,7 +21,7 @@ use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests};
 use crate::config::BrokerConfig;
 use crate::consume::Locking;
 use crate::consume::filters::{FilterRunner, Filters};
-use crate::consume::positions::{NewQueues, Positions, Rewinds};
+use crate::consume::positions::{NewQueues, NewSets, Positions, Rewinds};
 use crate::consume::pull::{HeldPulls, OldReads, Pulls};
 use crate::consume::receive::{Receives, Workers};
 use crate::consume::retries::{RecentLetters, Retries};
@@ -226,6 +226,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         is_master_away: master.watch_away(),
         rewinds: Rewinds::default(),
         new_queues: NewQueues::default(),
+        new_sets: NewSets::default(),
     });
     let retention = Arc::new(Retention {
         clock: clock.clone(),

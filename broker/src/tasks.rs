@@ -13,7 +13,7 @@ use crate::archiver::Hold;
 use crate::arrivals::ArrivalListener;
 use crate::base::{Refusal, in_thread};
 use crate::requests::access::watch_access;
-use crate::requests::outgoing::{AttachmentCheck, send_notices};
+use crate::requests::outgoing::{AttachmentCheck, adopt_readers, send_notices};
 use crate::requests::withdrawal::enforce_withdrawals;
 use crate::retention::Tier;
 use crate::services::Broker;
@@ -32,6 +32,7 @@ impl Broker {
             Box::pin(self.registrar.clone().keep_registered()),
             Box::pin(expire_filter_servers(self.clone())),
             Box::pin(compare_attachments(self.clone(), attachment_check)),
+            Box::pin(adopt_readers(self.clone())),
             Box::pin(send_notices(self.clone())),
             Box::pin(expire_clients(self.clone())),
             Box::pin(self.pulls.clone().answer_due_pulls()),

@@ -120,5 +120,5 @@ fn set_all(
             .keep_unread_queues(&topic.topic_name, topic.read_queue_nums)?;
     }
     let change = broker.catalog.set_topics(topics)?;
-    Ok(PendingResponse::after(change, answer).and_registered(true))
+    Ok(PendingResponse::after(change, answer).and_readers_adopted())
 }

@@ -1,6 +1,6 @@
 //! The table group → topic → queue → offset. A commit changes it at once; the journal writes the changed offsets soon after.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -318,6 +318,23 @@ impl OffsetTable {
             .iter()
             .filter(|(group, topics)| topics.contains_key(topic) && ***group != *HANDLED_GROUP);
         groups.map(|(group, _)| group.to_string()).collect()
+    }
+
+    /// The offsets of some topics, in the form of the answer to code 43.
+    pub(crate) fn to_wrapper_of(&self, topics: &BTreeSet<&str>) -> ConsumerOffsetWrapper {
+        let content = self.content.read();
+        let wanted = content
+            .all
+            .iter()
+            .filter(|(_, topic, _)| topics.contains(topic.as_str()));
+        ConsumerOffsetWrapper {
+            offset_table: wanted
+                .map(|(group, topic, queues)| {
+                    (format!("{topic}{SEPARATOR}{group}"), queues.clone())
+                })
+                .collect(),
+            ..Default::default()
+        }
     }
 
     /// All offsets, by group and topic. The lock is held for one topic at a time, so that commits do not wait for the reader.

@@ -20,6 +20,7 @@ mod journal;
 mod journal_failover;
 mod limits;
 mod message_types;
+mod new_sets;
 mod newer_tools;
 mod numbering;
 mod other_clients;

@@ -4,6 +4,7 @@ mod by_time;
 mod commit;
 mod fewer_queues;
 mod new_queues;
+mod new_sets;
 mod position;
 mod rewind;
 
@@ -21,6 +22,7 @@ use crate::state::{GroupTable, OffsetTable, TopicTable};
 use crate::statistics::Stats;
 
 pub(crate) use new_queues::NewQueues;
+pub(crate) use new_sets::NewSets;
 pub(crate) use rewind::{Reader, Rewinds};
 
 /// The positions of groups in queues.
@@ -38,4 +40,5 @@ pub(crate) struct Positions {
     /// Keeps consumers from skipping messages after a failover.
     pub(crate) rewinds: Rewinds,
     pub(crate) new_queues: NewQueues,
+    pub(crate) new_sets: NewSets,
 }

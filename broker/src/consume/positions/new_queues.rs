@@ -82,6 +82,7 @@ impl NewQueues {
 impl Positions {
     /// To be called when a topic is deleted.
     pub(crate) fn outdate_offsets(&self, topic: &str) {
+        self.new_sets.deleted_topics.lock().insert(topic.to_owned());
         for name in self.clients.groups_subscribing(topic) {
             let Some(group) = self.clients.group(&name) else {
                 continue;

@@ -9,6 +9,7 @@ use minimq_protocol::{Command, name};
 use crate::services::Broker;
 
 use super::super::context::{Handled, success};
+use super::super::outgoing::{GREETING, TOPIC_LIST};
 
 /// Code 21.
 pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
@@ -20,7 +21,13 @@ pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Right
 
 /// Code 43.
 pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
-    let mut body = broker.offsets.to_wrapper();
+    if request.ext.contains(GREETING) {
+        broker.positions.new_sets.greeted.notify_one();
+    }
+    let mut body = match request.ext.get(TOPIC_LIST) {
+        Some(topics) => broker.offsets.to_wrapper_of(&topics.split(';').collect()),
+        None => broker.offsets.to_wrapper(),
+    };
     body.offset_table.retain(|key, _| {
         key.split_once('@')
             .is_some_and(|(topic, group)| rights.sees(group, topic))

@@ -46,6 +46,7 @@ pub(crate) struct PendingResponse {
     answer: Command,
     change: PendingChange,
     tells_name_servers: bool,
+    asks_other_sets: bool,
 }
 
 impl From<Command> for PendingResponse {
@@ -54,6 +55,7 @@ impl From<Command> for PendingResponse {
             answer,
             change: PendingChange::NONE,
             tells_name_servers: false,
+            asks_other_sets: false,
         }
     }
 }
@@ -75,9 +77,25 @@ impl PendingResponse {
         }
     }
 
+    /// As [`PendingResponse::and_registered`], and until the groups of other sets have their offsets in new topics.
+    pub(crate) fn and_readers_adopted(self) -> Self {
+        Self {
+            asks_other_sets: true,
+            ..self.and_registered(true)
+        }
+    }
+
     pub(crate) async fn finish(self, broker: &Arc<Broker>) -> Handled {
         let durable = self.change.wait(&broker.log).await;
-        if self.tells_name_servers {
+        if self.asks_other_sets {
+            tokio::join!(
+                broker.registration.soon_told(&broker.stopping),
+                broker
+                    .positions
+                    .new_sets
+                    .soon_covered(broker.registration.changes())
+            );
+        } else if self.tells_name_servers {
             broker.registration.soon_told(&broker.stopping).await;
         }
         durable.map(|()| self.answer)

@@ -7,6 +7,7 @@ mod group_settings;
 mod notices;
 mod peers;
 mod producers;
+mod readers;
 
 pub(crate) use attachments::AttachmentCheck;
 pub(crate) use filter_servers::ConnectedFilterServers;
@@ -15,3 +16,5 @@ pub(crate) use notices::send_notices;
 pub(super) use peers::HIDDEN_ATTACHMENTS;
 pub(crate) use peers::RemotePeers;
 pub(crate) use producers::ConnectedProducers;
+pub(crate) use readers::adopt_readers;
+pub(super) use readers::{GREETING, TOPIC_LIST};

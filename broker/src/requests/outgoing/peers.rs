@@ -71,7 +71,7 @@ impl RemotePeers {
     }
 
     /// As [`RemotePeers::call_any`], but any code other than 0 is an error.
-    fn call<T>(
+    pub(super) fn call<T>(
         &self,
         target: Target<'_>,
         request: Command,
@@ -84,7 +84,7 @@ impl RemotePeers {
     }
 }
 
-fn refused(answer: &Command, why: impl std::fmt::Display) -> PeerError {
+pub(super) fn refused(answer: &Command, why: impl std::fmt::Display) -> PeerError {
     PeerError::Refused {
         code: answer.code,
         remark: why.to_string(),

@@ -1,0 +1,133 @@
+//! Where a group starts at a broker set that gets a topic which the group reads at another set.
+
+use minimq_common::clock::Clock;
+use minimq_common::temporary::TemporaryFolder;
+use minimq_protocol::Command;
+use minimq_protocol::body::ConsumeStats;
+use minimq_protocol::code::{request, response};
+use minimq_testkit::wait::until_async;
+use minimq_testkit::{Keys, name_server};
+
+use super::journal::{commit, delete_topic, done, query_offset};
+use super::receiving::pop;
+use super::support::{Harness, records};
+
+/// Two sets. The groups G and Receiving have read the one message of topic T at the old set.
+struct Sets {
+    old: Harness,
+    new: Harness,
+    /// The setting that lets a broker join them.
+    joined: String,
+    _name_server: minimq_namesrv::Running,
+    _folder: TemporaryFolder,
+}
+
+const APART: &str = "namesrvAddr=";
+
+impl Sets {
+    async fn start() -> Self {
+        let folder = TemporaryFolder::new().unwrap();
+        let server = name_server(&Keys::name_server(folder.path()));
+        let joined = format!("namesrvAddr={}", server.local_addr());
+        // Any group reads a queue from the beginning while all of it is in memory.
+        let no_memory = "accessMessageInMemoryMaxRatio=0";
+        let old = Harness::start(&[&joined, no_memory]).await;
+        send(&old, 1).await;
+        old.create_topic("%RETRY%G", 1).await;
+        done(&old, commit("G", "T", 1)).await;
+        done(&old, commit("Receiving", "T", 1)).await;
+        let new = Harness::start(&[&joined, no_memory, "brokerName=b1"]).await;
+        Self {
+            old,
+            new,
+            joined,
+            _name_server: server,
+            _folder: folder,
+        }
+    }
+}
+
+async fn send(set: &Harness, count: i64) {
+    let end = || set.broker.store.reader().max_offset("T", 0).get();
+    let wanted = end().max(0) + count;
+    for _ in 0..count {
+        set.send("T", &[], "x").await;
+    }
+    until_async("the messages in their queue", async || end() == wanted).await;
+}
+
+async fn until_adopted(set: &Harness) {
+    for group in ["G", "Receiving"] {
+        until_async("the offset", async || {
+            set.broker.offsets.get(group, "T", 0) == Some(0)
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_group_reads_a_new_set_from_the_beginning_and_a_new_group_does_not() {
+    let sets = Sets::start().await;
+    sets.new.create_topic("T", 1).await;
+    send(&sets.new, 3).await;
+    until_adopted(&sets.new).await;
+    done(&sets.old, commit("Late", "T", 1)).await;
+    sets.new.create_topic("T", 2).await;
+    sets.old.stop().await;
+    let new = sets.new.restart().await;
+
+    assert!(new.broker.topics.contains("%RETRY%G"));
+    let progress = Command::request(request::GET_CONSUME_STATS).with_ext("consumerGroup", "G");
+    let stats = ConsumeStats::from_json(&new.call(progress).await.body).unwrap();
+    let lags = stats
+        .offset_table
+        .values()
+        .map(|queue| queue.broker_offset - queue.consumer_offset);
+    assert_eq!(lags.sum::<i64>(), 3);
+    assert_ne!(
+        new.try_create_topic("T", 0).await,
+        0,
+        "an unread queue stays"
+    );
+    let answer = new.call(query_offset("G", "T")).await;
+    assert_eq!(answer.ext.get("offset"), Some("0"));
+    let answer = new.call(pop("Receiving", "T", &[("initMode", "1")])).await;
+    assert_eq!(records(&answer).len(), 3);
+    let answer = new.call(query_offset("Late", "T")).await;
+    assert_eq!(answer.code, response::QUERY_NOT_FOUND);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_that_a_send_creates_gets_its_readers_each_time() {
+    let sets = Sets::start().await;
+    for _ in 0..2 {
+        sets.new.send("T", &[], "x").await;
+        until_adopted(&sets.new).await;
+        done(&sets.new, delete_topic("T")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_set_that_was_away_is_asked_when_it_returns() {
+    let sets = Sets::start().await;
+    let old = sets.old.restart_as(&[APART]).await;
+    sets.new.create_topic("T", 1).await;
+    send(&sets.new, 3).await;
+    let _old = old.restart_as(&[&sets.joined]).await;
+    until_adopted(&sets.new).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_master_adopts_only_groups_that_are_older_than_its_messages() {
+    let sets = Sets::start().await;
+    let new = sets.new.restart_as(&[APART]).await;
+    send(&new, 3).await;
+    let sent_ms = Clock::system().now_ms();
+    until_async("a later time", async || Clock::system().now_ms() > sent_ms).await;
+    send(&sets.old, 1).await;
+    // Groups are adopted in the order of their names, so this one is decided first.
+    done(&sets.old, commit("Another", "T", 2)).await;
+    let new = new.restart_as(&[&sets.joined]).await;
+    until_adopted(&new).await;
+    assert_eq!(new.broker.offsets.get("Another", "T", 0), None);
+}
