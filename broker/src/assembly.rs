@@ -256,6 +256,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         recent_letters: RecentLetters::default(),
     });
     let filters = Arc::new(Filters {
+        late_calls: Default::default(),
         config: config.clone(),
         clock: clock.clone(),
         store: store.clone(),

@@ -6,6 +6,7 @@ mod pull_filter;
 pub mod registered;
 pub mod sql;
 pub mod stored_bits;
+pub(crate) mod timed;
 mod wanted;
 
 pub use pull_filter::{PullFilter, filter_of, selector_of};

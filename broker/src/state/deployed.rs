@@ -16,10 +16,32 @@ use super::change::Change;
 /// Failures and log lines that are kept for an attachment, each.
 const NOTES: usize = 20;
 
+/// What becomes of a message on which a filter fails.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum OnError {
+    Fail,
+    Pass,
+    Drop,
+    DeadLetter,
+}
+
+impl OnError {
+    /// An unknown policy counts as `Fail`, which loses no message.
+    fn parse(name: &str) -> Self {
+        match name {
+            "pass" => Self::Pass,
+            "drop" => Self::Drop,
+            "dead-letter" => Self::DeadLetter,
+            _ => Self::Fail,
+        }
+    }
+}
+
 /// An attachment in use.
 #[derive(Debug)]
 pub(crate) struct Attached {
     pub(crate) attachment: FilterAttachment,
+    pub(crate) on_error: OnError,
     pub(crate) module: Bytes,
     /// Its field `attachment` stays empty.
     pub(crate) figures: Mutex<AttachedFilter>,
@@ -108,6 +130,7 @@ impl Deployed {
         let group = attachment.group.clone();
         let topic = attachment.topic.clone();
         let attached = Arc::new(Attached {
+            on_error: OnError::parse(&attachment.on_error),
             attachment,
             module: found.map(|(_, module)| module).unwrap_or_default(),
             figures: Mutex::default(),

@@ -25,7 +25,7 @@ pub(crate) use archive_change::{ArchiveEdit, Owner, Tenure};
 pub(crate) use archived::{Archived, ArchivedTopic, asked_hours, long_hours};
 pub(crate) use change::{Change, QUEUE_ENDS};
 pub(crate) use delay::DelayQueue;
-pub(crate) use deployed::{Attached, Deployed, module_changes, note};
+pub(crate) use deployed::{Attached, Deployed, OnError, module_changes, note};
 pub(crate) use ended::Ended;
 pub(crate) use finished_timers::{BLOCK, FinishedTimers};
 pub(crate) use floors::{Floor, Floors};

@@ -11,6 +11,7 @@ mod copies;
 mod costs;
 mod damaged_journal;
 mod dead_letters;
+mod deadlines;
 mod dedup;
 mod delays;
 mod epochs;

@@ -87,7 +87,13 @@ impl FilterServer {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_acknowledgement_does_not_wait_for_the_filter_server_of_a_search() {
     let (broker, server, _client) = with_filter().await;
-    let wish = || pop("G", "T", &[("invisibleTime", "600000")]);
+    let wish = || {
+        pop(
+            "G",
+            "T",
+            &[("invisibleTime", "600000"), ("pollTime", "15000")],
+        )
+    };
     let first = broker.call(wish()).await;
     let header: PopMessageResponse<'_> = first.header().unwrap();
     let handle = ReceiptHandle {

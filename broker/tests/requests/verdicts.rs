@@ -107,7 +107,11 @@ async fn one_round_trip_fills_a_receive() {
         broker.call(pop(
             "G",
             "T",
-            &[("maxMsgNums", "3"), ("invisibleTime", "600000")],
+            &[
+                ("maxMsgNums", "3"),
+                ("invisibleTime", "600000"),
+                ("pollTime", "15000"),
+            ],
         ))
     };
     assert_eq!(offsets(&receive().await), [9, 19, 29]);

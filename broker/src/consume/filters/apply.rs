@@ -1,8 +1,10 @@
 //! Asks a filter server which messages a deployed filter keeps, and applies the error policy of its attachment.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
@@ -11,16 +13,18 @@ use tokio::time::Instant;
 
 use crate::base::{Refusal, in_thread};
 use crate::consume::retries::LetterCause;
-use crate::state::{Attached, note};
+use crate::state::{Attached, OnError, note};
 
+use super::late_calls::CallOutcome;
 use super::{EvaluationError, Filters, NO_SERVER};
 
 /// After this time, the messages that are evaluated so far are enough.
-const ENOUGH: Duration = Duration::from_millis(500);
+const FILL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Reading ahead for a filter stops at this many messages.
-const MOST_READ: usize = 1024;
+const MAX_READ_AHEAD: usize = 1024;
 
 /// Why a message is not evaluated.
+#[derive(Clone)]
 pub(crate) enum NoVerdict {
     /// No filter server answers. Asking about other messages would take as long.
     NoServer(Refusal),
@@ -44,6 +48,14 @@ fn topic_of(message: &MessageView) -> &str {
     let is_retry = message.topic().starts_with(name::RETRY_PREFIX);
     let first = is_retry.then(|| message.properties().get(property::RETRY_TOPIC));
     first.flatten().unwrap_or(message.topic())
+}
+
+fn refusal_of(attachment: &FilterAttachment, why: &str) -> Refusal {
+    let FilterAttachment { group, topic, .. } = attachment;
+    let filter = attachment.filter();
+    Refusal::error(format!(
+        "the filter {filter} of group {group} for topic {topic}: {why}"
+    ))
 }
 
 fn count_kept(verdicts: &[bool]) -> usize {
@@ -73,68 +85,104 @@ impl Filters {
         let read_per_kept = attached.read_per_kept.load(Ordering::Relaxed);
         wanted
             .saturating_mul(read_per_kept)
-            .min(MOST_READ)
+            .min(MAX_READ_AHEAD)
             .max(wanted)
     }
 
-    /// Returns for the first messages whether the group gets them: for at least one, and usually until `most_kept` are kept.
+    /// Returns for the first messages whether the group gets them, usually until `max_kept` are kept. Returns no verdict only if
+    /// the deadline comes before the first one.
     pub(crate) async fn apply(
-        &self,
+        self: &Arc<Self>,
         group: &str,
-        messages: &[MessageView],
-        most_kept: usize,
+        messages: &Arc<Vec<MessageView>>,
+        max_kept: usize,
+        mut deadline: Instant,
     ) -> Result<Vec<bool>, NoVerdict> {
         let begun = Instant::now();
         let mut verdicts = Vec::with_capacity(messages.len());
-        while verdicts.len() < messages.len() && (verdicts.is_empty() || begun.elapsed() < ENOUGH) {
-            let room = most_kept.max(1) - count_kept(&verdicts);
-            if room == 0 {
+        let mut room = max_kept.max(1);
+        while verdicts.len() < messages.len() && room > 0 {
+            let call = self.apply_to_one_topic(group, messages, verdicts.len(), room, deadline);
+            let Some(outcome) = call.await else {
                 break;
+            };
+            // A late call may have been made for a larger request.
+            for is_kept in outcome.verdicts {
+                if room == 0 {
+                    break;
+                }
+                room -= usize::from(is_kept);
+                verdicts.push(is_kept);
             }
-            match self
-                .apply_to_one_topic(group, &messages[verdicts.len()..], room, &mut verdicts)
-                .await
-            {
-                Ok(()) => {}
-                Err(refusal) if verdicts.is_empty() => return Err(refusal),
+            match outcome.error {
+                Some(error) if verdicts.is_empty() => return Err(error),
                 // The next request begins with that message, and gets the reason.
-                Err(_) => break,
+                Some(_) => break,
+                None if verdicts.is_empty() => {}
+                None => deadline = deadline.min(begun + FILL_TIMEOUT),
+            }
+            if Instant::now() >= deadline {
+                break;
             }
         }
         Ok(verdicts)
     }
 
-    /// Adds verdicts for the first messages that have one topic. Adds none if their attachment has changed meanwhile.
+    /// Decides on the messages from `first` on that have one topic. `None`: the deadline came first.
     async fn apply_to_one_topic(
-        &self,
+        self: &Arc<Self>,
         group: &str,
-        messages: &[MessageView],
-        most_kept: usize,
-        verdicts: &mut Vec<bool>,
-    ) -> Result<(), NoVerdict> {
-        let topic = topic_of(&messages[0]);
-        let messages = &messages[..messages
+        messages: &Arc<Vec<MessageView>>,
+        first: usize,
+        max_kept: usize,
+        deadline: Instant,
+    ) -> Option<CallOutcome> {
+        let topic = topic_of(&messages[first]);
+        let count = messages[first..]
             .iter()
-            .take_while(|one| topic_of(one) == topic)
-            .count()];
+            .take_while(|message| topic_of(message) == topic)
+            .count();
         let missing = self
             .missing
-            .explain(|one| one.group == group && one.topic == topic);
+            .explain(|missing| missing.group == group && missing.topic == topic);
         let Some(attached) = self.deployed.attached(group, topic) else {
-            if let Some(why) = missing {
-                return Err(Refusal::error(why).into());
-            }
-            verdicts.extend(messages.iter().take(most_kept).map(|_| true));
-            return Ok(());
+            let passed = if missing.is_some() { 0 } else { count };
+            return Some(CallOutcome {
+                verdicts: vec![true; passed],
+                error: missing.map(|why| Refusal::error(why).into()),
+            });
         };
-        let refusal = |why: &str| {
-            let filter = attached.attachment.filter();
-            Refusal::error(format!(
-                "the filter {filter} of group {group} for topic {topic}: {why}"
-            ))
+        let id = attached.attachment.id;
+        let start = || {
+            let (filters, messages) = (self.clone(), messages.clone());
+            let call = async move {
+                let mut verdicts = Vec::new();
+                let batch = &messages[first..first + count];
+                let error = filters
+                    .evaluate(&attached, batch, max_kept, &mut verdicts)
+                    .await
+                    .err();
+                CallOutcome { verdicts, error }
+            };
+            call.boxed()
         };
+        self.late_calls
+            .join_or_start(id, &messages[first..first + count], deadline, start)
+            .await
+    }
+
+    /// Adds the verdicts of one call to a filter server. Adds none if the attachment has changed meanwhile.
+    async fn evaluate(
+        &self,
+        attached: &Attached,
+        messages: &[MessageView],
+        max_kept: usize,
+        verdicts: &mut Vec<bool>,
+    ) -> Result<(), NoVerdict> {
+        let FilterAttachment { group, topic, .. } = &attached.attachment;
+        let refusal = |why: &str| refusal_of(&attached.attachment, why);
         let now_ms = || self.clock.now_ms();
-        let answer = self.runner.evaluate(&attached, messages, most_kept).await;
+        let answer = self.runner.evaluate(attached, messages, max_kept).await;
         let now = self.deployed.attached(group, topic);
         if now.is_none_or(|now| now.attachment.id != attached.attachment.id) {
             return Ok(());
@@ -148,7 +196,7 @@ impl Filters {
         {
             return Err(refusal("the filter server's answer does not fit the messages").into());
         }
-        answer.end_after_kept(most_kept);
+        answer.end_after_kept(max_kept);
         let evaluated = answer.verdicts.len();
         let kept = count_kept(&answer.verdicts);
         attached
@@ -181,12 +229,12 @@ impl Filters {
         let Some((message, why)) = failure else {
             return Ok(());
         };
-        match &*attached.attachment.on_error {
-            "pass" => verdicts.push(true),
-            "drop" => verdicts.push(false),
-            "dead-letter" => {
+        match attached.on_error {
+            OnError::Pass => verdicts.push(true),
+            OnError::Drop => verdicts.push(false),
+            OnError::DeadLetter => {
                 let stored = self
-                    .dead_letter(&attached, message, refusal(&why).remark.into())
+                    .dead_letter(attached, message, refusal(&why).remark.into())
                     .await;
                 if let Err(not) = stored {
                     let why = format!("{why}; it did not become a dead letter: {}", not.remark);
@@ -195,7 +243,7 @@ impl Filters {
                 }
                 verdicts.push(false);
             }
-            _ => {
+            OnError::Fail => {
                 return Err(refusal(&format!(
                     "{why}. Attach another version, or this one with --on-error"
                 ))
@@ -224,6 +272,12 @@ impl Filters {
             .await
             .map_err(|error| Refusal::error(error.to_string()))??;
         change.wait(&self.log).await
+    }
+
+    /// The refusal for a group that has a filter for this topic, if no filter server is registered.
+    pub(crate) fn outage(&self, group: &str, topic: &str) -> Option<Refusal> {
+        let attached = self.deployed.attached(group, topic)?;
+        (!self.runner.is_available()).then(|| refusal_of(&attached.attachment, NO_SERVER))
     }
 
     /// Says so if a group gets nothing for want of a filter or a filter server.

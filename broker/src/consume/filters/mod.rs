@@ -1,7 +1,8 @@
 //! Filters that are deployed by name. `manage` changes their modules and attachments, and `apply` decides which messages a group gets.
-//! No module runs in the broker.
+//! `late_calls` keeps the verdicts that come too late for their request. No module runs in the broker.
 
 mod apply;
+mod late_calls;
 mod manage;
 mod missing;
 
@@ -22,6 +23,7 @@ use crate::log::Log;
 use crate::state::{Attached, Deployed, TopicTable};
 
 pub(crate) use apply::NoVerdict;
+use late_calls::LateCalls;
 pub(crate) use missing::MissingAttachments;
 
 pub(crate) const NO_SERVER: &str = "no filter server of this release is registered at this broker. Start mqfiltersrv with it as connectWhichBroker";
@@ -35,6 +37,7 @@ pub(crate) struct Filters {
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) deployed: Arc<Deployed>,
     pub(crate) missing: MissingAttachments,
+    pub(crate) late_calls: LateCalls,
     pub(crate) retries: Arc<Retries>,
     pub(crate) runner: Arc<dyn FilterRunner>,
 }

@@ -14,10 +14,12 @@ use crate::base::{Refusal, may_block};
 
 use super::Pulls;
 use super::plan::Plan;
-use super::read::Got;
+use super::read::{Got, SCAN_TIMEOUT};
 
-/// While nothing matches, up to this many batches are read, and for up to this time.
-const MOST: (usize, Duration) = (16, Duration::from_millis(500));
+/// While nothing matches, up to this many batches are read.
+const MAX_EMPTY_BATCHES: usize = 16;
+/// How long a pull waits for its first verdict. A missing or silent filter server is reported sooner, and stock clients wait 10 s.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The length of a slave's journal, if it may not have applied all of it. A message must not overtake an attachment before it.
 fn unapplied(pulls: &Pulls) -> Option<i64> {
@@ -63,9 +65,10 @@ impl Plan {
         got: Got,
     ) -> Result<Got, Refusal> {
         let begun = Instant::now();
-        let mut got = self.filtered(pulls, got).await?;
-        for _ in 1..MOST.0 {
-            if !got.records.is_empty() || begun.elapsed() >= MOST.1 {
+        let deadline = begun + SCAN_TIMEOUT;
+        let mut got = self.filtered(pulls, got, begun + VERDICT_TIMEOUT).await?;
+        for _ in 1..MAX_EMPTY_BATCHES {
+            if !got.records.is_empty() || Instant::now() >= deadline {
                 break;
             }
             // Whatever goes wrong now, the consumer first learns how far it is.
@@ -74,7 +77,7 @@ impl Plan {
             let Some(more) = more.filter(|more| !more.records.is_empty()) else {
                 break;
             };
-            match self.filtered(pulls, more).await {
+            match self.filtered(pulls, more, deadline).await {
                 Ok(more) => got = more,
                 Err(_) => break,
             }
@@ -113,7 +116,12 @@ impl Plan {
     }
 
     /// Leaves the messages that the group gets. The result ends before the first one that is not evaluated.
-    async fn filtered(&self, pulls: &Arc<Pulls>, mut got: Got) -> Result<Got, Refusal> {
+    async fn filtered(
+        &self,
+        pulls: &Arc<Pulls>,
+        mut got: Got,
+        deadline: Instant,
+    ) -> Result<Got, Refusal> {
         self.read_ahead(pulls, &mut got);
         let Got {
             mut result,
@@ -122,6 +130,7 @@ impl Plan {
         let messages: Result<Vec<MessageView>, _> =
             records.into_iter().flat_map(split_records).collect();
         let messages = messages
+            .map(Arc::new)
             .map_err(|error| Refusal::error(format!("a message cannot be filtered: {error}")))?;
         if let Some(length) = unapplied(pulls) {
             may_block(|| pulls.log.journal.catch_up())?;
@@ -130,18 +139,18 @@ impl Plan {
         pulls.log.journal.refuse_with_gap()?;
         let verdicts = pulls
             .filters
-            .apply(self.consumer(), &messages, self.max_count)
+            .apply(self.consumer(), &messages, self.max_count, deadline)
             .await?;
         if let Some(next) = messages.get(verdicts.len()) {
             result.next_begin_offset = QueueOffset(next.queue_offset());
         }
-        let kept = messages
+        let kept = Arc::unwrap_or_clone(messages)
             .into_iter()
             .zip(verdicts)
             .filter(|(_, is_kept)| *is_kept);
         let records: Vec<_> = kept.map(|(message, _)| message.into_raw()).collect();
         result.count = records.len();
-        result.bytes = records.iter().map(|one| one.len()).sum();
+        result.bytes = records.iter().map(|record| record.len()).sum();
         if records.is_empty() {
             result.status = GetStatus::NoMatchedMessage;
         }

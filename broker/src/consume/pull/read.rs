@@ -1,6 +1,7 @@
 //! Reading for a pull, and its answer.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_protocol::body::{MessageQueue, OffsetMovedEvent};
@@ -20,6 +21,9 @@ use crate::log::records::{append_one, own_message};
 
 use super::Pulls;
 use super::plan::Plan;
+
+/// How long a pull looks through messages that its filters reject.
+pub(super) const SCAN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What a read brought.
 pub(crate) struct Got {
@@ -72,12 +76,13 @@ impl Plan {
             wanted = wanted.with_retry(registered, &self.topic);
         }
         let begun = Instant::now();
-        let reader = pulls.store.reader();
-        let mut result = reader.get(&request, &mut wanted, blocking, &mut records)?;
+        let deadline = begun + SCAN_TIMEOUT;
+        let mut result =
+            wanted.read_until(deadline, &pulls.store, &request, blocking, &mut records)?;
         if !wanted.holds(registered, &self.topic, &self.group) {
             records.clear();
             let mut wanted = Wanted::new(&self.filter);
-            result = reader.get(&request, &mut wanted, blocking, &mut records)?;
+            result = wanted.read_until(deadline, &pulls.store, &request, blocking, &mut records)?;
         }
         // After a restart or a failover, only an offset beyond the end shows that it belongs to a deleted topic.
         let was_deleted = || {

@@ -5,11 +5,12 @@ use std::sync::atomic::Ordering;
 
 use minimq_common::acl::internal::Rights;
 
-use crate::state::{Step, Steps};
+use crate::state::Step;
 
 use super::ConsumerConnection;
+use super::exchange::ReceiveRequest;
+use super::queue_ref::PlannedSteps;
 use super::sdk_clients::SdkClient;
-use super::take::ReceiveRequest;
 use super::worker::GroupWorker;
 
 /// A consumer that sends nothing for this long no longer lives.
@@ -121,10 +122,10 @@ impl GroupWorker {
     }
 
     /// Plans again if another worker of the group has changed the retry topic meanwhile. Nobody waits for the outcome.
-    pub(super) fn plan_and_write(&self, plan: impl Fn(&mut Steps)) {
+    pub(super) fn plan_and_write(&self, plan: impl Fn(&mut PlannedSteps)) {
         loop {
             let version = self.version();
-            let mut steps = Steps::default();
+            let mut steps = PlannedSteps::default();
             plan(&mut steps);
             let written = self.write(steps, || self.version() == version);
             if !matches!(written, Ok(None)) || self.version() == version {

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use crate::state::{Run, Step};
 
 use super::ConsumerConnection;
+use super::exchange::{ReceiveRequest, ReceivedBatch};
+use super::queue_ref::QueueRef;
 use super::settle::Handle;
-use super::take::{ReceiveRequest, ReceivedBatch};
 use super::worker::GroupWorker;
 
 /// How many requests with an id are remembered.
-const MOST_IDS: usize = 1024;
+const MAX_IDS: usize = 1024;
 /// A proxy closes the connection of a client that leaves an answer unread for two minutes. After this time the proxy itself hangs.
 const PASSING_MS: i64 = 150_000;
 
@@ -56,7 +57,7 @@ impl RecentAnswers {
             places: batch.places.clone(),
         };
         if let Some(id) = &request.attempt_id {
-            self.with_id.truncate(MOST_IDS - 1);
+            self.with_id.truncate(MAX_IDS - 1);
             self.with_id.push_front((id.clone(), answer()));
         }
         if request.sdk_client.is_some()
@@ -116,7 +117,7 @@ impl GroupWorker {
     /// The messages of an answer that were neither acknowledged, put off, given back nor handed out again.
     fn untouched(&self, answer: &Answer) -> impl Iterator<Item = (Place, Run)> {
         answer.places.iter().filter_map(move |&(id, offset)| {
-            let run = self.queue(id, |queue| queue.pending_at(offset))??;
+            let run = self.queue(QueueRef::from_wire(id), |queue| queue.pending_at(offset))??;
             let is_hidden = run.holder != 0 || Some(run.due_ms) == answer.due_ms;
             (run.taken_ms == answer.pop_ms && is_hidden).then_some(((id, offset), run))
         })
@@ -131,7 +132,7 @@ impl GroupWorker {
                     attempts: run.attempts.saturating_sub(1),
                     holder: 0,
                 };
-                steps.push(id, step);
+                steps.push(QueueRef::from_wire(id), step);
             }
         });
     }

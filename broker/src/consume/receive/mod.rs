@@ -5,6 +5,8 @@
 //! |---|---|
 //! | `worker` | one task for each group and topic, which does their jobs in turn |
 //! | `take`, `settle` | its two kinds of work: handing out, and acknowledging or putting off |
+//! | `cursors`, `search`, `delivery` | the parts of `take`: where the group stands, what it gets by a deadline, and the write |
+//! | `exchange`, `queue_ref`, `due` | the types that they share |
 //! | `read` | reads its queues, from the log or from the archive |
 //! | `directory` | finds workers by group or topic |
 //! | `holders`, `sdk_clients` | the consumers whose messages are renewed, and whether they live |
@@ -13,14 +15,20 @@
 //! | `room` | how many messages may be in flight |
 //! | `retries` | how they also get what waits in the group's retry topic |
 
+mod cursors;
+mod delivery;
 mod directory;
+mod due;
+mod exchange;
 mod holders;
 mod lost_answers;
 mod priorities;
+mod queue_ref;
 mod read;
 mod retries;
 mod room;
 mod sdk_clients;
+mod search;
 mod settle;
 mod take;
 mod worker;
@@ -47,11 +55,11 @@ use crate::quota::Quotas;
 use crate::state::{GroupTable, OffsetTable, TopicTable};
 use crate::statistics::Stats;
 
+pub(crate) use exchange::{ReceiveRequest, ReceivedBatch};
 pub(crate) use holders::Consumer;
 pub(crate) use retries::origin_in;
 pub(crate) use sdk_clients::SdkIdentity;
 pub(crate) use settle::{Handle, Outcome, Settled, Settlement, pause_ms};
-pub(crate) use take::{ReceiveRequest, ReceivedBatch};
 pub(crate) use worker::Workers;
 
 /// Messages that one request acknowledges.

@@ -3,10 +3,12 @@
 use std::cmp::Reverse;
 
 use minimq_protocol::properties::{name as property, priority_of};
+use tokio::time::Instant;
 
 use crate::filter::PullFilter;
 
-use super::retries::is_retry_queue;
+use super::due::due_retries;
+use super::queue_ref::QueueRef;
 use super::worker::GroupWorker;
 
 /// A queue of the retry topic mixes priorities. So many of its next messages decide when it has its turn.
@@ -14,7 +16,7 @@ const LOOK_AHEAD: usize = 32;
 
 impl GroupWorker {
     /// Puts the most urgent queue first. The topic has `count` queues.
-    pub(super) fn sort_by_priority(&self, ids: &mut [i32], count: i32) {
+    pub(super) fn sort_by_priority(&self, ids: &mut [QueueRef], count: i32) {
         let ascends = self.receives.config.get().priority_order_asc;
         let urgency = |priority: i32| {
             let queue_id = priority.min(count - 1);
@@ -25,26 +27,25 @@ impl GroupWorker {
             }
         };
         ids.sort_by_cached_key(|&id| {
-            let highest = if is_retry_queue(id) {
-                self.next_priorities(id)
+            let highest = match id {
+                QueueRef::Retry(_) => self
+                    .next_priorities(id)
                     .into_iter()
                     .map(urgency)
                     .max()
-                    .unwrap_or(0)
-            } else {
-                urgency(id)
+                    .unwrap_or(0),
+                QueueRef::Topic(priority) => urgency(priority),
             };
             // Among equals, retries have waited longer.
-            Reverse((highest, is_retry_queue(id)))
+            Reverse((highest, id.is_retry()))
         });
     }
 
     /// The priorities of the next new and the next due messages in a queue of the retry topic.
-    fn next_priorities(&self, id: i32) -> Vec<i32> {
+    fn next_priorities(&self, id: QueueRef) -> Vec<i32> {
         let now_ms = self.receives.clock.now_ms();
         let ranges = self.queue(id, |queue| {
-            let parked = queue.due_within(self.parked_ms..self.parked_ms + 1);
-            let due = parked.chain(queue.due_within(0..now_ms.max(0)));
+            let due = due_retries(queue, self.topic_hash, now_ms);
             let offsets = due.flat_map(|(start, run)| start..start + i64::from(run.len));
             let single = offsets.take(LOOK_AHEAD).map(|offset| (offset, 1));
             single
@@ -55,8 +56,11 @@ impl GroupWorker {
         ranges
             .into_iter()
             .flatten()
-            .filter_map(|(offset, count)| self.read(id, offset, count, &PullFilter::All).ok()?)
-            .flat_map(|(messages, _)| messages)
+            .filter_map(|(offset, count)| {
+                self.read(id, offset, count, &PullFilter::All, Instant::now())
+                    .ok()?
+            })
+            .flat_map(|read| read.messages)
             .filter(|message| self.parking(id, message).is_none())
             .filter_map(|message| priority_of(message.properties().get(property::PRIORITY)?))
             .collect()

@@ -17,28 +17,33 @@ use crate::base::{Refusal, may_block};
 use crate::filter::PullFilter;
 use crate::filter::stored_bits::Wanted;
 
+use super::queue_ref::QueueRef;
 use super::worker::GroupWorker;
 
 /// An answer is full with so many bytes.
-pub(super) const MOST_BYTES: usize = 1 << 20;
+pub(super) const MAX_BYTES: usize = 1 << 20;
 /// A worker waits for one load at a time, and looks at its other queues after this time.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Messages, and the offset after those that were looked at or are gone.
-pub(super) type Read = (Vec<MessageView>, i64);
+/// What a read brings.
+pub(super) struct Read {
+    pub(super) messages: Vec<MessageView>,
+    /// The offset after the messages that were looked at or are gone.
+    pub(super) next: i64,
+}
 
 /// The reads of a worker that wait for the archive, by queue id and offset.
 #[derive(Default)]
 pub(super) struct ArchiveLoads {
     /// When each was first and last tried.
-    tried: BTreeMap<(i32, i64), (Instant, Instant)>,
+    tried: BTreeMap<(QueueRef, i64), (Instant, Instant)>,
     /// The first one since the worker's last pause.
-    awaited: Option<(i32, i64)>,
+    awaited: Option<(QueueRef, i64)>,
 }
 
 impl ArchiveLoads {
     /// Notes a read that has to wait. Returns false if it has waited for too long.
-    fn may_wait(&mut self, read: (i32, i64)) -> bool {
+    fn may_wait(&mut self, read: (QueueRef, i64)) -> bool {
         let now = Instant::now();
         let (first, last) = self.tried.entry(read).or_insert((now, now));
         if now - *last >= PATIENCE {
@@ -52,20 +57,21 @@ impl ArchiveLoads {
         may_wait
     }
 
-    fn take_awaited(&mut self) -> Option<(i32, i64)> {
+    fn take_awaited(&mut self) -> Option<(QueueRef, i64)> {
         self.tried.retain(|_, (_, last)| last.elapsed() < PATIENCE);
         self.awaited.take()
     }
 }
 
 impl GroupWorker {
-    /// Reads from an offset on. `None`: the messages are being loaded from the archive.
+    /// Reads from an offset on. The deadline limits only the time of a filter. `None`: the messages are being loaded from the archive.
     pub(super) fn read(
         &self,
-        id: i32,
+        id: QueueRef,
         offset: i64,
         max_count: usize,
         filter: &PullFilter,
+        deadline: Instant,
     ) -> Result<Option<Read>, Refusal> {
         let (topic, queue_id) = self.stored_as(id);
         let request = GetRequest {
@@ -73,14 +79,15 @@ impl GroupWorker {
             queue_id,
             offset: QueueOffset(offset),
             max_count,
-            max_bytes: MOST_BYTES,
+            max_bytes: MAX_BYTES,
         };
         let mut records = Vec::new();
         let begun = Instant::now();
         let mut get = |blocking| {
-            self.receives.store.reader().get(
+            Wanted::new(filter).read_until(
+                deadline,
+                &self.receives.store,
                 &request,
-                &mut Wanted::new(filter),
                 blocking,
                 &mut records,
             )
@@ -114,10 +121,10 @@ impl GroupWorker {
         } else {
             offset
         };
-        Ok(Some((
-            messages.map_err(|error| unreadable(topic, queue_id, &error))?,
+        Ok(Some(Read {
+            messages: messages.map_err(|error| unreadable(topic, queue_id, &error))?,
             next,
-        )))
+        }))
     }
 
     /// Waits briefly if the last search has paused for the archive.

@@ -8,7 +8,6 @@ use minimq_common::acl::internal::{Level, Rights};
 use minimq_protocol::message::MessageView;
 use minimq_protocol::properties::{Properties, name as property};
 use minimq_protocol::{name, perm};
-use sha2::{Digest, Sha256};
 
 use crate::base::{Refusal, may_block};
 use crate::config::RequestMode;
@@ -16,21 +15,9 @@ use crate::log::records::message_in_queue;
 use crate::state::{MAX_QUEUES, Step, step_changes};
 
 use super::Receives;
-
-/// The id under which consumers see queue 0 of the retry topic. Their acknowledgements bring it back.
-pub(super) const FIRST_RETRY_QUEUE: i32 = 1_000_000;
-const _: () = assert!(FIRST_RETRY_QUEUE >= MAX_QUEUES);
-
-pub(super) fn is_retry_queue(id: i32) -> bool {
-    id >= FIRST_RETRY_QUEUE
-}
-
-/// The due time of the messages that are parked for a topic. It is before 1970, so they are due for a consumer that names the retry
-/// topic itself. The journal stores it, so it must be the same in every release.
-pub(super) fn parked_ms(topic: &str) -> i64 {
-    let [a, b, c, d, e, f, g, ..] = <[u8; 32]>::from(Sha256::digest(topic));
-    !i64::from_be_bytes([0, a, b, c, d, e, f, g])
-}
+use super::due::TopicHash;
+use super::queue_ref::QueueRef;
+use super::worker::GroupWorker;
 
 /// The topic to which a message of a retry topic was first sent. `None`: it does not say, and any request of the group gets it.
 pub(super) fn origin_of(message: &MessageView) -> Option<&str> {
@@ -54,12 +41,10 @@ impl Receives {
         id: i32,
         offsets: impl IntoIterator<Item = i64>,
     ) -> Result<(), Refusal> {
-        let (topic, queue_id) = if is_retry_queue(id) {
-            (name::retry_topic(group), id - FIRST_RETRY_QUEUE)
-        } else if rights.checks_each_message_of(topic) {
-            (topic.to_owned(), id)
-        } else {
-            return Ok(());
+        let (topic, queue_id) = match QueueRef::from_wire(id) {
+            QueueRef::Retry(id) => (name::retry_topic(group), id),
+            QueueRef::Topic(id) if rights.checks_each_message_of(topic) => (topic.to_owned(), id),
+            QueueRef::Topic(_) => return Ok(()),
         };
         may_block(|| {
             for offset in offsets {
@@ -127,13 +112,10 @@ impl Receives {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_time_of_parked_messages_is_stable() {
-        // The SHA-256 of "abc" begins with these seven bytes.
-        assert_eq!(parked_ms("abc"), !0x00ba_7816_bf8f_01cf);
+impl GroupWorker {
+    /// The topic for which a message of this queue is parked. `None`: it is for this worker.
+    pub(super) fn parking(&self, id: QueueRef, message: &MessageView) -> Option<TopicHash> {
+        let origin = id.is_retry().then(|| origin_of(message))??;
+        (*origin != *self.topic).then(|| TopicHash::of(origin))
     }
 }

@@ -8,8 +8,9 @@ use tokio::sync::oneshot;
 
 use crate::base::{Refusal, may_block};
 use crate::consume::retries::LetterCause;
-use crate::state::{Claim, Run, Step, Steps};
+use crate::state::{Claim, Run, Step};
 
+use super::queue_ref::{PlannedSteps, QueueRef};
 use super::worker::GroupWorker;
 
 /// If a dead letter cannot be stored, that is tried again after this time.
@@ -79,7 +80,7 @@ impl GroupWorker {
         }
         let (end, outcomes) = loop {
             let version = self.version();
-            let mut steps = Steps::default();
+            let mut steps = PlannedSteps::default();
             let mut gone = HashSet::new();
             // A slave must not tell from its tables that a handle is stale.
             if let Err(refusal) = self.receives.log.writer().map(drop) {
@@ -111,12 +112,12 @@ impl GroupWorker {
         &self,
         handles: &[Handle],
         settlement: &Settlement,
-        steps: &mut Steps,
-        mut gone: Option<&mut HashSet<(i32, i64)>>,
+        steps: &mut PlannedSteps,
+        mut gone: Option<&mut HashSet<(QueueRef, i64)>>,
     ) -> Result<Settled, Refusal> {
         let mut settled = Settled::default();
         for same in handles.chunk_by(|a, b| a.queue_id == b.queue_id) {
-            let id = same[0].queue_id;
+            let id = QueueRef::from_wire(same[0].queue_id);
             let claims = self.queue(id, |queue| {
                 same.iter()
                     .map(|handle| queue.claim(handle.offset, handle.pop_ms))
@@ -163,7 +164,7 @@ impl GroupWorker {
                 let settings = self.settings();
                 if i64::from(run.attempts) > retries.unwrap_or(settings.retry_max_times).into() {
                     return self.dead_letter(
-                        handle.queue_id,
+                        QueueRef::from_wire(handle.queue_id),
                         handle.offset,
                         run,
                         why.as_deref().unwrap_or_default(),
@@ -191,7 +192,7 @@ impl GroupWorker {
     /// Appends a dead letter, and returns the step that ends its message. If that step is lost, the next call finds the letter.
     pub(super) fn dead_letter(
         &self,
-        queue_id: i32,
+        id: QueueRef,
         offset: i64,
         run: Run,
         why: &str,
@@ -199,7 +200,7 @@ impl GroupWorker {
         let cause = LetterCause::Exhausted {
             attempts: run.attempts.max(1) as i32,
         };
-        let (topic, queue_id) = self.stored_as(queue_id);
+        let (topic, queue_id) = self.stored_as(id);
         let retries = &self.receives.retries;
         // The step comes later in the log, so waiting for it covers the letter.
         let _ =

@@ -16,23 +16,28 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::base::{HashMap, Mutex, Refusal, rank, spawn};
-use crate::state::{MAX_QUEUES, Queue, Steps, step_changes};
+use crate::state::{MAX_QUEUES, Queue, step_changes};
 use crate::statistics::GetCache;
 
 use super::directory::Directory;
+use super::due::TopicHash;
+use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::holders::{Consumer, Departure, Holder};
 use super::lost_answers::RecentAnswers;
+use super::queue_ref::{PlannedSteps, QueueRef};
 use super::read::ArchiveLoads;
-use super::retries::{FIRST_RETRY_QUEUE, is_retry_queue, parked_ms};
 use super::sdk_clients::SdkClients;
 use super::settle::{Handle, Outcome, Settlement, Settling};
-use super::take::{ReceiveRequest, ReceivedBatch};
+use super::take::{Round, Taken};
 use super::{ConsumerConnection, Receives};
 
 /// How often a worker looks for what nobody tells it: closed connections, new queues, a change of the role or of the clock.
 const TICK: Duration = Duration::from_millis(500);
-/// A request whose time is over may look for this long behind messages that do not match.
-const GRACE: Duration = Duration::from_secs(1);
+/// Searches pause after this time, so that the worker can admit new requests and answer those whose time is over.
+const ROUND_TIME: Duration = Duration::from_millis(200);
+/// While there is more to look through, even a request that does not wait gets this much time. With a round on top, that is less
+/// than the second that a proxy keeps in reserve.
+const MIN_SEARCH_TIME: Duration = Duration::from_millis(600);
 /// Finding the requests whose time is over takes a look at all. For each so many, a millisecond passes between two such looks.
 const WAITERS_PER_MS: usize = 256;
 
@@ -53,6 +58,7 @@ pub(crate) type Reply = Box<dyn FnOnce(Result<&ReceivedBatch, Refusal>) + Send +
 /// A request for messages.
 pub(crate) struct Waiter {
     request: ReceiveRequest,
+    arrived: Instant,
     until: Instant,
     connection: Arc<dyn ConsumerConnection>,
     reply: Reply,
@@ -60,6 +66,14 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
+    fn deadline(&self, has_more: bool) -> Instant {
+        if has_more {
+            self.until.max(self.arrived + MIN_SEARCH_TIME)
+        } else {
+            self.until
+        }
+    }
+
     fn consumer(&self) -> Consumer {
         Consumer::of(&self.request, &self.connection)
     }
@@ -163,6 +177,7 @@ impl Receives {
             topic,
             Job::Receive(Waiter {
                 request,
+                arrived: Instant::now(),
                 until,
                 connection,
                 reply,
@@ -196,7 +211,7 @@ impl Receives {
         let worker = GroupWorker {
             receives: self.clone(),
             retry_topic: name::retry_topic(&group).into(),
-            parked_ms: parked_ms(&topic),
+            topic_hash: TopicHash::of(&topic),
             group,
             topic,
             mailbox,
@@ -218,11 +233,11 @@ pub(super) struct GroupWorker {
     pub(super) group: Arc<str>,
     pub(super) topic: Arc<str>,
     pub(super) retry_topic: Arc<str>,
-    /// The due time of the retries that are parked for this worker.
-    pub(super) parked_ms: i64,
+    /// Marks the retries that are parked for this worker.
+    pub(super) topic_hash: TopicHash,
     mailbox: Arc<Mailbox>,
     waiters: VecDeque<Waiter>,
-    /// The time of no waiter is over before this.
+    /// Earliest deadline of the waiting long polls.
     next_timeout: Instant,
     /// Where the next search through all queues begins.
     pub(super) turn: usize,
@@ -247,16 +262,15 @@ impl GroupWorker {
     }
 
     /// The topic and queue id in the store of a queue of this worker.
-    pub(super) fn stored_as(&self, id: i32) -> (&Arc<str>, i32) {
-        if is_retry_queue(id) {
-            (&self.retry_topic, id - FIRST_RETRY_QUEUE)
-        } else {
-            (&self.topic, id)
+    pub(super) fn stored_as(&self, id: QueueRef) -> (&Arc<str>, i32) {
+        match id {
+            QueueRef::Topic(id) => (&self.topic, id),
+            QueueRef::Retry(id) => (&self.retry_topic, id),
         }
     }
 
     /// Calls `look` with a queue of this worker, if the group receives from it.
-    pub(super) fn queue<R>(&self, id: i32, look: impl FnOnce(&Queue) -> R) -> Option<R> {
+    pub(super) fn queue<R>(&self, id: QueueRef, look: impl FnOnce(&Queue) -> R) -> Option<R> {
         let (topic, id) = self.stored_as(id);
         self.receives
             .log
@@ -265,19 +279,21 @@ impl GroupWorker {
     }
 
     /// Calls `visit` with each queue of this worker from which the group receives.
-    pub(super) fn each_queue(&self, mut visit: impl FnMut(i32, &Queue)) {
+    pub(super) fn each_queue(&self, mut visit: impl FnMut(QueueRef, &Queue)) {
         let receives = &self.receives;
         let group = &*self.group;
-        let retries =
-            (self.topic != self.retry_topic).then_some((&self.retry_topic, FIRST_RETRY_QUEUE));
-        for (topic, first) in [(&self.topic, 0)].into_iter().chain(retries) {
+        let mut visit_lane = |topic: &str, queue_ref: fn(i32) -> QueueRef| {
             receives.log.tables().received.look(group, topic, |lane| {
                 for (id, queue) in &lane.queues {
                     if receives.offsets.get(group, topic, *id) == Some(queue.lowest()) {
-                        visit(first + id, queue);
+                        visit(queue_ref(*id), queue);
                     }
                 }
             });
+        };
+        visit_lane(&self.topic, QueueRef::Topic);
+        if self.topic != self.retry_topic {
+            visit_lane(&self.retry_topic, QueueRef::Retry);
         }
     }
 
@@ -302,12 +318,13 @@ impl GroupWorker {
     /// `holds`, or a topic was deleted meanwhile.
     pub(super) fn write(
         &self,
-        steps: Steps,
+        steps: PlannedSteps,
         holds: impl FnOnce() -> bool,
     ) -> Result<Option<i64>, Refusal> {
-        let (retries, own): (Vec<_>, Vec<_>) =
-            steps.0.into_iter().partition(|(id, _)| is_retry_queue(*id));
-        let lanes = [(&self.topic, own), (&self.retry_topic, retries)];
+        let lanes = [
+            (&self.topic, steps.topic.0),
+            (&self.retry_topic, steps.retry.0),
+        ];
         let mut writer = self.receives.log.writer()?;
         let is_deleted = |(topic, steps): &(&Arc<str>, Vec<_>)| {
             !steps.is_empty() && !self.receives.topics.contains(topic)
@@ -317,10 +334,7 @@ impl GroupWorker {
         }
         let most = writer.most_queues();
         writer.write(lanes.into_iter().flat_map(|(topic, steps)| {
-            let steps = steps
-                .into_iter()
-                .map(|(id, step)| (self.stored_as(id).1, step));
-            step_changes((&self.group, topic), steps, most)
+            step_changes((&self.group, topic), steps.into_iter(), most)
         }))?;
         Ok(Some(writer.end()))
     }
@@ -385,8 +399,7 @@ impl GroupWorker {
             let is_stopping = stopping.is_cancelled();
             let now = Instant::now();
             if is_stopping || now >= self.next_timeout.max(no_timeouts_before) {
-                let grace = if has_more { GRACE } else { Duration::ZERO };
-                self.dismiss(|waiter| is_stopping || now >= waiter.until + grace);
+                self.dismiss(now, has_more);
                 self.next_timeout = self
                     .waiters
                     .iter()
@@ -443,6 +456,11 @@ impl GroupWorker {
         if let Some(id) = &waiter.request.attempt_id {
             self.take_back_repeated(id);
         }
+        // It needs no search, so it waits neither for a quota nor behind other requests.
+        if waiter.request.count == 0 {
+            let begun = self.begin_only(&waiter.request, &waiter.connection);
+            return waiter.answer(begun.as_ref().map_err(Refusal::clone));
+        }
         self.next_timeout = self.next_timeout.min(waiter.until);
         self.waiters.push_back(waiter);
     }
@@ -452,6 +470,9 @@ impl GroupWorker {
         // What one request does not get, another one for the same queues does not get either.
         let mut empty = BTreeSet::new();
         let mut has_more = false;
+        let deadline = Instant::now() + ROUND_TIME;
+        // A round that finds only empty queues must get to its end, or the worker would never rest.
+        let mut has_worked = false;
         let mut at = 0;
         self.limited.retain(|(_, until)| *until > Instant::now());
         while at < self.waiters.len() && !empty.contains(&None) {
@@ -464,12 +485,17 @@ impl GroupWorker {
                 at += 1;
                 continue;
             }
+            if has_worked && Instant::now() >= deadline {
+                // The next round begins with those that have not had their turn.
+                self.waiters.rotate_left(at);
+                return true;
+            }
             let account = request.rights.caller().map(Caller::name);
-            let granted = match request.count {
-                0 => Ok(None),
-                count => self.receives.quotas.grant(&self.group, account, count),
-            };
-            let grant = match granted {
+            let grant = match self
+                .receives
+                .quotas
+                .grant(&self.group, account, request.count)
+            {
                 Ok(grant) => grant,
                 Err(exceeded) => {
                     exceeded.count_limited();
@@ -482,25 +508,26 @@ impl GroupWorker {
             let Some(waiter) = self
                 .waiters
                 .remove(at)
-                .filter(|one| !one.connection.is_closed())
+                .filter(|waiter| !waiter.connection.is_closed())
             else {
                 continue;
             };
             let durability = self.receives.log.begin_change().allow_without_slave();
             let connection = &waiter.connection;
-            match self
-                .take(&waiter.request, connection, grant, empty.is_empty())
-                .await
-            {
-                // It has not looked for messages, so the other waiters may still find some.
-                Ok(batch) if waiter.request.count == 0 => waiter.answer(Ok(&batch)),
-                Ok(batch) if batch.records.is_empty() => {
-                    has_more |= batch.has_more;
+            let round = Round {
+                deadline,
+                has_begun_queues: !empty.is_empty(),
+            };
+            let taken = self.take(&waiter.request, connection, grant, round).await;
+            has_more |= matches!(taken, Ok(Taken::Paused));
+            has_worked |= !matches!(taken, Ok(Taken::Nothing));
+            match taken {
+                Ok(Taken::Paused | Taken::Nothing) => {
                     empty.insert(waiter.request.queue_id);
                     self.waiters.insert(at, waiter);
                     at += 1;
                 }
-                Ok(batch) => {
+                Ok(Taken::Messages(batch)) => {
                     self.answers.add(&waiter.request, connection, &batch);
                     if waiter.request.renews {
                         self.hold(
@@ -549,13 +576,19 @@ impl GroupWorker {
         self.release(consumer, Departure::Left);
     }
 
-    fn dismiss(&mut self, is_meant: impl Fn(&Waiter) -> bool) {
-        for waiter in self.remove_waiters(is_meant) {
-            waiter.answer(Err(if self.receives.stopping.is_cancelled() {
-                Refusal::unavailable(RefusalKind::Stopping, "The broker is stopping")
-            } else {
-                Refusal::new(POLLING_TIMEOUT, "no message came in time")
-            }));
+    /// Answers the waiters whose time is over, or all of them if the broker stops.
+    fn dismiss(&mut self, now: Instant, has_more: bool) {
+        if self.receives.stopping.is_cancelled() {
+            return self.refuse_all(&Refusal::unavailable(
+                RefusalKind::Stopping,
+                "The broker is stopping",
+            ));
+        }
+        for waiter in self.remove_waiters(|waiter| now >= waiter.deadline(has_more)) {
+            // Messages that wait for a filter server must not look like an empty topic.
+            let outage = has_more.then(|| self.receives.filters.outage(&self.group, &self.topic));
+            let timeout = || Refusal::new(POLLING_TIMEOUT, "no message came in time");
+            waiter.answer(Err(outage.flatten().unwrap_or_else(timeout)));
         }
     }
 

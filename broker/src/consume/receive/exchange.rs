@@ -1,0 +1,42 @@
+//! A request for messages, and its answer.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minimq_common::acl::internal::Rights;
+
+use crate::filter::PullFilter;
+
+use super::sdk_clients::SdkClient;
+
+/// What a request asks for.
+pub(crate) struct ReceiveRequest {
+    pub(crate) rights: Rights,
+    /// `None`: all queues.
+    pub(crate) queue_id: Option<i32>,
+    /// 0: the request only stores where a new group begins.
+    pub(crate) count: usize,
+    pub(crate) invisible_ms: i64,
+    pub(crate) from_beginning: bool,
+    pub(crate) filter: Arc<PullFilter>,
+    pub(crate) in_order: bool,
+    pub(crate) renews: bool,
+    pub(crate) retries: Option<i32>,
+    pub(crate) attempt_id: Option<String>,
+    /// The client for which a proxy asks.
+    pub(crate) sdk_client: Option<Arc<SdkClient>>,
+}
+
+/// What it gets.
+#[derive(Default)]
+pub(crate) struct ReceivedBatch {
+    pub(crate) records: Vec<Bytes>,
+    /// Queue id on the wire and offset of each. Those of a queue are neighbours.
+    pub(crate) places: Vec<(i32, i64)>,
+    pub(crate) pop_ms: i64,
+    /// New messages that are left in the queues that were looked at.
+    pub(crate) rest: i64,
+    pub(crate) is_in_order: bool,
+    /// End of the journal.
+    pub(crate) end: i64,
+}

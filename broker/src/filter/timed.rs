@@ -1,0 +1,65 @@
+//! Ends a filtered read at a deadline. The store limits only the number of messages, and a long selector can take milliseconds for each.
+
+use bytes::Bytes;
+use minimq_protocol::message::RecordRef;
+use minimq_store::consume_queue::ExtUnit;
+use minimq_store::{Blocking, GetRequest, GetResult, MessageFilter, QueueOffset, ReadError, Store};
+use tokio::time::Instant;
+
+use super::wanted::Wanted;
+
+/// A look at the clock costs nearly as much as a short selector. Only the first records are checked more often.
+const RECORDS_PER_CHECK: usize = 16;
+
+impl Wanted<'_> {
+    /// Reads with this filter. After the deadline, the result ends before the first message that was not evaluated.
+    pub(crate) fn read_until(
+        &mut self,
+        deadline: Instant,
+        store: &Store,
+        request: &GetRequest<'_>,
+        blocking: Blocking,
+        records: &mut Vec<Bytes>,
+    ) -> Result<GetResult, ReadError> {
+        if self.matches_all() {
+            return store.reader().get(request, self, blocking, records);
+        }
+        let mut timed = Timed {
+            filter: self,
+            deadline,
+            evaluated: 0,
+            stopped_at: None,
+        };
+        let mut result = store.reader().get(request, &mut timed, blocking, records)?;
+        result.next_begin_offset = timed.stopped_at.unwrap_or(result.next_begin_offset);
+        Ok(result)
+    }
+}
+
+/// Rejects everything after its deadline, so that the store reads no further records. The first one is always evaluated.
+struct Timed<'a, 'f> {
+    filter: &'a mut Wanted<'f>,
+    deadline: Instant,
+    evaluated: usize,
+    stopped_at: Option<QueueOffset>,
+}
+
+impl MessageFilter for Timed<'_, '_> {
+    fn matches_entry(&mut self, tags_code: Option<i64>, unit: Option<&ExtUnit>) -> bool {
+        self.stopped_at.is_none() && self.filter.matches_entry(tags_code, unit)
+    }
+
+    fn matches_record(&mut self, record: &[u8]) -> bool {
+        if self.evaluated > 0
+            && (self.evaluated.is_power_of_two()
+                || self.evaluated.is_multiple_of(RECORDS_PER_CHECK))
+            && Instant::now() >= self.deadline
+            && let Ok(message) = RecordRef::parse_slice(record)
+        {
+            self.stopped_at = Some(QueueOffset(message.queue_offset()));
+            return false;
+        }
+        self.evaluated += 1;
+        self.filter.matches_record(record)
+    }
+}
