@@ -226,6 +226,13 @@ async fn wait_for_messages(
             if terminations() != before {
                 return Ok(None);
             }
+            // Even a poll of no length takes a while at a broker that looks through a backlog, and the times of several add up.
+            if has_answer
+                && Instant::now() >= until
+                && call.time_left() < call.state.timings.receive_margin
+            {
+                break;
+            }
             match pop(
                 receive,
                 broker,
