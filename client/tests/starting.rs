@@ -100,3 +100,18 @@ async fn a_start_from_a_time_leaves_out_older_messages_in_memory() {
     let consumer = builder.start().await.unwrap();
     assert_eq!(consumer.poll(WAIT.0).await.unwrap()[0].body(), "2");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_start_holds_also_in_a_queue_that_only_a_later_member_takes() {
+    let (scene, seen) = (Scene::start(1, 0..2).await, Seen::default());
+    let at_end = async || scene.pushing().await.start_from(StartFrom::End);
+    let without_queues = at_end()
+        .await
+        .allocation(minimq_client::rebalance::Allocation::Fixed(Vec::new()));
+    let first = without_queues.run(writing(&seen)).await.unwrap();
+    scene.send(2..4).await;
+    first.stop().await.unwrap();
+    let _second = at_end().await.run(writing(&seen)).await.unwrap();
+    seen.gets(2..4).await;
+    assert_eq!(seen.len(), 2);
+}

@@ -98,6 +98,9 @@ impl Assignment {
     /// All that is sent to the topic after this call is delivered.
     pub(in crate::consumer) async fn note_start(&self, topic: &str) {
         self.owner.starts.survey(topic).await;
+        if !self.is_fixed {
+            self.owner.starts.store_ends(topic).await;
+        }
     }
 
     /// While the token lives, more queues are expected.

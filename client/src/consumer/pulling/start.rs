@@ -12,7 +12,7 @@ use minimq_protocol::name;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-use super::offset_store::{OffsetStore, TIMEOUT};
+use super::offset_store::{CommitKind, OffsetStore, TIMEOUT};
 use crate::clock::now_ms;
 use crate::consumer::membership::Membership;
 use crate::consumer::settings::StartFrom;
@@ -132,8 +132,46 @@ impl Starts {
         let route = self.membership.core.route(&queue.topic).await;
         self.survey(&queue.topic).await;
         route?;
+        let start = self.choose(queue, self.store.read(queue).await?).await?;
+        self.fallbacks.lock().remove(queue);
+        Ok(start)
+    }
+
+    /// Stores the noted ends of the queues in which the group has no offset. Otherwise a member that starts later, and takes such a
+    /// queue first, would begin at a later end. If a broker has not named its ends, this would wait for it again, and so leaves the
+    /// work to the owners of the queues.
+    pub(super) async fn store_ends(&self, topic: &str) {
+        let mut noted = self.fallbacks.lock().clone();
+        noted.retain(|queue, _| queue.topic == topic);
+        if !noted
+            .values()
+            .all(|fallback| matches!(fallback, Fallback::Offset(_)))
+        {
+            return;
+        }
+        let stored = join_all(noted.keys().map(|queue| self.store_end(queue))).await;
+        if let Some(error) = stored.into_iter().find_map(Result::err) {
+            tracing::debug!(topic, %error, "the start is stored only when the queues are taken");
+        }
+    }
+
+    async fn store_end(&self, queue: &MessageQueue) -> Result<()> {
+        if self.store.read(queue).await?.is_some() {
+            return Ok(());
+        }
+        let start = self.choose(queue, None).await?;
+        // The choice takes several requests, during which another member may have started.
+        if self.store.read(queue).await?.is_none() {
+            self.store
+                .write(queue, start.offset(), CommitKind::Confirmed)
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn choose(&self, queue: &MessageQueue, stored: Option<i64>) -> Result<Start> {
         let fallback = self.fallbacks.lock().get(queue).copied();
-        let start = match (self.store.read(queue).await?, fallback) {
+        Ok(match (stored, fallback) {
             (Some(offset @ 1..), _) => Start::Stored(offset),
             (_, Some(Fallback::TimeOfNewGroup(time))) if !self.has_offset(queue).await? => {
                 self.at_time(queue, time).await?
@@ -145,9 +183,7 @@ impl Starts {
             (_, Some(Fallback::Time(time) | Fallback::TimeOfNewGroup(time))) => {
                 self.at_time(queue, time).await?
             }
-        };
-        self.fallbacks.lock().remove(queue);
-        Ok(start)
+        })
     }
 
     async fn at_time(&self, queue: &MessageQueue, time: i64) -> Result<Start> {
