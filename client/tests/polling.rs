@@ -210,6 +210,12 @@ async fn a_seek_ends_even_if_its_queue_is_released_meanwhile() {
     let consumer = consumer.start().await.unwrap();
     let has = async || consumer.assignment() == [queue.clone()];
     WAIT.until_async("it has the queue", has).await;
+    fake.first(
+        "the commit of its start",
+        request::UPDATE_CONSUMER_OFFSET,
+        |_| true,
+    )
+    .await;
     let mut first = true;
     fake.script(
         request::UPDATE_CONSUMER_OFFSET,

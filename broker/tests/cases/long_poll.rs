@@ -150,7 +150,9 @@ async fn a_held_pull_is_answered_by_the_current_subscription() {
         ok(&wire.send(&send.with(&properties)).await);
     }
     let pulled = Pulled::of(pulling.answer(opaque).await);
-    assert_eq!((pulled.bodies(), pulled.next), (vec!["B".into()], 2));
+    assert_eq!(pulled.bodies(), ["B"]);
+    // The broker may also look at the held pull between the two sends.
+    assert!(matches!(pulled.next, 1 | 2), "{}", pulled.next);
 }
 
 /// If the group, topic or client is no longer allowed to consume, a held pull is refused instead of answered with messages.

@@ -30,16 +30,11 @@ const SEEDS_AT_ONCE: usize = 10;
 const SEED_TIMEOUT: Duration = Duration::from_secs(180);
 
 #[test]
+#[ignore = "holds the client to its default timeouts, so it needs the machine for itself; .ci/run runs it"]
 fn every_kind_of_consumer_keeps_its_guarantees() {
-    let seeds = std::env::var("MINIMQ_SEEDS").unwrap_or_else(|_| "0..10".to_owned());
+    let seeds = std::env::var("MINIMQ_SEEDS").unwrap_or_else(|_| "0..30".to_owned());
     let (first, end) = seeds.split_once("..").expect("MINIMQ_SEEDS is FIRST..END");
     run_all(first.parse().unwrap()..end.parse().unwrap());
-}
-
-#[test]
-#[ignore = "takes half a minute; .ci/run runs it"]
-fn the_guarantees_hold_for_more_seeds() {
-    run_all(10..40);
 }
 
 fn run_all(seeds: Range<u64>) {
@@ -84,7 +79,7 @@ fn passes(seed: u64) -> bool {
         return true;
     };
     eprintln!(
-        "seed {seed} fails. Repeat it with MINIMQ_SEEDS={seed}..{} cargo test --workspace --test client seeded::\n{scenario}\n{report}\n",
+        "seed {seed} fails. Repeat it with MINIMQ_SEEDS={seed}..{} cargo test --workspace --test client seeded:: -- --ignored\n{scenario}\n{report}\n",
         seed + 1
     );
     false
