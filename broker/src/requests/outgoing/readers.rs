@@ -110,7 +110,7 @@ impl Survey {
     /// Returns whether every question was answered.
     async fn round(&mut self, broker: &Arc<Broker>) -> bool {
         self.note_topics(broker);
-        if self.topics.is_empty() {
+        if self.topics.is_empty() || name_servers_of(&broker.config.get()).is_empty() {
             return true;
         }
         let Some(routes) = other_sets(broker).await else {
