@@ -98,6 +98,12 @@ impl Plan {
         membership.core.heartbeat_alone().await;
         match &handle.mode {
             Mode::Pulling(assignment) => {
+                join_all(
+                    subscribed
+                        .iter()
+                        .map(|topic| assignment.store_start(topic.name())),
+                )
+                .await;
                 assignment.set(fixed);
                 membership.spawn(keep_balanced(assignment.clone()));
                 assignment.start().await;
@@ -238,11 +244,13 @@ impl Consumer {
             membership.core.heartbeat().await;
             return Err(refused);
         }
+        let topic = subscription.topic.clone();
         membership.subscribe(subscription);
         membership.core.heartbeat().await;
         membership.changed.notify_one();
-        if let Mode::Receiving(inbox) = &self.mode {
-            inbox.begun().await;
+        match &self.mode {
+            Mode::Pulling(assignment) => assignment.store_start(&topic).await,
+            Mode::Receiving(inbox) => inbox.begun().await,
         }
         Ok(())
     }

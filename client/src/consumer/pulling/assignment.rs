@@ -98,6 +98,11 @@ impl Assignment {
     /// All that is sent to the topic after this call is delivered.
     pub(in crate::consumer) async fn note_start(&self, topic: &str) {
         self.owner.starts.survey(topic).await;
+    }
+
+    /// To be called after the heartbeat. A broker that does not know the group yet would take each queue after the first for one that
+    /// was added, and propose its beginning.
+    pub(in crate::consumer) async fn store_start(&self, topic: &str) {
         if !self.is_fixed {
             self.owner.starts.store_ends(topic).await;
         }
