@@ -19,6 +19,9 @@ pub struct Deployment {
     pub(crate) observer: Option<Arc<Observer>>,
 }
 
+// Released programs may pass a deployment to `catch_unwind`. Its observer only collects lines and names, which a panic leaves valid.
+impl std::panic::UnwindSafe for Deployment {}
+
 impl Deployment {
     /// With these parameters, by name.
     pub fn new(parameters: BTreeMap<String, String>) -> Self {
