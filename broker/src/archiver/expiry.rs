@@ -8,9 +8,9 @@ use minimq_archive::Segment;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
-use crate::state::{ArchiveEdit, Floor};
+use crate::state::ArchiveEdit;
 
-use super::{Archiver, HOUR_MS, SHORT_CALL, write_edits};
+use super::{Archiver, SHORT_CALL, write_edits};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// An object outlasts its place in the list by this time, or by `archiveDelayMillis`. Running reads end in it, and the slaves of an
@@ -61,47 +61,6 @@ impl Archiver {
         expiry.batch.take_if(|batch| batch.segments.is_empty());
         expiry.last_success = Some(Instant::now());
         Ok(())
-    }
-
-    /// The last of the segments at a topic's start that are older than its time, unless the floor has passed it.
-    fn last_expired(&self, topic: &str) -> Option<Segment> {
-        let oldest_kept_ms = self
-            .clock
-            .now_ms()
-            .saturating_sub(self.hours(topic).saturating_mul(HOUR_MS));
-        let segments = self.archived.segments(topic);
-        let last = segments
-            .iter()
-            .take_while(|segment| segment.last_ms < oldest_kept_ms)
-            .last()?;
-        (last.to > self.log.tables().floors.below(topic)).then_some(*last)
-    }
-
-    /// Moves the floor by whole segments. That also works for topics without the attribute, and past damaged segments.
-    async fn raise_floor(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
-        let Some(last) = self.last_expired(topic) else {
-            return Ok(());
-        };
-        let queues = self.queues_of(topic, &last).await?;
-        let floor = Floor {
-            below: last.to,
-            before_ms: last.last_ms,
-            firsts: queues
-                .into_iter()
-                .map(|(id, offsets)| (id, offsets.end))
-                .collect(),
-        };
-        let topic = topic.to_owned();
-        self.blocking(move |archiver| {
-            let mut writer = archiver.log.writer()?;
-            // The topic may have got a longer time meanwhile, or have been deleted.
-            if archiver.last_expired(&topic) != Some(last) {
-                return Ok(());
-            }
-            let changes = floor.changes(&topic, writer.most_queues());
-            writer.write(changes)
-        })
-        .await
     }
 
     fn below_floor(&self, topic: &str) -> Vec<Segment> {

@@ -14,6 +14,7 @@
 //! The log is released, and an object is deleted, only when the record that allows it is on disk and confirmed.
 
 mod adopt;
+mod age;
 mod backlog;
 mod build;
 mod expiry;

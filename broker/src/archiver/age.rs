@@ -1,0 +1,53 @@
+//! Decides which segments are older than their topic's time, and moves the topic's floor past them.
+
+use std::sync::Arc;
+
+use minimq_archive::Segment;
+
+use crate::base::Refusal;
+use crate::state::Floor;
+
+use super::{Archiver, HOUR_MS};
+
+impl Archiver {
+    /// The last of the segments at a topic's start that are older than its time, unless the floor has passed it.
+    fn last_expired(&self, topic: &str) -> Option<Segment> {
+        let oldest_kept_ms = self
+            .clock
+            .now_ms()
+            .saturating_sub(self.hours(topic).saturating_mul(HOUR_MS));
+        let segments = self.archived.segments(topic);
+        let last = segments
+            .iter()
+            .take_while(|segment| segment.last_ms < oldest_kept_ms)
+            .last()?;
+        (last.to > self.log.tables().floors.below(topic)).then_some(*last)
+    }
+
+    /// Moves the floor by whole segments. That also works for topics without the attribute, and past damaged segments.
+    pub(super) async fn raise_floor(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
+        let Some(last) = self.last_expired(topic) else {
+            return Ok(());
+        };
+        let queues = self.queues_of(topic, &last).await?;
+        let floor = Floor {
+            below: last.to,
+            before_ms: last.last_ms,
+            firsts: queues
+                .into_iter()
+                .map(|(id, offsets)| (id, offsets.end))
+                .collect(),
+        };
+        let topic = topic.to_owned();
+        self.blocking(move |archiver| {
+            let mut writer = archiver.log.writer()?;
+            // The topic may have got a longer time meanwhile, or have been deleted.
+            if archiver.last_expired(&topic) != Some(last) {
+                return Ok(());
+            }
+            let changes = floor.changes(&topic, writer.most_queues());
+            writer.write(changes)
+        })
+        .await
+    }
+}
