@@ -13,7 +13,7 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::{
     ArchiveOrphansRequest, GetArchiveStatusRequest, VerifyArchiveRequest,
 };
-use minimq_store::QueueOffset;
+use minimq_store::internal::Seam;
 use tokio::runtime::Handle;
 
 use crate::archiver::TopicStatus;
@@ -99,13 +99,8 @@ fn in_archive(broker: &Broker, status: &TopicStatus) -> TopicRetention {
 fn local_first_ms(broker: &Broker, topic: &str) -> Result<Option<i64>, Refusal> {
     let mut times = Vec::new();
     for queue in broker.store.queues().of_topic(topic) {
-        let first = QueueOffset(queue.min_offset());
-        times.extend(
-            broker
-                .store
-                .reader()
-                .store_time(topic, queue.queue_id(), first)?,
-        );
+        let seam = Seam::of(&broker.store, topic, queue.queue_id());
+        times.extend(seam.local_time(queue.min_offset())?);
     }
     Ok(times.into_iter().min())
 }

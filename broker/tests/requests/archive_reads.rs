@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use minimq_archive::{Condition, Place, Simulated};
 use minimq_common::monitoring::Monitored;
+use minimq_protocol::body::ArchiveStatus;
 use minimq_protocol::code::request::*;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{POLLING_TIMEOUT, PopMessageResponse, PullMessageResponse};
@@ -240,6 +241,31 @@ fn bury(at: i64) -> Command {
     let mut request = send_back(at);
     request.ext.set("delayLevel", "-1");
     request
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_does_not_read_the_archive_while_the_cleaner_works() {
+    let scene = Scene::start(&[]).await;
+    let status = async || {
+        let request = Command::request(GET_ARCHIVE_STATUS).with_ext("topic", "T");
+        let answer = scene.broker.call(request).await;
+        assert_eq!(answer.code, 0, "{}", answer.remark());
+        ArchiveStatus::from_json(&answer.body)
+            .unwrap()
+            .topics
+            .remove(0)
+    };
+    fill(&scene.broker).await;
+    until_async("the upload", async || status().await.messages == 50).await;
+
+    // The cleaner deletes the log's files first, and moves the starts of the queues afterwards.
+    let log = scene.broker.broker.store.log();
+    while log.min_offset().get() <= scene.log_offsets[49] {
+        log.delete_oldest_file().unwrap().unwrap();
+    }
+    scene.objects.set(Condition::Failing);
+    assert_eq!(status().await.local_first_ms, None);
+    scene.broker.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
