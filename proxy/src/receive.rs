@@ -27,7 +27,7 @@ use crate::message;
 use crate::responses::append;
 use crate::routes::Broker;
 use crate::session::USUAL_FRAME_LIMIT;
-use crate::settle::{RENEWED, Receipt};
+use crate::settle::{Backoff, RENEWED, Receipt};
 use crate::status::{Refusal, Result, code, ok};
 use crate::wire::{MessageQueue, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time};
 
@@ -420,7 +420,7 @@ impl ReceivedBatch {
 
     /// The delivery does not count as an attempt.
     fn give_back(&self, place: Place) {
-        self.send_oneway(self.receipt(place).change(0, true, None));
+        self.send_oneway(self.receipt(place).give_back(0));
     }
 
     fn mark_delivered(&mut self) {
@@ -526,9 +526,7 @@ impl ReceivedBatch {
             if name::group_of_dlq_topic(&receipt.topic) == Some(&*receipt.group) {
                 receipt.acknowledgement()
             } else {
-                receipt
-                    .change(0, false, Some("reject"))
-                    .with_ext(LAST_ERROR, why)
+                receipt.reject(why)
             },
         );
     }
@@ -542,7 +540,7 @@ impl Drop for ReceivedBatch {
             && let Some(place) = self.encoded.pop()
         {
             let why = "the consumer has not read the message, which has more than 4 MiB: raise the limit of its gRPC channel";
-            let failure = self.receipt(place).change(-1, false, Some("retry"));
+            let failure = self.receipt(place).nack(Backoff::GroupPolicy);
             self.send_oneway(failure.with_ext(LAST_ERROR, why));
         }
         // An SDK hands messages to its program only when the whole response has come.

@@ -26,6 +26,12 @@ const MOST_ACKNOWLEDGED: usize = 1024;
 /// Roughly what each of them takes while it waits for its broker.
 const ACKNOWLEDGEMENT_BYTES: usize = 2 << 10;
 
+/// When a message that has failed comes again.
+pub(crate) enum Backoff {
+    GroupPolicy,
+    Millis(i64),
+}
+
 /// One delivery of a message to a group.
 pub(crate) struct Receipt<'a> {
     pub(crate) group: Cow<'a, str>,
@@ -75,12 +81,32 @@ impl<'a> Receipt<'a> {
             .with_ext(SDK_PASSED_ON, "true")
     }
 
-    pub(crate) fn change(
-        &self,
-        invisible_time: i64,
-        suspend: bool,
-        outcome: Option<&str>,
-    ) -> Command {
+    /// The delivery has failed, which costs an attempt.
+    pub(crate) fn nack(&self, backoff: Backoff) -> Command {
+        let invisible_ms = match backoff {
+            Backoff::GroupPolicy => -1,
+            Backoff::Millis(ms) => ms,
+        };
+        self.change(invisible_ms, false, Some("retry"))
+    }
+
+    /// Makes the message a dead letter.
+    pub(crate) fn reject(&self, reason: &str) -> Command {
+        self.change(0, false, Some("reject"))
+            .with_ext(LAST_ERROR, reason)
+    }
+
+    /// Lets the message come again after a pause, without costing an attempt.
+    pub(crate) fn give_back(&self, pause_ms: i64) -> Command {
+        self.change(pause_ms, true, None)
+    }
+
+    /// Gives the consumer this much time from now on.
+    fn extend(&self, invisible_ms: i64) -> Command {
+        self.change(invisible_ms, false, None)
+    }
+
+    fn change(&self, invisible_time: i64, suspend: bool, outcome: Option<&str>) -> Command {
         let header = ChangeInvisibleTimeRequest {
             invisible_time,
             suspend,
@@ -204,7 +230,7 @@ pub(crate) async fn change(
         let is_push = request.receipt_handle.ends_with(RENEWED) && !suspends;
         let command = match (is_push, call.session.member.language) {
             // That SDK takes the seconds of a pause for ms, so the broker chooses the pause.
-            (true, Language::NodeJs) => receipt.change(-1, false, Some("retry")),
+            (true, Language::NodeJs) => receipt.nack(Backoff::GroupPolicy),
             // These make the call only for a failure. After its last attempt, the message becomes a dead letter at once.
             (
                 true,
@@ -213,16 +239,17 @@ pub(crate) async fn change(
                 | Language::Cpp
                 | Language::Dotnet
                 | Language::Rust,
-            ) => receipt.change(ms.clamp(0, LONGEST_INVISIBLE_MS), false, Some("retry")),
+            ) => receipt.nack(Backoff::Millis(ms.clamp(0, LONGEST_INVISIBLE_MS))),
             // In Go, a handler also makes it to get more time. The message has failed only if that time ends.
-            (true, _) => receipt.change(ms.clamp(0, LONGEST_INVISIBLE_MS), false, None),
-            _ if (0..=LONGEST_INVISIBLE_MS).contains(&ms) => receipt.change(ms, suspends, None),
-            _ => {
+            (true, _) => receipt.extend(ms.clamp(0, LONGEST_INVISIBLE_MS)),
+            _ if !(0..=LONGEST_INVISIBLE_MS).contains(&ms) => {
                 return Err(Refusal::new(
                     code::ILLEGAL_INVISIBLE_TIME,
                     "the invisible duration must be from 0 to 12 h",
                 ));
             }
+            _ if suspends => receipt.give_back(ms),
+            _ => receipt.extend(ms),
         };
         receipt.ask(call, command).await
     };
@@ -244,9 +271,7 @@ pub(crate) async fn forward(
             &request.topic,
             &request.receipt_handle,
         )?;
-        let command = receipt
-            .change(0, false, Some("reject"))
-            .with_ext(LAST_ERROR, "the consumer has given up on it");
+        let command = receipt.reject("the consumer has given up on it");
         receipt.ask(call, command).await
     };
     match forwarded.await {
