@@ -141,8 +141,7 @@ impl Starts {
     /// queue first, would begin at a later end. If a broker has not named its ends, this would wait for it again, and so leaves the
     /// work to the owners of the queues.
     pub(super) async fn store_ends(&self, topic: &str) {
-        let mut noted = self.fallbacks.lock().clone();
-        noted.retain(|queue, _| queue.topic == topic);
+        let noted = self.fallbacks_of(topic);
         if !noted
             .values()
             .all(|fallback| matches!(fallback, Fallback::Offset(_)))
@@ -153,6 +152,16 @@ impl Starts {
         if let Some(error) = stored.into_iter().find_map(Result::err) {
             tracing::debug!(topic, %error, "the start is stored only when the queues are taken");
         }
+    }
+
+    fn fallbacks_of(&self, topic: &str) -> BTreeMap<MessageQueue, Fallback> {
+        // Queues are ordered by their topic first.
+        self.fallbacks
+            .lock()
+            .range(MessageQueue::new(topic, "", 0)..)
+            .take_while(|(queue, _)| queue.topic == topic)
+            .map(|(queue, fallback)| (queue.clone(), *fallback))
+            .collect()
     }
 
     async fn store_end(&self, queue: &MessageQueue) -> Result<()> {
