@@ -69,9 +69,9 @@ fn allocations(
     (serialize, at_once, rounds): (SerializeType, usize, usize),
 ) -> u64 {
     let (warm, is_warm) = oneshot::channel();
-    let (done, is_done) = oneshot::channel();
     let (go, may_go) = std::sync::mpsc::channel();
-    let sender = std::thread::spawn(move || {
+    // A paused clock does not advance by itself while a blocking task runs.
+    let sender = runtime.spawn_blocking(move || {
         let requests = sends(serialize, at_once);
         let mut stream = TcpStream::connect(broker).unwrap();
         stream.set_nodelay(true).unwrap();
@@ -79,14 +79,15 @@ fn allocations(
         warm.send(()).unwrap();
         may_go.recv().unwrap();
         produce(&mut stream, &requests, at_once, rounds);
-        done.send(()).unwrap();
     });
     runtime.block_on(is_warm).unwrap();
+    // The broker's periodic tasks allocate, and would run more often on a slow machine.
+    runtime.block_on(async { tokio::time::pause() });
     let counted = allocation_counter::measure(|| {
         go.send(()).unwrap();
-        runtime.block_on(is_done).unwrap();
+        runtime.block_on(sender).unwrap();
     });
-    sender.join().unwrap();
+    runtime.block_on(async { tokio::time::resume() });
     counted.count_total
 }
 

@@ -16,9 +16,6 @@ use parking_lot::Mutex;
 
 use crate::support::*;
 
-/// With the default time, a busy machine answers a pull with only a part of its batch.
-const WHOLE_BATCHES: &str = "filterBatchTimeout=10000";
-
 /// A record with a sequence id, as a broker answers it.
 fn record(n: u32) -> Vec<u8> {
     record_of(n, b"body")
@@ -92,7 +89,7 @@ fn endless() -> (FakeBroker, Arc<Mutex<Vec<Asked>>>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pull_of_the_client_is_forwarded_unchanged() {
     let (broker, asked) = endless();
-    let server = filter_server(&broker.addr(), &[WHOLE_BATCHES]).await;
+    let server = filter_server(&broker.addr(), &[]).await;
     asked.lock().clear();
     let member = Member::new(server.local_addr(), "CG", "T");
     member.uploaded(module("i32.const 1")).await;
@@ -143,7 +140,7 @@ async fn the_pull_of_the_client_is_forwarded_unchanged() {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_match_the_server_continues_to_pull() {
     let (broker, asked) = endless();
-    let server = filter_server(&broker.addr(), &[WHOLE_BATCHES]).await;
+    let server = filter_server(&broker.addr(), &[]).await;
     asked.lock().clear();
     let member = Member::new(server.local_addr(), "CG", "T");
     member.uploaded(modulo(1000, 100)).await;
@@ -183,7 +180,7 @@ async fn a_filter_that_keeps_few_gets_larger_pulls_and_the_consumer_no_more_than
         log.lock().push(count);
         Some(answer(0, offset + count, records(offset, count)))
     });
-    let server = filter_server(&broker.addr(), &[WHOLE_BATCHES]).await;
+    let server = filter_server(&broker.addr(), &[]).await;
     // After its stretch without a match, the second filter finds more matches in an answer than the consumer wants.
     let from_40_on = modulo(1_000_000, 39).replace("i64.eq", "i64.gt_s");
     for (group, filter, first, step) in [("Few", modulo(10, 9), 9, 10), ("Late", from_40_on, 40, 1)]
@@ -216,7 +213,7 @@ async fn answers_of_the_broker_are_passed_on_by_their_code() {
             _ => Command::request(0),
         })
     });
-    let server = filter_server(&broker.addr(), &[WHOLE_BATCHES]).await;
+    let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     member.uploaded(module("i32.const 0")).await;
     for (offset, next) in [(19, 19), (20, 25), (21, 500)] {
@@ -277,7 +274,7 @@ async fn answers_of_the_broker_are_passed_on_by_their_code() {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_filter_the_pull_waits_a_second_and_says_upload_first() {
     let (broker, _) = endless();
-    let server = filter_server(&broker.addr(), &[WHOLE_BATCHES]).await;
+    let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     let begin = Instant::now();
     let pulled = member.pull(0).await;
@@ -329,7 +326,7 @@ async fn before_the_first_registration_pulls_are_refused_and_uploads_taken() {
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_decided_before_a_filter_fails_are_returned() {
     let (broker, _) = endless();
-    let server = filter_server(&broker.addr(), &[WHOLE_BATCHES]).await;
+    let server = filter_server(&broker.addr(), &[]).await;
     for (group, how, reason) in [
         ("own", "(return (i32.const -7))", "its own error -7"),
         (
@@ -514,7 +511,7 @@ async fn held_pulls_are_answered_when_the_server_stops() {
         holds.send_replace(true);
         None
     });
-    let server = filter_server(&broker.addr(), &[WHOLE_BATCHES]).await;
+    let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "A", "held");
     member.uploaded(SEQUENCE_ID).await;
     let pulling = tokio::spawn({
@@ -559,7 +556,7 @@ async fn no_answer_of_a_broker_stops_the_server() {
         }
         Some(answer(0, pull.queue_offset + 4, body))
     });
-    let server = filter_server(&broker.addr(), &[WHOLE_BATCHES]).await;
+    let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     member.uploaded(module("i32.const 1")).await;
     for n in 0..400 {

@@ -148,6 +148,9 @@ async fn a_stock_member_that_broadcasts_never_gets_the_filter_of_another() {
 async fn a_pull_waits_a_short_time_for_the_upload() {
     let s = Setting::start(&[]).await;
     s.send_sequence("TopicA", 20).await;
+    // A busy machine may compile the module for longer than a pull waits.
+    let of_other_group = s.member("Other", "TopicA");
+    of_other_group.uploaded(SEQUENCE_ID).await;
     let member = s.member("CG", "TopicA");
     let pulling = tokio::spawn({
         let member = member.clone();

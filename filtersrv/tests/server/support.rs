@@ -44,7 +44,9 @@ pub(crate) async fn broker(folder: &Path, port: u16, sets: &[String]) -> LocalBr
 }
 
 pub(crate) fn config(broker: &str, sets: &[&str]) -> Config<FiltersrvConfig> {
-    let sources = Keys::filter_server(broker).with(sets).sources();
+    // With the default time, a busy machine answers a pull with only a part of its batch.
+    let keys = Keys::filter_server(broker).set("filterBatchTimeout", 10_000);
+    let sources = keys.with(sets).sources();
     Config::load_with(&sources, FiltersrvConfig::finish, Clock::system()).unwrap()
 }
 
