@@ -51,6 +51,12 @@ impl Broker {
     pub(crate) fn start_log_tasks(self: &Arc<Self>) {
         self.spawn_all([
             Box::pin(keep_journal(self.clone())),
+            Box::pin(
+                self.log
+                    .expiry_clock
+                    .clone()
+                    .keep_watching(self.stopping.clone()),
+            ),
             Box::pin(self.archiver.clone().keep_archive()),
             Box::pin(self.transactions.clone().check_transactions()),
             Box::pin(self.retention.clone().keep_expiring(Tier::Local)),

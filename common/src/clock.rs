@@ -1,7 +1,7 @@
 //! The wall clock, which tests can stop and move. Timers use `tokio::time` instead, which tests can pause.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Wall-clock time in milliseconds since 1970 UTC. Cheap to clone.
@@ -12,12 +12,24 @@ pub struct Clock(Source);
 enum Source {
     #[default]
     System,
-    Manual(Arc<AtomicI64>),
+    Manual(ManualTime),
 }
 
 /// Moves a clock made by [`Clock::manual`].
 #[derive(Debug, Clone)]
-pub struct ManualTime(Arc<AtomicI64>);
+pub struct ManualTime {
+    now_ms: Arc<AtomicI64>,
+    /// The sum of all steps.
+    stepped_ms: Arc<Mutex<i64>>,
+}
+
+/// The wall clock and a monotonic clock at one moment. A step of the wall clock changes their difference.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ClockReading {
+    pub wall_ms: i64,
+    pub monotonic_ms: i64,
+}
 
 impl Clock {
     /// The machine's clock.
@@ -29,8 +41,34 @@ impl Clock {
     /// A clock that stands at `start_ms` until the returned [`ManualTime`] moves it.
     #[must_use]
     pub fn manual(start_ms: i64) -> (Self, ManualTime) {
-        let time = Arc::new(AtomicI64::new(start_ms));
-        (Self(Source::Manual(Arc::clone(&time))), ManualTime(time))
+        let time = ManualTime {
+            now_ms: Arc::new(AtomicI64::new(start_ms)),
+            stepped_ms: Arc::default(),
+        };
+        (Self(Source::Manual(time.clone())), time)
+    }
+
+    /// Reads both clocks. For a manual clock, each move other than [`ManualTime::step_ms`] is time that has passed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn read(&self) -> ClockReading {
+        match &self.0 {
+            Source::System => ClockReading {
+                wall_ms: self.now_ms(),
+                monotonic_ms: crate::system::time_since_boot().as_millis() as i64,
+            },
+            Source::Manual(time) => {
+                let stepped_ms = time
+                    .stepped_ms
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner);
+                let wall_ms = self.now_ms();
+                ClockReading {
+                    wall_ms,
+                    monotonic_ms: wall_ms - *stepped_ms,
+                }
+            }
+        }
     }
 
     /// The number that a manual clock reads, so that another kind of clock can follow it.
@@ -39,7 +77,7 @@ impl Clock {
     pub fn manual_ms(&self) -> Option<Arc<AtomicI64>> {
         match &self.0 {
             Source::System => None,
-            Source::Manual(time) => Some(Arc::clone(time)),
+            Source::Manual(time) => Some(Arc::clone(&time.now_ms)),
         }
     }
 
@@ -53,7 +91,7 @@ impl Clock {
                     i64::try_from(before.duration().as_millis()).map_or(i64::MIN, |ms| -ms)
                 }
             },
-            Source::Manual(time) => time.load(Ordering::SeqCst),
+            Source::Manual(time) => time.now_ms.load(Ordering::SeqCst),
         }
     }
 }
@@ -61,12 +99,23 @@ impl Clock {
 impl ManualTime {
     /// Sets the clock, forwards or backwards.
     pub fn set_ms(&self, now_ms: i64) {
-        self.0.store(now_ms, Ordering::SeqCst);
+        self.now_ms.store(now_ms, Ordering::SeqCst);
+    }
+
+    /// Moves the clock although no time passes, as a wrong time server does.
+    #[doc(hidden)]
+    pub fn step_ms(&self, by_ms: i64) {
+        let mut stepped_ms = self
+            .stepped_ms
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        *stepped_ms += by_ms;
+        self.now_ms.fetch_add(by_ms, Ordering::SeqCst);
     }
 
     /// Moves the clock forwards.
     pub fn advance(&self, by: Duration) {
-        self.0.fetch_add(
+        self.now_ms.fetch_add(
             i64::try_from(by.as_millis()).unwrap_or(i64::MAX),
             Ordering::SeqCst,
         );

@@ -24,6 +24,7 @@ mod effect;
 mod failure;
 mod plan;
 mod queries;
+mod question;
 mod reach;
 mod report;
 mod run;

@@ -1,6 +1,5 @@
 //! Runs the program, from its arguments to its exit status.
 
-use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::{Form, Report, print, warn};
 use crate::tls::TlsKeys;
-use crate::{commands, credentials, effect, plan};
+use crate::{commands, credentials, effect, plan, question};
 
 /// Exit status if something could not be done.
 const PARTLY: u8 = 4;
@@ -214,16 +213,11 @@ fn timeout(text: Option<&str>) -> Result<Option<Duration>, Failure> {
 }
 
 /// On a terminal, asks before something is destroyed.
-#[expect(
-    clippy::print_stderr,
-    reason = "the question repeats only what was typed"
-)]
 fn confirm(spec: &CommandSpec, matches: &ArgMatches) -> Result<(), Failure> {
     let Some(danger) = spec.danger else {
         return Ok(());
     };
-    let quiet = matches.get_flag("yes") || matches.get_flag("dry-run");
-    if quiet || !std::io::stdin().is_terminal() {
+    if !question::is_wanted(|flag| matches.get_flag(flag)) {
         return Ok(());
     }
     let options: Vec<String> = spec
@@ -234,16 +228,5 @@ fn confirm(spec: &CommandSpec, matches: &ArgMatches) -> Result<(), Failure> {
             Some(format!("{}={value}", option.long))
         })
         .collect();
-    eprint!("This {danger} ({}). Go on? [y/N] ", options.join(", "));
-    let mut answer = String::new();
-    std::io::stdin()
-        .read_line(&mut answer)
-        .map_err(|error| Failure::io("cannot read the answer", error))?;
-    if ["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
-        Ok(())
-    } else {
-        Err(Failure::Declined(
-            "the answer was not y (--yes answers, --dry-run only shows)".to_owned(),
-        ))
-    }
+    question::ask(&format!("This {danger} ({})", options.join(", ")))
 }

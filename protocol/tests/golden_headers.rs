@@ -119,6 +119,7 @@ typed! {
         31035 => FilterVersionRequest,
         31040 => DescribeForSdkRequest,
         31042 => ReadLogRequest,
+        31080 => PreviewExpiryRequest,
         31070 => PurgeTopicRequest,
         31071 => GetArchiveStatusRequest,
         31072 => VerifyArchiveRequest,

@@ -7,6 +7,7 @@ mod attributes;
 mod backup;
 #[cfg(feature = "s3")]
 mod backup_s3;
+mod brakes;
 mod brokers;
 mod dead_letters;
 mod dedup;

@@ -113,6 +113,66 @@ async fn brokers_whose_clocks_are_apart_say_so_and_replace_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_master_whose_clock_is_ahead_lets_nothing_expire() {
+    if faketime().is_none() {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let (_servers, at) = name_servers(folder.path());
+    let _right = spawn(&folder.path().join("right"), &at, MASTER, 0);
+    let mut ahead = spawn(
+        &folder.path().join("ahead"),
+        &at,
+        "brokerRole=SLAVE brokerId=1",
+        240,
+    );
+    send(&at, "order-1");
+    admin(
+        &at,
+        "updateTopic -b b0 -t T --patch -a +reserve.time=2",
+        &["success"],
+    );
+    admin(
+        &at,
+        &format!("electMaster -b {}", ahead.ready()),
+        &["is master"],
+    );
+    ahead.says("expiry is suspended");
+    admin(
+        &at,
+        "clusterDiagnose --stuck 1",
+        &["10 days ahead of the name servers"],
+    );
+    admin(&at, "consumeMessage -t T -c 9999", &["order-1"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_that_the_name_servers_confirm_counts_and_the_expiry_is_logged() {
+    if faketime().is_none() {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let (_servers, at) = name_servers(folder.path());
+    let start = |hours| {
+        spawn(
+            &folder.path().join("store"),
+            &at,
+            "brokerRole=ASYNC_MASTER",
+            hours,
+        )
+    };
+    let mut earlier = start(-240);
+    send(&at, "order-1");
+    admin(
+        &at,
+        "updateTopic -b b0 -t T --patch -a +reserve.time=2",
+        &["success"],
+    );
+    earlier.stop();
+    start(0).says("messages expired: older than reserve.time");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promoted_master_whose_clock_is_ahead_follows_the_next_one() {
     if faketime().is_none() {
         return;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use minimq_archive::Segment;
 
 use crate::base::Refusal;
+use crate::retention::{count_below, log_expiry};
 use crate::state::Floor;
 
 use super::{Archiver, HOUR_MS};
@@ -12,14 +13,14 @@ use super::{Archiver, HOUR_MS};
 impl Archiver {
     /// The last of the segments at a topic's start that are older than its time, unless the floor has passed it.
     fn last_expired(&self, topic: &str) -> Option<Segment> {
-        let oldest_kept_ms = self
-            .clock
-            .now_ms()
-            .saturating_sub(self.hours(topic).saturating_mul(HOUR_MS));
+        let ages = self.log.expiry_clock.ages().ok()?;
+        let kept_ms = self.hours(topic).saturating_mul(HOUR_MS);
         let segments = self.archived.segments(topic);
         let last = segments
             .iter()
-            .take_while(|segment| segment.last_ms < oldest_kept_ms)
+            // A segment from the future had a wrong clock. It is older than those behind it, and goes with them.
+            .filter(|segment| segment.last_ms <= ages.now_ms)
+            .take_while(|segment| ages.age_ms(segment.from..segment.to, segment.last_ms) > kept_ms)
             .last()?;
         (last.to > self.log.tables().floors.below(topic)).then_some(*last)
     }
@@ -46,7 +47,10 @@ impl Archiver {
                 return Ok(());
             }
             let changes = floor.changes(&topic, writer.most_queues());
-            writer.write(changes)
+            let count = count_below(&archiver.store, &topic, &floor);
+            writer.write(changes)?;
+            log_expiry(&archiver.log, &topic, count);
+            Ok(())
         })
         .await
     }

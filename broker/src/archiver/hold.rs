@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::body::DataVersion;
+use minimq_protocol::name;
 use minimq_store::internal;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
 use crate::config::WhenDiskFull;
-use crate::state::{ArchiveEdit, long_hours};
+use crate::state::{ArchiveEdit, long_hours, own_hours};
 
 use super::{Archiver, write_edits};
 
@@ -136,6 +137,7 @@ impl Archiver {
         let has_own_marker = self.has_seen_own_marker();
         let mut topics = BTreeSet::from_iter(self.archived.topics());
         topics.extend(long_topics.iter().cloned());
+        topics.extend(self.long_retry_topics());
         let mut backlogs = BTreeMap::new();
         let mut needed = dispatched;
         for topic in topics {
@@ -169,19 +171,42 @@ impl Archiver {
         Some(self.hours(topic)).filter(|hours| *hours > self.config.get().store.file_reserved_time)
     }
 
-    /// On a master: puts a topic's time into the list, if a key has changed it.
+    /// The retry topics that have messages in the log, and whose groups read an archived topic.
+    fn long_retry_topics(&self) -> Vec<String> {
+        let topics = &self.log.tables().topics;
+        let mut names =
+            topics.names_where(|topic| topic.topic_name.starts_with(name::RETRY_PREFIX));
+        names.retain(|topic| {
+            let queues = self.store.queues().of_topic(topic);
+            queues
+                .iter()
+                .any(|queue| queue.min_offset() < queue.max_offset())
+                && self.long_hours(topic).is_some()
+        });
+        names
+    }
+
+    /// The time that the list should have, if it has another one.
+    fn hours_to_list(&self, topic: &str) -> Option<i64> {
+        let tables = self.log.tables();
+        let listed = tables.listed_hours(topic);
+        // Only an attribute also tells the next master the time, whose log may be shorter.
+        let has_attribute = own_hours(&tables.topics.entry(topic)?) >= Some(listed);
+        self.long_hours(topic)
+            .or(has_attribute.then_some(0))
+            .filter(|hours| *hours != listed)
+    }
+
+    /// On a master: puts a topic's time into the list, if a key or a group has changed it.
     fn list_hours(&self, topic: &str) -> Result<(), Refusal> {
-        if self.place.is_none()
-            || self.long_hours(topic) == self.listed_hours(topic)
-            || !self.is_leading()
-        {
+        if self.place.is_none() || self.hours_to_list(topic).is_none() || !self.is_leading() {
             return Ok(());
         }
         let mut writer = self.log.writer()?;
         write_edits(
             &mut writer,
             topic,
-            [ArchiveEdit::Hours(self.long_hours(topic).unwrap_or(0))],
+            self.hours_to_list(topic).map(ArchiveEdit::Hours),
         )
     }
 

@@ -42,7 +42,7 @@ use crate::base::{Environment, Mutex, Refusal, StartError, in_thread};
 use crate::config::BrokerConfig;
 use crate::log::Log;
 use crate::log::journal::{StoreLog, Writer};
-use crate::state::{ArchiveEdit, Archived, ArchivedTopic, Owner, asked_hours};
+use crate::state::{ArchiveEdit, Archived, ArchivedTopic, Owner};
 
 use backlog::Backlog;
 
@@ -198,12 +198,7 @@ impl Archiver {
 
     /// For how long a topic keeps its messages.
     fn hours(&self, topic: &str) -> i64 {
-        let config = self.config.to_arc();
-        let entry = self.log.tables().topics.entry(topic);
-        let asked = entry.and_then(|entry| asked_hours(&config, &entry));
-        asked
-            .or_else(|| self.listed_hours(topic))
-            .unwrap_or(config.store.file_reserved_time)
+        self.log.tables().kept_hours(&self.config.to_arc(), topic)
     }
 }
 

@@ -55,6 +55,8 @@ pub(crate) struct Registered {
     /// The addresses of a slave's master, for clients and for slaves.
     pub(crate) master_addr: Option<String>,
     pub(crate) ha_server_addr: Option<String>,
+    /// Its wall clock.
+    pub(crate) time_ms: Option<i64>,
     /// The keys are the topics that are ordered.
     pub(crate) ordered: Option<BTreeMap<String, String>>,
 }

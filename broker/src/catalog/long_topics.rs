@@ -2,9 +2,10 @@
 
 use minimq_protocol::body::FullTopic;
 
+use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::state::attributes::RESERVE_TIME;
-use crate::state::{ArchiveEdit, Change, long_hours};
+use crate::state::{ArchiveEdit, Change, own_hours};
 
 use super::Catalog;
 
@@ -13,16 +14,40 @@ impl Catalog {
     pub(super) fn archive_change(&self, topic: &FullTopic) -> Result<Option<Change>, String> {
         let config = self.config.to_arc();
         self.check_reserve_time(&config, topic)?;
-        let hours = long_hours(&config, topic).unwrap_or(0);
-        let listed = self
-            .log
-            .tables()
-            .archived
-            .look(&topic.topic_name, |entry| entry.hours);
-        Ok((hours != listed.unwrap_or(0)).then(|| Change::Archive {
-            topic: topic.topic_name.clone(),
+        let hours = self.log.tables().wanted_hours(&config, topic);
+        Ok(self.listing(&config, &topic.topic_name, hours))
+    }
+
+    /// The change that gives a topic this time in the archive's list, unless it has it.
+    pub(super) fn listing(&self, config: &BrokerConfig, topic: &str, hours: i64) -> Option<Change> {
+        let hours = if hours > config.store.file_reserved_time {
+            hours
+        } else {
+            0
+        };
+        (hours != self.log.tables().listed_hours(topic)).then(|| Change::Archive {
+            topic: topic.to_owned(),
             edit: ArchiveEdit::Hours(hours),
-        }))
+        })
+    }
+
+    /// Gives a retry topic at least the time of a topic whose message it gets. The group may have no offset that names that topic.
+    pub(crate) fn keep_retries_of(&self, origin: &str, retry_topic: &str) -> Result<(), Refusal> {
+        let tables = self.log.tables();
+        let change = || {
+            let hours = tables.listed_hours(origin);
+            let is_due = hours > tables.listed_hours(retry_topic)
+                && own_hours(&self.topics.entry(retry_topic)?).is_none();
+            is_due.then(|| Change::Archive {
+                topic: retry_topic.to_owned(),
+                edit: ArchiveEdit::Hours(hours),
+            })
+        };
+        if change().is_some() {
+            let mut writer = self.log.writer()?;
+            writer.write(change())?;
+        }
+        Ok(())
     }
 
     /// Refuses settings with which some topic could not be kept for its time.

@@ -8,6 +8,7 @@ mod new_topics;
 mod permissions;
 mod queue_choice;
 mod registration;
+mod shorter_times;
 mod topics;
 
 use std::sync::Arc;
@@ -27,6 +28,7 @@ pub use new_topics::Wanted;
 pub(crate) use new_topics::retry_topic_flag;
 pub(crate) use permissions::FAQ;
 pub(crate) use registration::{PATIENCE, Registration};
+pub(crate) use shorter_times::{Shortening, changes_time};
 
 /// The topics and groups of a broker.
 pub(crate) struct Catalog {

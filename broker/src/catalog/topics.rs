@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::{name, perm};
 
@@ -11,7 +12,7 @@ use crate::log::PendingChange;
 use crate::quota::check_topic_quotas;
 use crate::state::{Change, MAX_QUEUES, attributes};
 
-use super::Catalog;
+use super::{Catalog, changes_time};
 
 impl Catalog {
     /// Refuses names that are no topics' or are the system's own.
@@ -31,7 +32,11 @@ impl Catalog {
     }
 
     /// Checks all topics before it sets the first. Their attributes are changes.
-    pub(crate) fn set_topics(&self, mut topics: Vec<FullTopic>) -> Result<PendingChange, Refusal> {
+    pub(crate) fn set_topics(
+        &self,
+        mut topics: Vec<FullTopic>,
+        rights: &Rights,
+    ) -> Result<PendingChange, Refusal> {
         let durability = self.log.begin_change().synced();
         let mut names = HashSet::new();
         for topic in &topics {
@@ -46,6 +51,7 @@ impl Catalog {
         }
         // With the writer, no other request changes the attributes between reading and writing them.
         let mut writer = self.log.writer()?;
+        let mut shortenings = Vec::new();
         let mut archive_changes = Vec::new();
         for topic in &mut topics {
             let known = self
@@ -56,10 +62,11 @@ impl Catalog {
             topic.extras = attributes::changed(known.unwrap_or_default(), &changes)
                 .map_err(|why| Refusal::error(format!("topic {}: {why}", topic.topic_name)))?;
             check_topic_quotas(topic)?;
-            if changes
-                .keys()
-                .any(|signed| signed.get(1..) == Some(attributes::RESERVE_TIME.key))
-            {
+            if changes_time(&changes) {
+                if let Some(shortening) = self.shortening_by_attribute(topic) {
+                    shortening.require_right(rights)?;
+                    shortenings.push(shortening);
+                }
                 archive_changes.extend(self.archive_change(topic).map_err(Refusal::error)?);
             }
             // The name servers say which topics are ordered.
@@ -106,6 +113,15 @@ impl Catalog {
                 "topic {}",
                 if new { "created" } else { "changed" }
             );
+        }
+        for shorter in &shortenings {
+            tracing::info!(
+                topic = shorter.topic,
+                old_hours = shorter.old_hours,
+                new_hours = shorter.new_hours,
+                "time shortened"
+            );
+            writer.write(self.shorter_retries(shorter))?;
         }
         Ok(durability.until(writer.end()))
     }

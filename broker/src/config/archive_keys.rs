@@ -30,7 +30,7 @@ minimq_common::config! {
         /// log files, with the messages that the archive lacks.
         when_disk_full: WhenDiskFull = WhenDiskFull::Hold, "archiveWhenDiskFull", mutable;
         /// Dead letters are kept for at least this many hours, unless their topic has a `reserve.time`. More than `fileReservedTime`
-        /// needs `archiveLocation`. With 0, those topics that are archived already keep their time.
+        /// needs `archiveLocation`. Only `updateBrokerConfig` with a value above 0 shortens the time of archived dead letters.
         dead_letter_hours: i64 = 0, "deadLetterReserveTime", mutable, range(0..=1_000_000);
     }
 }

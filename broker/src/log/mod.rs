@@ -9,12 +9,14 @@
 //! | `durable` | when a change may be answered |
 //! | `copies` | appends copies of waiting messages |
 //! | `keeper` | the work on the journal that no request asks for |
+//! | `expiry_clock` | the time by which messages expire |
 //! | `old_files` | which log files this broker or a slave would delete |
 //! | `import`, `complete`, `export` | read the tables from their files, and write them there |
 
 mod complete;
 mod copies;
 mod durable;
+mod expiry_clock;
 mod export;
 pub(crate) mod exports;
 mod import;
@@ -43,6 +45,7 @@ use slaves::Slaves;
 pub(crate) use complete::complete_from_exports;
 pub(crate) use copies::CopyRoom;
 pub(crate) use durable::{Awaited, Durability, PendingChange, Waited};
+pub(crate) use expiry_clock::{Ages, Corrections, ExpiryClock};
 pub(crate) use import::take_files;
 
 /// The log of a running broker.
@@ -52,6 +55,7 @@ pub(crate) struct Log {
     store: Arc<Store>,
     slaves: Arc<Slaves>,
     pub(crate) journal: Journal<StoreLog>,
+    pub(crate) expiry_clock: Arc<ExpiryClock>,
     /// Why the journal's last tick has failed.
     trouble: Mutex<Option<String>>,
     /// A slave has asked for a snapshot.
@@ -75,6 +79,7 @@ impl Log {
             0
         };
         Self {
+            expiry_clock: ExpiryClock::open(&config.to_arc(), clock.clone(), store.clone()),
             config,
             clock,
             store,

@@ -169,31 +169,32 @@ impl Registrar {
             let next_period = last_period + self.registration_period();
             let deadline = servers.next_deadline().unwrap_or(next_period);
             tokio::select! {
-                biased;
-                // Changes during the stop are not sent, because the broker unregisters itself.
-                () = self.stopping.cancelled() => return,
-                Some(Ok((server, end))) = calls.join_next() => {
-                    servers.ended(&server, end, Instant::now());
-                    if end != End::Silence && watched.insert(server.clone()) {
-                        returns.spawn(self.clone().until_back(server));
-                    }
-                }
-                Some(Ok(server)) = returns.join_next() => {
-                    watched.remove(&server);
-                    servers.forgot(&server);
-                }
-                () = self.registration.changed.notified() => {}
-                () = self.settings_changed.notified() => servers.set(name_servers_of(&self.config.get())),
-                () = tokio::time::sleep_until(next_period) => {
-                    last_period = Instant::now();
-                    if self.config.get().broker.force_register {
-                        self.registration.changed();
-                    } else {
-                        self.tasks.spawn(self.clone().tell_if_versions_differ());
-                    }
-                }
-                () = tokio::time::sleep_until(deadline) => {}
-            }
+                            biased;
+                            // Changes during the stop are not sent, because the broker unregisters itself.
+                            () = self.stopping.cancelled() => return,
+                            Some(Ok((server, end))) = calls.join_next() => {
+                                servers.ended(&server, end, Instant::now());
+                                if end != End::Silence && watched.insert(server.clone()) {
+                                    returns.spawn(self.clone().until_back(server));
+                                }
+                            }
+                            Some(Ok(server)) = returns.join_next() => {
+                                watched.remove(&server);
+                                servers.forgot(&server);
+                            }
+                            () = self.registration.changed.notified() => {}
+                            () = self.settings_changed.notified() => servers.set(name_servers_of(&self.config.get())),
+                            () = tokio::time::sleep_until(next_period) => {
+                                last_period = Instant::now();
+                                // Only the answer to a registration has the time of a name server.
+            if self.config.get().broker.force_register || self.log.expiry_clock.trouble().is_some() {
+                                    self.registration.changed();
+                                } else {
+                                    self.tasks.spawn(self.clone().tell_if_versions_differ());
+                                }
+                            }
+                            () = tokio::time::sleep_until(deadline) => {}
+                        }
         }
     }
 
@@ -296,6 +297,11 @@ impl Registrar {
             return (server, End::PartRefused);
         }
         let refusal = answer.refusal.as_ref().map(|(_, remark)| remark.clone());
+        if refusal.is_none() {
+            self.log
+                .expiry_clock
+                .note_name_server(&server, answer.time_ms);
+        }
         self.registration.note(&server, refusal);
         let registrar = self.clone();
         let replaced = answer.replaced_master.clone();

@@ -7,6 +7,7 @@ mod archive;
 mod assignment;
 mod clients;
 mod context;
+mod expiry;
 mod filter_servers;
 mod filters;
 mod groups;

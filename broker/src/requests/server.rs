@@ -17,9 +17,10 @@ use crate::services::Broker;
 use super::clients::consumer_group_left;
 use super::context::RequestContext;
 use super::{
-    access, admin, archive, assignment, clients, filter_servers, filters, groups, heartbeat, locks,
-    offsets, one_queue, pull, query, quotas, receive, received_queues, replication, reset, retries,
-    sdk, send, statistics, timers, topics, transactions, users, withdrawal,
+    access, admin, archive, assignment, clients, expiry, filter_servers, filters, groups,
+    heartbeat, locks, offsets, one_queue, pull, query, quotas, receive, received_queues,
+    replication, reset, retries, sdk, send, statistics, timers, topics, transactions, users,
+    withdrawal,
 };
 
 /// The broker as a service.
@@ -218,9 +219,12 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::CONSUMER_SEND_MSG_BACK => cx.slow(command, retries::send_back),
         request::RECALL_MESSAGE => cx.slow_with(Peer::Slaves, command, timers::recall),
         request::GET_WAITING_MESSAGES => cx.slow_as(command, timers::list),
-        request::UPDATE_AND_CREATE_TOPIC => cx.slow(command, topics::update_and_create),
-        request::UPDATE_AND_CREATE_TOPIC_LIST => cx.slow(command, topics::update_and_create_list),
+        request::UPDATE_AND_CREATE_TOPIC => cx.slow_as(command, topics::update_and_create),
+        request::UPDATE_AND_CREATE_TOPIC_LIST => {
+            cx.slow_as(command, topics::update_and_create_list)
+        }
         request::DELETE_TOPIC_IN_BROKER => cx.slow(command, topics::delete),
+        request::PREVIEW_EXPIRY => expiry::serve(cx, command),
         request::PURGE_TOPIC => cx.slow_with(Peer::Archive, command, topics::purge),
         request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
             cx.slow(command, groups::update_and_create);
@@ -240,7 +244,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::GET_ALL_CONSUMER_OFFSET => cx.slow_as(command, admin::all_offsets),
         request::GET_ALL_DELAY_OFFSET => cx.slow(command, admin::all_delay_offsets),
         request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => cx.slow(command, admin::system_topics),
-        request::UPDATE_BROKER_CONFIG => cx.slow(command, admin::update_config),
+        request::UPDATE_BROKER_CONFIG => cx.slow_as(command, admin::update_config),
         request::GET_BROKER_CONFIG => cx.slow(command, admin::get_config),
         request::GET_BROKER_RUNTIME_INFO => cx.slow(command, admin::runtime_info),
         request::VIEW_BROKER_STATS_DATA => cx.slow_as(command, statistics::view_as),

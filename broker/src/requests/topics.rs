@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     FullTopic, TopicConfig, TopicFilterType, TopicsToSet, attribute_changes,
@@ -26,6 +27,7 @@ const DISPATCH_WAIT: Duration = Duration::from_secs(5);
 pub(crate) fn update_and_create(
     broker: &Arc<Broker>,
     request: &Command,
+    rights: &Rights,
 ) -> Result<PendingResponse, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: CreateTopicRequest<'_> = request.header()?;
@@ -45,18 +47,19 @@ pub(crate) fn update_and_create(
     });
     let changes = header.attributes.map(attribute_changes).transpose();
     topic.extras.attributes = changes.map_err(Refusal::error)?;
-    set_all(broker, vec![topic], success_default_remark(request))
+    set_all(broker, vec![topic], rights, success_default_remark(request))
 }
 
 /// Code 18.
 pub(crate) fn update_and_create_list(
     broker: &Arc<Broker>,
     request: &Command,
+    rights: &Rights,
 ) -> Result<PendingResponse, Refusal> {
     broker.log.refuse_on_slave()?;
     let list = TopicsToSet::from_json(&request.body)
         .map_err(|error| Refusal::error(format!("the body is not a list of topics: {error}")))?;
-    set_all(broker, list.topics, success(request))
+    set_all(broker, list.topics, rights, success(request))
 }
 
 /// Code 215.
@@ -111,6 +114,7 @@ pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
 fn set_all(
     broker: &Broker,
     topics: Vec<FullTopic>,
+    rights: &Rights,
     answer: Command,
 ) -> Result<PendingResponse, Refusal> {
     // A negative number of queues is refused as such.
@@ -119,6 +123,6 @@ fn set_all(
             .positions
             .keep_unread_queues(&topic.topic_name, topic.read_queue_nums)?;
     }
-    let change = broker.catalog.set_topics(topics)?;
+    let change = broker.catalog.set_topics(topics, rights)?;
     Ok(PendingResponse::after(change, answer).and_readers_adopted())
 }

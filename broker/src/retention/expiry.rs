@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::body::DataVersion;
+use minimq_store::backup::RESTORED;
 
 use crate::base::{Refusal, in_thread};
-use crate::state::attributes::RESERVE_TIME;
-use crate::state::{Change, Floor};
+use crate::log::{Ages, Log};
+use crate::state::{Change, Floor, Tenure, own_hours};
 
-use super::Retention;
+use super::{Retention, count_below};
 
 /// How soon a changed `reserve.time` or a new role is noticed, and a failure is tried again.
 const TICK: Duration = Duration::from_secs(1);
@@ -48,6 +49,19 @@ fn is_same_period(period_ms: i64, one_ms: i64, other_ms: i64) -> bool {
     one_ms.div_euclid(period_ms) == other_ms.div_euclid(period_ms)
 }
 
+fn oldest_kept_ms(ages: &Ages, hours: i64) -> i64 {
+    ages.now_ms.saturating_sub(hours.saturating_mul(HOUR_MS))
+}
+
+pub(crate) fn log_expiry(log: &Log, topic: &str, count: i64) {
+    if count > 0 {
+        let config = log.config();
+        let hours = log.tables().kept_hours(&config, topic);
+        let source = log.tables().source_of_hours(&config, topic);
+        tracing::info!(topic, count, hours, "messages expired: older than {source}");
+    }
+}
+
 impl Retention {
     /// Removes expired messages until the broker stops.
     pub(crate) async fn keep_expiring(self: Arc<Self>, tier: Tier) {
@@ -78,22 +92,53 @@ impl Retention {
 
     /// Why expired messages are still served.
     pub(crate) fn trouble(&self) -> Option<String> {
-        self.rounds
-            .lock()
-            .values()
-            .find_map(|round| round.failure.clone())
+        let failure = || {
+            self.rounds
+                .lock()
+                .values()
+                .find_map(|round| round.failure.clone())
+        };
+        self.log.expiry_clock.trouble().or_else(failure)
     }
 
     /// The topics that have a time of their own, each with its hours.
-    pub(crate) fn reserve_times(&self) -> impl Iterator<Item = (String, i64)> + use<> {
+    pub(crate) fn reserve_times(&self) -> impl Iterator<Item = (String, i64)> {
         self.topics
             .entries()
             .1
             .into_iter()
             .filter_map(|(name, topic)| {
-                let hours = RESERVE_TIME.number_in(&topic.extras.attributes)?;
-                (hours > 0).then_some((name, hours))
+                let hours = own_hours(&topic)?.max(self.log.tables().listed_hours(&name));
+                Some((name, hours))
             })
+    }
+
+    /// How many messages of a topic a time would remove now. Waits for the disk or the archive.
+    pub(crate) fn count_older(&self, topic: &str, hours: i64) -> Result<i64, Refusal> {
+        let ages = self
+            .log
+            .expiry_clock
+            .ages()
+            .map_err(|suspension| Refusal::error(suspension.to_string()))?;
+        let floor = self.floor_at(topic, oldest_kept_ms(&ages, hours), &ages.corrections)?;
+        Ok(count_below(&self.store, topic, &floor))
+    }
+
+    /// Whether the times of archived topics come from a backup. They may have been raised since, so they wait for the adoption.
+    fn is_restored(&self) -> bool {
+        // The file first: it is removed when the journal knows of the restore.
+        self.log
+            .config()
+            .store
+            .store_path_root_dir
+            .join(RESTORED)
+            .exists()
+            || self
+                .log
+                .tables()
+                .archived
+                .owner()
+                .is_some_and(|owner| owner.tenure == Tenure::Restored)
     }
 
     /// One round. Waits for the disk or the archive.
@@ -102,28 +147,36 @@ impl Retention {
         if self.log.refuse_changes().is_err() || self.log.awaits_messages() {
             return;
         }
+        let Ok(ages) = self.log.expiry_clock.ages() else {
+            return;
+        };
+        let is_restored = self.is_restored();
         let last = self.rounds.lock().get(&tier).cloned().unwrap_or_default();
         let mut round = Round {
-            at_ms: self.clock.now_ms(),
+            at_ms: ages.now_ms,
             topics_version: self.topics.version(),
             ..Round::default()
         };
         for (topic, hours) in self
             .reserve_times()
             .filter(|(topic, _)| self.tier_of(topic) == tier)
+            .filter(|(topic, _)| !is_restored || self.log.tables().listed_hours(topic) == 0)
         {
             if self.stopping.is_cancelled() {
                 return;
             }
-            let limit_ms = round.at_ms.saturating_sub(hours.saturating_mul(HOUR_MS));
+            let limit_ms = oldest_kept_ms(&ages, hours);
             if let Some(&done_ms) = last.limits_ms.get(&topic)
                 && is_same_period(tier.period_ms(), done_ms, limit_ms)
             {
                 round.limits_ms.insert(topic, done_ms);
                 continue;
             }
-            match self.remove(&topic, Some(limit_ms)) {
-                Ok(_) => _ = round.limits_ms.insert(topic, limit_ms),
+            match self.remove(&topic, Some(limit_ms), &ages.corrections) {
+                Ok((_, count)) => {
+                    log_expiry(&self.log, &topic, count);
+                    round.limits_ms.insert(topic, limit_ms);
+                }
                 // The broker hands over or stops.
                 Err(_) if self.log.writer().is_err() => return,
                 Err(refusal) => {

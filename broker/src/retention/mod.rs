@@ -19,10 +19,10 @@ use tokio_util::sync::CancellationToken;
 use crate::base::{Mutex, Refusal};
 use crate::catalog::Catalog;
 use crate::consume::positions::Positions;
-use crate::log::{Log, PendingChange};
+use crate::log::{Corrections, Log, PendingChange};
 use crate::state::{Floor, Floors, TopicTable};
 
-pub(crate) use expiry::Tier;
+pub(crate) use expiry::{Tier, log_expiry};
 
 /// The service that removes old messages of single topics.
 pub(crate) struct Retention {
@@ -50,16 +50,21 @@ impl Retention {
             let remark = format!("topic[{topic}] not exist");
             return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
         }
-        let (change, count) = self.remove(topic, before_ms)?;
+        let (change, count) = self.remove(topic, before_ms, &Corrections::default())?;
         tracing::info!(topic, before_ms, count, "topic purged");
         Ok((change, count))
     }
 
-    fn remove(&self, topic: &str, before_ms: Option<i64>) -> Result<(PendingChange, i64), Refusal> {
+    fn remove(
+        &self,
+        topic: &str,
+        before_ms: Option<i64>,
+        corrections: &Corrections,
+    ) -> Result<(PendingChange, i64), Refusal> {
         // With the writer, no deletion is half done.
         let begun_at = self.log.writer().map(|_writer| self.log.end())?;
         let floor = match before_ms {
-            Some(time_ms) => self.floor_at(topic, time_ms)?,
+            Some(time_ms) => self.floor_at(topic, time_ms, corrections)?,
             None => self.floor_at_end(topic),
         };
         let durability = self.log.begin_change().synced();
@@ -68,8 +73,7 @@ impl Retention {
         if floor.firsts.is_empty() || self.store.is_deleted(topic, PhysicalOffset(begun_at)) {
             return Ok((durability.until(writer.end()), 0));
         }
-        let removed = |(&id, first): (&i32, &i64)| (first - self.start_of(topic, id)).max(0);
-        let count = floor.firsts.iter().map(removed).sum();
+        let count = count_below(&self.store, topic, &floor);
         let changes = floor.changes(topic, writer.most_queues());
         writer.write(changes)?;
         Ok((durability.until(writer.end()), count))
@@ -89,4 +93,11 @@ impl Retention {
     fn start_of(&self, topic: &str, queue_id: i32) -> i64 {
         self.store.reader().min_offset(topic, queue_id).get()
     }
+}
+
+/// How many messages a topic loses if it is raised to this floor.
+pub(crate) fn count_below(store: &Store, topic: &str, floor: &Floor) -> i64 {
+    let removed =
+        |(&id, first): (&i32, &i64)| (first - store.reader().min_offset(topic, id).get()).max(0);
+    floor.firsts.iter().map(removed).sum()
 }

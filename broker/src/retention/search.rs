@@ -7,13 +7,23 @@ use minimq_protocol::MessageView;
 use minimq_store::{Blocking, GetRequest, NoFilter, QueueOffset};
 
 use crate::base::Refusal;
+use crate::log::Corrections;
 use crate::state::Floor;
 
 use super::Retention;
 
 impl Retention {
     /// The floor at the first message that was stored at or after a time. It names no queue if it would hide nothing.
-    pub(super) fn floor_at(&self, topic: &str, time_ms: i64) -> Result<Floor, Refusal> {
+    pub(super) fn floor_at(
+        &self,
+        topic: &str,
+        time_ms: i64,
+        corrections: &Corrections,
+    ) -> Result<Floor, Refusal> {
+        let is_old_at =
+            |at: i64, stored_ms| corrections.corrected_ms(at..at + 1, stored_ms) < time_ms;
+        let is_old =
+            |message: &MessageView| is_old_at(message.physical_offset(), message.store_timestamp());
         // An archive that is younger than the time need not be asked.
         let segments = self.log.tables().archived.segments(topic);
         if segments
@@ -31,11 +41,11 @@ impl Retention {
             let start = self.start_of(topic, id);
             let mut end = start;
             let mut first = self.message_from(topic, id, start)?;
-            if first
-                .as_ref()
-                .is_some_and(|first| first.store_timestamp() < time_ms)
-            {
+            if first.as_ref().is_some_and(is_old) {
                 end = self.positions.first_since(topic, id, time_ms)?;
+                if !corrections.is_empty() {
+                    end = self.partition_point(topic, id, start..end, is_old)?;
+                }
                 first = self.message_from(topic, id, end)?;
             }
             old.push((id, start..end));
@@ -43,11 +53,15 @@ impl Retention {
         }
         // A slave may still have messages that this log has dropped.
         let log_begins_ms = self.store.reader().earliest_time_of_all()?;
-        let are_dropped_old = log_begins_ms.is_some_and(|begins_ms| begins_ms < time_ms)
-            && self.store.log().min_offset().get() <= below;
+        let log_start = self.store.log().min_offset().get();
+        let are_dropped_old = log_begins_ms
+            .is_some_and(|begins_ms| is_old_at(log_start, begins_ms))
+            && log_start <= below;
         let mut firsts = BTreeMap::new();
         for (id, offsets) in old {
-            let first = self.first_above(topic, id, offsets.clone(), below)?;
+            let first = self.partition_point(topic, id, offsets.clone(), |message| {
+                message.physical_offset() < below
+            })?;
             if first > offsets.start || are_dropped_old && first > self.floors.first(topic, id) {
                 firsts.insert(id, first);
             }
@@ -59,18 +73,18 @@ impl Retention {
         })
     }
 
-    /// The offset after the last of these messages that lies below a log offset. That is their end, unless a clock was set back.
-    fn first_above(
+    /// The offset after the last of these messages that `goes` accepts. That is their end, unless a clock was set back.
+    fn partition_point(
         &self,
         topic: &str,
         queue_id: i32,
         mut offsets: Range<i64>,
-        below: i64,
+        goes: impl Fn(&MessageView) -> bool,
     ) -> Result<i64, Refusal> {
         let mut probe = offsets.end - 1;
         while !offsets.is_empty() {
             let message = self.message_from(topic, queue_id, probe)?;
-            if message.is_some_and(|message| message.physical_offset() < below) {
+            if message.as_ref().is_some_and(&goes) {
                 offsets.start = probe + 1;
             } else {
                 offsets.end = probe;

@@ -76,7 +76,12 @@ impl Client {
             let attributes = topic.extras.attributes.get_or_insert_default();
             attributes.insert("+reserve.time".to_owned(), "720".to_owned());
         }
-        self.unchanged_if_refused("a topic", || self.broker.catalog.set_topics(vec![topic]))
+        self.unchanged_if_refused("a topic", || {
+            self.broker.catalog.set_topics(
+                vec![topic],
+                &minimq_common::acl::internal::Rights::UNLIMITED,
+            )
+        })
     }
 
     fn set_group(&self, group: SubscriptionGroupConfig) -> Result<PendingChange, Refusal> {

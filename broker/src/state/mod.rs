@@ -19,6 +19,7 @@ mod offsets;
 mod ranges;
 mod table;
 mod tables;
+mod times;
 mod topics;
 
 pub(crate) use archive_change::{ArchiveEdit, Owner, Tenure};
@@ -37,5 +38,6 @@ pub(crate) use offsets::{HANDLED_GROUP, OffsetTable, Queues, warn_if_back};
 pub(crate) use ranges::Ranges;
 pub(crate) use table::{Entries, Item, Table};
 pub(crate) use tables::{Tables, offset_changes};
+pub(crate) use times::own_hours;
 pub(crate) use topics::system_topics;
 pub use topics::{MAX_QUEUES, TopicTable};

@@ -278,15 +278,25 @@ impl Round {
         }
         let keys = &self.config.broker;
         let retention_s = self.config.store.file_reserved_time.saturating_mul(3_600);
+        let trusted_ms = self
+            .transactions
+            .log
+            .expiry_clock
+            .ages()
+            .ok()
+            .map(|ages| ages.now_ms);
         let rules = Rules {
             start_ms: self.start_ms,
-            now_ms: self.transactions.clock.now_ms(),
+            now_ms: trusted_ms.unwrap_or_else(|| self.transactions.clock.now_ms()),
             immunity_ms: keys.transaction_time_out,
             max_checks: keys.transaction_check_max,
             // It may wait as long as a timer, however short the retention is.
-            max_age_ms: retention_s
-                .max(self.config.timers.max_delay_s)
-                .saturating_mul(1000),
+            max_age_ms: match trusted_ms {
+                Some(_) => retention_s
+                    .max(self.config.timers.max_delay_s)
+                    .saturating_mul(1000),
+                None => i64::MAX,
+            },
         };
         let half = Half {
             born_ms: half::begun_ms(message),
@@ -317,7 +327,8 @@ impl Round {
                 self.ask(message, half.checks + 1)
             }
             Decision::Ask => {
-                let is_overdue = rules.now_ms - half.born_ms >= self.config.transaction_wait_ms;
+                let is_overdue = trusted_ms.is_some()
+                    && rules.now_ms - half.born_ms >= self.config.transaction_wait_ms;
                 self.wait_for_producer(message, half.checks + i64::from(is_overdue))
             }
         }

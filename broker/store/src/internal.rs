@@ -7,6 +7,7 @@ pub use crate::mend::{Patch, cut_at_first_hole, is_torn_by_power_cut, lost_journ
 pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, numbered_topics};
 pub use crate::read::archived::{Archive, ArchivedRecord, Seam, attach_archive};
 pub use crate::read::sparse::sparse_records;
+pub use crate::retention::cleaner::FileAges;
 pub use crate::sizes::shorter_log_files;
 pub use crate::store::{do_background_work, unused_topics};
 pub use crate::verify::verify_and_show;

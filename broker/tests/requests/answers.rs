@@ -112,6 +112,7 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::DELETE_SUBSCRIPTIONGROUP, &["groupName"]),
     (request::GET_CONSUME_STATS, &["consumerGroup"]),
     (request::DELETE_TOPIC_IN_BROKER, &["topic"]),
+    (request::PREVIEW_EXPIRY, &[]),
     (request::PURGE_TOPIC, &["topic", "before"]),
     (request::GET_ARCHIVE_STATUS, &[]),
     (request::VERIFY_ARCHIVE, &[]),

@@ -1,5 +1,7 @@
 //! Topics that outlive the log are copied to the archive, and nothing is deleted before that.
 
+mod clocks;
+mod kept_times;
 mod members;
 mod outages;
 mod owners;

@@ -366,6 +366,7 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
             0,
         ),
         (with(DELETE_SUBSCRIPTIONGROUP, &[("groupName", "G2")]), 0),
+        (of_topic(PREVIEW_EXPIRY), 0),
         (of_topic(GET_ARCHIVE_STATUS), 0),
         // This broker has no archive.
         (of_topic(VERIFY_ARCHIVE), 1),

@@ -479,3 +479,19 @@ async fn checks_that_reach_nobody_count_only_from_a_certain_age() {
     .await;
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_step_of_the_clock_discards_no_open_transaction() {
+    let time = super::timers::Time::new();
+    let broker = time.broker(&QUICK).await;
+    broker.create_topic(TX, 1).await;
+    half(&broker, &[]).await;
+    time.manual.step_ms(730 * super::timers::DAY);
+    until_async("several rounds of checks", async || {
+        time.manual.advance(std::time::Duration::from_millis(200));
+        assert_eq!(max(&broker, name::TRANS_CHECK_MAX_TIME_TOPIC), 0);
+        max(&broker, name::TRANS_HALF_TOPIC) > 5
+    })
+    .await;
+    broker.stop().await;
+}

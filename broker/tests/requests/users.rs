@@ -113,6 +113,46 @@ async fn changes_of_users_and_policies_count_at_once_and_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shorter_time_needs_the_right_to_delete_the_topic() {
+    let broker = Harness::start(&KEYS).await;
+    for request in [
+        new_user("app"),
+        entry("*", &["Create", "Update"], "Allow", &[]),
+    ] {
+        expect(&broker, "root", request, 0).await;
+    }
+    let set = |changes| super::limits::create("T").with_ext("attributes", changes);
+    let key = |pair: &'static str| Command::request(UPDATE_BROKER_CONFIG).with_body(pair);
+    for not_shorter in [
+        set("+reserve.time=2"),
+        set("+reserve.time=2"),
+        set("-reserve.time"),
+        key("fileReservedTime=80"),
+    ] {
+        expect(&broker, "app", not_shorter, 0).await;
+    }
+    let list = r#"{"topicConfigList":[{"topicName":"T","attributes":{"+reserve.time":"1"}}]}"#;
+    let shorter = [
+        key("fileReservedTime=79"),
+        set("+reserve.time=78"),
+        Command::request(UPDATE_AND_CREATE_TOPIC_LIST).with_body(list),
+    ];
+    for request in shorter.clone() {
+        let answer = broker.call(signed(request, "app", "app-secret")).await;
+        assert!(
+            answer.code == 16 && answer.remark().contains("instead of 80"),
+            "{}",
+            answer.remark()
+        );
+    }
+    expect(&broker, "root", allow("Topic:T", "All"), 0).await;
+    for request in shorter {
+        expect(&broker, "app", request, 0).await;
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_requests_get_the_codes_of_rocketmq_and_change_nothing() {
     let broker = Harness::start(&KEYS).await;
     for (request, code) in [

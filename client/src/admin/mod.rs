@@ -17,6 +17,7 @@ mod kv;
 mod messages;
 mod offsets;
 mod own;
+mod preflight;
 mod quotas;
 mod receiving;
 mod remedies;

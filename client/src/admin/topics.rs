@@ -166,6 +166,7 @@ impl Admin {
 
     /// Deletes a topic at all masters of a cluster and at all name servers.
     pub async fn delete_topic(&self, topic: &str, cluster: &str) -> Result<()> {
+        self.check_name_server_access().await?;
         for (_, addr) in self.masters_of_cluster(cluster).await? {
             self.delete_topic_at_broker(&addr, topic).await?;
         }

@@ -237,8 +237,8 @@ pub const TABLE: &[Row] = {
             ],
         },
         Row {
-            what: "the state of the archive",
-            codes: &[GET_ARCHIVE_STATUS],
+            what: "the state of the archive; what a shorter time would remove",
+            codes: &[GET_ARCHIVE_STATUS, PREVIEW_EXPIRY],
             asks: &[Topic("topic", See), Entries(See)],
         },
         Row {

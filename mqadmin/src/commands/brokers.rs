@@ -6,12 +6,14 @@ use minimq_protocol::header::MINIMQ_VERSION;
 use serde_json::json;
 
 use super::shape::key_lines;
+use super::shorter_time;
 use crate::columns::{Cell, Column, same, shown};
 use crate::command::{CommandSpec, Kind, Outcome, flag, long, optional, required};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::brokers::{first_rate, number, version};
 use crate::queries::pairs;
+use crate::queries::topics::TIME_KEYS;
 use crate::report::{Colour, Report};
 use crate::text;
 
@@ -257,12 +259,29 @@ async fn update_config(cx: &Context) -> Outcome {
     let (key, value) = (cx.text("key")?, cx.text("value")?);
     let settings = BTreeMap::from([(key.to_owned(), value.to_owned())]);
     let brokers = cx.brokers().await?;
-    let (done, missing) = cx
-        .each(&brokers, |addr| {
-            cx.admin.update_broker_config(addr, &settings)
+    let mut members = Vec::new();
+    if TIME_KEYS.contains(&key) {
+        shorter_time::confirm(cx, &brokers, |addr| {
+            cx.admin.preview_settings(addr, &settings)
         })
         .await?;
-    let addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
+        // Else a failover would undo the change. An address means one member only.
+        if cx
+            .optional("brokerAddr")
+            .is_none_or(|broker| !broker.contains(':'))
+        {
+            members = cx.places(None).await?;
+        }
+    }
+    let update = |addr| cx.admin.update_broker_config(addr, &settings);
+    let (done, mut missing) = cx.each(&brokers, update).await?;
+    let mut addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
+    for slave in slaves_of(&addrs, &members) {
+        match update(slave).await {
+            Ok(()) => addrs.push(slave),
+            Err(error) => missing.push(cx.reach.describe(slave, &error.into())),
+        }
+    }
     let lines = addrs
         .iter()
         .map(|addr| format!("update broker config success, {addr}"));
@@ -276,6 +295,20 @@ async fn update_config(cx: &Context) -> Outcome {
             )
             .missing(missing),
     )
+}
+
+fn slaves_of<'m>(masters: &[&str], members: &'m [Place]) -> Vec<&'m str> {
+    let is_master = |member: &&Place| masters.contains(&member.addr.as_str());
+    let sets = Vec::from_iter(
+        members
+            .iter()
+            .filter(is_master)
+            .map(|master| &master.broker),
+    );
+    let slaves = members
+        .iter()
+        .filter(|member| !is_master(member) && sets.contains(&&member.broker));
+    slaves.map(|slave| slave.addr.as_str()).collect()
 }
 
 /// What follows if a change gives the broker at `addr` another address in routes.

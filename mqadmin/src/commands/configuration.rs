@@ -154,6 +154,10 @@ const ALIKE: &[(&str, &str)] = &[
         "fileReservedTime",
         "messages would live for another time at each broker",
     ),
+    (
+        "deadLetterReserveTime",
+        "dead letters would live for another time at each broker",
+    ),
 ];
 
 /// A difference or a problem.

@@ -220,6 +220,9 @@ async fn delete(cx: &Context) -> Outcome {
     let is_unknown = known.iter().all(|answer| matches!(answer, Ok(None)));
     let unknown = is_unknown
         .then(|| format!("no broker listed a group {group}; `mqadmin groupList` shows the groups"));
+    if cluster.is_some() {
+        cx.admin.check_name_server_access().await?;
+    }
     let (done, mut missing) = cx
         .each(&brokers, |addr| cx.admin.delete_group(addr, group, offsets))
         .await?;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use minimq_protocol::body::{FullGroup, FullGroupTable, FullTopic, FullTopicTable};
+use minimq_protocol::code::response;
 use minimq_protocol::name;
 use serde_json::json;
 
@@ -114,15 +115,40 @@ async fn set_topic(
             topic.read_queue_nums
         ));
     }
-    if let Some((before, hours)) = present.and_then(reserve_hours).zip(reserve_hours(topic))
-        && hours.max(0) < before
-    {
-        return Err(format!(
-            "its reserve.time is {before} hours at {addr}, and would become {hours}: if you mean that, use updateTopic"
-        ));
+    if let Some((present, hours)) = present.zip(reserve_hours(topic)) {
+        refuse_shorter_time(cx, addr, present, hours).await?;
     }
     let set = cx.admin.create_full_topic(addr, topic).await;
     set.map_err(|error| Failure::describe_error_at(addr, &error))
+}
+
+async fn refuse_shorter_time(
+    cx: &Context,
+    addr: &str,
+    present: &FullTopic,
+    hours: i64,
+) -> Result<(), String> {
+    let refusal = |before: i64| {
+        Err(format!(
+            "it keeps messages for {before} hours at {addr}, and its reserve.time would become {hours}: if you mean that, use updateTopic"
+        ))
+    };
+    if let Some(before) = reserve_hours(present).filter(|before| hours.max(0) < *before) {
+        return refusal(before);
+    }
+    // Only the broker knows a time that comes from its keys or from the archive.
+    let change = format!("+reserve.time={hours}");
+    match cx
+        .admin
+        .preview_attributes(addr, &present.topic_name, &change)
+        .await
+    {
+        Ok(preview) if preview.topics > 0 => refusal(preview.old_hours),
+        Err(error) if error.code() != Some(response::REQUEST_CODE_NOT_SUPPORTED) => {
+            Err(Failure::describe_error_at(addr, &error))
+        }
+        _ => Ok(()),
+    }
 }
 
 async fn import(cx: &Context) -> Outcome {

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::ranking::list_topics;
 use super::shape::value_of;
+use super::shorter_time;
 use crate::columns::{same, shown};
 use crate::command::{CommandSpec, Kind, Outcome, default, flag, long, optional, required};
 use crate::context::Context;
@@ -299,6 +300,18 @@ async fn update(cx: &Context) -> Outcome {
     if !patch || cx.was_given("readQueueNums") {
         keep_unread_queues(cx, &whole, &brokers).await?;
     }
+    // If the topic remains ordered, its order configuration must be changed to the new queues.
+    let changes_queues = patch && !cx.was_given("order") && cx.was_given("writeQueueNums");
+    let sets_order = whole.order || changes_queues && cx.admin.order_config(name).await?.is_some();
+    if sets_order {
+        cx.admin.check_name_server_access().await?;
+    }
+    if let Some(changes) = changes.filter(|changes| changes.contains("reserve.time")) {
+        shorter_time::confirm(cx, &brokers, |addr| {
+            cx.admin.preview_attributes(addr, name, changes)
+        })
+        .await?;
+    }
     let (done, missing) = cx
         .each(&brokers, |addr| {
             let whole = &whole;
@@ -323,9 +336,7 @@ async fn update(cx: &Context) -> Outcome {
     for addr in &addrs {
         report = report.line(format!("create topic to {addr} success."));
     }
-    // If the topic remains ordered, its order configuration must be changed to the new queues.
-    let changes_queues = patch && !cx.was_given("order") && cx.was_given("writeQueueNums");
-    if whole.order || changes_queues && cx.admin.order_config(name).await?.is_some() {
+    if sets_order {
         let names = cx.admin.cluster_info().await?;
         let own = names.broker_addr_table.values().filter_map(|broker| {
             let here = |addr: &str| broker.broker_addrs.values().any(|own| own == addr);
@@ -337,11 +348,13 @@ async fn update(cx: &Context) -> Outcome {
         let replaces = cx.optional("brokerAddr").is_none()
             && missing.is_empty()
             && cx.reach.unreached_count() == 0;
-        cx.admin.set_order_config(name, &value, replaces).await?;
         let scope = if replaces { "cluster" } else { "broker" };
-        report = report.line(format!(
-            "set {scope} orderConf. isOrder=true, orderConf=[{value}]"
-        ));
+        report = match cx.admin.set_order_config(name, &value, replaces).await {
+            Ok(()) => report.line(format!(
+                "set {scope} orderConf. isOrder=true, orderConf=[{value}]"
+            )),
+            Err(error) => report.partly(format!("the order configuration is not set: {error}")),
+        };
     }
     if cx.was_given("order") && !whole.order && cx.admin.order_config(name).await?.is_some() {
         report = report.partly(format!("the topic keeps its order configuration: `mqadmin updateOrderConf -t {name} -m delete` removes it"));
@@ -362,6 +375,7 @@ async fn delete(cx: &Context) -> Outcome {
     let unknown = is_unknown.then(|| {
         format!("no name server knew a topic {topic}; `mqadmin topicList` shows the topics")
     });
+    cx.admin.check_name_server_access().await?;
     let deletion = delete_in_cluster(cx, topic, cluster, &masters).await?;
     let json = json!({ "topic": topic, "cluster": cluster, "brokers": deletion.brokers });
     Ok(Report::new(json)
@@ -399,13 +413,22 @@ pub(super) async fn delete_in_cluster<'m>(
     // A master that still has the topic would register it again.
     if missing.is_empty() {
         let servers = cx.admin.name_servers();
-        (_, missing) = cx
+        let deleted = cx
             .each(&servers, |server| {
                 cx.admin
                     .delete_topic_at_name_server(server, topic, Some(cluster))
             })
-            .await?;
-        lines.push(line("NameServer"));
+            .await;
+        match deleted {
+            Ok((_, failures)) => {
+                missing = failures;
+                lines.push(line("NameServer"));
+            }
+            Err(failure) => missing.push(format!(
+                "the route of topic {topic} stays: {}",
+                failure.describe()
+            )),
+        }
     }
     Ok(Deletion {
         brokers,

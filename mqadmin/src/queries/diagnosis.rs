@@ -8,6 +8,7 @@ mod groups;
 mod proxies;
 mod quotas;
 mod replicas;
+mod times;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,6 +107,7 @@ pub(crate) async fn look(cx: &Context) -> Result<Diagnosis, Failure> {
     replicas::absent(cx, &places, &mut found).await;
     replicas::accounts(cx, &alive, &mut found).await;
     archive::examine(cx, &alive, &mut found).await;
+    times::examine(cx, &alive, &mut found).await;
     filter_servers(cx, &places, &mut found).await;
     own_figures(cx, &alive, &mut found).await;
     quotas::examine(cx, &alive, &places, &mut found).await;

@@ -5,6 +5,9 @@ use minimq_protocol::name;
 
 use crate::context::Place;
 
+/// The keys of a broker that say for how long messages are kept.
+pub(crate) const TIME_KEYS: [&str; 2] = ["fileReservedTime", "deadLetterReserveTime"];
+
 /// Whether brokers create this topic for themselves: a reserved one, or one with the name of a broker or cluster.
 pub(crate) fn is_of_brokers(topic: &str, places: &[Place]) -> bool {
     let named = |place: &Place| {

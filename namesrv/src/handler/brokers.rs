@@ -1,10 +1,11 @@
 //! Requests about brokers: 103, 104, 322, 106, 205, 327 (`RouteInfoManager` of RocketMQ 4.9.8).
 
+use minimq_common::clock::Clock;
 use minimq_protocol::Command;
 use minimq_protocol::body::{DataVersion, Flavour, RegisterBrokerBody};
 use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{
-    AddWritePermOfBrokerRequest, AddWritePermOfBrokerResponse, MASTER_EPOCH,
+    AddWritePermOfBrokerRequest, AddWritePermOfBrokerResponse, MASTER_EPOCH, NAME_SERVER_TIME,
     QueryDataVersionRequest, QueryDataVersionResponse, REPLACED_MASTER, RegisterBrokerRequest,
     RegisterBrokerResponse, TAKES_PARTS, UnRegisterBrokerRequest, WITH_ABSENT_SETS,
     WipeWritePermOfBrokerRequest, WipeWritePermOfBrokerResponse,
@@ -86,7 +87,9 @@ impl State {
             master_addr: registered.master_addr.as_deref(),
         });
         if request.ext.get(TAKES_PARTS).is_some() {
-            answer = answer.with_ext(TAKES_PARTS, "true");
+            answer = answer
+                .with_ext(TAKES_PARTS, "true")
+                .with_ext(NAME_SERVER_TIME, &Clock::system().now_ms().to_string());
             if let Some(replaced) = replaced {
                 answer = answer.with_ext(REPLACED_MASTER, &replaced);
             }

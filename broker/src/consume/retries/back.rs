@@ -174,6 +174,7 @@ impl Retries {
             }
             letter.end
         } else {
+            self.catalog.keep_retries_of(topic, &target)?;
             append()?.end().get()
         };
         self.stats.sent_back(topic, group);

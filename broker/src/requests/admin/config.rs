@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use minimq_common::acl::internal::Rights;
 use minimq_common::config::{Reading, Section, UpdateError};
 use minimq_common::logging;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
@@ -18,7 +19,7 @@ use crate::config::BrokerConfig;
 use crate::services::Broker;
 use crate::state::Change;
 
-use super::super::context::{Handled, success};
+use super::super::context::{Handled, PendingResponse, success};
 
 /// These keys can never be changed by a request, even if configBlackList does not contain them.
 const BLACK_LIST: [&str; 3] = ["brokerConfigPath", "rocketmqHome", "configBlackList"];
@@ -64,9 +65,13 @@ fn found_out(broker: &Broker) -> Vec<(&'static str, String)> {
 }
 
 /// Code 25.
-pub(crate) fn update(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn update(
+    broker: &Arc<Broker>,
+    request: &Command,
+    rights: &Rights,
+) -> Result<PendingResponse, Refusal> {
     if request.body.is_empty() {
-        return Ok(success(request));
+        return Ok(success(request).into());
     }
     let wanted = PropertiesFile::parse(&request.body)
         .map_err(|error| Refusal::error(format!("string2Properties error: {error}")))?;
@@ -86,6 +91,10 @@ pub(crate) fn update(broker: &Arc<Broker>, request: &Command) -> Handled {
         ));
     }
     check_changes(broker, &wanted).map_err(Refusal::error)?;
+    let shortenings = broker.catalog.shortenings_by_settings(&wanted);
+    for shortening in &shortenings {
+        shortening.require_right(rights)?;
+    }
     // Name servers take topics only from a master, and only with a new version.
     let sets_permission = !broker.config.get().is_slave()
         && wanted
@@ -96,15 +105,18 @@ pub(crate) fn update(broker: &Arc<Broker>, request: &Command) -> Handled {
         let mut writer = broker.log.journal.writer()?;
         writer.write([Change::TopicsVersion(broker.topics.version())])?;
     }
-    let update = broker.config.update(&wanted).map_err(|error| {
-        tracing::warn!(%error, "a change of settings was refused");
-        match &error {
-            UpdateError::NotMutable { .. } => {
-                Refusal::new(response::NO_PERMISSION, error.to_string())
+    let update = || {
+        broker.config.update(&wanted).map_err(|error| {
+            tracing::warn!(%error, "a change of settings was refused");
+            match &error {
+                UpdateError::NotMutable { .. } => {
+                    Refusal::new(response::NO_PERMISSION, error.to_string())
+                }
+                _ => Refusal::error(error.to_string()),
             }
-            _ => Refusal::error(error.to_string()),
-        }
-    })?;
+        })
+    };
+    let (update, listed_times) = broker.catalog.shorten_with(shortenings, update)?;
     for change in &update.changed {
         tracing::info!(
             key = change.key,
@@ -137,7 +149,7 @@ pub(crate) fn update(broker: &Arc<Broker>, request: &Command) -> Handled {
             ..refusal
         })?;
     }
-    Ok(success(request))
+    Ok(PendingResponse::after(listed_times, success(request)))
 }
 
 /// Refuses changes that do not go with the other keys. The update itself checks each value alone.

@@ -13,10 +13,10 @@ use minimq_protocol::body::{
 };
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    CANNOT_WRITE, HandOverRequest, HandOverResponse, MASTER_EPOCH, QueryDataVersionRequest,
-    QueryDataVersionResponse, REPLACED_MASTER, ReadLogRequest, RegisterBrokerRequest,
-    RegisterBrokerResponse, ReportMemberRequest, ReportMemberResponse, TAKES_PARTS,
-    UnRegisterBrokerRequest,
+    CANNOT_WRITE, HandOverRequest, HandOverResponse, MASTER_EPOCH, NAME_SERVER_TIME,
+    QueryDataVersionRequest, QueryDataVersionResponse, REPLACED_MASTER, ReadLogRequest,
+    RegisterBrokerRequest, RegisterBrokerResponse, ReportMemberRequest, ReportMemberResponse,
+    TAKES_PARTS, UnRegisterBrokerRequest,
 };
 use minimq_remoting::Client;
 use tokio::net::TcpStream;
@@ -116,6 +116,10 @@ impl Peers for RemotePeers {
                 replaced_master: answer.ext.get(REPLACED_MASTER).map(str::to_owned),
                 master_addr: header.master_addr.map(str::to_owned),
                 ha_server_addr: header.ha_server_addr.map(str::to_owned),
+                time_ms: answer
+                    .ext
+                    .get(NAME_SERVER_TIME)
+                    .and_then(|time| time.parse().ok()),
                 ordered: KvTable::from_json(&answer.body)
                     .ok()
                     .map(|ordered| ordered.table),

@@ -4,9 +4,10 @@
 //! A log file is deleted even while it is read; readers keep its bytes available. Then the queue and index files are
 //! deleted that only refer to deleted log files.
 
+use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use jiff::Timestamp;
@@ -48,6 +49,13 @@ pub struct CleanReport {
     pub index_files: usize,
 }
 
+/// Decides the age of log files in place of the store's clock, which may be wrong.
+#[doc(hidden)]
+pub trait FileAges: Send + Sync {
+    /// The age of the file with these log offsets and this time of its last write. `None`: it is not known now.
+    fn age_ms(&self, offsets: Range<i64>, modified_ms: i64) -> Option<i64>;
+}
+
 /// Deletes old files of a store.
 #[derive(Debug)]
 pub struct Cleaner {
@@ -56,6 +64,7 @@ pub struct Cleaner {
     index: Arc<Index>,
     gate: Arc<Gate>,
     clock: StoreClock,
+    ages: RwLock<Option<Weak<dyn FileAges>>>,
     zone: TimeZone,
     log_folders: Vec<PathBuf>,
     root: PathBuf,
@@ -118,6 +127,7 @@ impl Cleaner {
             index,
             gate,
             clock,
+            ages: RwLock::default(),
             zone: time_zone::local(),
             log_folders: config.commit_log_paths(),
             root: config.store_path_root_dir.clone(),
@@ -142,6 +152,12 @@ impl Cleaner {
 
     fn settings(&self) -> Settings {
         self.settings.read().clone()
+    }
+
+    /// From now on, only `ages` lets a file expire.
+    #[doc(hidden)]
+    pub fn set_ages(&self, ages: Weak<dyn FileAges>) {
+        *self.ages.write() = Some(ages);
     }
 
     /// Deletes expired files in the next rounds, at any hour. Done at the command of an administrator.
@@ -312,7 +328,12 @@ impl Cleaner {
             }
             match self.log.delete_oldest_file() {
                 Ok(Some((path, min))) => {
-                    tracing::info!(path = %path.display(), min = min.get(), whatever_age, "commit-log file deleted");
+                    let reason = if whatever_age {
+                        "the disk is over diskSpaceCleanForciblyRatio"
+                    } else {
+                        "older than fileReservedTime"
+                    };
+                    tracing::info!(path = %path.display(), min = min.get(), whatever_age, reason, "commit-log file deleted");
                     deleted += 1;
                 }
                 Ok(None) => break,
@@ -329,13 +350,23 @@ impl Cleaner {
     }
 
     fn is_expired(&self, file: PhysicalOffset) -> bool {
-        let modified = self.log.file_modified(file).ok().flatten();
-        let since = modified.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        let Some(modified_ms) = since.and_then(|since| i64::try_from(since.as_millis()).ok())
-        else {
-            return false;
-        };
-        self.clock.now_ms() >= modified_ms.saturating_add(self.settings().reserved_ms)
+        // A file from the future had a wrong clock. It is at least as old as the next one.
+        std::iter::successors(Some(file), |file| Some(self.log.next_file_start(*file)))
+            .take_while(|file| *file < self.log.max_offset())
+            .map_while(|file| self.age_ms(file))
+            .find(|age_ms| *age_ms >= 0)
+            .is_some_and(|age_ms| age_ms >= self.settings().reserved_ms)
+    }
+
+    fn age_ms(&self, file: PhysicalOffset) -> Option<i64> {
+        let modified = self.log.file_modified(file).ok()??;
+        let modified_ms =
+            i64::try_from(modified.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?;
+        let offsets = file.get()..self.log.next_file_start(file).get();
+        match &*self.ages.read() {
+            Some(ages) => ages.upgrade()?.age_ms(offsets, modified_ms),
+            None => Some(self.clock.now_ms().saturating_sub(modified_ms)),
+        }
     }
 
     /// Deletes the parts of queues and index that refer to deleted log files.

@@ -6,7 +6,7 @@ use super::super::copies::{NameServer, SLAVE};
 use super::super::promotion::elect;
 use super::*;
 
-async fn until_copied(slave: &Harness, master: &Harness) {
+pub(super) async fn until_copied(slave: &Harness, master: &Harness) {
     until_async("the copy", async || {
         end(slave) == end(master) && slave.broker.topics.contains("Other")
     })

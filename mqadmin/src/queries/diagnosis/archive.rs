@@ -74,6 +74,8 @@ async fn different_times(
             of_topic.insert(&place.broker, topic.hours);
         }
     }
+    // A retry topic gets its time with its first message at each broker.
+    times.retain(|(_, topic), _| !topic.starts_with(minimq_protocol::name::RETRY_PREFIX));
     if masters.len() < 2 || times.is_empty() {
         return;
     }

@@ -1,0 +1,69 @@
+//! The age of messages whose store times come from a wrong clock.
+
+use std::ops::Range;
+
+/// Beyond this number, the oldest corrections are merged.
+const MAX_CORRECTIONS: usize = 64;
+
+/// A part of the log that is younger than its store times say.
+#[derive(Clone, Debug)]
+pub(super) struct Correction {
+    pub(super) offsets: Range<i64>,
+    /// By how much the store times may be too early.
+    pub(super) behind_ms: i64,
+    /// All of it was stored by this time.
+    pub(super) latest_ms: i64,
+}
+
+/// The corrections of a log, the oldest first. None makes a message older.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Corrections(pub(super) Vec<Correction>);
+
+impl Corrections {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The latest time that a store time in this part of the log can stand for.
+    pub(crate) fn corrected_ms(&self, offsets: Range<i64>, stored_ms: i64) -> i64 {
+        self.0
+            .iter()
+            .filter(|correction| {
+                correction.offsets.start < offsets.end && offsets.start < correction.offsets.end
+            })
+            .fold(stored_ms, |time_ms, correction| {
+                time_ms
+                    .saturating_add(correction.behind_ms)
+                    .min(correction.latest_ms)
+                    .max(time_ms)
+            })
+    }
+
+    pub(super) fn add(&mut self, correction: Correction) {
+        if !correction.offsets.is_empty() {
+            self.0.push(correction);
+        }
+        if self.0.len() > MAX_CORRECTIONS {
+            let oldest = self.0.remove(0);
+            let next = &mut self.0[0];
+            next.offsets = next.offsets.start.min(oldest.offsets.start)
+                ..next.offsets.end.max(oldest.offsets.end);
+            next.behind_ms = next.behind_ms.saturating_add(oldest.behind_ms);
+            next.latest_ms = next.latest_ms.max(oldest.latest_ms);
+        }
+    }
+}
+
+/// A time that expiry may go by.
+pub(crate) struct Ages {
+    pub(crate) now_ms: i64,
+    pub(crate) corrections: Corrections,
+}
+
+impl Ages {
+    /// The least age of a store time in this part of the log.
+    pub(crate) fn age_ms(&self, offsets: Range<i64>, stored_ms: i64) -> i64 {
+        self.now_ms
+            .saturating_sub(self.corrections.corrected_ms(offsets, stored_ms))
+    }
+}

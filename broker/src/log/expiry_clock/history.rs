@@ -1,0 +1,75 @@
+//! What a member remembers of its clock across a restart, and the text of that file.
+
+use super::ages::{Correction, Corrections};
+
+#[derive(Debug, Default)]
+pub(super) struct History {
+    /// A recent time of the wall clock.
+    pub(super) seen_ms: i64,
+    pub(super) step: Option<Step>,
+    pub(super) corrections: Corrections,
+}
+
+/// The steps of the wall clock since it was last trusted.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Step {
+    /// The end of the log before the first one.
+    pub(super) log_offset: i64,
+    /// Their sum.
+    pub(super) total_ms: i64,
+    /// The lowest value that the sum has had.
+    pub(super) lowest_ms: i64,
+}
+
+impl History {
+    pub(super) fn to_text(&self) -> String {
+        let mut text = String::new();
+        for Correction {
+            offsets,
+            behind_ms,
+            latest_ms,
+        } in &self.corrections.0
+        {
+            text += &format!(
+                "correction {} {} {behind_ms} {latest_ms}\n",
+                offsets.start, offsets.end
+            );
+        }
+        if let Some(step) = self.step {
+            text += &format!(
+                "step {} {} {}\n",
+                step.log_offset, step.total_ms, step.lowest_ms
+            );
+        }
+        // Last, so that a file that is cut short is noticed.
+        text + &format!("seen {}\n", self.seen_ms)
+    }
+
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let mut history = Self::default();
+        for line in String::from_utf8_lossy(bytes).lines() {
+            let mut words = line.split(' ');
+            let kind = words.next().unwrap_or_default();
+            let numbers: Result<Vec<i64>, _> = words.map(str::parse).collect();
+            match (kind, numbers.as_deref()) {
+                ("correction", Ok(&[from, to, behind_ms, latest_ms])) => {
+                    history.corrections.add(Correction {
+                        offsets: from..to,
+                        behind_ms,
+                        latest_ms,
+                    });
+                }
+                ("step", Ok(&[log_offset, total_ms, lowest_ms])) => {
+                    history.step = Some(Step {
+                        log_offset,
+                        total_ms,
+                        lowest_ms,
+                    });
+                }
+                ("seen", Ok(&[seen_ms])) => return Ok(Self { seen_ms, ..history }),
+                _ => return Err(format!("the line {line:?} is not valid")),
+            }
+        }
+        Err("its last line is missing".to_owned())
+    }
+}

@@ -1,0 +1,328 @@
+//! Decides from samples whether the wall clock can be trusted. It does no I/O.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use minimq_common::clock::ClockReading;
+
+use super::ages::{Ages, Correction};
+use super::history::{History, Step};
+
+const MINUTE_MS: i64 = 60_000;
+const HOUR_MS: i64 = 60 * MINUTE_MS;
+const DAY_MS: i64 = 24 * HOUR_MS;
+/// Smaller steps and differences matter little to times of whole hours.
+const TOLERANCE_MS: i64 = 5 * MINUTE_MS;
+/// A clock that stays at its new time for this long is trusted again.
+const PROBATION_MS: i64 = HOUR_MS;
+/// After a longer stop, expiry waits for the time of a name server.
+const SHORT_DOWNTIME_MS: i64 = 2 * HOUR_MS;
+/// A longer stop counts as a step, since the name servers may share the wrong clock.
+const MAX_DOWNTIME_MS: i64 = 60 * DAY_MS;
+/// A name server no longer counts when only others have answered for this long.
+const MAX_SILENCE_MS: i64 = 10 * MINUTE_MS;
+
+/// The clocks and the log at one moment.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Sample {
+    pub(super) clock: ClockReading,
+    pub(super) log_end: i64,
+    /// The store time of the last record.
+    pub(super) stored_ms: i64,
+}
+
+/// Why nothing expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Suspension {
+    Stepped { by_ms: i64 },
+    AheadOfNameServers { by_ms: i64 },
+    AwaitsNameServer,
+}
+
+impl fmt::Display for Suspension {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let rounded = |ms: i64| match ms.saturating_abs() as f64 / HOUR_MS as f64 {
+            hours @ 48.0.. => format!("{:.0} days", hours / 24.0),
+            hours @ 2.0.. => format!("{hours:.0} hours"),
+            hours => format!("{:.0} minutes", hours * 60.0),
+        };
+        out.write_str("expiry is suspended: ")?;
+        match *self {
+            Self::Stepped { by_ms } => write!(
+                out,
+                "the wall clock has jumped {} by {}. Check it. Expiry resumes when the jump is undone, or after an hour if the name \
+                 servers have the same time",
+                if by_ms < 0 { "back" } else { "forward" },
+                rounded(by_ms)
+            ),
+            Self::AheadOfNameServers { by_ms } => write!(
+                out,
+                "the wall clock is {} ahead of the name servers. Synchronise the clocks",
+                rounded(by_ms)
+            ),
+            Self::AwaitsNameServer => out.write_str(
+                "no name server has confirmed the wall clock since the start. Check namesrvAddr",
+            ),
+        }
+    }
+}
+
+pub(super) struct Watch {
+    pub(super) history: History,
+    last: Sample,
+    /// When the last step can be accepted, by the monotonic clock.
+    probation_end_ms: i64,
+    /// The wall clock of each name server, with this member's monotonic clock at its answer.
+    name_servers: BTreeMap<String, ClockReading>,
+    awaits_name_server: bool,
+    highest_stored_ms: i64,
+    /// Whether the last record is dated before earlier ones.
+    is_backdated: bool,
+}
+
+impl Watch {
+    pub(super) fn new(history: Option<History>, now: Sample, has_name_servers: bool) -> Self {
+        let downtime_ms = history
+            .as_ref()
+            .map(|history| now.clock.wall_ms.saturating_sub(history.seen_ms));
+        let unwatched_ms = downtime_ms.unwrap_or(now.clock.wall_ms - now.stored_ms);
+        let mut watch = Self {
+            history: history.unwrap_or_else(|| History {
+                seen_ms: now.clock.wall_ms,
+                ..History::default()
+            }),
+            last: now,
+            probation_end_ms: 0,
+            name_servers: BTreeMap::new(),
+            awaits_name_server: has_name_servers
+                && now.log_end > 0
+                && unwatched_ms > SHORT_DOWNTIME_MS,
+            highest_stored_ms: now.stored_ms,
+            is_backdated: false,
+        };
+        // A clock that was in doubt may have been corrected during the stop.
+        if let Some(downtime_ms) = downtime_ms
+            && (watch.history.step.is_some()
+                || !(-TOLERANCE_MS..=MAX_DOWNTIME_MS).contains(&downtime_ms))
+        {
+            watch.note_step(downtime_ms, now.clock);
+        }
+        watch
+    }
+
+    pub(super) fn observe(&mut self, now: Sample) -> Result<Ages, Suspension> {
+        let step_ms = ahead_ms(now.clock, self.last.clock);
+        if step_ms.abs() > TOLERANCE_MS {
+            self.note_step(step_ms, now.clock);
+        }
+        if now.log_end > self.last.log_end {
+            self.note_new_records(now);
+        }
+        self.settle_step(now);
+        self.last = now;
+        let suspension = self.suspension();
+        // A restart must not make a doubtful time the trusted one.
+        let save_period_ms = match (self.history.step, suspension) {
+            (Some(_), _) => Some(MINUTE_MS),
+            (None, Some(_)) => None,
+            (None, None) => Some(HOUR_MS),
+        };
+        let unsaved_ms = now.clock.wall_ms.saturating_sub(self.history.seen_ms);
+        if save_period_ms.is_some_and(|period_ms| !(0..period_ms).contains(&unsaved_ms)) {
+            self.history.seen_ms = now.clock.wall_ms;
+        }
+        match suspension {
+            Some(suspension) => Err(suspension),
+            None => Ok(Ages {
+                now_ms: now.clock.wall_ms,
+                corrections: self.history.corrections.clone(),
+            }),
+        }
+    }
+
+    /// The name servers of RocketMQ and of earlier releases answer without a time.
+    pub(super) fn note_name_server(
+        &mut self,
+        server: &str,
+        wall_ms: Option<i64>,
+        monotonic_ms: i64,
+    ) {
+        self.awaits_name_server = false;
+        self.name_servers
+            .retain(|_, answer| monotonic_ms - answer.monotonic_ms < MAX_SILENCE_MS);
+        if let Some(wall_ms) = wall_ms {
+            self.name_servers.insert(
+                server.to_owned(),
+                ClockReading {
+                    wall_ms,
+                    monotonic_ms,
+                },
+            );
+        }
+    }
+
+    fn suspension(&self) -> Option<Suspension> {
+        match (self.history.step, self.skew_ms(self.last.clock)) {
+            (Some(step), _) => Some(Suspension::Stepped {
+                by_ms: step.total_ms,
+            }),
+            (None, Some(by_ms @ 1..)) => Some(Suspension::AheadOfNameServers { by_ms }),
+            _ => self
+                .awaits_name_server
+                .then_some(Suspension::AwaitsNameServer),
+        }
+    }
+
+    /// How far a reading is ahead of the median of the name servers, unless they agree with it.
+    fn skew_ms(&self, clock: ClockReading) -> Option<i64> {
+        let mut skews = Vec::from_iter(
+            self.name_servers
+                .values()
+                .map(|theirs| ahead_ms(clock, *theirs)),
+        );
+        skews.sort_unstable();
+        skews
+            .get(skews.len() / 2)
+            .copied()
+            .filter(|skew_ms| skew_ms.saturating_abs() > TOLERANCE_MS)
+    }
+
+    fn note_step(&mut self, by_ms: i64, clock: ClockReading) {
+        let step = self.history.step.get_or_insert(Step {
+            log_offset: self.last.log_end,
+            total_ms: 0,
+            lowest_ms: 0,
+        });
+        step.total_ms = step.total_ms.saturating_add(by_ms);
+        step.lowest_ms = step.lowest_ms.min(step.total_ms);
+        self.history.seen_ms = clock.wall_ms;
+        let is_repair = self.skew_ms(self.last.clock).is_some() && self.skew_ms(clock).is_none();
+        self.probation_end_ms = clock.monotonic_ms + if is_repair { 0 } else { PROBATION_MS };
+    }
+
+    /// Trusts the clock again, if it may. It can still be wrong, so the step adds nothing to the age of any message.
+    fn settle_step(&mut self, now: Sample) {
+        let has_stayed =
+            now.clock.monotonic_ms >= self.probation_end_ms && self.skew_ms(now.clock).is_none();
+        let is_over =
+            |step: &mut Step| has_stayed || step.total_ms.saturating_abs() <= TOLERANCE_MS;
+        let Some(step) = self.history.step.take_if(is_over) else {
+            return;
+        };
+        let latest_ms = now.clock.wall_ms;
+        let corrections = &mut self.history.corrections;
+        for earlier in &mut corrections.0 {
+            earlier.latest_ms = earlier.latest_ms.min(latest_ms);
+        }
+        for (offsets, behind_ms) in [
+            (0..step.log_offset, step.total_ms),
+            (
+                step.log_offset..now.log_end,
+                step.total_ms.saturating_sub(step.lowest_ms),
+            ),
+        ] {
+            if behind_ms > TOLERANCE_MS {
+                corrections.add(Correction {
+                    offsets,
+                    behind_ms,
+                    latest_ms,
+                });
+            }
+        }
+    }
+
+    /// Store times that fall show a master whose clock is behind, also to its slaves.
+    fn note_new_records(&mut self, now: Sample) {
+        let latest_ms = now
+            .clock
+            .wall_ms
+            .saturating_sub(self.skew_ms(now.clock).unwrap_or(0).min(0));
+        let behind_ms = latest_ms.saturating_sub(now.stored_ms);
+        let is_backdated = now.stored_ms < self.highest_stored_ms.min(latest_ms) - TOLERANCE_MS;
+        let corrections = &mut self.history.corrections;
+        match corrections.0.last_mut() {
+            Some(open) if self.is_backdated => {
+                open.offsets.end = now.log_end;
+                open.behind_ms = open.behind_ms.max(behind_ms);
+                open.latest_ms = open.latest_ms.max(latest_ms);
+            }
+            _ if is_backdated => corrections.add(Correction {
+                offsets: self.last.log_end..now.log_end,
+                behind_ms,
+                latest_ms,
+            }),
+            _ => {}
+        }
+        self.is_backdated = is_backdated;
+        self.highest_stored_ms = self.highest_stored_ms.max(now.stored_ms);
+    }
+}
+
+/// How far a wall clock is ahead of where an earlier reading would be by now.
+fn ahead_ms(now: ClockReading, earlier: ClockReading) -> i64 {
+    now.wall_ms
+        .saturating_sub(earlier.wall_ms)
+        .saturating_sub(now.monotonic_ms - earlier.monotonic_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn on_day(day: i64) -> Sample {
+        Sample {
+            clock: ClockReading {
+                wall_ms: day * DAY_MS,
+                monotonic_ms: 0,
+            },
+            log_end: 100,
+            stored_ms: 0,
+        }
+    }
+
+    fn restart(watch: &Watch, now: Sample) -> Watch {
+        Watch::new(
+            Some(History::parse(watch.history.to_text().as_bytes()).unwrap()),
+            now,
+            true,
+        )
+    }
+
+    #[test]
+    fn after_a_long_stop_most_name_servers_must_confirm_the_clock() {
+        let now = on_day(30);
+        let mut watch = Watch::new(None, on_day(0), true);
+        for _ in 0..2 {
+            watch = restart(&watch, now);
+            assert_eq!(watch.observe(now).err(), Some(Suspension::AwaitsNameServer));
+        }
+        watch.note_name_server("a", Some(0), 0);
+        watch.note_name_server("b", Some(30 * DAY_MS), 0);
+        assert_eq!(
+            watch.observe(now).err(),
+            Some(Suspension::AheadOfNameServers { by_ms: 30 * DAY_MS })
+        );
+        watch.note_name_server("c", Some(30 * DAY_MS), 0);
+        assert_eq!(watch.observe(now).unwrap().age_ms(0..1, 0), 30 * DAY_MS);
+    }
+
+    #[test]
+    fn a_step_to_the_time_of_the_name_servers_is_trusted_at_once_and_is_no_age() {
+        let mut watch = Watch::new(None, on_day(0), true);
+        watch.note_name_server("a", Some(900 * DAY_MS), 0);
+        assert_eq!(watch.observe(on_day(900)).unwrap().age_ms(0..1, -7), 7);
+    }
+
+    #[test]
+    fn many_steps_take_little_room_and_are_no_age() {
+        let mut watch = Watch::new(None, on_day(0), false);
+        for hour in 1..=400 {
+            let mut now = on_day((hour + 1) / 2);
+            now.clock.wall_ms += hour * HOUR_MS;
+            now.clock.monotonic_ms += hour * HOUR_MS;
+            let age_ms = watch.observe(now).ok().map(|ages| ages.age_ms(0..1, 0));
+            assert_eq!(age_ms, (hour % 2 == 0).then_some(hour * HOUR_MS));
+        }
+        assert!(watch.history.corrections.0.len() < 100);
+    }
+}

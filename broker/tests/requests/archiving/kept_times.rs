@@ -1,0 +1,133 @@
+//! Only a request shortens a time, and retries have the time of their topic.
+
+use super::super::copies::{NameServer, SLAVE};
+use super::super::journal::{commit, set_group};
+use super::super::promotion::elect;
+use super::super::receiving::pop;
+use super::clocks::expiry_round;
+use super::members::until_copied;
+use super::*;
+
+async fn hours_of(broker: &Harness, topic: &str) -> i64 {
+    let request = Command::request(request::GET_ARCHIVE_STATUS).with_ext("topic", topic);
+    ArchiveStatus::from_json(&body_of(broker, request).await)
+        .unwrap()
+        .topics[0]
+        .hours
+}
+
+/// Group G fails on a new message 0 of T.
+async fn send_back(broker: &Harness, delay_level: &str) {
+    done(broker, set_group("G")).await;
+    send(broker, 0..1).await;
+    let at = newest(broker, "T").await.start.to_string();
+    let back = Command::request(request::CONSUMER_SEND_MSG_BACK).with_ext("offset", &at);
+    done(
+        broker,
+        back.with_ext("group", "G")
+            .with_ext("delayLevel", delay_level),
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_keys_of_a_new_master_or_a_new_start_do_not_shorten_the_time_of_dead_letters() {
+    const SHORT: &str = "deadLetterReserveTime=10";
+    let (_server, name_server) = NameServer::default().start();
+    let site = Site::new();
+    let master = site
+        .broker(&[&name_server, "deadLetterReserveTime=100"])
+        .await;
+    send_back(&master, "-1").await;
+    leave_log(&master).await;
+    let mut broker = site
+        .broker(&[SLAVE[0], SLAVE[1], &name_server, SHORT])
+        .await;
+    until_copied(&broker, &master).await;
+    master.stop().await;
+    site.pass_hours(50);
+    assert_eq!(elect(&broker, true).await.code, 0);
+    for key in ["fileReservedTime=200", "fileReservedTime=0"] {
+        done(&broker, set_key(key)).await;
+        expiry_round(&site, &broker).await;
+    }
+    broker = broker.restart().await;
+    assert_eq!(hours_of(&broker, "%DLQ%G").await, 100);
+    assert_eq!(numbers(&broker, "%DLQ%G").await, [0]);
+
+    let preview = broker
+        .call(Command::request(request::PREVIEW_EXPIRY).with_body(SHORT))
+        .await;
+    assert_eq!(
+        ["topics", "messages", "oldHours", "newHours"].map(|field| preview.ext.get(field).unwrap()),
+        ["1", "1", "100", "10"]
+    );
+    done(&broker, set_key(SHORT)).await;
+    until_async("the expiry", async || {
+        broker.broker.store.reader().min_offset("%DLQ%G", 0).get() == 1
+    })
+    .await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_file_of_topics_does_not_shorten_a_time() {
+    let site = Site::new();
+    let broker = site.broker_with_archive(&[]).await;
+    let topics = r#"{"topicConfigTable":{"T":{"readQueueNums":1,"writeQueueNums":1,"perm":6,"attributes":{"reserve.time":"1"}}}}"#;
+    site.pass_hours(2);
+    let broker = broker
+        .restart_after(|config| std::fs::write(config.join("topics.json"), topics).unwrap())
+        .await;
+    assert_eq!(hours_of(&broker, "T").await, 720);
+    expiry_round(&site, &broker).await;
+    assert_eq!(numbers(&broker, "T").await, [0, 1, 2]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_store_lets_no_archived_topic_expire_before_the_adoption() {
+    let site = Site::new();
+    let broker = site.broker(&[]).await;
+    done(&broker, set_topic("T", MONTH)).await;
+    send(&broker, 0..1).await;
+    until_archived(&broker, 1).await;
+    let broker = broker
+        .restart_after(|config| std::fs::write(config.with_file_name("restored"), "").unwrap())
+        .await;
+    site.pass_hours(721);
+    assert_eq!(numbers(&broker, "T").await, [0]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retries_outlive_the_log_for_pulls_and_receives_and_expire_with_their_topic() {
+    let site = Site::new();
+    let broker = site.broker(&[]).await;
+    done(&broker, set_topic("T", MONTH)).await;
+    send_back(&broker, "1").await;
+    // Orderly consumers send their retries themselves.
+    done(&broker, set_group("H")).await;
+    done(&broker, commit("H", "T", 1)).await;
+    broker.send("%RETRY%H", &[("RETRY_TOPIC", "T")], "7").await;
+    site.pass_hours(1);
+    assert_eq!(numbers(&broker, "%RETRY%G").await, [0]);
+    leave_log(&broker).await;
+    site.pass_hours(700);
+    let broker = broker.restart().await;
+    assert_eq!(numbers(&broker, "%RETRY%G").await, [0]);
+    let received = records(&broker.call(pop("H", "T", &[("pollTime", "20000")])).await);
+    assert_eq!(&received[0].body()[..], b"7");
+
+    for hours in [900, 800] {
+        done(&broker, set_topic("T", &format!("+reserve.time={hours}"))).await;
+        expiry_round(&site, &broker).await;
+        assert_eq!(hours_of(&broker, "%RETRY%H").await, hours);
+    }
+    site.pass_hours(100);
+    until_async("the expiry", async || {
+        broker.broker.store.reader().min_offset("%RETRY%H", 0).get() == 1
+    })
+    .await;
+    broker.stop().await;
+}

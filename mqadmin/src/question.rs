@@ -1,0 +1,28 @@
+//! The question on a terminal before something is destroyed.
+
+use std::io::IsTerminal;
+
+use minimq_common::internal::escape_line;
+
+use crate::failure::Failure;
+
+/// Whether a command asks. `has_flag` tells its options.
+pub(crate) fn is_wanted(has_flag: impl Fn(&str) -> bool) -> bool {
+    !has_flag("yes") && !has_flag("dry-run") && std::io::stdin().is_terminal()
+}
+
+#[expect(clippy::print_stderr, reason = "the answer follows on the same line")]
+pub(crate) fn ask(effect: &str) -> Result<(), Failure> {
+    eprint!("{}. Go on? [y/N] ", escape_line(effect));
+    let mut answer = String::new();
+    std::io::stdin()
+        .read_line(&mut answer)
+        .map_err(|error| Failure::io("cannot read the answer", error))?;
+    if ["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
+        Ok(())
+    } else {
+        Err(Failure::Declined(
+            "the answer was not y (--yes answers, --dry-run only shows)".to_owned(),
+        ))
+    }
+}
