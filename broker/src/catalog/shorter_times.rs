@@ -1,4 +1,5 @@
-//! Requests that shorten the time of topics. They remove messages, so they need the right that a purge needs.
+//! Requests that shorten the time of topics. They remove messages, so a change of an attribute needs the right that a purge needs.
+//! Settings need an admin anyway.
 
 use minimq_common::acl::internal::{Level, Rights};
 use minimq_common::config::{Reading, Section};
@@ -22,7 +23,7 @@ pub(crate) struct Shortening {
 }
 
 impl Shortening {
-    pub(crate) fn require_right(&self, rights: &Rights) -> Result<(), Refusal> {
+    pub(super) fn require_right(&self, rights: &Rights) -> Result<(), Refusal> {
         let Self {
             topic,
             old_hours,

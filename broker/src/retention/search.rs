@@ -51,6 +51,14 @@ impl Retention {
             old.push((id, start..end));
             below = first.map_or(below, |kept| below.min(kept.physical_offset()));
         }
+        // Store times that fall mislead the search, and this member may have no correction for them.
+        let young = time_ms..=self.clock.now_ms();
+        if let Some(passed) = segments
+            .iter()
+            .find(|segment| segment.to <= below && young.contains(&segment.last_ms))
+        {
+            below = passed.from;
+        }
         // A slave may still have messages that this log has dropped.
         let log_begins_ms = self.store.reader().earliest_time_of_all()?;
         let log_start = self.store.log().min_offset().get();

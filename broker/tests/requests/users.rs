@@ -122,25 +122,24 @@ async fn a_shorter_time_needs_the_right_to_delete_the_topic() {
         expect(&broker, "root", request, 0).await;
     }
     let set = |changes| super::limits::create("T").with_ext("attributes", changes);
-    let key = |pair: &'static str| Command::request(UPDATE_BROKER_CONFIG).with_body(pair);
+    let key = Command::request(UPDATE_BROKER_CONFIG).with_body("fileReservedTime=71");
+    expect(&broker, "app", key, 16).await;
     for not_shorter in [
         set("+reserve.time=2"),
         set("+reserve.time=2"),
         set("-reserve.time"),
-        key("fileReservedTime=80"),
     ] {
         expect(&broker, "app", not_shorter, 0).await;
     }
     let list = r#"{"topicConfigList":[{"topicName":"T","attributes":{"+reserve.time":"1"}}]}"#;
     let shorter = [
-        key("fileReservedTime=79"),
-        set("+reserve.time=78"),
+        set("+reserve.time=71"),
         Command::request(UPDATE_AND_CREATE_TOPIC_LIST).with_body(list),
     ];
     for request in shorter.clone() {
         let answer = broker.call(signed(request, "app", "app-secret")).await;
         assert!(
-            answer.code == 16 && answer.remark().contains("instead of 80"),
+            answer.code == 16 && answer.remark().contains("instead of 72"),
             "{}",
             answer.remark()
         );

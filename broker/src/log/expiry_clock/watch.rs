@@ -115,9 +115,7 @@ impl Watch {
         if step_ms.abs() > TOLERANCE_MS {
             self.note_step(step_ms, now.clock);
         }
-        if now.log_end > self.last.log_end {
-            self.note_new_records(now);
-        }
+        self.note_records(now);
         self.settle_step(now);
         self.last = now;
         let suspension = self.suspension();
@@ -232,13 +230,18 @@ impl Watch {
     }
 
     /// Store times that fall show a master whose clock is behind, also to its slaves.
-    fn note_new_records(&mut self, now: Sample) {
+    fn note_records(&mut self, now: Sample) {
         let latest_ms = now
             .clock
             .wall_ms
             .saturating_sub(self.skew_ms(now.clock).unwrap_or(0).min(0));
+        // Else every late record would seem backdated after one from the future.
+        self.highest_stored_ms = self.highest_stored_ms.max(now.stored_ms).min(latest_ms);
+        if now.log_end <= self.last.log_end {
+            return;
+        }
         let behind_ms = latest_ms.saturating_sub(now.stored_ms);
-        let is_backdated = now.stored_ms < self.highest_stored_ms.min(latest_ms) - TOLERANCE_MS;
+        let is_backdated = now.stored_ms < self.highest_stored_ms - TOLERANCE_MS;
         let corrections = &mut self.history.corrections;
         match corrections.0.last_mut() {
             Some(open) if self.is_backdated => {
@@ -254,7 +257,6 @@ impl Watch {
             _ => {}
         }
         self.is_backdated = is_backdated;
-        self.highest_stored_ms = self.highest_stored_ms.max(now.stored_ms);
     }
 }
 
@@ -311,6 +313,23 @@ mod tests {
         let mut watch = Watch::new(None, on_day(0), true);
         watch.note_name_server("a", Some(900 * DAY_MS), 0);
         assert_eq!(watch.observe(on_day(900)).unwrap().age_ms(0..1, -7), 7);
+    }
+
+    #[test]
+    fn a_record_from_the_future_does_not_make_later_ones_younger() {
+        let mut now = Sample {
+            stored_ms: 900 * DAY_MS,
+            ..on_day(0)
+        };
+        let mut watch = Watch::new(None, now, false);
+        assert!(watch.observe(now).is_ok());
+        now.clock = ClockReading {
+            wall_ms: DAY_MS,
+            monotonic_ms: DAY_MS,
+        };
+        now.log_end += 1;
+        now.stored_ms = 0;
+        assert!(watch.observe(now).unwrap().corrections.is_empty());
     }
 
     #[test]

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
 use minimq_common::config::{Reading, Section, UpdateError};
 use minimq_common::logging;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
@@ -65,11 +64,7 @@ fn found_out(broker: &Broker) -> Vec<(&'static str, String)> {
 }
 
 /// Code 25.
-pub(crate) fn update(
-    broker: &Arc<Broker>,
-    request: &Command,
-    rights: &Rights,
-) -> Result<PendingResponse, Refusal> {
+pub(crate) fn update(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     if request.body.is_empty() {
         return Ok(success(request).into());
     }
@@ -92,9 +87,6 @@ pub(crate) fn update(
     }
     check_changes(broker, &wanted).map_err(Refusal::error)?;
     let shortenings = broker.catalog.shortenings_by_settings(&wanted);
-    for shortening in &shortenings {
-        shortening.require_right(rights)?;
-    }
     // Name servers take topics only from a master, and only with a new version.
     let sets_permission = !broker.config.get().is_slave()
         && wanted

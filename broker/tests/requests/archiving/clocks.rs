@@ -147,3 +147,27 @@ async fn a_log_file_from_the_future_goes_with_the_next_one() {
     clean(&broker, 0).await;
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_corrections_early_dates_do_not_remove_the_segments_before_them() {
+    let site = Site::new();
+    let broker = site.broker(&[]).await;
+    done(&broker, set_topic("T", MONTH)).await;
+    for number in 0..2 {
+        site.pass_hours(400);
+        send(&broker, number..number + 1).await;
+        until_archived(&broker, number + 1).await;
+    }
+    site.time.manual.step_ms(-YEARS);
+    send(&broker, 2..6).await;
+    site.time.manual.step_ms(YEARS);
+    send(&broker, 6..7).await;
+    let forget = |config: &std::path::Path| {
+        let history = format!("seen {}", site.time.environment.clock.now_ms());
+        std::fs::write(config.join("clock.txt"), history).unwrap();
+    };
+    let broker = broker.restart_after(forget).await;
+    site.pass_hours(400);
+    assert_eq!(numbers(&broker, "T").await, Vec::from_iter(1..7));
+    broker.stop().await;
+}
