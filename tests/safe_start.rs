@@ -128,7 +128,7 @@ fn a_key_that_asks_for_safety_in_vain_stops_the_start_and_names_a_remedy() {
         ("forceVerifyPropCRC=true", "checkCRCOnRecover"),
         ("storeType=defaultRocksDB", "empty store"),
         ("configManagerVersion=v2", "empty store"),
-        ("messageStorePlugIn=org.example.Tiered", "fileReservedTime"),
+        ("messageStorePlugIn=org.example.Tiered", "archiveLocation"),
         ("tls.config.file=tls.properties", "put the tls. keys"),
         ("tls.ciphers=TLS_AES_256_GCM_SHA384", "cannot be chosen"),
         ("tls.protocols=TLSv1.3", "TLS 1.2 and 1.3"),

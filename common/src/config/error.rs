@@ -127,13 +127,13 @@ pub enum Warning {
         /// Why.
         reason: &'static str,
     },
-    /// Quotes around the value, or what looks like a comment behind it, belong to the value.
+    /// The setting may not do what was meant. For example, quotes around a value belong to it.
     Literal {
         /// Where the key was set.
         origin: Origin,
         /// The key.
         key: String,
-        /// What belongs to the value, and what to do.
+        /// How it is taken, and what to do.
         reason: &'static str,
     },
     /// A word that belongs to no option of the command line. RocketMQ ignores such words too.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::sources::Given;
 use super::{
     ConfigError, Invalid, Key, Origin, Problem, Reading, Section, Sources, UpdateError, Warning,
-    find_key, paths, safety,
+    adapted, find_key, paths, safety,
     security::{HIDDEN, without_secret},
 };
 use crate::atomic_file;
@@ -144,11 +144,18 @@ impl<T: Section> Config<T> {
                 continue;
             }
             let Some(key) = key else {
-                let similar = most_similar::<T>(&spelling);
-                warnings.push(Warning::Unknown {
-                    origin,
-                    key: spelling.clone(),
-                    similar,
+                let key = spelling.clone();
+                warnings.push(match adapted::replacement(&key) {
+                    Some(reason) => Warning::Literal {
+                        origin,
+                        key,
+                        reason,
+                    },
+                    None => Warning::Unknown {
+                        origin,
+                        key,
+                        similar: most_similar::<T>(&spelling),
+                    },
                 });
                 let value = without_secret(&spelling, &value);
                 unknown.push((spelling, value));
@@ -161,10 +168,13 @@ impl<T: Section> Config<T> {
                     reason,
                 });
             }
-            let literal = literal(&value);
-            match (values.set(key.name, &value, Reading::Start), literal) {
+            let (in_force, remark) = match adapted::clamped(key.name, &value) {
+                Some(clamped) => (clamped.value, Some(clamped.reason)),
+                None => (value.as_str(), literal(&value)),
+            };
+            match (values.set(key.name, in_force, Reading::Start), remark) {
                 (Err(mut expected), _) => {
-                    expected.extend(literal.into_iter().flat_map(|reason| ["; ", reason]));
+                    expected.extend(remark.into_iter().flat_map(|reason| ["; ", reason]));
                     problems.push(problem(key, &value, expected, origin.clone()));
                 }
                 (Ok(_), Some(reason)) => warnings.push(Warning::Literal {

@@ -31,7 +31,7 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     (
         "messageStorePlugIn",
         &[],
-        "the store has no plug-ins; fileReservedTime says how long it keeps messages",
+        "the store has no plug-ins; to keep messages beyond fileReservedTime, as tiered storage does, set archiveLocation and give topics a reserve.time (docs/retention.md)",
     ),
     (
         "tls.config.file",
