@@ -143,8 +143,12 @@ fn the_refusal_of_a_bad_file_names_key_value_and_line() {
             &["broker.conf:1", "brokerRole", "LEADER", "SYNC_MASTER"],
         ),
         (
-            "\n\ndiskMaxUsedSpaceRatio=99\n",
-            &["broker.conf:3", "diskMaxUsedSpaceRatio", "99", "95"],
+            "\n\naccessMessageInMemoryMaxRatio=99\n",
+            &["broker.conf:3", "accessMessageInMemoryMaxRatio", "99", "95"],
+        ),
+        (
+            "archiveLocation=s3:/bucket\n",
+            &["archiveLocation", "s3://BUCKET"],
         ),
         ("namesrvAddr=nowhere\n", &["namesrvAddr", "nowhere"]),
         ("brokerClusterName=\n", &["brokerClusterName is empty"]),
@@ -303,4 +307,20 @@ fn half_an_account_stops_only_a_slave_which_needs_it() {
     let slave = "brokerRole=SLAVE\nbrokerId=1\nsecretKey=a-secret\n";
     let (good, said) = check(home.path(), slave);
     assert!(!good && said.contains("accessKey"), "{said}");
+}
+
+#[test]
+fn a_ratio_that_rocketmq_clamps_and_keys_of_tiered_storage_get_a_warning() {
+    let home = tempfile::tempdir().unwrap();
+    for (file, warning) in [
+        ("diskMaxUsedSpaceRatio=99", "counts as 95"),
+        ("diskMaxUsedSpaceRatio=0", "counts as 10"),
+        (
+            "brokerName=a\ntieredStoreFileReservedTime=2160",
+            "archiveLocation",
+        ),
+    ] {
+        let (good, stderr) = check(home.path(), file);
+        assert!(good && stderr.contains(warning), "{file}: {stderr}");
+    }
 }

@@ -56,6 +56,7 @@ impl Broker {
             .or_else(|| Some(Trouble::new(self.retention.trouble()?).waiting()))
             // A filter server may be started only when its broker is ready.
             .or_else(|| Some(Trouble::new(self.filters.trouble()?).waiting()))
+            .or_else(|| Some(Trouble::new(self.archive_reads.cache_shortage()?).waiting()))
     }
 
     /// Why this broker takes no messages: from producers, or as a slave from its master.

@@ -27,6 +27,7 @@ const RULES: &[(&str, &str, Idle)] = &[
     (ANY, "clusterName", With("brokerName")),
     (ANY, "times", Without("interval")),
     (ANY, "charsetName", Without("printBody")),
+    (ANY, "passphrase-file", Without("users")),
     ("clusterRT", "machine-room", Without("print-log")),
     ("configCheck", "clusterName", With("FILE")),
     ("configCheck", "role", Without("FILE")),

@@ -49,6 +49,17 @@ impl Failure {
         }
     }
 
+    /// An error of a backup's or an archive's place. Its text names the object and the remedy.
+    pub(crate) fn of_place(error: std::io::Error) -> Self {
+        match error.kind() {
+            std::io::ErrorKind::InvalidInput => Self::Usage(error.to_string()),
+            std::io::ErrorKind::NotFound | minimq_archive::MISSING_BUCKET => {
+                Self::NotFound(error.to_string())
+            }
+            _ => Self::Refused(error.to_string()),
+        }
+    }
+
     /// The failure of a command that has not reached all broker sets. It cannot know that an item does not exist.
     pub(crate) fn at_reached_sets(self) -> Self {
         match self {

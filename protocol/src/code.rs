@@ -165,6 +165,7 @@ codes! {
         DESCRIBE_FOR_SDK = 31040, "B, our own: a proxy asks about a topic or group for its client, and has it created.";
         BEGIN_BACKUP = 31041, "B, our own: the range of its log, and what a restore needs beside it.";
         READ_LOG = 31042, "B, our own: bytes of its log.";
+        BACK_UP_USERS = 31043, "B, our own: its file of users and policies, with the passwords.";
         CHECK_ACCESS = 31050, "B, our own: whether a user may do something, and by which rule.";
         REPORT_PROXY = 31060, "N, our own: a proxy is there.";
         GET_PROXIES = 31061, "N, our own: the proxies that have reported.";

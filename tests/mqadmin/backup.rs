@@ -40,7 +40,7 @@ pub(super) fn is_refused(run: Run, words: &str) {
 }
 
 /// All files below a folder, with their contents.
-fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(super) fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let entries = std::fs::read_dir(folder)
         .into_iter()
         .flatten()
@@ -565,9 +565,13 @@ fn a_folder_takes_one_run_at_a_time_and_keeps_the_parts_of_one_that_broke_off() 
     assert_eq!(files(&backup), before);
     // Its file stays, as when it is killed.
     other_run.unlock().unwrap();
+    for name in ["manifest.0f.tmp", "log/0-1.0f.tmp"] {
+        std::fs::write(backup.join(name), "").unwrap();
+    }
 
     let run = lab.json(&take);
     assert!(run["copied"].as_i64().unwrap() < 65_536, "{run}");
+    assert!(!backup.join("log/0-1.0f.tmp").exists());
     assert!(!backup.join("progress").exists() && !backup.join("lock").exists());
     let new = folder.path().join("new");
     json(&format!(

@@ -1,4 +1,4 @@
-//! `backup` and `restore` with a small S3 server that fails when the test says so.
+//! Backups and archives with a small S3 server that fails when the test says so.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -6,11 +6,15 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::{Arc, mpsc};
 
+use minimq_archive::{Place, Reader, Segment, Topic};
+use minimq_testkit::alone;
 use parking_lot::Mutex;
 
 use super::backup::{bodies, crc32, fill, is_refused, plain, start};
 use super::support::{Lab, Run, WAIT, finish, tool};
 
+/// Every refusal of the server repeats it.
+const TOKEN: &str = "session-token";
 const DENIED: Fault = Fault::Refuses(403, "AccessDenied");
 const SLOW_DOWN: Fault = Fault::Refuses(503, "SlowDown");
 
@@ -31,7 +35,7 @@ struct Bucket {
     faults: Option<Arc<Faults>>,
 }
 
-/// Serves the bucket `bucket`: GetObject, PutObject with conditions, and ListObjectsV2.
+/// Serves the bucket `bucket`: GetObject, HeadObject, DeleteObject, PutObject with conditions, and ListObjectsV2.
 struct S3 {
     endpoint: String,
     bucket: Arc<Mutex<Bucket>>,
@@ -133,7 +137,12 @@ fn tag_of(bytes: &[u8]) -> String {
 }
 
 fn error(status: u16, code: &str) -> (u16, Vec<u8>) {
-    (status, format!("<Error><Code>{code}</Code></Error>").into())
+    let details =
+        format!("<Message>Not with {TOKEN}.</Message><CanonicalRequest>{TOKEN}</CanonicalRequest>");
+    (
+        status,
+        format!("<Error><Code>{code}</Code>{details}</Error>").into(),
+    )
 }
 
 /// Answers one request.
@@ -175,7 +184,11 @@ fn serve(mut stream: &TcpStream, bucket: &Mutex<Bucket>) -> io::Result<()> {
             (200, Vec::new())
         }
         ("GET", _) if key.is_empty() => (200, listing(&bucket, query).into()),
-        ("GET", _) => old.map_or_else(|| error(404, "NoSuchKey"), |bytes| (200, bytes)),
+        ("DELETE", _) => {
+            bucket.objects.remove(&key);
+            (204, Vec::new())
+        }
+        ("GET" | "HEAD", _) => old.map_or_else(|| error(404, "NoSuchKey"), |bytes| (200, bytes)),
         _ => error(403, "AccessDenied"),
     };
     drop(bucket);
@@ -353,6 +366,7 @@ fn a_missing_bucket_and_unfit_settings_are_named() {
     for (variable, value) in [
         ("AWS_ENDPOINT", s3.endpoint.trim_start_matches("http://")),
         ("AWS_ACCESS_KEY_ID", "key\n"),
+        ("AWS_TIMEOUT", "600"),
         ("AWS_REGION", "us-east-1\n"),
     ] {
         let run = finish(s3.command(&backup).env(variable, value));
@@ -388,4 +402,58 @@ fn an_object_of_another_length_is_named() {
         s3.run("restore s3://bucket/a none --dry-run"),
         &format!("{part} has 100000 bytes, more than"),
     );
+}
+
+#[test]
+fn only_the_code_and_the_message_of_a_refusal_are_shown() {
+    let s3 = S3::start();
+    s3.fails(|_, _| Some(Fault::Refuses(403, "SignatureDoesNotMatch")));
+    for line in ["restore s3://bucket/a none", "archiveList s3://bucket/a"] {
+        let run = finish(s3.command(line).env("AWS_SESSION_TOKEN", TOKEN));
+        assert!(
+            !run.err.contains("Canonical") && !run.err.contains(TOKEN),
+            "{run:?}"
+        );
+        is_refused(run, "403 SignatureDoesNotMatch: Not with ******. Check");
+    }
+}
+
+#[tokio::test]
+async fn an_archive_deletes_single_objects_and_waits_for_aws_timeout() {
+    let s3 = S3::start();
+    s3.fails(|_, key| {
+        if key.contains("Stalled") {
+            loop {
+                std::thread::park();
+            }
+        }
+        None
+    });
+    if alone::has_passed_with(&[
+        ("AWS_ACCESS_KEY_ID", "key"),
+        ("AWS_SECRET_ACCESS_KEY", "secret"),
+        ("AWS_ALLOW_HTTP", "true"),
+        ("AWS_ENDPOINT", &s3.endpoint),
+        ("AWS_ENDPOINT_URL_S3", &s3.endpoint),
+        ("AWS_TIMEOUT", "10m"),
+    ]) {
+        return;
+    }
+    let place = Place::open("s3://bucket/a").unwrap();
+    place.put("one", "1".into()).await.unwrap();
+    place.delete("one").await.unwrap();
+    assert_eq!(place.list("").await.unwrap(), []);
+
+    tokio::time::pause();
+    let segments = &[Segment {
+        length: 100,
+        index_length: 50,
+        ..Segment::default()
+    }];
+    let topic = Topic {
+        name: "Stalled",
+        segments,
+    };
+    let read = Reader::new(place, 1 << 20).block_from(topic, 0, 0).await;
+    assert!(read.unwrap_err().to_string().contains("in 620s"));
 }

@@ -1,12 +1,14 @@
 //! `mqadmin` through its program against clusters of ours: text, JSON, exit status, and what it says when something fails.
 
 mod access;
+mod archive_files;
 #[cfg(feature = "s3")]
 mod archive_s3;
 mod attributes;
 mod backup;
 #[cfg(feature = "s3")]
 mod backup_s3;
+mod backup_users;
 mod brokers;
 mod dead_letters;
 mod dedup;

@@ -43,7 +43,7 @@ fn status(lab: &Lab) -> Value {
     lab.json("archiveStatus -t T")[0].take()
 }
 
-fn until_archived(lab: &Lab, messages: i64) {
+pub(super) fn until_archived(lab: &Lab, messages: i64) {
     WAIT.until("the upload", || {
         let topic = &status(lab)["topics"][0];
         topic["messages"] == messages && topic["waitingMessages"] == 0

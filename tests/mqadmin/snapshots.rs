@@ -845,6 +845,16 @@ fn retention(book: &mut Book, data: &Path) {
             "archiveOrphans -b broker-a",
         ],
     );
+    let data = data.display();
+    let export = format!("archiveExport {data}/archive -t T");
+    book.take(
+        Kept::Loose,
+        &[
+            &format!("archiveList {data}/archive"),
+            &format!("{export} -f {data}/T.jsonl"),
+        ],
+    );
+    book.json(&Vec::from_iter(export.split(' ')));
     book.text(Kept::Steady, "archiveClean -b broker-a");
     leave_orphan();
     book.json(&["archiveClean", "-b", "broker-a"]);

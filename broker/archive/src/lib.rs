@@ -3,8 +3,8 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | `place` | objects by name: in a folder, in S3, or simulated |
-//! | `segment` | writes, parses and verifies a segment |
+//! | `place` | objects by name: in a folder, in S3, or simulated. Backups use it too |
+//! | `segment` | writes, parses and verifies a segment; `scan` reads all of them without a list |
 //! | `read` | finds messages in a list of segments, with caches and read-ahead |
 //!
 //! Errors name the object and the remedy. Damage has the kind `InvalidData`, and a missing segment `NotFound`.
@@ -15,8 +15,10 @@ mod place;
 mod read;
 mod segment;
 
-#[cfg(feature = "s3")]
-pub use place::s3_client;
-pub use place::{Condition, Object, Place, Simulated, Upload, folder};
+pub use place::{
+    Condition, Found, Location, MISSING_BUCKET, Object, Place, Purpose, Simulated, Stored, Upload,
+    folder,
+};
 pub use read::{Figures, KeyQuery, Reader, Topic, is_loss};
+pub use segment::scan;
 pub use segment::{Block, Description, Entry, Segment, SegmentWriter, describe, verify};

@@ -3,6 +3,7 @@
 mod format;
 mod places;
 mod reading;
+mod scanning;
 
 use std::ops::Range;
 

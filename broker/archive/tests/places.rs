@@ -1,7 +1,10 @@
 //! A folder and the simulated place behave alike. The tests of the programs use S3.
 
+use std::os::unix::fs::symlink;
+
 use bytes::Bytes;
-use minimq_archive::{Condition, Place, Simulated};
+use futures_util::TryStreamExt;
+use minimq_archive::{Condition, Place, Simulated, is_loss};
 
 async fn names(place: &Place, folder: &str) -> Vec<String> {
     let objects = place.list(folder).await.unwrap();
@@ -65,4 +68,58 @@ fn a_wrong_location_is_refused() {
     for given in ["", "ftp://archive", "s3://", "s3://bucket/a/../b"] {
         assert!(Place::open(given).is_err(), "{given}");
     }
+}
+
+#[test]
+fn a_mistyped_url_is_no_folder() {
+    for given in [
+        "s3:/b/a",
+        "S3:b",
+        "s3//b",
+        "s3;//b",
+        "oss:/b",
+        "arn:aws:s3:::b",
+        "b.s3.amazonaws.com/a",
+    ] {
+        let error = Place::open(given).unwrap_err().to_string();
+        assert!(error.contains(&format!("write ./{given}")), "{error}");
+    }
+    for given in ["./s3:/b", "s3/b", "backup-12:00"] {
+        Place::open(given).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_listing_follows_links_and_fails_at_a_broken_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name| folder.path().join(name);
+    let place = Place::open(path("archive").to_str().unwrap()).unwrap();
+    place.put("T/one", "1".into()).await.unwrap();
+    let before = place.list("").await.unwrap();
+    for (old, new) in [("archive/T", "disk"), ("disk/one", "file")] {
+        std::fs::rename(path(old), path(new)).unwrap();
+        symlink(path(new), path(old)).unwrap();
+    }
+    symlink(path("archive"), path("disk/loop")).unwrap();
+    assert_eq!(place.list("").await.unwrap(), before);
+    std::fs::rename(path("disk"), path("unmounted")).unwrap();
+    for inner in ["", "T"] {
+        let error = place.list(inner).await.unwrap_err();
+        assert!(!is_loss(&error) && error.to_string().contains("T leads nowhere"));
+    }
+}
+
+#[tokio::test]
+async fn the_pages_of_a_long_listing_have_each_object_once() {
+    let folder = tempfile::tempdir().unwrap();
+    for topic in ["T", "T-2", "T2"].map(|topic| folder.path().join(topic)) {
+        std::fs::create_dir(&topic).unwrap();
+        std::fs::write(topic.join("0"), "").unwrap();
+        for number in 1..2100 {
+            std::fs::hard_link(topic.join("0"), topic.join(number.to_string())).unwrap();
+        }
+    }
+    let place = Place::open(folder.path().to_str().unwrap()).unwrap();
+    let paged: Vec<_> = place.objects().try_collect().await.unwrap();
+    assert!(paged.len() == 6300 && paged == place.list("").await.unwrap());
 }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use minimq_archive::{Condition, KeyQuery, Reader};
 use tokio::time::{Instant, advance};
 
-use super::{SPACING, Scene, record};
+use super::{SPACING, Scene, TOPIC, record};
 
 /// The numbers of a queue's messages.
 async fn drain(scene: &Scene, reader: &Reader, queue_id: i32) -> Vec<i64> {
@@ -279,4 +279,60 @@ async fn a_small_cache_keeps_its_size_and_no_block_is_read_twice() {
     let figures = reader.figures();
     assert!(figures.cached_bytes <= (4 << 20) + 10_000, "{figures:?}");
     assert!(figures.read_bytes <= scene.segments.iter().map(|segment| segment.length).sum());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_that_fails_or_stalls_stops_only_its_own_readers() {
+    for condition in [Condition::Failing, Condition::Stalled] {
+        let scene = Scene::new(1, 1).with_segments(9, 1);
+        scene
+            .objects
+            .set_for(&scene.segments[4].name(TOPIC), condition);
+        let reader = scene.reader();
+        let begun = Instant::now();
+        for offset in (0..9).filter(|offset| *offset != 4) {
+            assert_eq!(first_from(&scene, &reader, offset).await.unwrap(), offset);
+            assert!(first_from(&scene, &reader, offset).now_or_never().is_some());
+        }
+        assert!(begun.elapsed() < Duration::from_secs(2));
+        assert!(first_from(&scene, &reader, 4).await.is_err());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_readers_of_a_stalled_segment_leave_turns_to_others() {
+    let scene = Scene::new(50, 1).with_segments(2, 50);
+    let reader = scene.reader();
+    first_from(&scene, &reader, 0).await.unwrap();
+    scene
+        .objects
+        .set_for(&scene.segments[0].name(TOPIC), Condition::Stalled);
+    for queue_id in 1..50 {
+        let read = reader.block_from(scene.topic(), queue_id, 0);
+        assert!(read.now_or_never().is_none());
+    }
+    let begun = Instant::now();
+    first_from(&scene, &reader, 1).await.unwrap();
+    assert_eq!(begun.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cache_that_is_too_small_for_its_queues_is_noticed() {
+    let scene = Scene::new(40, 1000).with_segments(1, 120);
+    let reader = Reader::new(scene.place(), 50_000);
+    for queue_id in (0..40).chain(0..40) {
+        drain(&scene, &reader, queue_id).await;
+    }
+    assert!(!reader.is_thrashing(), "one queue at a time, and twice");
+    for offset in 0..3 {
+        for queue_id in 0..40 {
+            reader
+                .stream_from(scene.topic(), queue_id, offset)
+                .await
+                .unwrap();
+        }
+    }
+    assert!(reader.is_thrashing());
+    advance(Duration::from_secs(60)).await;
+    assert!(!reader.is_thrashing());
 }

@@ -72,6 +72,16 @@ impl ArchiveReads {
         self.reader.as_ref()?.failure()
     }
 
+    /// Says so if the cache is too small for the queues that are being read.
+    pub(crate) fn cache_shortage(&self) -> Option<String> {
+        let text = "archived messages are downloaded several times, because the cache is too small: raise archiveCacheBytes to 2 MiB \
+                    for each queue that is read at once, and restart the broker";
+        self.reader
+            .as_ref()?
+            .is_thrashing()
+            .then(|| text.to_owned())
+    }
+
     /// Waits, without a thread, until a consumer's read at this offset finds its messages in memory.
     pub(crate) async fn load(
         &self,

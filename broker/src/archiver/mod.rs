@@ -133,6 +133,7 @@ impl Archiver {
         request: impl Future<Output = io::Result<T>>,
     ) -> Result<T, Refusal> {
         let place = self.place()?;
+        let limit = place.time_limit(limit);
         tokio::select! {
             biased;
             () = self.stopping.cancelled() => Err(Refusal::unavailable(RefusalKind::Stopping, "The broker is stopping")),

@@ -1,5 +1,6 @@
 //! The keys of the archive, which keeps topics for longer than the commit log does.
 
+use minimq_archive::Location;
 use minimq_common::config::ByteSize;
 
 use super::BrokerConfig;
@@ -45,7 +46,8 @@ impl ArchiveKeys {
 
 impl BrokerConfig {
     pub(crate) fn check_archive_keys(&self) -> Result<(), String> {
-        if self.archive.given_location().is_some() {
+        if let Some(location) = self.archive.given_location() {
+            Location::parse(location).map_err(|error| format!("archiveLocation: {error}"))?;
             return Ok(());
         }
         self.check_time_without_archive("deadLetterReserveTime", self.archive.dead_letter_hours)

@@ -278,6 +278,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::GET_MIXED_SUBSCRIPTIONS => cx.slow_as(command, admin::mixed_subscriptions),
         request::BEGIN_BACKUP => cx.slow_with(Peer::Slaves, command, admin::backup::begin),
         request::READ_LOG => cx.slow(command, admin::backup::read_log),
+        request::BACK_UP_USERS => cx.slow(command, admin::backup::users),
         request::GET_ARCHIVE_STATUS => cx.slow_as(command, archive::status),
         request::VERIFY_ARCHIVE => cx.slow_with(Peer::Archive, command, archive::verify),
         request::ADOPT_ARCHIVE => cx.slow_with(Peer::Archive, command, archive::adopt),

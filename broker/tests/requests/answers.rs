@@ -227,6 +227,7 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::AUTH_LIST_ACL, &[]),
     (request::CHECK_ACCESS, &["username", "action", "resource"]),
     (request::BEGIN_BACKUP, &[]),
+    (request::BACK_UP_USERS, &[]),
     (request::READ_LOG, &["offset", "length"]),
     (request::DETACH_FILTER, &["group", "topic"]),
     (request::GET_DEAD_LETTERS, &["group"]),

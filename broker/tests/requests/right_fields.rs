@@ -318,6 +318,7 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
             ),
             1,
         ),
+        (Command::request(BACK_UP_USERS), 1),
         (Command::request(AUTH_CREATE_USER), 1),
         (Command::request(AUTH_UPDATE_USER), 1),
         (Command::request(AUTH_DELETE_USER), 1),

@@ -39,7 +39,7 @@ impl Admin {
         })
     }
 
-    /// Sends request 31041 or 31042. They change nothing, so a dry run sends them too.
+    /// Sends one of the requests 31041 to 31043. They change nothing, so a dry run sends them too.
     #[doc(hidden)]
     pub async fn read_for_backup(&self, addr: &str, request: Command) -> Result<Command> {
         self.core.call(addr, request, self.timeout * 6).await

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod allocation;
+mod archive_files;
 mod backup;
 pub(crate) mod brokers;
 pub(crate) mod completion;
@@ -130,7 +131,10 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static CommandSpec>)> {
                 import_metadata::COMMANDS,
             ],
         ),
-        family("Stores on disk", &[backup::COMMANDS, offline::COMMANDS]),
+        family(
+            "Stores on disk",
+            &[backup::COMMANDS, offline::COMMANDS, archive_files::COMMANDS],
+        ),
         family(
             "Filters",
             &[

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use minimq_client::Delivery;
+use minimq_protocol::MessageView;
 use serde_json::{Value, json};
 
 pub(super) use crate::queries::shape::{body_text, to_hex};
@@ -12,19 +13,30 @@ use crate::text;
 
 /// A message as JSON.
 pub(crate) fn message_json(message: &Delivery) -> Value {
-    let body = String::from_utf8_lossy(message.body());
+    record_json(
+        message.record(),
+        &message.queue().broker_name,
+        message.body(),
+    )
+}
+
+/// As [`message_json`], for a record with its unpacked body.
+pub(crate) fn record_json(record: &MessageView, broker: &str, plain_body: &[u8]) -> Value {
+    let body = String::from_utf8_lossy(plain_body);
     // Include the original bytes, so that `send` can create the same message again.
-    let hex = matches!(body, Cow::Owned(_)).then(|| to_hex(message.body()));
-    let properties: BTreeMap<&str, &str> = message.properties().iter().collect();
-    let record = message.record();
+    let hex = matches!(body, Cow::Owned(_)).then(|| to_hex(plain_body));
+    let properties: BTreeMap<&str, &str> = record.properties().iter().collect();
+    let offset_id = record.message_id().to_string();
+    let words = record.keys().unwrap_or_default().split(' ');
+    let keys: Vec<&str> = words.filter(|key| !key.is_empty()).collect();
     let mut json = json!({
-        "id": message.id(), "offsetId": message.offset_id(), "topic": record.topic(),
-        "broker": message.queue().broker_name, "queueId": record.queue_id(), "queueOffset": message.queue_offset(),
-        "commitLogOffset": record.physical_offset(), "tags": message.tag(),
-        "keys": message.keys().collect::<Vec<_>>(), "reconsumeTimes": record.reconsume_times(),
-        "born": message.born_ms(), "stored": message.stored_ms(), "bornHost": message.born_host().to_string(),
-        "storeHost": record.store_host().to_string(), "sysFlag": record.sys_flag(), "flag": message.flag(),
-        "properties": properties, "bodyLength": message.body().len(), "body": body,
+        "id": record.unique_key().unwrap_or(&offset_id), "offsetId": offset_id, "topic": record.topic(),
+        "broker": broker, "queueId": record.queue_id(), "queueOffset": record.queue_offset(),
+        "commitLogOffset": record.physical_offset(), "tags": record.tags(),
+        "keys": keys, "reconsumeTimes": record.reconsume_times(),
+        "born": record.born_timestamp(), "stored": record.store_timestamp(), "bornHost": record.born_host().to_string(),
+        "storeHost": record.store_host().to_string(), "sysFlag": record.sys_flag(), "flag": record.flag(),
+        "properties": properties, "bodyLength": plain_body.len(), "body": body,
     });
     if let Some(hex) = hex {
         json["bodyHex"] = hex.into();

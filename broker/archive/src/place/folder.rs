@@ -1,8 +1,8 @@
-//! Objects as the files of a folder. Backups write their files in the same way.
+//! Objects as the files of a folder.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::threads::Threads;
-use super::{Answer, Existing, Object, Objects, Parts, whole_range};
+use super::{Answer, Existing, Found, Objects, Page, PageRequest, Parts, Stored, folder_listing};
 
 /// Makes a folder and those above it, durably. Only their owner may read the messages.
 pub fn create(folder: &Path) -> io::Result<()> {
@@ -24,13 +24,6 @@ pub fn create(folder: &Path) -> io::Result<()> {
         Err(error) => Err(error),
         Ok(()) => missing.into_iter().try_for_each(sync_name),
     }
-}
-
-/// Writes a file under the name `temporary`, and renames it. Returns when the file is durable.
-pub fn write(path: &Path, temporary: PathBuf, bytes: &[u8]) -> io::Result<()> {
-    let mut unfinished = Unfinished::create(path.to_owned(), temporary)?;
-    unfinished.append(&[bytes])?;
-    unfinished.finish(Existing::Replace)
 }
 
 fn folder_of(path: &Path) -> &Path {
@@ -52,7 +45,9 @@ struct Unfinished {
 }
 
 impl Unfinished {
-    fn create(path: PathBuf, temporary: PathBuf) -> io::Result<Self> {
+    /// The temporary name is random: the members of a broker set share the folder, and may write the same object at once.
+    fn create(path: PathBuf) -> io::Result<Self> {
+        let temporary = path.with_added_extension(format!("{:016x}.tmp", fastrand::u64(..)));
         create(folder_of(&path))?;
         let file = File::create(&temporary)?;
         Ok(Self {
@@ -60,12 +55,6 @@ impl Unfinished {
             temporary,
             file,
         })
-    }
-
-    /// The members of a broker set share the folder, and may write the same object at once.
-    fn with_random_name(path: PathBuf) -> io::Result<Self> {
-        let temporary = path.with_added_extension(format!("{:016x}.tmp", fastrand::u64(..)));
-        Self::create(path, temporary)
     }
 
     /// Flushes each part, because the flush of a whole segment would hold up that of a log on the same disk.
@@ -110,15 +99,27 @@ impl Folder {
 }
 
 impl Objects for Folder {
-    fn read(&self, name: String, range: Option<Range<u64>>) -> Answer<'_, Bytes> {
+    fn read(&self, name: String, range: Range<u64>) -> Answer<'_, Bytes> {
         let path = self.root.join(name);
         Box::pin(self.threads.run_blocking(move || read(&path, range)))
+    }
+
+    fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> Answer<'_, Found> {
+        let path = self.root.join(name);
+        Box::pin(self.threads.run_blocking(move || {
+            let length = file_length(&path)?;
+            if !lengths.contains(&length) {
+                return Ok(Found::OtherLength(length));
+            }
+            let bytes = read(&path, 0..*lengths.end())?;
+            Ok(Found::Whole(Stored { bytes, e_tag: None }))
+        }))
     }
 
     fn write(&self, name: String, bytes: Bytes, existing: Existing) -> Answer<'_, ()> {
         let path = self.root.join(name);
         Box::pin(self.threads.run_blocking(move || {
-            let mut unfinished = Unfinished::with_random_name(path)?;
+            let mut unfinished = Unfinished::create(path)?;
             unfinished.append(&[bytes])?;
             unfinished.finish(existing)
         }))
@@ -128,7 +129,7 @@ impl Objects for Folder {
         let path = self.root.join(name);
         let threads = self.threads.clone();
         Box::pin(self.threads.run_blocking(move || {
-            let file = Some(Unfinished::with_random_name(path)?);
+            let file = Some(Unfinished::create(path)?);
             Ok(Box::new(FileParts { file, threads }) as Box<dyn Parts>)
         }))
     }
@@ -138,51 +139,34 @@ impl Objects for Folder {
         Box::pin(self.threads.run_blocking(move || fs::remove_file(path)))
     }
 
-    fn list(&self, folder: String) -> Answer<'_, Vec<Object>> {
+    fn list(&self, request: PageRequest) -> Answer<'_, Page> {
         let root = self.root.clone();
-        Box::pin(self.threads.run_blocking(move || list(&root, folder)))
+        Box::pin(
+            self.threads
+                .run_blocking(move || folder_listing::page(&root, &request)),
+        )
     }
 }
 
-fn read(path: &Path, range: Option<Range<u64>>) -> io::Result<Bytes> {
+fn file_length(path: &Path) -> io::Result<u64> {
     let metadata = fs::metadata(path)?;
     // A pipe would never open.
     if !metadata.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
-    let range = range.map_or_else(|| whole_range(metadata.len()), Ok)?;
-    let length = range.end.min(metadata.len()).saturating_sub(range.start);
+    Ok(metadata.len())
+}
+
+fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
+    let length = range
+        .end
+        .min(file_length(path)?)
+        .saturating_sub(range.start);
     let mut file = File::open(path)?;
     file.seek(SeekFrom::Start(range.start))?;
     let mut bytes = Vec::with_capacity(length as usize);
     file.take(length).read_to_end(&mut bytes)?;
     Ok(bytes.into())
-}
-
-fn list(root: &Path, folder: String) -> io::Result<Vec<Object>> {
-    let mut objects = Vec::new();
-    let mut folders = vec![folder];
-    while let Some(folder) = folders.pop() {
-        let entries = match fs::read_dir(root.join(&folder)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            entries => entries?,
-        };
-        for entry in entries {
-            let entry = entry?;
-            let name = format!("{folder}{}", entry.file_name().to_string_lossy());
-            match entry.metadata() {
-                Ok(metadata) if metadata.is_dir() => folders.push(name + "/"),
-                Ok(metadata) => objects.push(Object {
-                    name,
-                    length: metadata.len(),
-                }),
-                // It was renamed or deleted just now.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
-            }
-        }
-    }
-    Ok(objects)
 }
 
 struct FileParts {

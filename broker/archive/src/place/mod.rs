@@ -1,40 +1,74 @@
-//! Where an archive is. An object appears there whole or not at all.
+//! Where an archive or a backup is. An object appears there whole or not at all.
 
 pub mod folder;
+mod folder_listing;
+mod location;
 #[cfg(feature = "s3")]
 mod s3;
 #[cfg(feature = "s3")]
-pub mod s3_client;
+mod s3_client;
+#[cfg(feature = "s3")]
+mod s3_error;
 mod simulated;
 mod threads;
 mod upload;
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::{Stream, TryStreamExt, stream};
 
 use self::folder::Folder;
+pub use self::location::Location;
+use self::location::invalid;
 pub use self::simulated::{Condition, Simulated};
 use self::threads::Threads;
 pub use self::upload::Upload;
 
 /// The longest object that is read without knowing its length.
 const LONGEST_SMALL_OBJECT: u64 = 1 << 20;
+/// The length of a page of [`Place::objects`]. A folder is read once for each page.
+const PAGE_LENGTH: usize = 4096;
+
+/// The kind of the error for a bucket that does not exist. With `NotFound`, its objects would pass for deleted.
+pub const MISSING_BUCKET: io::ErrorKind = io::ErrorKind::AddrNotAvailable;
 
 type Answer<'a, T> = BoxFuture<'a, io::Result<T>>;
 
 /// A kind of place. Only a missing object is an error of the kind `NotFound`.
 trait Objects: Send + Sync {
-    /// The bytes of a range, or those of a whole small object.
-    fn read(&self, name: String, range: Option<Range<u64>>) -> Answer<'_, Bytes>;
+    /// Fewer bytes if the object ends before the range does.
+    fn read(&self, name: String, range: Range<u64>) -> Answer<'_, Bytes>;
+    fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> Answer<'_, Found>;
     fn write(&self, name: String, bytes: Bytes, existing: Existing) -> Answer<'_, ()>;
     fn write_in_parts(&self, name: String) -> Answer<'_, Box<dyn Parts>>;
     fn delete(&self, name: String) -> Answer<'_, ()>;
-    /// The objects below a folder, whose name is empty or ends with a slash.
-    fn list(&self, folder: String) -> Answer<'_, Vec<Object>>;
+    fn list(&self, request: PageRequest) -> Answer<'_, Page>;
+
+    /// The time that the user allows for one request, if they have set one.
+    fn timeout(&self) -> Option<Duration> {
+        None
+    }
+}
+
+/// Asks for the next objects below a folder, by name.
+struct PageRequest {
+    /// Empty, or ends with a slash.
+    folder: String,
+    /// The `next` of the page before.
+    token: Option<String>,
+    /// S3 has its own, lower limit.
+    max_objects: usize,
+}
+
+struct Page {
+    objects: Vec<Object>,
+    /// `None` on the last page.
+    next: Option<String>,
 }
 
 /// An object that is being written. Dropping it discards the parts.
@@ -44,11 +78,41 @@ trait Parts: Send + Sync {
 }
 
 /// What a write does to an object that has its name.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 enum Existing {
     Replace,
     /// The write fails with `AlreadyExists`.
     Keep,
+    /// As `Keep`, unless the object has this ETag. Only S3 checks that.
+    ReplaceVersion(Option<String>),
+}
+
+/// What a place is opened for. That decides the advice in errors, and who repeats a failed request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// A broker's archive. The broker reports a failure at once, and tries again by itself.
+    Archive,
+    /// A backup or a restore. The place waits out a short outage of S3.
+    Backup,
+    /// A tool reads an archive. The place waits as for a backup.
+    Export,
+}
+
+/// What a place has under a name.
+pub enum Found {
+    /// No object.
+    Nothing,
+    /// An object of a length that was not asked for. It was not read.
+    OtherLength(u64),
+    /// The object.
+    Whole(Stored),
+}
+
+/// One version of an object.
+pub struct Stored {
+    /// Its content.
+    pub bytes: Bytes,
+    e_tag: Option<String>,
 }
 
 /// An entry of a listing.
@@ -86,20 +150,27 @@ impl fmt::Debug for Place {
 impl Place {
     /// A folder, or `s3://BUCKET/PATH` with the settings of the variables `AWS_…`. Checks the settings, but sends no request.
     pub fn open(given: &str) -> io::Result<Self> {
-        let wrong =
-            |why: &str| io::Error::new(io::ErrorKind::InvalidInput, format!("{given}: {why}"));
+        Self::open_for(given, Purpose::Archive)
+    }
+
+    /// As [`Self::open`], which is for a broker.
+    #[cfg_attr(not(feature = "s3"), expect(unused_variables))]
+    pub fn open_for(given: &str, purpose: Purpose) -> io::Result<Self> {
         let threads = Arc::new(Threads::default());
-        let objects: Arc<dyn Objects> = match given.split_once("://") {
-            None if !given.is_empty() => Arc::new(Folder::new(given.into(), threads.clone())),
+        let objects: Arc<dyn Objects> = match Location::parse(given)? {
+            Location::Folder(root) => Arc::new(Folder::new(root.into(), threads.clone())),
             #[cfg(feature = "s3")]
-            Some(("s3", rest)) => {
-                Arc::new(s3::Bucket::open(rest, threads.clone()).map_err(|why| wrong(&why))?)
+            Location::S3 { bucket, path } => {
+                let bucket = s3::Bucket::open(bucket, path, purpose, threads.clone());
+                Arc::new(bucket.map_err(|why| invalid(given, &why))?)
             }
             #[cfg(not(feature = "s3"))]
-            Some(("s3", _)) => {
-                return Err(wrong("this program was built without its feature `s3`"));
+            Location::S3 { .. } => {
+                return Err(invalid(
+                    given,
+                    "this program was built without its feature `s3`",
+                ));
             }
-            _ => return Err(wrong("it is neither a folder nor s3://BUCKET/PATH")),
         };
         Ok(Self {
             objects,
@@ -130,12 +201,33 @@ impl Place {
         }
     }
 
+    /// How long to wait for a call that usually ends within `usual`. A request gets all the time that `AWS_TIMEOUT` allows.
+    #[must_use]
+    pub fn time_limit(&self, usual: Duration) -> Duration {
+        usual.saturating_add(self.objects.timeout().unwrap_or_default())
+    }
+
     /// Reads an object of at most 1 MiB.
     pub async fn get(&self, name: &str) -> io::Result<Option<Bytes>> {
-        match self.objects.read(self.whole_name(name)?, None).await {
-            Ok(bytes) => Ok(Some(bytes)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(self.failed("read", name, &error)),
+        match self.find(name, 0..=LONGEST_SMALL_OBJECT).await? {
+            Found::Nothing => Ok(None),
+            Found::Whole(stored) => Ok(Some(stored.bytes)),
+            Found::OtherLength(length) => {
+                let how = format!("it has {length} bytes, more than {LONGEST_SMALL_OBJECT}");
+                Err(self.damaged(name, &how))
+            }
+        }
+    }
+
+    /// Reads an object if it has one of these lengths.
+    pub async fn find(&self, name: &str, lengths: RangeInclusive<u64>) -> io::Result<Found> {
+        match self
+            .objects
+            .read_whole(self.whole_name(name)?, lengths)
+            .await
+        {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Found::Nothing),
+            found => found.map_err(|error| self.failed("read", name, &error)),
         }
     }
 
@@ -145,7 +237,7 @@ impl Place {
             return Ok(Bytes::new());
         }
         let length = range.end - range.start;
-        match self.objects.read(self.whole_name(name)?, Some(range)).await {
+        match self.objects.read(self.whole_name(name)?, range).await {
             Ok(bytes) if bytes.len() as u64 == length => Ok(bytes),
             Ok(_) => Err(self.damaged(name, "it is too short")),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(io::Error::new(
@@ -170,9 +262,23 @@ impl Place {
 
     /// As [`Self::put`], unless the object exists. Returns whether it was written.
     pub async fn put_new(&self, name: &str, bytes: Bytes) -> io::Result<bool> {
+        self.put_if(name, bytes, None).await
+    }
+
+    /// As [`Self::put`], if the object is still as `before`, or still missing. Returns whether it was written. A folder has no
+    /// versions, so writers that replace a file there need a lock.
+    pub async fn put_if(
+        &self,
+        name: &str,
+        bytes: Bytes,
+        before: Option<&Stored>,
+    ) -> io::Result<bool> {
+        let existing = before.map_or(Existing::Keep, |before| {
+            Existing::ReplaceVersion(before.e_tag.clone())
+        });
         match self
             .objects
-            .write(self.whole_name(name)?, bytes, Existing::Keep)
+            .write(self.whole_name(name)?, bytes, existing)
             .await
         {
             Ok(()) => Ok(true),
@@ -199,20 +305,54 @@ impl Place {
 
     /// All objects below a folder, sorted by name. The empty name stands for the whole place.
     pub async fn list(&self, folder: &str) -> io::Result<Vec<Object>> {
+        let mut page = self.page(folder, None, usize::MAX).await?;
+        let mut objects = page.objects;
+        while page.next.is_some() {
+            page = self.page(folder, page.next, usize::MAX).await?;
+            objects.append(&mut page.objects);
+        }
+        objects.sort();
+        Ok(objects)
+    }
+
+    /// All objects by name, with one page of them in memory.
+    pub fn objects(&self) -> impl Stream<Item = io::Result<Object>> {
+        // The first page needs no token, and the state is `None` after the last.
+        let pages = stream::try_unfold(Some(None), move |state| async move {
+            let Some(token) = state else {
+                return io::Result::Ok(None);
+            };
+            let page = self.page("", token, PAGE_LENGTH).await?;
+            let objects = stream::iter(page.objects.into_iter().map(Ok));
+            Ok(Some((objects, page.next.map(Some))))
+        });
+        pages.try_flatten()
+    }
+
+    async fn page(
+        &self,
+        folder: &str,
+        token: Option<String>,
+        max_objects: usize,
+    ) -> io::Result<Page> {
         let whole = if folder.is_empty() {
             self.prefix.to_string()
         } else {
             self.whole_name(folder)? + "/"
         };
-        let listed = self.objects.list(whole).await;
-        let listed = listed.map_err(|error| self.failed("list", folder, &error))?;
+        let request = PageRequest {
+            folder: whole,
+            token,
+            max_objects,
+        };
+        let listed = self.objects.list(request).await;
+        let page = listed.map_err(|error| self.failed("list", folder, &error))?;
         let relative = |object: Object| {
             let name = object.name.strip_prefix(&*self.prefix)?.to_owned();
             Some(Object { name, ..object })
         };
-        let mut objects: Vec<_> = listed.into_iter().filter_map(relative).collect();
-        objects.sort();
-        Ok(objects)
+        let objects = page.objects.into_iter().filter_map(relative).collect();
+        Ok(Page { objects, ..page })
     }
 
     /// Runs work that needs the processor for long, away from the caller's runtime.
@@ -247,13 +387,4 @@ impl Place {
             format!("cannot {verb} {self}/{name}: {error}"),
         )
     }
-}
-
-/// The range of a whole small object.
-fn whole_range(length: u64) -> io::Result<Range<u64>> {
-    if length > LONGEST_SMALL_OBJECT {
-        let text = format!("it has {length} bytes, more than {LONGEST_SMALL_OBJECT}");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, text));
-    }
-    Ok(0..length)
 }

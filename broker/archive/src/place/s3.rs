@@ -1,25 +1,29 @@
 //! Objects in S3.
 
 use std::io;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::TryStreamExt;
 use object_store::aws::AmazonS3;
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
-use object_store::{Error, MultipartId, ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{Error, MultipartId, ObjectStore, ObjectStoreExt, PutMode, UpdateVersion};
 
-use super::s3_client::{self, Advice, has_status, lacks_bucket};
 use super::threads::Threads;
-use super::{Answer, Existing, Object, Objects, Parts, whole_range};
-
-const ADVICE: Advice = Advice {
-    busy: "S3 is busy or out of order: see the provider's status",
-    unconditional: "set AWS_CONDITIONAL_PUT=disabled",
-    permissions: "An archive needs s3:GetObject, s3:PutObject, s3:DeleteObject, s3:AbortMultipartUpload and s3:ListBucket",
+use super::{
+    Answer, Existing, Found, Object, Objects, Page, PageRequest, Parts, Purpose, Stored, s3_client,
+    s3_error,
 };
+
+/// How long a tool repeats a request while S3 is busy or away.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(180);
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const MAX_PAUSE: Duration = Duration::from_secs(8);
+const WITHOUT_CONDITIONS: &str = "If it has no conditional writes, set AWS_CONDITIONAL_PUT=disabled, and never let two writers use this path at once";
 
 #[derive(Clone)]
 pub(super) struct Bucket {
@@ -27,20 +31,31 @@ pub(super) struct Bucket {
     name: String,
     /// Empty, or ends with a slash.
     prefix: String,
+    purpose: Purpose,
+    timeout: Option<Duration>,
+    /// Until then, a connection that fails points to a wrong setting, which no waiting mends.
+    has_answered: Arc<AtomicBool>,
     threads: Arc<Threads>,
 }
 
 impl Bucket {
-    /// Of `BUCKET/PATH`.
-    pub(super) fn open(text: &str, threads: Arc<Threads>) -> Result<Self, String> {
-        let (name, path) = text.split_once('/').unwrap_or((text, ""));
+    pub(super) fn open(
+        name: &str,
+        path: &str,
+        purpose: Purpose,
+        threads: Arc<Threads>,
+    ) -> Result<Self, String> {
         let parts = path.split('/').filter(|part| !part.is_empty());
         let prefix: String = parts.flat_map(|part| [part, "/"]).collect();
-        Path::parse(&prefix).map_err(|_| s3_client::WRONG_PATH)?;
+        Path::parse(&prefix)
+            .map_err(|_| "a path must have no control character, and no part `.` or `..`")?;
         Ok(Self {
+            timeout: s3_client::configured_timeout()?,
             client: s3_client::client(name)?,
             name: name.to_owned(),
             prefix,
+            purpose,
+            has_answered: Arc::default(),
             threads,
         })
     }
@@ -49,7 +64,7 @@ impl Bucket {
     async fn request<T, F>(
         &self,
         name: String,
-        send: impl FnOnce(AmazonS3, Path) -> F,
+        send: impl FnOnce(AmazonS3, Path) -> F + Clone,
     ) -> io::Result<T>
     where
         T: Send + 'static,
@@ -57,48 +72,65 @@ impl Bucket {
     {
         // `Path::from` would encode the `%` of a topic's name.
         let path = Path::parse(format!("{}{name}", self.prefix)).map_err(io::Error::other)?;
-        let answer = self.threads.run(send(self.client.clone(), path)).await?;
-        answer.map_err(|error| {
-            let kind = match error {
-                Error::NotFound { .. } if !lacks_bucket(&error) => io::ErrorKind::NotFound,
-                Error::AlreadyExists { .. } | Error::Precondition { .. } => {
-                    io::ErrorKind::AlreadyExists
-                }
-                _ => io::ErrorKind::Other,
-            };
-            io::Error::new(kind, s3_client::advised(&error, &self.name, &ADVICE))
-        })
+        let begun = Instant::now();
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let attempt = send.clone()(self.client.clone(), path.clone());
+            let answer = self.threads.run(attempt).await?;
+            if !answer.as_ref().is_err_and(s3_error::is_unanswered) {
+                self.has_answered.store(true, Ordering::Relaxed);
+            }
+            match answer {
+                Ok(answer) => return Ok(answer),
+                Err(error) if self.retries(&error) && begun.elapsed() < RETRY_TIMEOUT => {}
+                Err(error) => return Err(s3_error::explain(&error, &self.name, self.purpose)),
+            }
+            tokio::time::sleep(pause).await;
+            pause = MAX_PAUSE.min(pause * 2);
+        }
+    }
+
+    /// The client's own retries would wait as long for a wrong endpoint, and leave out a conditional write whose connection breaks.
+    fn retries(&self, error: &Error) -> bool {
+        let is_away = s3_error::is_unanswered(error) && self.has_answered.load(Ordering::Relaxed);
+        self.purpose != Purpose::Archive && (is_away || s3_error::is_busy(error))
     }
 }
 
 impl Objects for Bucket {
-    fn read(&self, name: String, range: Option<Range<u64>>) -> Answer<'_, Bytes> {
-        let Some(range) = range else {
-            let read = self.request(name, |client, path| async move {
-                let answer = client.get(&path).await?;
-                match whole_range(answer.meta.size) {
-                    Ok(_) => answer.bytes().await.map(Ok),
-                    Err(too_long) => Ok(Err(too_long)),
-                }
-            });
-            return Box::pin(async { read.await? });
-        };
+    fn read(&self, name: String, range: Range<u64>) -> Answer<'_, Bytes> {
         Box::pin(self.request(name, |client, path| async move {
             match client.get_range(&path, range).await {
                 // The object ends before the range.
-                Err(error) if has_status(&error, 416) => Ok(Bytes::new()),
+                Err(error) if s3_error::status(&error) == Some(416) => Ok(Bytes::new()),
                 read => read,
             }
         }))
     }
 
-    fn write(&self, name: String, bytes: Bytes, existing: Existing) -> Answer<'_, ()> {
-        Box::pin(self.request(name, move |client, path| async move {
-            match existing {
-                Existing::Replace => client.put(&path, bytes.into()).await.map(drop),
-                Existing::Keep => create(&client, &path, bytes).await,
+    fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> Answer<'_, Found> {
+        Box::pin(self.request(name, |client, path| async move {
+            let answer = client.get(&path).await?;
+            if !lengths.contains(&answer.meta.size) {
+                return Ok(Found::OtherLength(answer.meta.size));
             }
+            let e_tag = answer.meta.e_tag.clone();
+            let bytes = answer.bytes().await?;
+            Ok(Found::Whole(Stored { bytes, e_tag }))
         }))
+    }
+
+    fn write(&self, name: String, bytes: Bytes, existing: Existing) -> Answer<'_, ()> {
+        let is_conditional = existing != Existing::Replace;
+        let written = self.request(name, |client, path| put(client, path, bytes, existing));
+        Box::pin(async move {
+            match written.await {
+                Err(error) if is_conditional && error.kind() == io::ErrorKind::Unsupported => {
+                    Err(io::Error::other(format!("{error}. {WITHOUT_CONDITIONS}")))
+                }
+                written => written,
+            }
+        })
     }
 
     fn write_in_parts(&self, name: String) -> Answer<'_, Box<dyn Parts>> {
@@ -124,38 +156,64 @@ impl Objects for Bucket {
         ))
     }
 
-    fn list(&self, folder: String) -> Answer<'_, Vec<Object>> {
+    fn list(&self, request: PageRequest) -> Answer<'_, Page> {
         let prefix = self.prefix.clone();
-        Box::pin(self.request(folder, |client, path| {
-            let objects = client.list(Some(&path)).map_ok(move |object| {
-                let whole: &str = object.location.as_ref();
-                Object {
-                    name: whole.strip_prefix(&prefix).unwrap_or(whole).to_owned(),
+        let folder = format!("{prefix}{}", request.folder);
+        let options = PaginatedListOptions {
+            page_token: request.token,
+            ..PaginatedListOptions::default()
+        };
+        Box::pin(self.request(request.folder, |client, _| async move {
+            let page = client.list_paginated(Some(&folder), options).await?;
+            let objects = page.result.objects.into_iter().filter_map(|object| {
+                let name = object.location.as_ref().strip_prefix(&prefix)?.to_owned();
+                Some(Object {
+                    name,
                     length: object.size,
-                }
+                })
             });
-            objects.try_collect()
+            Ok(Page {
+                objects: objects.collect(),
+                next: page.page_token.filter(|token| !token.is_empty()),
+            })
         }))
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        self.timeout
     }
 }
 
-async fn create(client: &AmazonS3, path: &Path, bytes: Bytes) -> Result<(), Error> {
+async fn put(client: AmazonS3, path: Path, bytes: Bytes, existing: Existing) -> Result<(), Error> {
+    let mode = match existing.clone() {
+        Existing::Replace => PutMode::Overwrite,
+        Existing::Keep => PutMode::Create,
+        Existing::ReplaceVersion(e_tag) => PutMode::Update(UpdateVersion {
+            e_tag,
+            version: None,
+        }),
+    };
     match client
-        .put_opts(path, bytes.clone().into(), PutMode::Create.into())
+        .put_opts(&path, bytes.clone().into(), mode.into())
         .await
     {
         // The user has set AWS_CONDITIONAL_PUT=disabled.
         Err(Error::NotImplemented { .. }) => {}
         written => return written.map(drop),
     }
-    match client.head(path).await {
-        Ok(_) => Err(Error::AlreadyExists {
-            path: path.to_string(),
-            source: "it was written before".into(),
-        }),
-        Err(Error::NotFound { .. }) => client.put(path, bytes.into()).await.map(drop),
-        Err(error) => Err(error),
+    if existing == Existing::Keep {
+        match client.head(&path).await {
+            Err(Error::NotFound { .. }) => {}
+            Err(error) => return Err(error),
+            Ok(_) => {
+                return Err(Error::AlreadyExists {
+                    path: path.to_string(),
+                    source: "it was written before".into(),
+                });
+            }
+        }
     }
+    client.put(&path, bytes.into()).await.map(drop)
 }
 
 struct Multipart {

@@ -1,7 +1,7 @@
 //! A place in memory that fails and stalls on demand, for tests and the broker's simulation.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io, mem};
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{Answer, Existing, Object, Objects, Parts, whole_range};
+use super::{Answer, Existing, Found, Object, Objects, Page, PageRequest, Parts, Stored};
 
 /// How a simulated place treats requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,6 +39,7 @@ pub struct Simulated {
 struct State {
     objects: BTreeMap<String, Bytes>,
     condition: Condition,
+    object_conditions: BTreeMap<String, Condition>,
     reads: u64,
 }
 
@@ -54,6 +55,15 @@ impl Simulated {
     /// Also applies to the requests that are stalled.
     pub fn set(&self, condition: Condition) {
         self.state.lock().condition = condition;
+        self.changed.notify_waiters();
+    }
+
+    /// Lets the requests for one object fail, stall or work, whatever the others do.
+    pub fn set_for(&self, name: &str, condition: Condition) {
+        self.state
+            .lock()
+            .object_conditions
+            .insert(name.to_owned(), condition);
         self.changed.notify_waiters();
     }
 
@@ -90,12 +100,18 @@ impl Simulated {
         self.state.lock().reads
     }
 
-    async fn request(&self) -> io::Result<()> {
+    async fn request(&self, name: &str) -> io::Result<()> {
         loop {
             let changed = self.changed.notified();
-            match self.condition() {
+            let own = self.state.lock().object_conditions.get(name).copied();
+            match own.unwrap_or_else(|| self.condition()) {
                 Condition::Working | Condition::LosingAnswers => return Ok(()),
-                Condition::Failing => return Err(io::Error::other("a simulated outage")),
+                Condition::Failing => {
+                    return Err(io::Error::new(
+                        io::ErrorKind::NotConnected,
+                        "a simulated outage",
+                    ));
+                }
                 Condition::Stalled => changed.await,
                 Condition::Slow(time) => {
                     tokio::time::sleep(time).await;
@@ -111,7 +127,7 @@ impl Simulated {
         bytes: Option<Bytes>,
         existing: Existing,
     ) -> io::Result<()> {
-        self.request().await?;
+        self.request(&name).await?;
         let mut state = self.state.lock();
         if existing == Existing::Keep && state.objects.contains_key(&name) {
             return Err(io::ErrorKind::AlreadyExists.into());
@@ -128,14 +144,25 @@ impl Simulated {
 }
 
 impl Objects for Simulated {
-    fn read(&self, name: String, range: Option<Range<u64>>) -> Answer<'_, Bytes> {
-        self.state.lock().reads += u64::from(range.is_some());
+    fn read(&self, name: String, range: Range<u64>) -> Answer<'_, Bytes> {
+        self.state.lock().reads += 1;
         Box::pin(async move {
-            self.request().await?;
+            self.request(&name).await?;
             let bytes = self.object(&name).ok_or(io::ErrorKind::NotFound)?;
             let length = bytes.len() as u64;
-            let range = range.map_or_else(|| whole_range(length), Ok)?;
             Ok(bytes.slice(range.start.min(length) as usize..range.end.min(length) as usize))
+        })
+    }
+
+    fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> Answer<'_, Found> {
+        Box::pin(async move {
+            self.request(&name).await?;
+            let bytes = self.object(&name).ok_or(io::ErrorKind::NotFound)?;
+            let length = bytes.len() as u64;
+            if !lengths.contains(&length) {
+                return Ok(Found::OtherLength(length));
+            }
+            Ok(Found::Whole(Stored { bytes, e_tag: None }))
         })
     }
 
@@ -145,7 +172,7 @@ impl Objects for Simulated {
 
     fn write_in_parts(&self, name: String) -> Answer<'_, Box<dyn Parts>> {
         Box::pin(async move {
-            self.request().await?;
+            self.request(&name).await?;
             let parts = SimulatedParts {
                 place: self.clone(),
                 name,
@@ -159,19 +186,22 @@ impl Objects for Simulated {
         Box::pin(self.change(name, None, Existing::Replace))
     }
 
-    fn list(&self, folder: String) -> Answer<'_, Vec<Object>> {
+    fn list(&self, request: PageRequest) -> Answer<'_, Page> {
         Box::pin(async move {
-            self.request().await?;
+            self.request(&request.folder).await?;
             let state = self.state.lock();
             let within = state
                 .objects
                 .iter()
-                .filter(|(name, _)| name.starts_with(&folder));
+                .filter(|(name, _)| name.starts_with(&request.folder));
             let objects = within.map(|(name, bytes)| Object {
                 name: name.clone(),
                 length: bytes.len() as u64,
             });
-            Ok(objects.collect())
+            Ok(Page {
+                objects: objects.collect(),
+                next: None,
+            })
         })
     }
 }
@@ -185,7 +215,7 @@ struct SimulatedParts {
 impl Parts for SimulatedParts {
     fn add(&mut self, part: Vec<Bytes>) -> Answer<'_, ()> {
         self.pieces.extend(part);
-        Box::pin(self.place.request())
+        Box::pin(self.place.request(&self.name))
     }
 
     fn finish(&mut self) -> Answer<'_, ()> {

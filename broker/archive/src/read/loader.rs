@@ -1,17 +1,22 @@
 //! Loads parts of segments into the caches. Each request is a task, so it goes on when the reader that needed it has given up.
 
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::cache::{Cache, Claim, Part};
+use super::thrashing::Thrashing;
 use crate::place::Place;
 use crate::segment::keys::Page;
 use crate::segment::{Block, Index, Segment};
@@ -20,6 +25,11 @@ use crate::segment::{Block, Index, Segment};
 const MOST_RUNNING: usize = 32;
 /// Reading ahead leaves the other turns to readers that wait.
 const MOST_RUNNING_AHEAD: usize = 24;
+/// A segment that stalls leaves the other turns to the other segments.
+const MAX_RUNNING_PER_SEGMENT: usize = 24;
+/// A search waits this long for an index that it may be able to do without.
+const DETOUR_DELAY: Duration = Duration::from_secs(1);
+const MAX_AVOIDED: usize = 4096;
 /// So many requests may run or wait for their turn.
 const MOST_BEGUN: usize = 4096;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -67,6 +77,11 @@ pub(super) struct Loader {
     blocks: Arc<Cache<Block>>,
     begun: Arc<Semaphore>,
     running: Semaphore,
+    /// The turns of each segment that has requests.
+    running_by_segment: Mutex<HashMap<u64, Weak<Semaphore>>>,
+    /// The segments whose index has failed or stalled, and has not been read since.
+    avoided: Mutex<HashSet<u64>>,
+    thrashing: Mutex<Thrashing>,
     figures: Mutex<Figures>,
     failure: Mutex<Option<Failure>>,
 }
@@ -82,6 +97,9 @@ impl Loader {
             blocks: Cache::new(cache_bytes, Block::memory),
             begun: Arc::new(Semaphore::new(MOST_BEGUN)),
             running: Semaphore::new(MOST_RUNNING),
+            running_by_segment: Mutex::default(),
+            avoided: Mutex::default(),
+            thrashing: Mutex::default(),
             figures: Mutex::default(),
             failure: Mutex::default(),
         }
@@ -101,6 +119,10 @@ impl Loader {
             .as_ref()
             .filter(|failure| failure.time.elapsed() < FAILURE_SHOWN);
         recent.map(|failure| failure.error.to_string())
+    }
+
+    pub(super) fn is_thrashing(&self) -> bool {
+        self.thrashing.lock().is_recent()
     }
 
     pub(super) fn cache_bytes(&self) -> usize {
@@ -130,6 +152,33 @@ impl Loader {
         Ok(Opened { id, index })
     }
 
+    /// As [`Self::open`], but gives up soon, and at once if it has given up on this segment before.
+    pub(super) async fn open_promptly(
+        self: &Arc<Self>,
+        topic: &str,
+        segment: &Segment,
+    ) -> Option<Opened> {
+        let id = self.ids.hash_one((topic, segment));
+        if let Some(index) = self.indexes.find((id, 0)).and_then(Part::if_loaded) {
+            return Some(Opened { id, index });
+        }
+        if self.avoided.lock().contains(&id) {
+            return None;
+        }
+        // The timer is a task, because the thread that polls may have no runtime, or one that is shutting down.
+        let delay = AbortOnDropHandle::new(self.runtime.spawn(async { sleep(DETOUR_DELAY).await }));
+        if let Either::Left((Ok(opened), _)) = select(pin!(self.open(topic, segment)), delay).await
+        {
+            return Some(opened);
+        }
+        let mut avoided = self.avoided.lock();
+        if avoided.len() >= MAX_AVOIDED {
+            avoided.clear();
+        }
+        avoided.insert(id);
+        None
+    }
+
     pub(super) fn page(self: &Arc<Self>, opened: &Opened, number: usize) -> Part<Page> {
         let (part, claim) = self.pages.find_or_claim((opened.id, number));
         if let Some(claim) = claim {
@@ -156,6 +205,20 @@ impl Loader {
 
     pub(super) fn block(self: &Arc<Self>, opened: &Opened, number: usize) -> Part<Block> {
         self.first_of_blocks(opened, number..number + 1)
+    }
+
+    /// As [`Self::block`], for a consumer at a queue offset.
+    pub(super) fn consumed_block(
+        self: &Arc<Self>,
+        opened: &Opened,
+        number: usize,
+        offset: i64,
+    ) -> Part<Block> {
+        let key = (opened.id, number);
+        self.blocks.find(key).unwrap_or_else(|| {
+            self.thrashing.lock().record_miss(key, offset);
+            self.block(opened, number)
+        })
     }
 
     /// If the first of these blocks must be loaded, the same request loads the missing ones that follow it.
@@ -211,10 +274,13 @@ impl Loader {
         };
         let loader = self.clone();
         self.runtime.spawn(async move {
+            let of_segment = loader.turns_of(segment_id);
+            let _segment_turn = of_segment.acquire().await;
             let _turn = loader.running.acquire().await;
-            let loaded = timeout(REQUEST_TIMEOUT, request).await.unwrap_or_else(|_| {
+            let limit = loader.place.time_limit(REQUEST_TIMEOUT);
+            let loaded = timeout(limit, request).await.unwrap_or_else(|_| {
                 let text = format!(
-                    "{} has not answered in {REQUEST_TIMEOUT:?}: check that the broker reaches it",
+                    "{} has not answered in {limit:?}: check that the broker reaches it",
                     loader.place
                 );
                 Err(io::Error::new(io::ErrorKind::TimedOut, text))
@@ -222,6 +288,17 @@ impl Loader {
             drop(begun);
             loader.settle(segment_id, claims, length, loaded);
         });
+    }
+
+    fn turns_of(&self, segment_id: u64) -> Arc<Semaphore> {
+        let mut by_segment = self.running_by_segment.lock();
+        if let Some(turns) = by_segment.get(&segment_id).and_then(Weak::upgrade) {
+            return turns;
+        }
+        by_segment.retain(|_, turns| turns.strong_count() > 0);
+        let turns = Arc::new(Semaphore::new(MAX_RUNNING_PER_SEGMENT));
+        by_segment.insert(segment_id, Arc::downgrade(&turns));
+        turns
     }
 
     fn settle<T>(&self, segment_id: u64, claims: Vec<Claim<T>>, length: u64, loaded: Loaded<T>) {
@@ -256,10 +333,13 @@ impl Loader {
             return;
         }
         figures.read_bytes += length;
+        self.avoided.lock().remove(&segment_id);
         // A success ends an outage, but says nothing about another object or block.
         failure.take_if(|failure| match failure.error.kind() {
             io::ErrorKind::InvalidData => false,
-            io::ErrorKind::NotFound => failure.segment_id == segment_id,
+            io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => {
+                failure.segment_id == segment_id
+            }
             _ => true,
         });
     }

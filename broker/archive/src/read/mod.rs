@@ -4,11 +4,13 @@ mod ahead;
 mod cache;
 mod loader;
 mod search;
+mod thrashing;
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::{fmt, io};
 
+use futures_util::future::select_ok;
 use parking_lot::Mutex;
 
 use self::ahead::Streams;
@@ -72,6 +74,12 @@ impl Reader {
         self.loader.failure()
     }
 
+    /// Whether blocks were downloaded again and again within the last minute, because the cache is too small for its consumers.
+    #[must_use]
+    pub fn is_thrashing(&self) -> bool {
+        self.loader.is_thrashing()
+    }
+
     /// The block with the first record of a queue at or after an offset.
     pub async fn block_from(
         &self,
@@ -99,7 +107,9 @@ impl Reader {
         let Some(located) = self.locate(topic, queue_id, offset).await? else {
             return Ok(None);
         };
-        let block = self.loader.block(&located.opened, located.block);
+        let block = self
+            .loader
+            .consumed_block(&located.opened, located.block, offset);
         self.read_ahead(topic, &located);
         block.wait().await.map(Some)
     }
@@ -130,8 +140,8 @@ impl Reader {
         Ok(None)
     }
 
-    /// Bisects the segments from `low` on for the first in which a queue ends after an offset. It steps around lost
-    /// and damaged segments, unless they may have that offset.
+    /// Bisects the segments from `low` on for the first in which a queue ends after an offset. It steps around segments
+    /// that cannot be read, unless they may have that offset.
     async fn first_ending_after(
         &self,
         topic: Topic<'_>,
@@ -155,29 +165,32 @@ impl Reader {
         Ok(found)
     }
 
-    /// Opens the middle one of these segments. If that is lost, it tries others at doubling distances, up to both ends.
+    /// Opens the middle one of these segments. If that fails or stalls, it also tries others at doubling distances, up to both ends.
     async fn open_any(
         &self,
         topic: Topic<'_>,
         numbers: Range<usize>,
     ) -> io::Result<(usize, Opened)> {
-        let open = |number: usize| self.loader.open(topic.name, &topic.segments[number]);
         let middle = numbers.start.midpoint(numbers.end);
-        let loss = match open(middle).await {
-            Err(error) if is_loss(&error) => error,
-            opened => return Ok((middle, opened?)),
-        };
-        for doublings in 0..=numbers.len().ilog2() {
-            let later = (middle + (1 << doublings)).min(numbers.end - 1);
-            let earlier = middle.saturating_sub(1 << doublings).max(numbers.start);
-            for number in [later, earlier] {
-                match open(number).await {
-                    Err(error) if is_loss(&error) => {}
-                    opened => return Ok((number, opened?)),
-                }
-            }
+        if let Some(opened) = self
+            .loader
+            .open_promptly(topic.name, &topic.segments[middle])
+            .await
+        {
+            return Ok((middle, opened));
         }
-        Err(loss)
+        let mut candidates = vec![middle];
+        for doublings in 0..=numbers.len().ilog2() {
+            candidates.push((middle + (1 << doublings)).min(numbers.end - 1));
+            candidates.push(middle.saturating_sub(1 << doublings).max(numbers.start));
+        }
+        let attempts = candidates.into_iter().map(|number| {
+            Box::pin(async move {
+                let opened = self.loader.open(topic.name, &topic.segments[number]).await;
+                opened.map(|opened| (number, opened))
+            })
+        });
+        Ok(select_ok(attempts).await?.0)
     }
 }
 

@@ -4,6 +4,7 @@ mod block;
 mod check;
 mod index;
 pub(crate) mod keys;
+pub mod scan;
 mod writer;
 
 pub use self::block::{Block, Entry};

@@ -1,11 +1,13 @@
-//! Codes 31041 and 31042, by which `mqadmin backup` copies the log. It holds the messages, and with the journal all tables.
+//! Codes 31041 to 31043, by which `mqadmin backup` copies the log and the users. The log holds the messages, and with the journal
+//! all tables.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use minimq_common::acl::internal::UserError;
 use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
 use minimq_protocol::{Command, CompressionType};
-use minimq_store::{LogRead, PhysicalOffset, backup};
+use minimq_store::{LogRead, PhysicalOffset, StoreError, backup};
 
 use crate::base::Refusal;
 use crate::services::Broker;
@@ -73,4 +75,23 @@ pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
             "the log has no {length} bytes at offset {offset}. Retention may have deleted them just now: try again"
         ))),
     }
+}
+
+/// Code 31043.
+pub(crate) fn users(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let control = broker
+        .access
+        .as_deref()
+        .ok_or_else(UserError::switched_off)?;
+    // A white list, or authentication without authorization, lets others get this far.
+    if !control.is_signed_by_admin(request) {
+        return Err(UserError::from("only a Super user may back up users".to_owned()).into());
+    }
+    control.users()?;
+    if let Some(trouble) = control.trouble() {
+        return Err(Refusal::error(trouble));
+    }
+    let path = broker.config.get().users_file();
+    let json = std::fs::read(&path).map_err(|error| StoreError::io(path, "read", error))?;
+    Ok(success(request).with_body(json))
 }

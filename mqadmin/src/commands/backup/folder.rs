@@ -1,15 +1,14 @@
-//! The files of a backup in a folder.
+//! Keeps other runs and other files out of the folder of a backup or a restore.
 
 use std::fs::{File, TryLockError};
-use std::io::{self, Read};
-use std::ops::RangeInclusive;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::place::{Found, Stored};
 use crate::failure::Failure;
 
 pub(super) const LOCK: &str = "lock";
+const TEMPORARY: &str = ".tmp";
 
 /// Keeps other runs out of a folder. The system ends it with its process, so a run that is killed blocks no other.
 pub(super) struct Lock {
@@ -43,44 +42,21 @@ impl Drop for Lock {
     }
 }
 
-pub(super) fn read(path: &Path, lengths: RangeInclusive<u64>) -> io::Result<Found> {
-    let metadata = match std::fs::metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
-        metadata => metadata?,
-    };
-    // A pipe would never open.
-    if !metadata.is_file() {
-        return Err(io::Error::other("it is not a regular file"));
+/// Frees the space of the parts that a killed run was writing. They do no other harm.
+pub(super) fn remove_temporary_files(folder: &Path) {
+    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().ends_with(TEMPORARY) {
+            let _ = std::fs::remove_file(entry.path());
+        }
     }
-    let length = metadata.len();
-    if !lengths.contains(&length) {
-        return Ok(Found::OtherLength(length));
-    }
-    let mut bytes = Vec::with_capacity(length as usize);
-    File::open(path)?.take(length).read_to_end(&mut bytes)?;
-    Ok(Found::File(Stored {
-        bytes: bytes.into(),
-        #[cfg(feature = "s3")]
-        tag: None,
-    }))
 }
 
-/// The names and lengths of the files. A missing folder has none.
-pub(super) fn lengths(folder: &Path) -> io::Result<Vec<(String, u64)>> {
-    let entries = match std::fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
-    let length = |entry: std::fs::DirEntry| {
-        let name = entry.file_name().into_string().ok()?;
-        Some((name, entry.metadata().ok()?.len()))
-    };
-    Ok(entries.flatten().filter_map(length).collect())
-}
-
-/// Returns when the file is durable.
-pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    minimq_archive::folder::write(path, path.with_extension("tmp"), bytes)
+/// The name that a file has, or will have when it is written.
+fn final_name(name: &str) -> &str {
+    match name.split_once('.') {
+        Some((stem, _)) if name.ends_with(TEMPORARY) => stem,
+        _ => name,
+    }
 }
 
 /// The name of an entry of a folder beside those that are expected. A missing folder has none.
@@ -94,5 +70,5 @@ pub(super) fn other_entry(folder: &Path, expected: &[&str]) -> Result<Option<Str
         .flatten()
         .map(|entry| entry.file_name().to_string_lossy().into_owned());
     // The root of a new file system has that folder.
-    Ok(names.find(|name| name != "lost+found" && !expected.contains(&&**name)))
+    Ok(names.find(|name| name != "lost+found" && !expected.contains(&final_name(name))))
 }

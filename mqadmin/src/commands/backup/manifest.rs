@@ -3,10 +3,11 @@
 use std::fmt::Write as _;
 use std::ops::{Range, RangeInclusive};
 
+use minimq_archive::{Found, Stored};
 use minimq_protocol::CompressionType;
 use minimq_protocol::header::LONGEST_LOG_READ;
 
-use super::place::{ANY_LENGTH, Found, Place, Stored};
+use super::files::{ANY_LENGTH, Files};
 use crate::failure::Failure;
 
 pub(super) const NAME: &str = "manifest";
@@ -73,7 +74,7 @@ impl Run {
         format!("queues/{:020}-{}", self.first, self.catalogue_sum)
     }
 
-    pub(super) async fn catalogue(&self, place: &Place) -> Result<String, Failure> {
+    pub(super) async fn catalogue(&self, place: &Files) -> Result<String, Failure> {
         let name = self.catalogue_name();
         let packed = place
             .get_sound(&name, ANY_LENGTH, self.catalogue_sum)
@@ -106,14 +107,14 @@ impl Manifest {
     }
 
     /// `None` if the place has no backup.
-    pub(super) async fn read(place: &Place) -> Result<Option<Self>, Failure> {
+    pub(super) async fn read(place: &Files) -> Result<Option<Self>, Failure> {
         let stored = place.get(NAME, ANY_LENGTH).await?;
         stored.map(|stored| Self::of(place, &stored)).transpose()
     }
 
     /// The list only saves time, so one that is damaged counts as none.
-    pub(super) async fn read_progress(place: &Place) -> Result<Option<Self>, Failure> {
-        let Found::File(stored) = place.find(PROGRESS, ANY_LENGTH).await? else {
+    pub(super) async fn read_progress(place: &Files) -> Result<Option<Self>, Failure> {
+        let Found::Whole(stored) = place.find(PROGRESS, ANY_LENGTH).await? else {
             return Ok(None);
         };
         let list = str::from_utf8(&stored.bytes).ok().and_then(Self::parse);
@@ -123,7 +124,7 @@ impl Manifest {
     /// Stores this manifest, unless the place no longer has `before`.
     pub(super) async fn replace(
         &self,
-        place: &Place,
+        place: &Files,
         before: Option<&Self>,
     ) -> Result<(), Failure> {
         let text = self.text();
@@ -144,7 +145,7 @@ impl Manifest {
         )))
     }
 
-    fn of(place: &Place, stored: &Stored) -> Result<Self, Failure> {
+    fn of(place: &Files, stored: &Stored) -> Result<Self, Failure> {
         let text = minimq_common::user_text::read(&stored.bytes).unwrap_or_default();
         if text
             .lines()

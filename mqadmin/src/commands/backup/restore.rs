@@ -4,16 +4,18 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use futures_util::{StreamExt, stream};
+use minimq_common::acl::internal::USERS_FILE;
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::StoreError;
 use minimq_store::backup::{Restoring, UNFINISHED_LOG, catalogue_until};
 use minimq_store::verify::{ReaderOptions, StoreReader};
 use serde_json::json;
 
+use super::files::Files;
 use super::folder::other_entry;
 use super::manifest::{self, Manifest, Part, Run};
-use super::place::Place;
-use super::{AT_ONCE, bar};
+use super::users::{self, STORE_FOLDER, Users};
+use super::{AT_ONCE, bar, passphrase};
 use crate::command::Outcome;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -21,7 +23,7 @@ use crate::report::Report;
 use crate::text;
 
 /// What a restore has made before it has finished.
-const UNFINISHED: [&str; 9] = [
+const UNFINISHED: [&str; 10] = [
     "checkpoint",
     "checkpoint.tmp",
     "abort",
@@ -30,6 +32,7 @@ const UNFINISHED: [&str; 9] = [
     "queues.tmp",
     "restored",
     "restored.tmp",
+    STORE_FOLDER,
     UNFINISHED_LOG,
 ];
 
@@ -50,8 +53,9 @@ fn runs_for(runs: &[Run], until: Option<i64>) -> (Run, Run) {
 }
 
 pub(super) async fn restore(cx: &Context) -> Outcome {
+    let passphrase = passphrase(cx)?;
     let (place, root, until) = (
-        Place::open(cx.text("BACKUP")?).await?,
+        Files::open(cx.text("BACKUP")?).await?,
         Path::new(cx.text("DIR")?),
         cx.time("until")?,
     );
@@ -78,27 +82,57 @@ pub(super) async fn restore(cx: &Context) -> Outcome {
             gap.start
         )));
     }
+    let users = match &passphrase {
+        Some(passphrase) => Some(Users::load(&place, &manifest, until, passphrase).await?),
+        None => None,
+    };
     let mut end = last.end;
     if cx.dry_run {
         catalogues(&place, (base, last)).await?;
         read_parts(&place, &manifest, (base, last), |_, _| Ok(())).await?;
     } else {
         remove_unfinished(root);
-        let written = write_store(&place, &manifest, (base, last), root, until).await;
+        let written =
+            write_store(&place, &manifest, (base, last), root, until, users.as_ref()).await;
         end = written.inspect_err(|_| remove_unfinished(root))?;
     }
     let (time, broker) = (
         until.map_or(last.time, |until| until.min(last.time)),
         &manifest.broker,
     );
-    let json = json!({ "broker": broker, "time": time, "from": base.first, "end": end });
+    let json = json!({ "broker": broker, "time": time, "from": base.first, "end": end, "users": users.is_some() });
+    let about_users = describe_users(&place, &manifest, users.as_ref()).await;
+    let stale = users.filter(|users| users.time < time).map(|users| {
+        format!(
+            "changes of users after {} are undone: repeat deletions and changes of passwords",
+            text::time(users.time)
+        )
+    });
     let (root, verb) = (
         root.display(),
         if cx.dry_run { "would have" } else { "has" },
     );
     Ok(Report::new(json)
         .line(format!("{root} {verb} {broker} as it was at {}, with {} of log", text::time(time), text::size((end - base.first) as u64)))
-        .line(format!("Start a broker with brokerName={broker} and storePathRootDir={root}. Its first start reads the whole log.")))
+        .line(format!("Start a broker with brokerName={broker} and storePathRootDir={root}. Its first start reads the whole log."))
+        .line(about_users)
+        .with_warnings(stale))
+}
+
+async fn describe_users(place: &Files, manifest: &Manifest, restored: Option<&Users>) -> String {
+    if let Some(users) = restored {
+        return format!(
+            "{STORE_FOLDER}/{USERS_FILE} has the users and policies of {}. If the broker has an authConfigPath, move the file there.",
+            text::time(users.time)
+        );
+    }
+    let remedy = match users::saved_time(place, manifest, None).await {
+        Ok(Some(_)) => "The backup has them: restore it with --users",
+        Ok(None) => "The backup has none: if the broker had any, create them again",
+        // A restore needs no permission to list.
+        Err(_) => "If the backup has them, restore it with --users",
+    };
+    format!("This restore leaves out users and their policies. {remedy}.")
 }
 
 /// The log goes last, because it keeps brokers from opening the rest.
@@ -110,11 +144,12 @@ fn remove_unfinished(root: &Path) {
 
 /// Returns the end of the log.
 async fn write_store(
-    place: &Place,
+    place: &Files,
     manifest: &Manifest,
     (base, last): (Run, Run),
     root: &Path,
     until: Option<i64>,
+    users: Option<&Users>,
 ) -> Result<i64, Failure> {
     let catalogues = catalogues(place, (base, last)).await?;
     let mut store =
@@ -129,12 +164,15 @@ async fn write_store(
     };
     let catalogue =
         catalogue_until(&catalogues[0], end, true) + &catalogue_until(&catalogues[1], end, false);
+    if let Some(users) = users {
+        users.write_to_store(root)?;
+    }
     store.finish(end, &catalogue).map(|()| end).map_err(failed)
 }
 
 /// Checks the parts of the log, and passes them on in their order.
 async fn read_parts(
-    place: &Place,
+    place: &Files,
     manifest: &Manifest,
     (base, last): (Run, Run),
     mut take: impl FnMut(i64, &[u8]) -> Result<(), StoreError>,
@@ -159,7 +197,7 @@ async fn read_parts(
     Ok(())
 }
 
-async fn catalogues(place: &Place, (base, last): (Run, Run)) -> Result<[String; 2], Failure> {
+async fn catalogues(place: &Files, (base, last): (Run, Run)) -> Result<[String; 2], Failure> {
     Ok([base.catalogue(place).await?, last.catalogue(place).await?])
 }
 

@@ -13,9 +13,10 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
 use serde_json::json;
 
+use super::files::Files;
 use super::manifest::{self, Manifest, Part, Run};
-use super::place::Place;
-use super::{AT_ONCE, bar};
+use super::users::Users;
+use super::{AT_ONCE, bar, passphrase};
 use crate::command::Outcome;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -52,7 +53,7 @@ struct Copier<'a> {
     addr: &'a str,
     /// What the broker has told about its log.
     now: BeginBackupResponse<'a>,
-    place: &'a Place,
+    place: &'a Files,
     /// What the place had when the run began.
     listing: Listing,
 }
@@ -253,7 +254,8 @@ struct Progress {
 }
 
 pub(super) async fn backup(cx: &Context) -> Outcome {
-    let place = Place::open(cx.text("BACKUP")?).await?;
+    let passphrase = passphrase(cx)?;
+    let place = Files::open(cx.text("BACKUP")?).await?;
     let addr = cx.broker_addr(cx.text("brokerAddr")?).await?;
     let known = Manifest::read(&place).await?;
     if known.is_none() {
@@ -265,6 +267,10 @@ pub(super) async fn backup(cx: &Context) -> Outcome {
         .ok()
         .filter(|now: &BeginBackupResponse<'_>| manifest::is_log(now.file_size, now.first..now.end))
         .ok_or_else(|| Failure::Refused(format!("the answer of {addr} is damaged")))?;
+    let users = match &passphrase {
+        Some(_) => Some(Users::fetch(cx, &addr, now.time).await?),
+        None => None,
+    };
     let _lock = if cx.dry_run { None } else { place.lock()? };
     let copier = Copier {
         cx,
@@ -305,6 +311,9 @@ pub(super) async fn backup(cx: &Context) -> Outcome {
     } else {
         let copied = copier.copy_all(missing, &mut progress).await?;
         manifest.add(&progress.list.parts);
+        if let (Some(users), Some(passphrase)) = (&users, &passphrase) {
+            users.save(&place, now.broker_name, passphrase).await?;
+        }
         let catalogue = answer.body.clone();
         copier.finish(manifest, known.as_ref(), catalogue).await?;
         if progress.is_noted {
@@ -313,23 +322,29 @@ pub(super) async fn backup(cx: &Context) -> Outcome {
         }
         copied
     };
-    Ok(report(cx, &place, now, copied, missed))
+    Ok(report(cx, &place, now, copied, missed, users.is_some()))
 }
 
 fn report(
     cx: &Context,
-    place: &Place,
+    place: &Files,
     now: &BeginBackupResponse<'_>,
     copied: i64,
     missed: i64,
+    has_users: bool,
 ) -> Report {
     let (broker, size) = (now.broker_name, text::size(copied as u64));
-    let json = json!({ "broker": broker, "time": now.time, "from": now.first, "end": now.end, "copied": copied, "missed": missed });
+    let json = json!({ "broker": broker, "time": now.time, "from": now.first, "end": now.end, "copied": copied, "missed": missed, "users": has_users });
     let report = Report::new(json).line(if cx.dry_run {
         format!("{size} of {broker} would be copied to {place}")
     } else {
         let time = text::time(now.time);
         format!("{place} has {broker} as it was at {time}; {size} were new")
+    });
+    let report = report.line(if has_users {
+        "The users and their policies are included, encrypted. A restore needs the same passphrase"
+    } else {
+        "This run leaves out users and their policies. If the broker has any, add --users"
     });
     if missed == 0 {
         return report;

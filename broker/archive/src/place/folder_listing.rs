@@ -1,0 +1,108 @@
+//! Lists the files below a folder in the order of their names. It follows symbolic links, as reads do.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use super::{Object, Page, PageRequest};
+
+pub(super) fn page(root: &Path, request: &PageRequest) -> io::Result<Page> {
+    let mut walk = Walk {
+        root,
+        after: request.token.as_deref().unwrap_or_default(),
+        max_names: request.max_objects,
+        names: BTreeSet::new(),
+        ancestors: Vec::new(),
+    };
+    walk.visit(&request.folder)?;
+    let next = walk.last_if_full().map(str::to_owned);
+    let mut objects = Vec::new();
+    for name in walk.names {
+        if let Some(metadata) = target(&root.join(&name))? {
+            let length = metadata.len();
+            objects.push(Object { name, length });
+        }
+    }
+    Ok(Page { objects, next })
+}
+
+struct Walk<'a> {
+    root: &'a Path,
+    after: &'a str,
+    max_names: usize,
+    /// The lowest ones so far.
+    names: BTreeSet<String>,
+    /// The real paths of the folders that are being visited. A link to one of them is a loop.
+    ancestors: Vec<PathBuf>,
+}
+
+impl Walk<'_> {
+    fn visit(&mut self, folder: &str) -> io::Result<()> {
+        let path = self.root.join(folder);
+        if !self.reaches_page(folder) || target(&path)?.is_none() {
+            return Ok(());
+        }
+        let real = path.canonicalize()?;
+        if self.ancestors.contains(&real) {
+            return Ok(());
+        }
+        self.ancestors.push(real);
+        let named = |error| io::Error::other(format!("{}: {error}", path.display()));
+        for entry in fs::read_dir(&path).map_err(named)? {
+            let entry = entry?;
+            let name = format!("{folder}{}", entry.file_name().to_string_lossy());
+            if !is_folder(&entry)? {
+                self.add(name);
+            // The root of a file system has that folder, and only the superuser may read it.
+            } else if entry.file_name() != "lost+found" {
+                self.visit(&(name + "/"))?;
+            }
+        }
+        self.ancestors.pop();
+        Ok(())
+    }
+
+    /// Whether a name with this beginning can be on the page.
+    fn reaches_page(&self, start: &str) -> bool {
+        (start > self.after || self.after.starts_with(start))
+            && self.last_if_full().is_none_or(|last| start < last)
+    }
+
+    fn add(&mut self, name: String) {
+        if *name > *self.after {
+            self.names.insert(name);
+        }
+        if self.names.len() > self.max_names {
+            self.names.pop_last();
+        }
+    }
+
+    fn last_if_full(&self) -> Option<&str> {
+        let last = self.names.last()?;
+        (self.names.len() == self.max_names).then_some(last)
+    }
+}
+
+fn is_folder(entry: &fs::DirEntry) -> io::Result<bool> {
+    match entry.file_type() {
+        Ok(kind) if !kind.is_symlink() => Ok(kind.is_dir()),
+        _ => Ok(target(&entry.path())?.is_some_and(|target| target.is_dir())),
+    }
+}
+
+/// What a path leads to. A broken link is an error, because the objects behind it would pass for deleted.
+fn target(path: &Path) -> io::Result<Option<fs::Metadata>> {
+    match fs::metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        metadata => return metadata.map(Some),
+    }
+    // A slash at the end would hide a link.
+    let mut ancestors = path.components().as_path().ancestors();
+    match ancestors.find(|path| path.is_symlink() && !path.exists()) {
+        Some(link) => Err(io::Error::other(format!(
+            "the link {} leads nowhere: mount its disk, or remove the link",
+            link.display()
+        ))),
+        None => Ok(None),
+    }
+}

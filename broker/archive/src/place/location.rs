@@ -1,0 +1,68 @@
+//! What a user writes to name a place.
+
+use std::io;
+use std::path::Path;
+
+/// A relative path that begins with one of these is taken for a mistyped URL.
+const URL_STARTS: [&str; 8] = [
+    "s3:", "s3a:", "s3;", "s3//", "gs:", "arn:", "http:", "https:",
+];
+
+/// The kind of a place, and its address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Location<'a> {
+    /// A folder, which need not exist.
+    Folder(&'a Path),
+    /// `s3://BUCKET/PATH`.
+    S3 {
+        /// Not empty.
+        bucket: &'a str,
+        /// As it was written.
+        path: &'a str,
+    },
+}
+
+impl<'a> Location<'a> {
+    /// Refuses a folder that looks like a URL: what is meant to outlive the local disk would be kept on it.
+    pub fn parse(given: &'a str) -> io::Result<Self> {
+        let neither = "it is neither a folder nor s3://BUCKET/PATH";
+        if let Some(rest) = given.strip_prefix("s3://") {
+            return match rest.split_once('/').unwrap_or((rest, "")) {
+                ("", _) => Err(invalid(given, "it names no bucket")),
+                (bucket, path) => Ok(Self::S3 { bucket, path }),
+            };
+        }
+        if given.is_empty() || given.contains("://") {
+            return Err(invalid(given, neither));
+        }
+        if resembles_url(&given.trim_start().to_ascii_lowercase()) {
+            let why = format!("{neither}. If you mean a folder of this name, write ./{given}");
+            return Err(invalid(given, &why));
+        }
+        Ok(Self::Folder(Path::new(given)))
+    }
+
+    /// This location with a percent-encoded path, if it is in S3 and that makes a difference.
+    #[must_use]
+    pub fn percent_encoded(self) -> Option<String> {
+        #[cfg(feature = "s3")]
+        if let Self::S3 { bucket, path } = self {
+            let encoded = object_store::path::Path::from(path).to_string();
+            return encoded
+                .contains('%')
+                .then(|| format!("s3://{bucket}/{encoded}"));
+        }
+        None
+    }
+}
+
+fn resembles_url(path: &str) -> bool {
+    let first = path.split('/').next().unwrap_or_default();
+    first.ends_with(':')
+        || first.ends_with(".amazonaws.com")
+        || URL_STARTS.iter().any(|start| path.starts_with(start))
+}
+
+pub(super) fn invalid(given: &str, why: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, format!("{given}: {why}"))
+}

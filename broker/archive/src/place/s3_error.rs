@@ -1,0 +1,139 @@
+//! What the errors of the S3 client mean. Their own text is never shown: it has S3's whole answer, which may repeat the signed
+//! request with its session token.
+
+use std::io::{self, ErrorKind};
+
+use object_store::Error;
+use object_store::client::HttpError;
+
+use super::{MISSING_BUCKET, Purpose};
+
+/// The statuses with which S3 asks to try again later.
+const BUSY: [u16; 6] = [408, 429, 500, 502, 503, 504];
+const MAX_SHOWN_CHARS: usize = 300;
+const CREDENTIALS: [&str; 3] = [
+    "AWS_SESSION_TOKEN",
+    "AWS_SECRET_ACCESS_KEY",
+    "AWS_ACCESS_KEY_ID",
+];
+/// A shorter value would match ordinary words.
+const MIN_HIDDEN_LENGTH: usize = 8;
+const CHECK_SETTINGS: &str = "Check the bucket, and AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT; an endpoint \
+    without TLS needs AWS_ALLOW_HTTP=true, one with an authority of its own SSL_CERT_FILE, and a slow link a longer AWS_TIMEOUT";
+
+/// An answer with which S3 refuses a request.
+struct Refusal {
+    status: u16,
+    code: String,
+    message: String,
+}
+
+impl Refusal {
+    /// The client tells the status and the body only in its text.
+    fn of(error: &Error) -> Option<Self> {
+        let text = error.to_string();
+        let (status, body) = match text.split_once("non-2xx status code: ") {
+            Some((_, rest)) => (rest.get(..3)?.parse().ok()?, rest),
+            None => (200, text.split_once("returned error response: ")?.1),
+        };
+        let element = |name: &str| {
+            let (_, rest) = body.split_once(&format!("<{name}>"))?;
+            Some(redacted(rest.split_once('<')?.0))
+        };
+        Some(Self {
+            status,
+            code: element("Code").unwrap_or_default(),
+            message: element("Message").unwrap_or_default(),
+        })
+    }
+
+    fn advice(&self, purpose: Purpose) -> String {
+        if self.code == "InvalidObjectState" {
+            return "Restore the object from its cold storage class".to_owned();
+        }
+        match self.status {
+            status if BUSY.contains(&status) => {
+                "S3 is busy or out of order: see the provider's status".to_owned()
+            }
+            403 => format!(
+                "Check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. {}",
+                permissions(purpose)
+            ),
+            501 => "The provider does not support this request".to_owned(),
+            _ => CHECK_SETTINGS.to_owned(),
+        }
+    }
+}
+
+fn permissions(purpose: Purpose) -> &'static str {
+    match purpose {
+        Purpose::Archive => {
+            "An archive needs s3:GetObject, s3:PutObject, s3:DeleteObject, s3:AbortMultipartUpload and s3:ListBucket"
+        }
+        Purpose::Backup => "A backup needs s3:GetObject, s3:PutObject and s3:ListBucket",
+        Purpose::Export => "Reading an archive needs s3:GetObject and s3:ListBucket",
+    }
+}
+
+/// An error with its cause and its remedy.
+pub(super) fn explain(error: &Error, bucket: &str, purpose: Purpose) -> io::Error {
+    let refusal = Refusal::of(error);
+    let kind = match (error, refusal.as_ref().map(|refusal| refusal.status)) {
+        (Error::NotFound { .. }, _) => ErrorKind::NotFound,
+        (Error::AlreadyExists { .. } | Error::Precondition { .. }, _) => ErrorKind::AlreadyExists,
+        (_, Some(403)) => ErrorKind::PermissionDenied,
+        (_, Some(501)) => ErrorKind::Unsupported,
+        _ if is_unanswered(error) => ErrorKind::NotConnected,
+        _ => ErrorKind::Other,
+    };
+    let Some(refusal) = refusal else {
+        let cause = redacted(&causes(error).last().unwrap_or(error).to_string());
+        return io::Error::new(kind, format!("{cause}. {CHECK_SETTINGS}"));
+    };
+    if refusal.code == "NoSuchBucket" {
+        return io::Error::new(
+            MISSING_BUCKET,
+            format!(
+                "the bucket {bucket} does not exist. Create it, or check its name and AWS_ENDPOINT"
+            ),
+        );
+    }
+    let answer = format!("{} {}: {}", refusal.status, refusal.code, refusal.message);
+    let answer = answer.trim_end_matches([' ', ':', '.']);
+    io::Error::new(
+        kind,
+        format!("S3 answers {answer}. {}", refusal.advice(purpose)),
+    )
+}
+
+/// One short line without credentials, which a provider may also quote in its message.
+fn redacted(text: &str) -> String {
+    // A token of the metadata service is in no variable.
+    let header = text.to_ascii_lowercase().find("x-amz-security-token");
+    let mut text = text[..header.unwrap_or(text.len())].to_owned();
+    for secret in CREDENTIALS.into_iter().flat_map(std::env::var) {
+        if secret.len() >= MIN_HIDDEN_LENGTH {
+            text = text.replace(&secret, "******");
+        }
+    }
+    let line = text.replace(char::is_control, " ");
+    line.chars().take(MAX_SHOWN_CHARS).collect()
+}
+
+fn causes(error: &Error) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    std::iter::successors(std::error::Error::source(error), |&cause| cause.source())
+}
+
+/// Whether the connection has failed.
+pub(super) fn is_unanswered(error: &Error) -> bool {
+    causes(error).any(<dyn std::error::Error>::is::<HttpError>)
+}
+
+pub(super) fn status(error: &Error) -> Option<u16> {
+    Refusal::of(error).map(|refusal| refusal.status)
+}
+
+/// Whether S3 asks to try again later.
+pub(super) fn is_busy(error: &Error) -> bool {
+    status(error).is_some_and(|status| BUSY.contains(&status))
+}

@@ -1,0 +1,124 @@
+//! Reads an archive from its objects alone, without a broker's list. Its memory does not grow with the number of segments.
+//!
+//! | module | what |
+//! |---|---|
+//! | `merge` | passes on each message of a topic once, although segments overlap |
+//! | `source` | the records of one segment |
+//! | `tally` | counts messages, and finds the holes between them |
+
+mod merge;
+mod source;
+mod tally;
+
+use std::future::ready;
+use std::io;
+use std::ops::{Range, RangeInclusive};
+use std::pin::pin;
+
+use bytes::Bytes;
+use futures_util::{Stream, TryStreamExt};
+
+use self::merge::Merge;
+use self::source::Source;
+pub use self::tally::Summary;
+use super::Segment;
+use crate::place::{Object, Place};
+
+/// So many indexes are read at once.
+const MAX_OPENING: usize = 8;
+
+/// The folder with the segments that one broker set has of one topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicFolder {
+    /// The set's folder within the place. Empty if that is the place itself.
+    pub set: String,
+    /// The topic's name.
+    pub topic: String,
+}
+
+/// An object with the name of a segment.
+pub struct Listed {
+    /// Where it is.
+    pub folder: TopicFolder,
+    /// Only the range, the mark and the length are known.
+    pub segment: Segment,
+}
+
+impl Listed {
+    fn of(object: &Object) -> Option<Self> {
+        let (folder, _) = object.name.rsplit_once('/')?;
+        let (set, name) = object
+            .name
+            .split_at(folder.rfind('/').map_or(0, |at| at + 1));
+        let (topic, mut segment) = Segment::of_name(name)?;
+        segment.length = object.length;
+        let folder = TopicFolder {
+            set: set.trim_end_matches('/').to_owned(),
+            topic: topic.to_owned(),
+        };
+        Some(Self { folder, segment })
+    }
+}
+
+/// What a scan reports, and goes past.
+#[derive(Debug)]
+pub enum Fault {
+    /// No segment has a sound message at these offsets.
+    Hole {
+        /// The queue.
+        queue_id: i32,
+        /// Not empty.
+        offsets: Range<i64>,
+    },
+    /// An object or one of its blocks is damaged, or cannot be read.
+    Unreadable(io::Error),
+}
+
+/// Gets what a scan finds.
+pub trait Visitor {
+    /// Whether it wants any message with these store times. Other blocks are counted from the index if possible.
+    fn wants(&self, stored_ms: RangeInclusive<i64>) -> bool;
+    /// The messages of a queue come in their order. An error ends the scan.
+    fn message(&mut self, folder: &TopicFolder, record: Bytes) -> io::Result<()>;
+    /// Something is lost or damaged.
+    fn fault(&mut self, folder: &TopicFolder, fault: Fault);
+    /// A segment of this length is done.
+    fn advance(&mut self, bytes: u64);
+}
+
+/// The segments at any depth of a place, by folder and log offset.
+pub fn segments(place: &Place, topic: Option<&str>) -> impl Stream<Item = io::Result<Listed>> {
+    let is_wanted = move |listed: &Listed| topic.is_none_or(|topic| topic == listed.folder.topic);
+    place
+        .objects()
+        .try_filter_map(move |object| ready(Ok(Listed::of(&object).filter(is_wanted))))
+}
+
+/// Visits the messages of these [`segments`].
+pub async fn scan(
+    place: &Place,
+    topic: Option<&str>,
+    visitor: &mut impl Visitor,
+) -> io::Result<Vec<Summary>> {
+    let open = async |listed: Listed| {
+        let source = Source::open(place, &listed).await;
+        Ok((listed, source))
+    };
+    let mut opened = pin!(
+        segments(place, topic)
+            .map_ok(open)
+            .try_buffered(MAX_OPENING)
+    );
+    let mut summaries = Vec::new();
+    let mut next = opened.try_next().await?;
+    while let Some((first, _)) = &next {
+        let folder = first.folder.clone();
+        let mut merge = Merge::new(folder.clone(), visitor);
+        while let Some((listed, source)) = next.take_if(|(listed, _)| listed.folder == folder) {
+            merge.add(&listed.segment, source).await?;
+            next = opened.try_next().await?;
+        }
+        summaries.push(merge.finish().await?);
+    }
+    Ok(summaries)
+}

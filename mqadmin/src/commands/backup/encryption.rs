@@ -1,0 +1,67 @@
+//! Encrypts with a passphrase: scrypt makes the key for ChaCha20-Poly1305. `docs/backup.md` has the format.
+
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::rand::{SecureRandom, SystemRandom};
+
+use crate::failure::Failure;
+
+/// Stands for the algorithms and their costs, so that a file cannot choose how much memory its reader needs.
+const FORMAT: &[u8] = b"mini-MQ encrypted 1\n";
+const SALT_LEN: usize = 32;
+const KEY_LEN: usize = 32;
+/// A guess takes 128 MiB.
+const SCRYPT_LOG_N: u8 = 17;
+const SCRYPT_R: u32 = 8;
+const SCRYPT_P: u32 = 1;
+const MIN_CHARS: usize = 12;
+
+pub(super) struct Passphrase(String);
+
+impl Passphrase {
+    /// A line end at the end does not count.
+    pub(super) fn new(text: &str) -> Result<Self, Failure> {
+        let text = text.trim_end_matches(['\r', '\n']);
+        if text.chars().count() < MIN_CHARS {
+            return Err(Failure::Usage(format!(
+                "the passphrase must have at least {MIN_CHARS} characters"
+            )));
+        }
+        Ok(Self(text.to_owned()))
+    }
+
+    /// The result can be decrypted only with the same `label`.
+    pub(super) fn encrypt(&self, label: &str, plain: &[u8]) -> Result<Vec<u8>, Failure> {
+        let failed =
+            |_| Failure::Refused("cannot encrypt: the system gives no random numbers".to_owned());
+        let mut salt = [0; SALT_LEN];
+        SystemRandom::new().fill(&mut salt).map_err(failed)?;
+        let mut bytes = plain.to_vec();
+        self.key(&salt)
+            .seal_in_place_append_tag(only_nonce(), Aad::from(label), &mut bytes)
+            .expect("the cipher takes 256 GiB");
+        Ok([FORMAT, &salt, &bytes].concat())
+    }
+
+    /// `None` if the passphrase or the label is wrong, or a byte was changed.
+    pub(super) fn decrypt(&self, label: &str, encrypted: &[u8]) -> Option<Vec<u8>> {
+        let (salt, rest) = encrypted.strip_prefix(FORMAT)?.split_first_chunk()?;
+        let mut bytes = rest.to_vec();
+        let plain = self
+            .key(salt)
+            .open_in_place(only_nonce(), Aad::from(label), &mut bytes);
+        Some(plain.ok()?.to_vec())
+    }
+
+    fn key(&self, salt: &[u8; SALT_LEN]) -> LessSafeKey {
+        let costs = scrypt::Params::new(SCRYPT_LOG_N, SCRYPT_R, SCRYPT_P, KEY_LEN)
+            .expect("the costs are valid");
+        let mut key = [0; KEY_LEN];
+        scrypt::scrypt(self.0.as_bytes(), salt, &costs, &mut key).expect("the key is not empty");
+        LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("the length fits"))
+    }
+}
+
+/// Each salt is new, so no key encrypts twice.
+fn only_nonce() -> Nonce {
+    Nonce::assume_unique_for_key([0; NONCE_LEN])
+}
