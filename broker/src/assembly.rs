@@ -26,7 +26,7 @@ use crate::consume::pull::{HeldPulls, OldReads, Pulls};
 use crate::consume::receive::{Receives, Workers};
 use crate::consume::retries::{RecentLetters, Retries};
 use crate::dedup::Dedup;
-use crate::ha::{Forwarding, Replication, Role, RoleFiles};
+use crate::ha::{Forwarding, Replication, Role, RoleFiles, SetUsers};
 use crate::log::Log;
 use crate::log::slaves::Slaves;
 use crate::opening::Opened;
@@ -344,6 +344,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         peers: peers.clone(),
         account: account.clone(),
         access: access.clone(),
+        users: SetUsers::open(access.as_ref(), &keys),
         stopping: stopping.clone(),
         start_again: start_again.clone(),
         tasks: tasks.clone(),

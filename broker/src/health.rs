@@ -19,6 +19,9 @@ impl Broker {
         if let Some(gap) = self.log.journal.gap() {
             return Some(Trouble::new(gap.trouble()));
         }
+        if let Some(reason) = self.replication.why_no_users() {
+            return Some(Trouble::new(reason));
+        }
         // The cleaner's last look at the disks can be 10 s old.
         self.store.cleaner().check_disks();
         let timers = self.waiting.waits.trouble();
@@ -56,6 +59,7 @@ impl Broker {
             .or_else(|| Some(Trouble::new(self.retention.trouble()?).waiting()))
             // A filter server may be started only when its broker is ready.
             .or_else(|| Some(Trouble::new(self.filters.trouble()?).waiting()))
+            .or_else(|| Some(Trouble::new(self.replication.users_warning()?).waiting()))
     }
 
     /// Why this broker takes no messages: from producers, or as a slave from its master.

@@ -166,6 +166,9 @@ codes! {
         BEGIN_BACKUP = 31041, "B, our own: the range of its log, and what a restore needs beside it.";
         READ_LOG = 31042, "B, our own: bytes of its log.";
         CHECK_ACCESS = 31050, "B, our own: whether a user may do something, and by which rule.";
+        FORWARD_USER_CHANGE = 31051, "B, our own: a slave passes a client's change of users or policies to its master.";
+        COPY_USERS = 31052, "B, our own: creates or updates many users in one change.";
+        COPY_ACLS = 31053, "B, our own: adds entries to the policies of many users in one change.";
         REPORT_PROXY = 31060, "N, our own: a proxy is there.";
         GET_PROXIES = 31061, "N, our own: the proxies that have reported.";
         PURGE_TOPIC = 31070, "B, our own: removes a topic's messages, or those before a time.";

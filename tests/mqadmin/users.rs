@@ -1,11 +1,13 @@
 //! The commands for users and policies, and the audit log that they leave.
 
 use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
 use std::process::Command;
 
+use minimq::Role;
 use minimq_testkit::Program;
 
-use super::support::{Lab, WAIT, bare, finish, rows};
+use super::support::{Lab, WAIT, bare, finish, rows, runtime};
 use crate::broker_process::start_broker;
 use crate::safe_start::files;
 
@@ -27,33 +29,110 @@ pub(crate) fn with_users(brokers: usize, replicas: usize) -> Lab {
         builder = builder.set(key, value);
     }
     Lab {
-        cluster: super::support::runtime().block_on(builder.start()).unwrap(),
+        cluster: runtime().block_on(builder.start()).unwrap(),
     }
+}
+
+#[test]
+fn a_member_that_was_away_leads_with_the_users_of_its_set() {
+    let lab = with_users(1, 3);
+    let run = |line: &str| lab.line(&format!("{line} {ROOT}"));
+    let ok = |line: &str| lab.ok(&format!("{line} {ROOT}"));
+    let slave = &lab.cluster.slaves()[0];
+    ok("createUser -b broker-a -u gone -p gone-hidden");
+    runtime()
+        .block_on(lab.cluster.stop_role(Role::Slave(0)))
+        .unwrap();
+    WAIT.until("the set without it", || {
+        run("createUser -b broker-a -u app -p app-hidden").status == 0
+    });
+    ok("deleteUser -b broker-a -u gone");
+    runtime()
+        .block_on(lab.cluster.start_role(Role::Slave(0)))
+        .unwrap();
+    WAIT.until("the election", || {
+        run(&format!("electMaster -b {slave}")).status == 0
+    });
+    let users = ok(&format!("listUser -b {slave}"));
+    assert!(users.contains("app") && !users.contains("gone"), "{users}");
+    assert!(!run("clusterDiagnose").out.contains("users.json"));
 }
 
 #[test]
 fn an_election_warns_about_users_that_the_new_master_lacks() {
     let lab = with_users(1, 2);
-    let ok = |line: &str| lab.ok(&format!("{line} {ROOT}"));
+    let run = |line: &str| lab.line(&format!("{line} {ROOT}"));
     let slave = &lab.cluster.slaves()[0];
-    WAIT.until("the slave", || ok("clusterList").contains(slave));
-    ok("createUser -c DefaultCluster -u shared -p shared-hidden");
-    ok("electMaster -b broker-a --dry-run");
-    ok("createUser -b broker-a -u app -p app-hidden");
-    for option in ["--dry-run", "--force"] {
-        let run = lab.line(&format!("electMaster -b broker-a {option} {ROOT}"));
-        let lacks = format!("{slave} lacks 1 user that {} has (app)", lab.broker(0));
-        assert!(
-            run.status == 0 && run.err.contains(&lacks) && run.err.contains("copyUser"),
-            "{run:?}"
+    WAIT.until("the slave", || {
+        run("createUser -b broker-a -u shared -p shared-hidden").status == 0
+            && run("clusterList").out.contains(slave)
+    });
+    // The slave can no longer write its users.
+    std::fs::create_dir(config_folder(&lab, slave).join("users.json.tmp")).unwrap();
+    run("createUser -b broker-a -u app -p app-hidden");
+    let election = run(&format!("electMaster -b {slave} --dry-run"));
+    let lacks = format!("{slave} lacks 1 user that {} has (app)", lab.broker(0));
+    assert!(election.err.contains(&lacks), "{election:?}");
+    assert!(run("clusterDiagnose").out.contains("accounts differ"));
+}
+
+fn config_folder(lab: &Lab, broker: &str) -> PathBuf {
+    let keys = lab.ok(&format!("getBrokerConfig -b {broker} {ROOT}"));
+    let line = keys
+        .lines()
+        .find(|line| line.starts_with("storePathRootDir"))
+        .unwrap();
+    PathBuf::from(line.split_once('=').unwrap().1.trim()).join("config")
+}
+
+#[test]
+fn a_copy_is_one_change_and_a_replaced_entry_is_named() {
+    let lab = with_users(2, 1);
+    let warnings = |line: &str| {
+        let run = lab.line(&format!("{line} {ROOT}"));
+        assert_eq!(run.status, 0, "{run:?}");
+        run.err
+    };
+    let deny = |name: &str, action: &str| {
+        warnings(&format!(
+            "createAcl -b broker-a -s User:{name} -r topic:Salaries -a {action} -d deny"
+        ))
+    };
+    for name in ["shop-1", "shop-2"] {
+        warnings(&format!("createUser -b broker-a -u {name} -p hidden"));
+        assert_eq!(deny(name, "Pub"), "");
+    }
+    let folder = config_folder(&lab, lab.broker(1));
+    let count = |file, word| {
+        std::fs::read_to_string(folder.join(file))
+            .unwrap()
+            .matches(word)
+            .count()
+    };
+    for (command, word) in [("copyUser", "shop"), ("copyAcl", "Salaries")] {
+        assert_eq!(warnings(&format!("{command} -f broker-a -t broker-b")), "");
+        assert_eq!(
+            [count("users.json.bak", word), count("users.json", word)],
+            [0, 2]
         );
     }
-    let copy = format!("copyUser -f {slave} -t {slave} {ROOT}");
+    assert_eq!(deny("shop-1", "pub"), "");
+    for said in [
+        deny("shop-1", "Sub"),
+        warnings("copyAcl -f broker-a -t broker-b"),
+    ] {
+        assert!(
+            said.contains("`Deny Pub on Topic:Salaries` of User:shop-1")
+                && !said.contains("shop-2"),
+            "{said}"
+        );
+    }
+    let copy = format!("copyUser -f broker-a -t broker-a {ROOT}");
     assert!(lab.fails(&copy, 1).contains("no effect"));
 }
 
 #[test]
-fn slaves_get_every_change_and_a_copy_repairs_one_that_lacks_users() {
+fn slaves_get_every_change_and_pass_theirs_to_the_master() {
     let lab = with_users(1, 2);
     let ok = |line: &str| lab.ok(&format!("{line} {ROOT}"));
     let differs = || {
@@ -86,13 +165,9 @@ fn slaves_get_every_change_and_a_copy_repairs_one_that_lacks_users() {
     }
 
     let check = format!("aclCheck app Pub Topic:Orders -b {slave}");
-    ok(&format!("deleteUser -b {slave} -u app"));
-    assert!(differs() && ok(&check).contains("denied"));
-    ok(&format!("copyUser -f broker-a -t {slave}"));
-    assert!(differs());
-    ok(&format!("copyAcl -f broker-a -t {slave}"));
-    assert!(!differs());
     assert!(ok(&check).contains("Custom entry: Allow Pub on Topic:Ord*"));
+    ok(&format!("deleteUser -b {slave} -u app"));
+    assert!(!differs() && ok(&check).contains("denied"));
 }
 
 #[test]

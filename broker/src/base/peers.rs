@@ -59,7 +59,7 @@ pub(crate) struct Registered {
     pub(crate) ordered: Option<BTreeMap<String, String>>,
 }
 
-/// What a slave copies from a master without a journal.
+/// What a slave copies from a master without a journal, or from one that sends no users.
 #[derive(Clone, Copy)]
 pub(crate) enum MasterTable {
     Topics,
@@ -67,6 +67,9 @@ pub(crate) enum MasterTable {
     Offsets,
     DelayOffsets,
     Settings,
+    /// With their passwords.
+    Users,
+    Acls,
 }
 
 /// A connection over which a log is copied.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
-use minimq_common::acl::internal::Denied;
+use minimq_common::acl::internal::{Denied, USER_REMARK, UserError};
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_protocol::HeaderError;
 use minimq_protocol::code::response;
@@ -83,6 +83,12 @@ impl Refusal {
 impl From<Denied> for Refusal {
     fn from(denied: Denied) -> Self {
         Self::new(denied.code(), denied.remark())
+    }
+}
+
+impl From<UserError> for Refusal {
+    fn from(error: UserError) -> Self {
+        Self::new(error.code, format!("{USER_REMARK}{error}"))
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use minimq_common::acl::internal::{Exemptions, Network, USERS_FILE, UserSettings};
+use minimq_common::acl::internal::{
+    ConfiguredUsers, Exemptions, Network, USERS_FILE, UserSettings,
+};
 use minimq_protocol::body::UserInfo;
 use minimq_protocol::json;
 use minimq_remoting::address::own_ip;
@@ -19,10 +21,10 @@ minimq_common::config! {
         authentication_enabled: bool = false, "authenticationEnabled";
         /// Checks that the policies of the authenticated user allow each request.
         authorization_enabled: bool = false, "authorizationEnabled";
-        /// A Super user, as JSON with `username` and `password`. The broker creates this user at start if it does not exist.
+        /// A Super user, as JSON with `username` and `password`. The broker creates this user once, if it has no other administrator.
         initial_user: Option<String> = None, "initAuthenticationUser", secret;
-        /// The Super user that signs this broker's own requests, as JSON with `accessKey` and `secretKey`. The broker creates this user at
-        /// start if it does not exist.
+        /// The Super user that signs this broker's own requests, as JSON with `accessKey` and `secretKey`. The broker creates this user
+        /// once.
         inner_client: Option<String> = None, "innerClientAuthenticationCredentials", secret;
         /// Converts the accounts of `aclFile` into users at start. Each account is converted only once.
         migrates: bool = false, "migrateAuthFromV1Enabled";
@@ -59,22 +61,22 @@ impl UserKeys {
     }
 
     /// The Super users that a start creates.
-    pub(crate) fn configured(&self) -> Result<Vec<UserInfo>, String> {
+    pub(crate) fn configured(&self) -> Result<ConfiguredUsers, String> {
         let text = self.initial_user.as_deref();
         let initial = text
             .map(|text| account_in(INITIAL_USER, text, "username", "password"))
             .transpose()?;
-        let users = initial
-            .into_iter()
-            .chain(self.inner_account()?)
-            .map(|(name, password)| {
-                let mut user = UserInfo::default();
-                user.username = name;
-                user.password = Some(password);
-                user.user_type = Some("Super".to_owned());
-                user
-            });
-        Ok(users.collect())
+        let super_user = |(name, password)| {
+            let mut user = UserInfo::default();
+            user.username = name;
+            user.password = Some(password);
+            user.user_type = Some("Super".to_owned());
+            user
+        };
+        Ok(ConfiguredUsers {
+            initial: initial.map(super_user),
+            inner: self.inner_account()?.map(super_user),
+        })
     }
 
     /// Another class would check users in a way that this broker does not.
@@ -179,6 +181,16 @@ impl BrokerConfig {
 
     pub(crate) fn users_file(&self) -> PathBuf {
         users_folder(self).join(USERS_FILE)
+    }
+
+    /// Says which users this store has last shared with its set. It is in the store, to outlive a lost `authConfigPath`.
+    pub(crate) fn users_revision_file(&self) -> PathBuf {
+        self.store.store_path_root_dir.join("config/users.revision")
+    }
+
+    /// Whether this store has shared users with its set, and their file is gone.
+    pub(crate) fn has_lost_users(&self) -> bool {
+        self.users_revision_file().exists() && !self.users_file().exists()
     }
 
     /// `None` if ACL 2.0 is off.

@@ -22,6 +22,7 @@ use super::frame::{Frame, MasterLog};
 use super::join::JoinError;
 use super::plain::{BadBlock, Blocks, Part};
 use super::range::{CopyStart, LogMismatch};
+use super::users::{ReceiveError, UserReceiver};
 use super::{CHUNK_LEN, Replication, blocking, read_log};
 
 /// No record is longer than this.
@@ -70,6 +71,8 @@ pub(super) enum CopyError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Append(#[from] ReplicaError),
+    #[error(transparent)]
+    Users(#[from] ReceiveError),
 }
 
 impl CopyError {
@@ -80,6 +83,7 @@ impl CopyError {
             Self::OwnAddress
                 | Self::Mismatch(_)
                 | Self::Append(_)
+                | Self::Users(ReceiveError::Unusable(_) | ReceiveError::Refused(_))
                 | Self::Join(JoinError::Refused(_))
         )
     }
@@ -96,11 +100,19 @@ enum Protocol {
 
 impl Protocol {
     /// Takes the next part of the log out of the received bytes; `None`: it has not arrived completely.
-    fn next(&mut self, received: &mut BytesMut) -> Result<Option<Part>, CopyError> {
+    fn next(
+        &mut self,
+        received: &mut BytesMut,
+        users: &mut UserReceiver<'_>,
+    ) -> Result<Option<Part>, CopyError> {
         match self {
             Self::Blocks(blocks) => Ok(blocks.next(received)?),
-            Self::Frames { confirmed, time } => {
-                match Frame::decode(received).map_err(ConnectionError::from)? {
+            Self::Frames { confirmed, time } => loop {
+                break match Frame::decode(received).map_err(ConnectionError::from)? {
+                    Some(Frame::Users(part)) => {
+                        users.take(&part)?;
+                        continue;
+                    }
                     Some(Frame::Data(data)) => {
                         *confirmed = data.confirmed;
                         *time = data.time;
@@ -112,8 +124,8 @@ impl Protocol {
                     Some(Frame::StepDown) => Err(CopyError::SteppedDown),
                     Some(_) => Err(ConnectionError::Unexpected("its log").into()),
                     None => Ok(None),
-                }
-            }
+                };
+            },
         }
     }
 
@@ -170,6 +182,7 @@ pub(super) struct LogCopy<'b> {
     /// Where the master's log ended when the slave connected.
     master_end: i64,
     protocol: Protocol,
+    users: UserReceiver<'b>,
     /// The newest epoch that the master knows, and the epochs of its log. A RocketMQ 4.9.8 master has none.
     epochs: (i64, Vec<Epoch>),
     /// Offset of the next byte that the master sends.
@@ -214,6 +227,7 @@ impl<'b> LogCopy<'b> {
                 None => Protocol::Blocks(Blocks::default()),
             },
             epochs: log.map_or_else(Default::default, |log| (log.newest_epoch, log.epochs)),
+            users: UserReceiver::new(ha),
             at: start.from,
             partial: BytesMut::from(start.first_bytes()),
             last_received: now,
@@ -240,13 +254,22 @@ impl<'b> LogCopy<'b> {
             self.read(&mut stream, &mut received).await?;
             // Append the data that arrived before an error or a final frame.
             let decoded = loop {
-                match self.protocol.next(&mut received) {
+                match self.protocol.next(&mut received, &mut self.users) {
                     Ok(Some(part)) => self.take(part).await?,
                     Ok(None) => break Ok(()),
                     Err(error) => break Err(error),
                 }
             };
-            if !self.is_compared && self.at >= self.start.own.end {
+            if self.users.is_undecided() {
+                decoded?;
+                continue;
+            }
+            // A master with another log must not replace the users.
+            let logs_match = self.at >= self.start.own.end;
+            if logs_match {
+                self.users.store().await?;
+            }
+            if !self.is_compared && logs_match {
                 self.adopt_epochs().await?;
                 self.is_compared = true;
                 self.ha.master.set_trouble(None);
@@ -313,6 +336,7 @@ impl<'b> LogCopy<'b> {
                     send(stream, &Frame::Leave).await.map_err(ConnectionError::from)?;
                     continue;
                 }
+                () = self.users.edited() => return Ok(()),
                 read = tokio::time::timeout_at(until, stream.read_buf(received)) => read,
             };
             match read {
@@ -355,6 +379,7 @@ impl<'b> LogCopy<'b> {
     /// Compares the part with the slave's log as far as that goes, and keeps the rest for [`Self::append`].
     async fn take(&mut self, part: Part) -> Result<(), CopyError> {
         let Part { at, mut bytes } = part;
+        self.users.log_has_begun();
         let own_end = self.start.own.end;
         if self.start.from == 0 && self.at == 0 && own_end == 0 {
             self.at = at;

@@ -26,6 +26,7 @@ use super::join::JoinError;
 use super::plain::{BadOffset, LogState, Offsets};
 use super::restore::Offers;
 use super::slave_access::{may_copy, withdrawn};
+use super::users::UserSender;
 use super::{CHUNK_LEN, Replication, exchange, plain, port, read_log};
 
 /// Interval of heartbeats while the slave waits for a higher confirmed offset: its consumers get a message at most this much
@@ -206,7 +207,7 @@ impl Replication {
                         }
                         return Err(restores.into());
                     }
-                    admitted => admitted.map(|(at, account)| (at, Some(account)))?,
+                    admitted => admitted.map(|(at, account)| (at, Some(Arc::new(account))))?,
                 }
             }
             None => {
@@ -222,6 +223,7 @@ impl Replication {
         let behind = self.store.log().max_offset().get() - at;
         tracing::info!("the slave at {peer} copies the log from {at} on, {behind} bytes");
         let framed = frames.is_some();
+        let users = UserSender::new(self.users.as_ref(), account.as_ref());
         let leaves = CancellationToken::new();
         let acknowledged = async {
             loop {
@@ -258,9 +260,9 @@ impl Replication {
         };
         tokio::select! {
             biased;
-            () = withdrawn(self.access.as_deref(), peer.ip(), account.as_ref()) => Err(FeedError::Withdrawn),
+            () = withdrawn(self.access.as_deref(), peer.ip(), account.as_deref()) => Err(FeedError::Withdrawn),
             ended = acknowledged => ended,
-            ended = self.send_log(writing, peer, at, framed, &steps_down) => ended,
+            ended = self.send_log(writing, peer, at, framed, users, &steps_down) => ended,
             () = has_left => Err(FeedError::Left),
         }
     }
@@ -307,11 +309,13 @@ impl Replication {
         peer: SocketAddr,
         mut at: i64,
         framed: bool,
+        mut users: UserSender,
         steps_down: &CancellationToken,
     ) -> Result<Infallible, FeedError> {
         let log = self.store.log();
         // The confirmed offset that the slave knows.
         let mut confirmed = i64::MAX;
+        users.send_if_changed(&mut writing).await?;
         if framed {
             // The slave acknowledges this heartbeat. Without it, a slave that lacks nothing would join the in-sync set only
             // after the next message.
@@ -326,6 +330,8 @@ impl Replication {
                     let first = log.min_offset().get();
                     return Err(BadOffset::Deleted { requested, first }.into());
                 };
+                // After the read, so that these bytes have the mark of no change that the slave lacks.
+                users.send_if_changed(&mut writing).await?;
                 let end = at + bytes.len() as i64;
                 // Noted before the write, since the acknowledgement may arrive before the write returns.
                 self.slaves.sends(peer, end);
@@ -346,6 +352,7 @@ impl Replication {
             tokio::select! {
                 biased;
                 _ = wait => {}
+                () = users.changed() => users.send_if_changed(&mut writing).await?,
                 () = steps_down.cancelled(), if framed => {
                     send(&mut writing, &Frame::StepDown).await.map_err(ConnectionError::from)?;
                     return std::future::pending().await;

@@ -13,7 +13,7 @@
 //!
 //! | kind | from | a | b | c | payload |
 //! |---|---|---|---|---|---|
-//! | 1 [`Join`] | slave | 1: it needs a snapshot | | | its name, account and signature |
+//! | 1 [`Join`] | slave | 1: it needs a snapshot | 1: it wants the users | | its name, account and signature |
 //! | 2 [`MasterLog`] | master | first byte of the log | its end | with a journal: 1 `ASYNC_MASTER`, 2 `SYNC_MASTER` | epochs |
 //! | 3 [`Frame::StartAt`] | slave | first offset that it wants | | | |
 //! | 4 [`Data`] | master | offset | confirmed offset | time | a part of the log; empty: a heartbeat |
@@ -22,9 +22,10 @@
 //! | 7 [`Frame::StepDown`] | master | | | | |
 //! | 8 [`Frame::Restore`] | master | | | | |
 //! | 9 [`Frame::Leave`] | slave | | | | |
+//! | 10 [`UsersPart`] | master | revision | hash of the last change | 1: the last part | a part of `users.json` |
 //!
 //! Up to 0.1.1, brokers send 0 for a of kind 1 and c of kind 2, ignore both, and do not know kind 9. Up to 0.1.2, they
-//! send 0 for b of kind 5, and ignore it.
+//! send 0 for b of kind 5, and ignore it. Up to `f8771ab`, they do the same with b of kind 1, and so never get kind 10.
 //!
 //! Times are ms since the start of the master's machine.
 
@@ -83,6 +84,8 @@ pub(super) struct Join {
     pub(super) access_key: String,
     /// Its log is not empty, but has no snapshot of the tables.
     pub(super) needs_snapshot: bool,
+    /// It has ACL 2.0 on, and understands [`UsersPart`].
+    pub(super) wants_users: bool,
 }
 
 /// What a master says about its log: its range and its epochs.
@@ -105,6 +108,25 @@ pub(super) struct Data {
     /// When it was sent.
     pub(super) time: i64,
     pub(super) bytes: Bytes,
+}
+
+/// A part of the master's users and policies.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct UsersPart {
+    pub(super) revision: i64,
+    /// The hash of the request that has changed them last.
+    pub(super) last_request: i64,
+    pub(super) is_last: bool,
+    pub(super) bytes: Bytes,
+}
+
+impl std::fmt::Debug for UsersPart {
+    /// Leaves out the passwords.
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("UsersPart")
+            .field("revision", &self.revision)
+            .finish_non_exhaustive()
+    }
 }
 
 /// Every message after the greeting.
@@ -132,6 +154,7 @@ pub(super) enum Frame {
     Restore,
     /// The slave is about to stop. The master closes the connection when sends no longer wait for it.
     Leave,
+    Users(UsersPart),
 }
 
 /// The received bytes are not a frame. Where the next frame begins is unknown, so the connection has to be closed.
@@ -161,7 +184,7 @@ impl Join {
         payload
     }
 
-    fn decode(payload: &mut &[u8], needs_snapshot: bool) -> Option<Self> {
+    fn decode(payload: &mut &[u8], needs_snapshot: bool, wants_users: bool) -> Option<Self> {
         Some(Self {
             member: Member {
                 store_id: payload.try_get_u128().ok()?,
@@ -171,6 +194,7 @@ impl Join {
             broker_name: get_text(payload)?,
             access_key: get_text(payload)?,
             needs_snapshot,
+            wants_users,
         })
     }
 }
@@ -182,7 +206,13 @@ impl Frame {
             Self::Join(join, proof) => {
                 let mut payload = join.encode();
                 payload.put_slice(proof);
-                (1, join.needs_snapshot.into(), 0, 0, payload.freeze())
+                (
+                    1,
+                    join.needs_snapshot.into(),
+                    join.wants_users.into(),
+                    0,
+                    payload.freeze(),
+                )
             }
             Self::MasterLog(log) => {
                 let mut payload = BytesMut::new();
@@ -214,6 +244,13 @@ impl Frame {
             Self::StepDown => (7, 0, 0, 0, Bytes::new()),
             Self::Restore => (8, 0, 0, 0, Bytes::new()),
             Self::Leave => (9, 0, 0, 0, Bytes::new()),
+            Self::Users(part) => (
+                10,
+                part.revision,
+                part.last_request,
+                part.is_last.into(),
+                part.bytes.clone(),
+            ),
         };
         (header(kind, [a, b, c], &payload), payload)
     }
@@ -260,7 +297,10 @@ impl Frame {
     fn of(kind: u32, [a, b, c]: [i64; 3], payload: Bytes) -> Option<Self> {
         let mut rest = &payload[..];
         Some(match kind {
-            1 => Self::Join(Join::decode(&mut rest, a == 1)?, rest.try_into().ok()?),
+            1 => Self::Join(
+                Join::decode(&mut rest, a == 1, b == 1)?,
+                rest.try_into().ok()?,
+            ),
             2 => Self::MasterLog(MasterLog {
                 first: a,
                 end: b,
@@ -288,6 +328,12 @@ impl Frame {
             7 => Self::StepDown,
             8 => Self::Restore,
             9 => Self::Leave,
+            10 => Self::Users(UsersPart {
+                revision: a,
+                last_request: b,
+                is_last: c == 1,
+                bytes: payload,
+            }),
             _ => return None,
         })
     }

@@ -92,6 +92,7 @@ impl Replication {
             broker_name: self.identity.name.clone(),
             access_key: account.map_or_else(String::new, |a| a.access_key().to_owned()),
             needs_snapshot,
+            wants_users: self.users.is_some(),
         };
         let proof = account.map_or(Proof::default(), |account| {
             account.prove(&join.signed(&greeting.challenge))
@@ -143,6 +144,7 @@ impl Replication {
             access_key: join.access_key.clone(),
             signed: join.signed(&challenge),
             proof,
+            wants_users: join.wants_users,
         };
         self.check(peer, &join, &account)
             .map_err(JoinError::Refused)?;
@@ -225,6 +227,9 @@ impl Replication {
                 join.access_key,
                 peer.ip()
             ));
+        }
+        if let Some(users) = self.users.as_ref().filter(|_| account.wants_users) {
+            users.check_receiver(account)?;
         }
         let own = &self.identity;
         if self.config.get().is_slave() {

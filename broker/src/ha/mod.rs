@@ -14,6 +14,7 @@
 //! | `restore` | a master gets back from a slave what a power cut has removed |
 //! | `tables` | a slave copies topics, groups and offsets of a master that writes no journal |
 //! | `slave_access` | whether a slave may copy the log |
+//! | `users` | slaves get their master's users and policies |
 //! | `status` | the state of replication for operators |
 //! | `role` | whether this broker is master or slave: a pure state machine |
 //! | `transition` | carries out its actions |
@@ -45,6 +46,7 @@ mod slave_access;
 mod status;
 mod tables;
 mod transition;
+mod users;
 
 use std::sync::Arc;
 
@@ -72,6 +74,7 @@ pub(crate) use promotion::{CATCH_UP, members_of_set};
 pub(crate) use role::Event;
 pub(crate) use role_files::{AssignedRole, RoleFiles};
 pub(crate) use transition::{Role, rival_text};
+pub(crate) use users::{RequestHash, SetUsers};
 
 /// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
 const CHUNK_LEN: i64 = 256 << 10;
@@ -99,6 +102,8 @@ pub(crate) struct Replication {
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) account: Option<Credentials>,
     pub(crate) access: Option<Arc<AccessControl>>,
+    /// `None` if ACL 2.0 is off.
+    pub(crate) users: Option<Arc<SetUsers>>,
     pub(crate) stopping: CancellationToken,
     pub(crate) start_again: CancellationToken,
     pub(crate) tasks: TaskTracker,

@@ -91,6 +91,11 @@ impl Replication {
             });
         }
         self.log.journal.refuse_with_gap()?;
+        if !force && let Some(reason) = self.why_no_users() {
+            return Err(Refusal::error(format!(
+                "{reason}. Elect another member, or use --force and lose the users"
+            )));
+        }
         let elected = self.election_time();
         let own_id = self.config.get().broker.broker_id;
         let master = self.master.places().map(|places| places.clients);

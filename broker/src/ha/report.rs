@@ -222,7 +222,9 @@ impl Replication {
             log_epoch: part.last_epoch(end),
             log_end: end.get(),
             intact: part.intact,
-            electable: self.role.files.is_electable() && self.log.journal.gap().is_none(),
+            electable: self.role.files.is_electable()
+                && self.log.journal.gap().is_none()
+                && self.has_users_to_lead(),
             leaving: leaving || stands_back,
             in_sync,
             version: proposal.map(|(version, _)| version),

@@ -228,6 +228,7 @@ impl World {
         link.compared = link.compared.max(COMPARED);
         let join = Join {
             needs_snapshot: false,
+            wants_users: false,
             member: Member {
                 broker_id: slave as i64,
                 store_id: broker.epochs.store_id,

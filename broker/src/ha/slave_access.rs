@@ -10,6 +10,13 @@ pub(super) struct SlaveAccount {
     pub(super) access_key: String,
     pub(super) signed: Vec<u8>,
     pub(super) proof: Proof,
+    pub(super) wants_users: bool,
+}
+
+impl SlaveAccount {
+    pub(super) fn is_admin(&self, access: &AccessControl) -> bool {
+        access.is_proved_admin(&self.access_key, &self.signed, &self.proof)
+    }
 }
 
 /// A refusal goes to the audit log. A slave of RocketMQ has no account.
@@ -19,9 +26,7 @@ pub(super) fn may_copy(
     account: Option<&SlaveAccount>,
 ) -> bool {
     let Some(access) = access else { return true };
-    let is_admin = |account: &SlaveAccount| {
-        access.is_proved_admin(&account.access_key, &account.signed, &account.proof)
-    };
+    let is_admin = |account: &SlaveAccount| account.is_admin(access);
     let is_allowed = access.is_white_listed(address) || account.is_some_and(is_admin);
     if !is_allowed {
         access.audit_refused_slave(account.map_or("", |account| &account.access_key), address);

@@ -87,6 +87,7 @@ impl Service for BrokerService {
         }
         let rights = match access::check(&self.broker, session.peer, &command) {
             Ok(rights) => rights,
+            Err(_) if users::may_be_repeat(&self.broker, &command) => Rights::UNLIMITED,
             Err(refusal) => return answers.answer(command.id(), refusal.to_answer(command.id())),
         };
         let mut cx = RequestContext {
@@ -258,14 +259,17 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::DELETE_ACL_CONFIG => cx.slow(command, access::delete_account),
         request::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG => cx.slow(command, access::update_white_list),
         request::GET_BROKER_CLUSTER_ACL_INFO => cx.slow(command, access::info),
-        request::AUTH_CREATE_USER => cx.slow(command, users::create),
-        request::AUTH_UPDATE_USER => cx.slow(command, users::update),
-        request::AUTH_DELETE_USER => cx.slow(command, users::delete),
+        request::AUTH_CREATE_USER
+        | request::AUTH_UPDATE_USER
+        | request::AUTH_DELETE_USER
+        | request::AUTH_CREATE_ACL
+        | request::AUTH_UPDATE_ACL
+        | request::AUTH_DELETE_ACL
+        | request::COPY_USERS
+        | request::COPY_ACLS => users::change(cx, command),
+        request::FORWARD_USER_CHANGE => cx.slow(command, users::change_for_slave),
         request::AUTH_GET_USER => cx.slow(command, users::get),
         request::AUTH_LIST_USER => cx.slow(command, users::list),
-        request::AUTH_CREATE_ACL => cx.slow(command, users::merge_acl),
-        request::AUTH_UPDATE_ACL => cx.slow(command, users::merge_acl),
-        request::AUTH_DELETE_ACL => cx.slow(command, users::delete_acl),
         request::AUTH_GET_ACL => cx.slow(command, users::get_acl),
         request::AUTH_LIST_ACL => cx.slow(command, users::list_acls),
         request::CHECK_ACCESS => cx.slow(command, users::check_access),

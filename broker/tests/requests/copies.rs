@@ -27,7 +27,7 @@ pub(crate) struct NameServer {
     /// The range of the log that it reports.
     pub(crate) figures: Arc<Mutex<KvTable>>,
     /// The tables that it reports, by request code.
-    tables: Arc<Mutex<BTreeMap<i32, &'static str>>>,
+    pub(crate) tables: Arc<Mutex<BTreeMap<i32, &'static str>>>,
     /// While this is open, the test answers the questions for the range of the log.
     questions: Option<UnboundedSender<Responder>>,
 }

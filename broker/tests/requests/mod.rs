@@ -49,6 +49,7 @@ mod tls;
 mod transaction_crashes;
 mod transactions;
 mod users;
+mod users_in_set;
 mod verdicts;
 mod waiting;
 mod warnings;

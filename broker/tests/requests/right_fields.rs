@@ -326,6 +326,9 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         (Command::request(AUTH_CREATE_ACL), 1),
         (Command::request(AUTH_UPDATE_ACL), 1),
         (Command::request(AUTH_DELETE_ACL), 1),
+        (with(FORWARD_USER_CHANGE, &[("clientAddr", "127.0.0.1")]), 1),
+        (Command::request(COPY_USERS), 1),
+        (Command::request(COPY_ACLS), 1),
         (Command::request(AUTH_GET_ACL), 1),
         (Command::request(AUTH_LIST_ACL), 1),
         (

@@ -7,14 +7,14 @@ use minimq_protocol::header::REVEAL_PASSWORDS;
 
 use super::support::{Harness, send_request, signed};
 
-const KEYS: [&str; 3] = [
+pub(crate) const KEYS: [&str; 3] = [
     "authenticationEnabled=true",
     "authorizationEnabled=true",
     r#"initAuthenticationUser={"username":"root","password":"root-secret"}"#,
 ];
 
 /// Signs as a user whose password is `NAME-secret`, and checks the result code. Returns the body.
-async fn expect(broker: &Harness, name: &str, request: Command, code: i32) -> String {
+pub(crate) async fn expect(broker: &Harness, name: &str, request: Command, code: i32) -> String {
     let answer = broker
         .call(signed(request.clone(), name, &format!("{name}-secret")))
         .await;
@@ -28,13 +28,13 @@ async fn expect(broker: &Harness, name: &str, request: Command, code: i32) -> St
     String::from_utf8_lossy(&answer.body).into_owned()
 }
 
-fn user(code: i32, name: &str, members: &str) -> Command {
+pub(crate) fn user(code: i32, name: &str, members: &str) -> Command {
     Command::request(code)
         .with_ext("username", name)
         .with_body(format!("{{{members}}}"))
 }
 
-fn new_user(name: &str) -> Command {
+pub(crate) fn new_user(name: &str) -> Command {
     user(
         AUTH_CREATE_USER,
         name,
@@ -42,7 +42,7 @@ fn new_user(name: &str) -> Command {
     )
 }
 
-fn about_app(code: i32) -> Command {
+pub(crate) fn about_app(code: i32) -> Command {
     Command::request(code).with_ext("subject", "User:app")
 }
 
@@ -52,11 +52,11 @@ fn entry(resource: &str, actions: &[&str], decision: &str, addresses: &[&str]) -
     ))
 }
 
-fn allow(resource: &str, action: &str) -> Command {
+pub(crate) fn allow(resource: &str, action: &str) -> Command {
     entry(resource, &[action], "allow", &[])
 }
 
-fn send() -> Command {
+pub(crate) fn send() -> Command {
     send_request("T", &[], "body")
 }
 
@@ -250,5 +250,25 @@ async fn accounts_work_beside_users_and_become_users_once() {
     expect(&broker, "operator", delete(), 0).await;
     let broker = broker.restart().await;
     expect(&broker, "producer", send(), 16).await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_initial_user_stays_deleted() {
+    let list = || Command::request(AUTH_LIST_USER);
+    let broker = Harness::start(&KEYS).await;
+    expect(&broker, "root", user(AUTH_DELETE_USER, "root", ""), 0).await;
+    let broker = broker.restart().await;
+    expect(&broker, "root", list(), 16).await;
+
+    let of_earlier_release =
+        r#"{"users":[{"username":"boss","password":"boss-secret","userType":"Super"}]}"#;
+    let broker = broker
+        .restart_after(|config| {
+            std::fs::write(config.join("users.json"), of_earlier_release).unwrap()
+        })
+        .await;
+    expect(&broker, "boss", list(), 0).await;
+    expect(&broker, "root", list(), 16).await;
     broker.stop().await;
 }

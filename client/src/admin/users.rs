@@ -1,4 +1,5 @@
-//! Users and policies of ACL 2.0 at brokers. Brokers do not copy them, so a change goes to every master and every slave.
+//! Users and policies of ACL 2.0 at brokers. A change at any member of a mini-MQ broker set reaches the whole set.
+//! RocketMQ, and mini-MQ up to 0.1.3, need it at every master and every slave.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{AccessVerdict, AclInfo, UserInfo};

@@ -2,11 +2,12 @@
 
 pub use super::audit::AuditedChange;
 pub use super::check::{Caller, Denied};
+pub use super::first_users::{ConfiguredUsers, provide_users};
 pub use super::level::{Level, is_topic_of_group};
 pub use super::needs::{Ask, Row, TABLE, asks_of, rights_in_fields};
 pub use super::network::Network;
 pub use super::right::{Actions, Plain, Right, Target};
 pub use super::rights::Rights;
 pub use super::settings::{Exemptions, UserSettings};
-pub use super::user_file::{USERS_FILE, provide_users};
+pub use super::user_file::{USERS_FILE, replace_users};
 pub use super::users::{USER_REMARK, UserError, Users};

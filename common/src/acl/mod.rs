@@ -19,6 +19,7 @@ mod entry;
 mod explain;
 mod file;
 mod files;
+mod first_users;
 pub mod internal;
 mod level;
 mod needs;

@@ -1,25 +1,32 @@
-//! `users.json`, which holds users and policies in the form of their requests. They stay out of the journal, since backups
-//! and slaves would get the passwords.
+//! `users.json`, which holds users and policies in the form of their requests. They stay out of the journal, since whoever
+//! copies the log would get the passwords.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use minimq_protocol::acl_signature::SigningKey;
 use minimq_protocol::body::{AclInfo, UserInfo};
 use minimq_protocol::json::{self, BodyError, Flavour, Limits, ToJson, Value, Writer};
 
-use super::files::{AclFileError, Files, Poll, Stamp};
+use super::files::{AclFileError, Poll, Stamp};
 use super::users::{UserError, Users};
-use super::{AclSettings, AddressList, audit};
+use super::{AccessControl, audit};
 use crate::atomic_file::write_private_with_backup;
-use crate::clock::Clock;
 use crate::user_text;
 
 /// The name of the file.
 pub const USERS_FILE: &str = "users.json";
 /// Each change writes the whole file, and a list of all entries must fit into a frame.
-const LARGEST: usize = 8 << 20;
+const MAX_LEN: usize = 8 << 20;
+/// Leaves room for Deny entries in a full file. A change that adds no user, entry or address has no limit.
+const MAX_LEN_WITH_DENIALS: usize = 12 << 20;
+/// What was written must be readable, and writing adds the members that a handwritten file leaves out.
+const FILE_LIMITS: Limits = Limits {
+    nodes: usize::MAX,
+    ..Limits::LARGE
+};
 
 pub(super) struct UserFile {
     path: PathBuf,
@@ -57,7 +64,9 @@ impl UserFile {
         }
         self.stamp = stamp;
         match read(&self.path) {
-            Ok(users) => {
+            Ok(mut users) => {
+                // A generated file may lack these names.
+                users.migrated.extend(self.users.migrated.iter().cloned());
                 self.users = Arc::new(users);
                 self.fault = None;
                 audit::own_change(&format!("read the changed {}", self.path.display()));
@@ -74,21 +83,97 @@ impl UserFile {
         }
     }
 
+    /// Stores a change that is within the limits.
     pub(super) fn save(&mut self, users: Users) -> Result<(), AclFileError> {
-        if users == *self.users {
+        let limit = if users.grant_count() > self.users.grant_count() {
+            Some(MAX_LEN)
+        } else {
+            (users.rule_count() > self.users.rule_count()).then_some(MAX_LEN_WITH_DENIALS)
+        };
+        if let Some(limit) = limit
+            && users.to_json().len() > limit
+        {
+            return Err(AclFileError::Refused(format!(
+                "users and policies may take {} MiB: delete some, or replace names by prefixes",
+                limit >> 20
+            )));
+        }
+        self.write(users)
+    }
+
+    fn write(&mut self, users: Users) -> Result<(), AclFileError> {
+        let is_in_file = self.fault.is_none() && users.by_name == self.users.by_name;
+        if is_in_file && users.migrated == self.users.migrated {
             return Ok(());
         }
         let content = json::encode_pretty(&Content(&users), Flavour::Fastjson);
-        if content.len() > LARGEST {
-            return Err(AclFileError::Refused(format!(
-                "users and policies may take {} MiB: delete some, or replace names by prefixes",
-                LARGEST >> 20
-            )));
+        match write_private_with_backup(&self.path, &content) {
+            Ok(()) => self.stamp = Stamp::of(&self.path).ok(),
+            // A read-only file with the right users is usable.
+            Err(error) if is_in_file => {
+                tracing::warn!("cannot note which users were created at a start: {error}");
+            }
+            Err(error) => return Err(error.into()),
         }
-        write_private_with_backup(&self.path, &content)?;
-        self.stamp = Stamp::of(&self.path).ok();
         self.users = Arc::new(users);
+        self.fault = None;
         Ok(())
+    }
+}
+
+/// Stores a master's users and puts them in force, whatever their size, and even if the file is damaged.
+///
+/// # Errors
+/// The file cannot be written. Nothing is changed.
+pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), UserError> {
+    let mut stored = control.stored.lock();
+    let file = stored.user_file()?;
+    let differs = users.by_name != file.users.by_name;
+    // The keys of this broker may name other users than those of its master.
+    users.migrated.extend(file.users.migrated.iter().cloned());
+    file.write(users).map_err(|error| error.to_string())?;
+    *control.trouble.lock() = None;
+    if differs {
+        control.put_in_force(&stored);
+        audit::own_change("take the users and policies of the master");
+    }
+    Ok(())
+}
+
+impl Users {
+    /// The content of the file, without indentation. It has the passwords.
+    pub fn to_json(&self) -> Vec<u8> {
+        json::encode(&Content(self), Flavour::Fastjson)
+    }
+
+    /// Reads the content of the file.
+    pub fn from_json(bytes: &[u8]) -> Result<Self, UserError> {
+        let text = user_text::read(bytes).map_err(|error| error.to_string())?;
+        let root = json::read_with(&text, FILE_LIMITS).map_err(|error| error.to_string())?;
+        check_members("", &root)?;
+        let members = root.members()?;
+        let users: Vec<UserInfo> = members.field(&["users"], Vec::new)?;
+        let acls: Vec<AclInfo> = members.field(&["acls"], Vec::new)?;
+        Ok(Self {
+            migrated: members.field(&["migrated"], Default::default)?,
+            ..Self::from_lists(&users, &acls)?
+        })
+    }
+
+    /// The reverse of [`Users::list`] and [`Users::acls`].
+    pub fn from_lists(users: &[UserInfo], acls: &[AclInfo]) -> Result<Self, UserError> {
+        let mut all = Self::default();
+        users.iter().try_for_each(|user| all.create(user, true))?;
+        acls.iter().try_for_each(|acl| all.merge_acl(acl))?;
+        Ok(all)
+    }
+
+    /// A hash of users and policies. It is a secret, because guesses of passwords can be tested against it.
+    pub fn digest(&self) -> String {
+        let mut content = json::encode(&self.list("", true), Flavour::Fastjson);
+        content.extend(json::encode(&self.acls("", ""), Flavour::Fastjson));
+        let hash = SigningKey::new("").prove(&content);
+        hash.map(|byte| format!("{byte:02x}")).concat()
     }
 }
 
@@ -109,30 +194,12 @@ fn read(path: &Path) -> Result<Users, AclFileError> {
         path: path.into(),
         source,
     })?;
-    parse(&bytes).map_err(|error| {
+    Users::from_json(&bytes).map_err(|error| {
         AclFileError::Wrong(format!(
             "{}: {error}. Correct the file, or copy it from another broker",
             path.display()
         ))
     })
-}
-
-fn parse(bytes: &[u8]) -> Result<Users, UserError> {
-    let text = user_text::read(bytes).map_err(|error| error.to_string())?;
-    let root = json::read_with(&text, Limits::LARGE).map_err(|error| error.to_string())?;
-    check_members("", &root)?;
-    let members = root.members()?;
-    let mut users = Users {
-        migrated: members.field(&["migrated"], Default::default)?,
-        ..Users::default()
-    };
-    for user in members.field::<Vec<UserInfo>>(&["users"], Vec::new)? {
-        users.create(&user, true)?;
-    }
-    for acl in members.field::<Vec<AclInfo>>(&["acls"], Vec::new)? {
-        users.merge_acl(&acl)?;
-    }
-    Ok(users)
 }
 
 /// A misspelt or misplaced `sourceIps` or `userStatus` would let in more than was meant. `parent` is the member that has this value.
@@ -170,100 +237,4 @@ impl From<BodyError> for UserError {
             other => other.to_string().into(),
         }
     }
-}
-
-/// Adds the users that a start makes, unless they exist: `configured`, and the accounts in the files of `migrate`. Without
-/// `writes` it only checks them.
-///
-/// # Errors
-/// A file cannot be read or written, or an account cannot be a user.
-pub fn provide_users(
-    path: &Path,
-    configured: &[UserInfo],
-    migrate: Option<&AclSettings>,
-    writes: bool,
-) -> Result<(), AclFileError> {
-    let mut file = UserFile::open(path)?;
-    let before = file.users.clone();
-    let mut users = Users::clone(&before);
-    for info in configured {
-        let name = &info.username;
-        match users.by_name.get(name) {
-            None => users
-                .create(info, true)
-                .map_err(|error| no_user(name, &error))?,
-            Some(user) if Some(&user.password.0) != info.password.as_ref() => {
-                tracing::warn!(
-                    "the user {name} keeps its password, which is not the configured one: updateUser changes it"
-                );
-            }
-            Some(_) => {}
-        }
-    }
-    if let Some(settings) = migrate {
-        migrate_accounts(settings, &mut users)?;
-    }
-    if writes {
-        file.save(users)?;
-        for name in file
-            .users
-            .by_name
-            .keys()
-            .filter(|name| !before.by_name.contains_key(*name))
-        {
-            audit::own_change(&format!("create the user {name} at the start"));
-        }
-    }
-    Ok(())
-}
-
-fn migrate_accounts(settings: &AclSettings, users: &mut Users) -> Result<(), AclFileError> {
-    let (_, rules) = Files::open(
-        settings.default_file.clone(),
-        settings.folder.clone(),
-        Clock::system(),
-    )?;
-    if rules.accounts.is_empty() {
-        tracing::warn!(
-            "migrateAuthFromV1Enabled=true, but {} has no accounts (aclFile)",
-            settings.default_file.display()
-        );
-    }
-    if rules.white_list != AddressList::default() {
-        tracing::warn!(
-            "globalWhiteRemoteAddresses is not migrated: it counts only with aclEnable=true"
-        );
-    }
-    for (name, account) in &rules.accounts {
-        let Some(permissions) = &account.plain else {
-            continue;
-        };
-        if !users.migrated.insert(name.to_string()) || users.by_name.contains_key(&**name) {
-            continue;
-        }
-        let mut info = UserInfo::default();
-        info.username = name.to_string();
-        info.password = Some(account.secret.0.clone());
-        let created = users
-            .create(&info, true)
-            .and_then(|()| users.user_mut(name));
-        let user = created.map_err(|error| no_user(name, &error))?;
-        user.is_super = account.admin;
-        user.policies = Arc::new(permissions.migrated());
-        if account.white_list != AddressList::default() {
-            tracing::warn!(
-                "the whiteRemoteAddress of {name} is not migrated: the user must sign its requests"
-            );
-        }
-        if account.admin && permissions.has_lists() {
-            tracing::warn!(
-                "the admin account {name} becomes a Super user, which topicPerms and groupPerms do not limit"
-            );
-        }
-    }
-    Ok(())
-}
-
-fn no_user(name: &str, error: &UserError) -> AclFileError {
-    AclFileError::Wrong(format!("`{name}` cannot become a user: {error}"))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use minimq_protocol::body::{AclInfo, PolicyInfo, UserInfo};
 use minimq_protocol::code::response;
 
-use super::entry::{Entry, Pattern, name_of, one_of};
+use super::entry::{Decision, Entry, Pattern, name_of, one_of};
 use super::file::Secret;
 use super::policy::{POLICY_TYPES, Policies, PolicyType};
 
@@ -69,7 +69,7 @@ pub(super) struct User {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Users {
     pub(super) by_name: BTreeMap<String, User>,
-    /// Accounts of `plain_acl.yml` that became users. If such a user is deleted, the next start does not bring it back.
+    /// The users that a start has provided, from keys or from `plain_acl.yml`. If such a user is deleted, the next start does not bring it back.
     pub(super) migrated: BTreeSet<String>,
 }
 
@@ -218,6 +218,55 @@ impl Users {
             .filter_map(|(name, user)| user.acl(name, resource_filter))
             .filter(|acl| acl.subject.contains(subject_filter))
             .collect()
+    }
+
+    /// Creates a user, or updates it if it exists.
+    pub fn put(&mut self, info: &UserInfo, by_super: bool) -> Result<(), UserError> {
+        if self.contains(&info.username) {
+            self.update(info, by_super)
+        } else {
+            self.create(info, by_super)
+        }
+    }
+
+    /// Whether there is no user.
+    pub fn is_empty(&self) -> bool {
+        self.by_name.is_empty()
+    }
+
+    /// Whether a user has this name.
+    pub fn contains(&self, name: &str) -> bool {
+        self.by_name.contains_key(name)
+    }
+
+    /// Whether both have a user of this name with the same password, type and status, or neither has one.
+    pub fn has_same_login(&self, other: &Self, name: &str) -> bool {
+        let login = |users: &Self| Some(users.by_name.get(name)?.info(name, true));
+        login(self) == login(other)
+    }
+
+    /// Whether every user was provided by a start.
+    pub fn are_all_provided(&self) -> bool {
+        self.by_name.keys().all(|name| self.migrated.contains(name))
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.by_name
+            .values()
+            .flat_map(|user| user.policies.entries())
+    }
+
+    /// Counts users and Allow entries.
+    pub(super) fn grant_count(&self) -> usize {
+        let allowing = self
+            .entries()
+            .filter(|entry| entry.decision == Decision::Allow);
+        self.by_name.len() + allowing.count()
+    }
+
+    /// Counts entries and their addresses.
+    pub(super) fn rule_count(&self) -> usize {
+        self.entries().map(|entry| 1 + entry.networks.len()).sum()
     }
 
     pub(super) fn user_mut(&mut self, name: &str) -> Result<&mut User, UserError> {

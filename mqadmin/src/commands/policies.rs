@@ -1,13 +1,14 @@
 //! The policies of ACL 2.0, with the commands and options of the stock tool of 5.5, and `aclCheck`.
 
+use std::collections::BTreeSet;
+
 use minimq_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo};
 
 use super::access::list;
 use super::internals::{chosen, parts};
-use super::users::{
-    BROKER, FROM, MASTERS, MEMBERS, TO, change_everywhere, check_exists, copied, keep_listed,
-    source_and_target,
-};
+use super::replaced_entries::replaced_entries;
+use super::user_copies::copy_acls;
+use super::users::{BROKER, FROM, MASTERS, MEMBERS, TO, change_everywhere, check_exists};
 use crate::columns::{Cell, same, shown};
 use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional, required, word};
 use crate::context::Context;
@@ -109,7 +110,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             optional('s', "subjects", "Only these subjects, separated by ,"),
         ],
         danger: None,
-        run: |cx| Box::pin(copy(cx)),
+        run: |cx| Box::pin(copy_acls(cx)),
     },
     CommandSpec {
         name: "aclCheck",
@@ -146,7 +147,18 @@ async fn merge(cx: &Context, what: &str) -> Outcome {
     let mut acl = AclInfo::default();
     acl.subject = cx.text("subject")?.to_owned();
     acl.policies.push(policy);
-    change_everywhere(cx, what, async |addr| cx.admin.update_acl(addr, &acl).await).await
+    let brokers = cx.brokers_and_slaves().await?;
+    let mut warnings = BTreeSet::new();
+    for before in cx
+        .all(&brokers, |addr| cx.admin.acl(addr, &acl.subject))
+        .await
+    {
+        let before = before.map(Vec::from_iter);
+        warnings.extend(replaced_entries(before, std::slice::from_ref(&acl)));
+    }
+    let report =
+        change_everywhere(cx, what, async |addr| cx.admin.update_acl(addr, &acl).await).await?;
+    Ok(report.with_warnings(warnings))
 }
 
 async fn delete(cx: &Context) -> Outcome {
@@ -237,17 +249,6 @@ fn table(acls: &[(&str, AclInfo)]) -> Report {
 
 fn in_brackets(items: &[String]) -> Cell {
     shown(items, format!("[{}]", items.join(",")))
-}
-
-async fn copy(cx: &Context) -> Outcome {
-    let (from, to) = source_and_target(cx).await?;
-    let mut acls = cx.admin.acls(&from, None, None).await?;
-    keep_listed(cx, "subjects", &mut acls, |acl| &acl.subject)?;
-    let mut results = Vec::new();
-    for acl in &acls {
-        results.push((&acl.subject, cx.admin.update_acl(&to, acl).await));
-    }
-    Ok(copied("acl", &from, &to, results))
 }
 
 async fn check(cx: &Context) -> Outcome {

@@ -1,4 +1,4 @@
-//! Finds the users that a new master lacks. Users are not copied with the log, so their clients are refused after the election.
+//! Finds the users that a new master lacks. A slave lacks some if it is cut off from its master, or if either runs 0.1.3.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -69,7 +69,7 @@ impl UsersOfSet {
             lacking.push("…");
         }
         Some(format!(
-            "{master} lacks {users} that {other} has ({}), and refuses those clients. Run {remedy}",
+            "{master} lacks {users} that {other} has ({}), and refuses those clients. Create them again, or, if {other} still has them, run {remedy}",
             lacking.join(", ")
         ))
     }

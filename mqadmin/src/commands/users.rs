@@ -1,17 +1,17 @@
 //! The users of ACL 2.0, with the commands and options of the stock tool of 5.5.
 
-use std::collections::HashSet;
-
 use minimq_client::Error;
 use minimq_protocol::body::UserInfo;
 use serde_json::json;
 
-use super::access::{list, secret, targets};
+use super::access::secret;
 use super::internals::{chosen, parts};
+use super::user_copies::copy_users;
 use crate::columns::same;
 use crate::command::{CommandSpec, Opt, Outcome, optional, required};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::replication::absent_members;
 use crate::report::Report;
 
 pub(super) const BROKER: Opt = optional('b', "brokerAddr", "The broker, name or host:port");
@@ -103,17 +103,18 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             optional('u', "usernames", "Only these users, separated by ,"),
         ],
         danger: None,
-        run: |cx| Box::pin(copy(cx)),
+        run: |cx| Box::pin(copy_users(cx)),
     },
 ];
 
-/// Makes a change at the chosen masters and slaves, and names those that miss it.
+/// Makes a change at the chosen masters and slaves, and names those that miss it. Slaves of earlier releases and of RocketMQ do
+/// not get it from their master.
 pub(super) async fn change_everywhere(
     cx: &Context,
     what: &str,
     change: impl AsyncFn(&str) -> Result<(), Error>,
 ) -> Outcome {
-    let (brokers, absent) = targets(cx).await?;
+    let brokers = cx.brokers_and_slaves().await?;
     let (done, missing) = cx.each(&brokers, |addr| change(addr)).await?;
     let addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
     let lines = addrs
@@ -122,7 +123,20 @@ pub(super) async fn change_everywhere(
     Ok(Report::new(json!({ "brokers": addrs }))
         .lines(lines)
         .missing(missing)
-        .missing(absent))
+        .with_warnings(absent_warnings(cx).await))
+}
+
+async fn absent_warnings(cx: &Context) -> Vec<String> {
+    if cx.optional("brokerAddr").is_some() {
+        return Vec::new();
+    }
+    let absent = absent_members(cx, cx.optional("clusterName")).await;
+    let warning = |member| {
+        format!(
+            "{member} was not reached, and takes its master's users when it is back. If it runs 0.1.3, repeat the command then"
+        )
+    };
+    absent.into_iter().flatten().map(warning).collect()
 }
 
 /// Fails if each chosen broker says that it lacks what is to be deleted. As in RocketMQ, brokers answer such a deletion with success,
@@ -132,7 +146,7 @@ pub(super) async fn check_exists(
     what: &str,
     exists: impl AsyncFn(&str) -> Result<bool, Error>,
 ) -> Result<(), Failure> {
-    let (brokers, _) = targets(cx).await?;
+    let brokers = cx.brokers_and_slaves().await?;
     for addr in &brokers {
         // An account may have the right to delete without the right to look.
         if exists(addr).await.unwrap_or(true) {
@@ -142,64 +156,6 @@ pub(super) async fn check_exists(
     Err(Failure::NotFound(format!(
         "no chosen broker has {what}, so nothing is deleted"
     )))
-}
-
-/// Keeps the items that an option lists, if it is given.
-pub(super) fn keep_listed<T>(
-    cx: &Context,
-    option: &str,
-    items: &mut Vec<T>,
-    name_of: fn(&T) -> &String,
-) -> Result<(), Failure> {
-    let Some(names) = list(cx, option) else {
-        return Ok(());
-    };
-    items.retain(|item| names.contains(name_of(item)));
-    match names
-        .iter()
-        .find(|name| items.iter().all(|item| name_of(item) != *name))
-    {
-        Some(name) => Err(Failure::NotFound(format!(
-            "{} has nothing to copy for {name}",
-            cx.text("fromBroker")?
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// The addresses of the two brokers of a copy.
-pub(super) async fn source_and_target(cx: &Context) -> Result<(String, String), Failure> {
-    let from = cx.broker_addr(cx.text("fromBroker")?).await?;
-    let to = cx.broker_addr(cx.text("toBroker")?).await?;
-    if from == to {
-        return Err(Failure::Usage(format!(
-            "-f and -t are both {from}, so a copy has no effect: give a slave by its address"
-        )));
-    }
-    Ok((from, to))
-}
-
-/// The report of a copy, from the result for each name.
-pub(super) fn copied(
-    kind: &str,
-    from: &str,
-    to: &str,
-    results: Vec<(&String, Result<(), Error>)>,
-) -> Report {
-    let mut names = Vec::new();
-    let mut missing = Vec::new();
-    for (name, result) in results {
-        match result {
-            Ok(()) => names.push(name),
-            Err(error) => missing.push(format!("{name}: {}", Failure::from(error).describe())),
-        }
-    }
-    let lines = names
-        .iter()
-        .map(|name| format!("copy {kind} of {name} from {from} to {to} success."));
-    Report::new(json!({ "from": from, "to": to, "copied": names }))
-        .lines(lines)
-        .missing(missing)
 }
 
 fn user_of_options(cx: &Context) -> Result<UserInfo, Failure> {
@@ -282,22 +238,4 @@ fn table(users: &[(&str, UserInfo)]) -> Report {
             ("#Addr", "addr", |(addr, _)| same(*addr)),
         ],
     )
-}
-
-async fn copy(cx: &Context) -> Outcome {
-    let (from, to) = source_and_target(cx).await?;
-    let mut users = cx.admin.users_with_passwords(&from).await?;
-    keep_listed(cx, "usernames", &mut users, |user| &user.username)?;
-    let existing = cx.admin.users(&to, None).await?.into_iter();
-    let existing: HashSet<String> = existing.map(|user| user.username).collect();
-    let mut results = Vec::new();
-    for user in &users {
-        let result = if existing.contains(&user.username) {
-            cx.admin.update_user(&to, user).await
-        } else {
-            cx.admin.create_user(&to, user).await
-        };
-        results.push((&user.username, result));
-    }
-    Ok(copied("user", &from, &to, results))
 }

@@ -1,4 +1,4 @@
-//! Headers about users and policies: codes 3001 to 3010 (`RequestCode` of RocketMQ 5.5), and our own 31050.
+//! Headers about users and policies: codes 3001 to 3010 (`RequestCode` of RocketMQ 5.5), and our own 31050 and 31051.
 
 use super::header;
 
@@ -54,5 +54,18 @@ header! {
         resource: &'a str = b"resource",
         /// The address of the client.
         source_ip: Option<&'a str> = b"sourceIp",
+    }
+
+    /// Code 31051. The body is the client's frame. The optional fields are for the master's audit log.
+    #[non_exhaustive]
+    pub struct ForwardUserChangeRequest<'a> {
+        /// The IP address from which the slave has got the request.
+        client_addr: &'a str = b"clientAddr",
+        /// The account that the client has named.
+        client: Option<&'a str> = b"client",
+        /// The name of the client's request code.
+        change: Option<&'a str> = b"change",
+        /// The user or subject that is changed.
+        target: Option<&'a str> = b"target",
     }
 }

@@ -39,6 +39,7 @@ fn join() -> impl Strategy<Value = Join> {
     (member, any::<i64>(), ".{0,9}", ".{0,9}").prop_map(
         |(member, newest_epoch, broker_name, access_key)| Join {
             needs_snapshot: newest_epoch % 2 == 0,
+            wants_users: newest_epoch % 3 == 0,
             member,
             newest_epoch,
             broker_name,
@@ -71,8 +72,19 @@ fn frame() -> impl Strategy<Value = Frame> {
             bytes,
         })
     });
+    let users = (any::<(i64, i64, bool)>(), bytes()).prop_map(
+        |((revision, last_request, is_last), bytes)| {
+            Frame::Users(UsersPart {
+                revision,
+                last_request,
+                is_last,
+                bytes,
+            })
+        },
+    );
     prop_oneof![
         joined,
+        users,
         Just(Frame::Restore),
         master_log,
         any::<i64>().prop_map(Frame::StartAt),

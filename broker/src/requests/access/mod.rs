@@ -93,7 +93,7 @@ fn add_users(config: &BrokerConfig, writes: bool) -> Result<(), AclFileError> {
             of_rocketmq.display()
         );
     }
-    if adds {
+    if adds && !config.has_lost_users() {
         let accounts = keys.migrates.then(|| settings(config));
         provide_users(&file, &configured, accounts.as_ref(), writes)?;
     }

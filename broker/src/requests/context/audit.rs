@@ -49,6 +49,9 @@ fn is_audited(command: &Command) -> bool {
         | request::AUTH_CREATE_ACL
         | request::AUTH_UPDATE_ACL
         | request::AUTH_DELETE_ACL
+        | request::FORWARD_USER_CHANGE
+        | request::COPY_USERS
+        | request::COPY_ACLS
         | request::HANDLE_DEAD_LETTERS => true,
         // It changes nothing, but hands out the passwords.
         request::AUTH_LIST_USER => command.ext.contains("reveal"),

@@ -14,9 +14,9 @@ use minimq_protocol::body::{
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     CANNOT_WRITE, HandOverRequest, HandOverResponse, MASTER_EPOCH, QueryDataVersionRequest,
-    QueryDataVersionResponse, REPLACED_MASTER, ReadLogRequest, RegisterBrokerRequest,
-    RegisterBrokerResponse, ReportMemberRequest, ReportMemberResponse, TAKES_PARTS,
-    UnRegisterBrokerRequest,
+    QueryDataVersionResponse, REPLACED_MASTER, REVEAL_PASSWORDS, ReadLogRequest,
+    RegisterBrokerRequest, RegisterBrokerResponse, ReportMemberRequest, ReportMemberResponse,
+    TAKES_PARTS, UnRegisterBrokerRequest,
 };
 use minimq_remoting::Client;
 use tokio::net::TcpStream;
@@ -216,8 +216,14 @@ impl Peers for RemotePeers {
             MasterTable::Offsets => request::GET_ALL_CONSUMER_OFFSET,
             MasterTable::DelayOffsets => request::GET_ALL_DELAY_OFFSET,
             MasterTable::Settings => request::GET_BROKER_CONFIG,
+            MasterTable::Users => request::AUTH_LIST_USER,
+            MasterTable::Acls => request::AUTH_LIST_ACL,
         };
-        self.call(master, Command::request(code), |answer| Ok(answer.body))
+        let mut command = Command::request(code);
+        if matches!(table, MasterTable::Users) {
+            command.ext.push("reveal", REVEAL_PASSWORDS);
+        }
+        self.call(master, command, |answer| Ok(answer.body))
     }
 
     fn connect_for_log(&self, address: &str) -> BoxFuture<'static, io::Result<LogStream>> {

@@ -128,7 +128,13 @@ fn every_account_means_the_same_before_and_after_its_migration() {
     }
     let acl = acl(&file);
     let folder = acl.folder.path();
-    provide_users(&folder.join(USERS_FILE), &[], Some(&settings(folder)), true).unwrap();
+    provide_users(
+        &folder.join(USERS_FILE),
+        &Default::default(),
+        Some(&settings(folder)),
+        true,
+    )
+    .unwrap();
     for control in [&acl.control, &open_users(folder, |_| {})] {
         for (default, listed) in &pairs {
             let may =
@@ -244,7 +250,7 @@ fn a_damaged_file_of_users_is_reported_and_never_comes_into_force() {
         );
         assert!(may(&acl.control, "u Pub Topic:T"));
         assert!(
-            provide_users(&file, &[], None, false).is_err(),
+            provide_users(&file, &Default::default(), None, false).is_err(),
             "a start is refused"
         );
     }
@@ -344,4 +350,40 @@ fn users_and_their_entries_are_limited() {
     }
     assert!(may(&acl.control, "u Pub Topic:t999-a"));
     assert!(!may(&acl.control, "u Pub Topic:t1000-a"));
+}
+
+#[test]
+fn rights_can_be_withdrawn_from_a_file_beyond_the_limit() {
+    let folder = tempdir().unwrap();
+    let acl = |decision: &str, numbers: std::ops::Range<u32>| {
+        let entry = |number| {
+            format!(
+                r#"{{"decision":"{decision}","actions":["Pub"],"resource":"Topic:{number:0>250}"}}"#
+            )
+        };
+        let entries = numbers.map(entry).collect::<Vec<_>>().join(",");
+        format!(r#"{{"subject":"User:u","policies":[{{"entries":[{entries}]}}]}}"#)
+    };
+    let users = r#"{"username":"u","password":"p"},{"username":"v","password":"p"}"#;
+    let content = format!(
+        r#"{{"users":[{users}],"acls":[{}]}}"#,
+        acl("Allow", 1..27_000)
+    );
+    fs::write(folder.path().join(USERS_FILE), content).unwrap();
+    let control = open_users(folder.path(), |_| {});
+    let add = |decision| {
+        control.change_users(|users| {
+            users.merge_acl(&AclInfo::from_json(acl(decision, 0..1).as_bytes())?)
+        })
+    };
+    assert!(add("Allow").unwrap_err().remark.contains("8 MiB"));
+    add("Deny").unwrap();
+    let disabled = UserInfo::from_json(br#"{"username":"u","userStatus":"disable"}"#).unwrap();
+    control
+        .change_users(|users| users.update(&disabled, true))
+        .unwrap();
+    control
+        .change_users(|users| users.delete("v", true))
+        .unwrap();
+    assert!(!open_users(folder.path(), |_| {}).has_account("v"));
 }

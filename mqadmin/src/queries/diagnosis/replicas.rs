@@ -208,8 +208,8 @@ pub(super) async fn accounts(cx: &Context, alive: &[&Place], found: &mut Vec<Fin
                 Severity::Warning,
                 "accounts differ",
                 format!("{} ({}) at {} differs from {}", place.broker, place.id, place.addr, first.addr),
-                "accounts and white lists are not copied: after a failover, deleted accounts may work again and new ones fail",
-                "repeat the changes that it missed with `-c`, use `mqadmin copyUser` and `copyAcl`, or give both the same keys and files for access control",
+                "accounts of aclFile and white lists are not copied, and users reach only a connected slave: after a failover, deleted accounts may work again and new ones fail",
+                "repeat the changes that it missed with `-c`, see `mqadmin haStatus`, or give both the same keys and files for access control",
             ));
         }
     }

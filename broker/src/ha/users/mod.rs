@@ -1,0 +1,165 @@
+//! The members of a set have their master's users and policies.
+//!
+//! Passwords must stay out of the log, so the users travel beside it, on the same connection. Three rules tie them to the log:
+//!
+//! 1. The master stores a change in `users.json`, and then appends a *mark*: a journal record that changes nothing.
+//! 2. It sends a slave its users before any part of the log that it has read since they changed.
+//! 3. The slave stores them before it appends or acknowledges that part.
+//!
+//! So whoever has the mark has the change. Waiting for slaves, the in-sync set and elections all go by the log, and need to know
+//! nothing of users. A slave always takes all of its master's users, which also undoes what a former master never got confirmed.
+//!
+//! | module | what |
+//! |---|---|
+//! | `change` | rule 1, and repeated requests |
+//! | `send` | rule 2 |
+//! | `receive` | rule 3 |
+//! | `files` | the revision, and files that are kept aside |
+
+mod change;
+mod files;
+mod receive;
+mod send;
+
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
+
+use minimq_common::acl::AccessControl;
+use minimq_common::acl::internal::Users;
+use tokio::sync::watch;
+
+use crate::base::Mutex;
+use crate::config::BrokerConfig;
+
+use super::Replication;
+use super::slave_access::SlaveAccount;
+use change::LastChange;
+use files::{Files, Revision};
+
+pub(crate) use change::RequestHash;
+pub(super) use receive::{ReceiveError, UserReceiver};
+pub(super) use send::UserSender;
+
+/// This broker's copy of the users of its set.
+pub(crate) struct SetUsers {
+    control: Arc<AccessControl>,
+    files: Files,
+    /// Held while the users are changed or replaced, which waits for the disk.
+    state: Mutex<State>,
+    /// The accounts of the connected slaves.
+    slave_accounts: Mutex<Vec<Weak<SlaveAccount>>>,
+    /// The [`RequestHash`] of the last change in the set.
+    last_request: AtomicI64,
+    /// The revision that this broker has last taken from a master.
+    received: watch::Sender<i64>,
+    /// The file was gone at the start, and no master has sent another.
+    was_lost: AtomicBool,
+}
+
+struct State {
+    /// `None`: this store has never shared its users.
+    revision: Option<Revision>,
+    last_change: Option<LastChange>,
+}
+
+impl SetUsers {
+    /// `None` if ACL 2.0 is off.
+    pub(crate) fn open(
+        control: Option<&Arc<AccessControl>>,
+        keys: &BrokerConfig,
+    ) -> Option<Arc<Self>> {
+        let control = control.filter(|control| control.users().is_ok())?.clone();
+        let files = Files {
+            users: keys.users_file(),
+            revision: keys.users_revision_file(),
+        };
+        let state = State {
+            revision: files.read_revision(),
+            last_change: None,
+        };
+        let users = Self {
+            control,
+            files,
+            state: Mutex::new(state),
+            slave_accounts: Mutex::default(),
+            last_request: AtomicI64::new(0),
+            received: watch::Sender::new(0),
+            was_lost: keys.has_lost_users().into(),
+        };
+        if let Some(reason) = users.why_lost() {
+            tracing::error!("{reason}");
+        }
+        Some(Arc::new(users))
+    }
+
+    fn in_force(&self) -> Arc<Users> {
+        self.control.users().unwrap_or_default()
+    }
+
+    fn why_lost(&self) -> Option<String> {
+        (self.was_lost.load(Ordering::Relaxed) && self.in_force().is_empty()).then(|| {
+            format!(
+                "{} is missing. A slave gets it from its master; otherwise copy it from another member. To begin with new users, \
+                 delete {} and restart",
+                self.files.users.display(),
+                self.files.revision.display()
+            )
+        })
+    }
+}
+
+impl Replication {
+    /// Why this broker does not have the users of its set, if it does not.
+    pub(crate) fn why_no_users(&self) -> Option<String> {
+        self.users.as_ref()?.why_lost().or_else(|| {
+            // Without a role, the election's trouble says more.
+            (self.is_empty_slave() && self.role.is_known()).then(|| {
+                let cause = self.master.trouble();
+                format!(
+                    "this slave has yet to get the users of its set: {}",
+                    cause.as_deref().unwrap_or("it waits for its master")
+                )
+            })
+        })
+    }
+
+    /// The first master of a set has nobody to get users from.
+    pub(super) fn has_users_to_lead(&self) -> bool {
+        self.users.as_ref().is_none_or(|users| {
+            users.why_lost().is_none() && !(self.is_empty_slave() && self.master.places().is_some())
+        })
+    }
+
+    /// A slave gets the users before the first byte of the log.
+    fn is_empty_slave(&self) -> bool {
+        self.config.get().is_slave() && self.log.end() == 0
+    }
+
+    /// What an operator has to look at, although clients are served.
+    pub(crate) fn users_warning(&self) -> Option<String> {
+        let users = self.users.as_ref()?;
+        if let Ok(Some((name, _))) = self.config.get().users.inner_account()
+            && self.own_admin_account().is_none()
+        {
+            return Some(format!(
+                "innerClientAuthenticationCredentials names {name}, which is no enabled Super user with that password, so a slave \
+                 cannot copy its master with it: correct the user, or correct the key and restart"
+            ));
+        }
+        users
+            .files
+            .kept()
+            .first()
+            .map(|path| files::kept_text(path))
+    }
+
+    /// The account that signs this broker's requests, if this broker itself would admit a slave with it.
+    fn own_admin_account(&self) -> Option<&str> {
+        let account = self.account.as_ref()?;
+        let name = account.access_key();
+        self.access
+            .as_ref()?
+            .is_proved_admin(name, b"", &account.prove(b""))
+            .then_some(name)
+    }
+}

@@ -1,0 +1,135 @@
+//! A master sends its users to a slave.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use minimq_common::acl::internal::Users;
+use tokio::sync::watch;
+
+use crate::base::in_thread;
+use crate::ha::exchange::{ConnectionError, WriteHalf, send};
+use crate::ha::frame::{Frame, LONGEST_PAYLOAD, UsersPart};
+use crate::ha::join::JoinError;
+use crate::ha::slave_access::SlaveAccount;
+
+use super::SetUsers;
+use super::files::Revision;
+
+/// The users in force at one moment.
+pub(crate) struct Snapshot {
+    users: Arc<Users>,
+    pub(crate) revision: i64,
+    last_request: i64,
+}
+
+impl SetUsers {
+    /// Whether a slave may get the passwords. A white list is not enough.
+    pub(in crate::ha) fn check_receiver(&self, account: &SlaveAccount) -> Result<(), String> {
+        if !account.is_admin(&self.control) {
+            return Err("the slave needs the master's users, and a white list gives no access to passwords: set \
+                        innerClientAuthenticationCredentials on the slave to a Super user of the master".to_owned());
+        }
+        self.why_lost()
+            .map_or(Ok(()), |reason| Err(format!("on the master, {reason}")))
+    }
+
+    /// Gives the users a new revision if they have changed. Waits for the disk.
+    pub(crate) fn snapshot(&self) -> Snapshot {
+        let mut state = self.state.lock();
+        let users = self.in_force();
+        let digest = users.digest();
+        let number = state.revision.as_ref().map_or(1, |last| {
+            last.number.saturating_add((last.digest != digest).into())
+        });
+        self.files
+            .update_revision(&mut state.revision, Revision { number, digest });
+        Snapshot {
+            users,
+            revision: number,
+            last_request: self.last_request.load(Ordering::Acquire),
+        }
+    }
+}
+
+impl Snapshot {
+    fn to_frames(&self) -> Vec<Frame> {
+        let mut rest = Bytes::from(self.users.to_json());
+        let mut frames = Vec::new();
+        while !rest.is_empty() {
+            let bytes = rest.split_to(rest.len().min(LONGEST_PAYLOAD));
+            frames.push(Frame::Users(UsersPart {
+                revision: self.revision,
+                last_request: self.last_request,
+                is_last: rest.is_empty(),
+                bytes,
+            }));
+        }
+        frames
+    }
+}
+
+/// The master's end of one connection. It does nothing unless both sides have users.
+pub(in crate::ha) struct UserSender(Option<Subscription>);
+
+struct Subscription {
+    users: Arc<SetUsers>,
+    account: Arc<SlaveAccount>,
+    changes: watch::Receiver<()>,
+}
+
+impl UserSender {
+    pub(in crate::ha) fn new(
+        users: Option<&Arc<SetUsers>>,
+        account: Option<&Arc<SlaveAccount>>,
+    ) -> Self {
+        let Some((users, account)) = users.zip(account) else {
+            return Self(None);
+        };
+        let mut accounts = users.slave_accounts.lock();
+        accounts.retain(|account| account.strong_count() > 0);
+        accounts.push(Arc::downgrade(account));
+        let mut changes = users.control.changes();
+        changes.mark_changed();
+        Self(account.wants_users.then(|| Subscription {
+            users: users.clone(),
+            account: account.clone(),
+            changes,
+        }))
+    }
+
+    /// Returns when there is something to send.
+    pub(in crate::ha) async fn changed(&mut self) {
+        let Some(Subscription { changes, .. }) = &mut self.0 else {
+            return std::future::pending().await;
+        };
+        // The subscription keeps the sender alive, so this cannot fail.
+        let _ = changes.changed().await;
+        changes.mark_changed();
+    }
+
+    pub(in crate::ha) async fn send_if_changed(
+        &mut self,
+        writing: &mut WriteHalf<'_>,
+    ) -> Result<(), JoinError> {
+        let Some(subscription) = &mut self.0 else {
+            return Ok(());
+        };
+        if !subscription.changes.has_changed().unwrap_or(false) {
+            return Ok(());
+        }
+        subscription.changes.mark_unchanged();
+        let users = subscription.users.clone();
+        let frames = in_thread(move || users.snapshot().to_frames()).await;
+        let frames = frames.map_err(|error| ConnectionError::Io(error.into()))?;
+        // This very change may have replaced the slave's password.
+        subscription
+            .users
+            .check_receiver(&subscription.account)
+            .map_err(JoinError::Refused)?;
+        for frame in &frames {
+            send(writing, frame).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,218 @@
+//! Takes a change of users to the master. Tools send it to each member, so a slave forwards it.
+//!
+//! Request 31051 has the client's whole frame as its body. The master checks that client by its own users, since the slave's may
+//! be outdated.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_common::acl::internal::{UserError, Users};
+use minimq_protocol::acl_signature::{ACCESS_KEY, SigningKey};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::ForwardUserChangeRequest;
+use minimq_protocol::refusal::RefusalKind;
+use minimq_protocol::{Command, frame};
+use tokio::runtime::Handle;
+
+use crate::base::{Peer, Refusal};
+use crate::ha::RequestHash;
+use crate::log::PendingChange;
+use crate::requests::access;
+use crate::requests::context::{Handled, PendingResponse, RequestContext, success};
+use crate::services::Broker;
+
+use super::control;
+use super::edit::Edit;
+
+/// Field of the answer to 31051: the revision of the users that has the change. A master without users leaves it out.
+const REVISION: &str = "usersRevision";
+/// How long the master may take. It waits for its disk and its slaves.
+const MASTER_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the change may then take to reach this slave.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Codes 3001 to 3003, 3006 to 3008, 31052 and 31053.
+pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) {
+    let address = cx.session.peer;
+    if cx.broker.config.get().is_slave() {
+        return cx.slow_with(Peer::Slaves, command, move |broker, request| {
+            ClientChange {
+                broker,
+                request,
+                address,
+            }
+            .make_as_slave()
+        });
+    }
+    cx.slow(command, move |broker, request| {
+        let mut answer = success(request);
+        let pending = ClientChange {
+            broker,
+            request,
+            address,
+        }
+        .make_as_master(&mut answer)?;
+        Ok(PendingResponse::after(pending, answer))
+    });
+}
+
+/// Code 31051.
+pub(crate) fn change_for_slave(
+    broker: &Arc<Broker>,
+    envelope: &Command,
+) -> Result<PendingResponse, Refusal> {
+    let header: ForwardUserChangeRequest<'_> = envelope.header()?;
+    let address = header.client_addr.parse().ok();
+    let request = frame::parse(envelope.body.clone()).ok();
+    let Some((address, request)) = address.zip(request.as_ref()) else {
+        return Err(Refusal::error(
+            "clientAddr must be an IP address, and the body a frame",
+        ));
+    };
+    let mut answer = success(envelope);
+    let Some(users) = &broker.replication.users else {
+        return Ok(answer.into());
+    };
+    // Anybody else could name an address that is not the client's.
+    if !control(broker)?.is_signed_by_admin(envelope) {
+        return Err(UserError::from("only a Super user may forward a change".to_owned()).into());
+    }
+    let pending = ClientChange {
+        broker,
+        request,
+        address,
+    }
+    .make_as_master(&mut answer)?;
+    answer
+        .ext
+        .push(REVISION, &users.snapshot().revision.to_string());
+    Ok(PendingResponse::after(pending, answer))
+}
+
+/// Whether a request that access control refuses goes to [`change`] all the same, which checks it again. A tool that changes its
+/// own password still signs with the old one at the next member.
+pub(crate) fn may_be_repeat(broker: &Broker, request: &Command) -> bool {
+    let users = broker.replication.users.as_ref();
+    users.is_some_and(|users| hash_of(request).is_some_and(|hash| users.was_changed_by(hash)))
+}
+
+/// `None` for a request that tools do not send to each member, or that cannot withdraw a right.
+fn hash_of(request: &Command) -> Option<RequestHash> {
+    if !matches!(
+        request.code,
+        request::AUTH_UPDATE_USER
+            | request::AUTH_DELETE_USER
+            | request::AUTH_CREATE_ACL
+            | request::AUTH_UPDATE_ACL
+            | request::AUTH_DELETE_ACL
+    ) {
+        return None;
+    }
+    let mut fields: Vec<_> = request.ext.iter().collect();
+    fields.sort_unstable();
+    let hash = SigningKey::new(&format!("{} {fields:?}", request.code)).prove(&request.body);
+    Some(RequestHash(i64::from_be_bytes(*hash.first_chunk()?)))
+}
+
+struct ClientChange<'a> {
+    broker: &'a Broker,
+    request: &'a Command,
+    address: IpAddr,
+}
+
+impl ClientChange<'_> {
+    fn make_as_master(&self, answer: &mut Command) -> Result<PendingChange, Refusal> {
+        let edit = self.edit()?;
+        let hash = hash_of(self.request).filter(|_| edit.allows_repeat);
+        self.broker
+            .replication
+            .change_users(hash, |users| self.apply(&edit, users, answer))
+    }
+
+    fn edit(&self) -> Result<Edit<'_>, UserError> {
+        Ok(Edit {
+            control: control(self.broker)?,
+            request: self.request,
+            allows_repeat: self.broker.replication.has_other_members(),
+            member_accounts: self.broker.replication.member_accounts(),
+        })
+    }
+
+    fn apply(
+        &self,
+        edit: &Edit<'_>,
+        users: &mut Users,
+        answer: &mut Command,
+    ) -> Result<(), Refusal> {
+        access::check(self.broker, self.address, self.request)?;
+        answer.body = edit.apply(users)?.into();
+        Ok(())
+    }
+
+    /// Returns when the change is in force here too.
+    fn make_as_slave(&self) -> Handled {
+        let ha = &self.broker.replication;
+        let users = ha.users.as_ref().ok_or_else(UserError::switched_off)?;
+        let mut answer = success(self.request);
+        let of_master = Handle::current().block_on(self.forward())?;
+        let Some(revision) = of_master
+            .ext
+            .get(REVISION)
+            .and_then(|text| text.parse().ok())
+        else {
+            // The master runs an earlier release, or has ACL 2.0 off.
+            let edit = self.edit()?;
+            ha.change_own_users(hash_of(self.request), |users| {
+                self.apply(&edit, users, &mut answer)
+            })?;
+            return Ok(answer);
+        };
+        let arrival = tokio::time::timeout(ARRIVAL_TIMEOUT, users.wait_for_revision(revision));
+        match Handle::current().block_on(self.broker.stopping.run_until_cancelled(arrival)) {
+            Some(Ok(())) => Ok(answer.with_body(of_master.body)),
+            _ => Err(Refusal::unavailable(
+                RefusalKind::Unconfirmed,
+                "The master has made the change, but it has not reached this slave: see mqadmin haStatus",
+            )),
+        }
+    }
+
+    async fn forward(&self) -> Handled {
+        let no_master = |cause: &str| {
+            let why = format!(
+                "Users are changed by the master, and {cause}: try again when the set has a master"
+            );
+            Refusal::unavailable(RefusalKind::NotMaster, why)
+        };
+        let master = self
+            .broker
+            .master
+            .places()
+            .ok_or_else(|| no_master("this slave knows none"))?;
+        let field = |name| self.request.ext.get(name);
+        let address = self.address.to_string();
+        let mut header = ForwardUserChangeRequest::default();
+        header.client_addr = &address;
+        header.client = field(ACCESS_KEY);
+        header.change = request::name(self.request.code);
+        header.target = field("username").or_else(|| field("subject"));
+        let envelope = Command::request_with(request::FORWARD_USER_CHANGE, &header)
+            .with_body(self.request.to_frame());
+        let answer = self
+            .broker
+            .client
+            .call(&master.clients, envelope, MASTER_TIMEOUT)
+            .await;
+        let answer = answer
+            .map_err(|error| no_master(&format!("it does not answer this slave ({error})")))?;
+        match answer.code {
+            response::SUCCESS | response::REQUEST_CODE_NOT_SUPPORTED => Ok(answer),
+            code => Err(Refusal {
+                code,
+                remark: answer.remark().to_owned().into(),
+                kind: RefusalKind::of(&answer),
+            }),
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! What each request does to the users.
+
+use minimq_common::acl::AccessControl;
+use minimq_common::acl::internal::{UserError, Users};
+use minimq_protocol::Command;
+use minimq_protocol::body::{AclInfo, KvTable, UserInfo};
+use minimq_protocol::code::request;
+use minimq_protocol::header::{AclRequest, UserRequest};
+use minimq_protocol::json::{self, FromValue, Limits};
+
+use crate::base::Refusal;
+
+/// A request that changes users or policies.
+pub(super) struct Edit<'a> {
+    pub(super) control: &'a AccessControl,
+    pub(super) request: &'a Command,
+    /// Tools send a change to each member of a set. So there, a request whose result already holds succeeds.
+    pub(super) allows_repeat: bool,
+    /// The accounts with which the members of this set sign.
+    pub(super) member_accounts: Vec<String>,
+}
+
+impl Edit<'_> {
+    /// Returns the body of the answer.
+    pub(super) fn apply(&self, users: &mut Users) -> Result<Vec<u8>, Refusal> {
+        let by_super = self.control.is_signed_by_admin(self.request);
+        match self.request.code {
+            request::AUTH_CREATE_USER => self.create(users, by_super)?,
+            request::AUTH_UPDATE_USER => {
+                let user = self.user()?;
+                self.change_login(users, &user.username, |users| users.update(&user, by_super))?;
+            }
+            request::AUTH_DELETE_USER => {
+                let name = username(self.request)?;
+                self.refuse_plain_account(name)?;
+                self.change_login(users, name, |users| users.delete(name, by_super))?;
+            }
+            request::AUTH_CREATE_ACL | request::AUTH_UPDATE_ACL => self.merge_acl(users)?,
+            request::AUTH_DELETE_ACL => self.delete_acl(users)?,
+            request::COPY_USERS => {
+                return self.each(
+                    |user: &UserInfo| &user.username,
+                    |user| {
+                        if !users.contains(&user.username) {
+                            self.refuse_plain_account(&user.username)?;
+                        }
+                        self.change_login(users, &user.username, |users| users.put(user, by_super))
+                    },
+                );
+            }
+            request::COPY_ACLS => {
+                return self.each(|acl: &AclInfo| &acl.subject, |acl| users.merge_acl(acl));
+            }
+            code => {
+                return Err(Refusal::error(format!(
+                    "request {code} is no change of users"
+                )));
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    fn create(&self, users: &mut Users, by_super: bool) -> Result<(), Refusal> {
+        let user = self.user()?;
+        self.refuse_plain_account(&user.username)?;
+        let mut alone = Users::default();
+        let is_done =
+            alone.create(&user, by_super).is_ok() && alone.has_same_login(users, &user.username);
+        if !(is_done && self.allows_repeat) {
+            users.create(&user, by_super)?;
+        }
+        Ok(())
+    }
+
+    /// Changes one user, unless that would lock out a member. Stock tools would not show a mere warning.
+    fn change_login(
+        &self,
+        users: &mut Users,
+        name: &str,
+        change: impl FnOnce(&mut Users) -> Result<(), UserError>,
+    ) -> Result<(), UserError> {
+        if !self.member_accounts.iter().any(|account| account == name) {
+            return change(users);
+        }
+        let mut changed = users.clone();
+        change(&mut changed)?;
+        if changed.has_same_login(users, name) {
+            return Ok(());
+        }
+        Err(format!(
+            "brokers sign as {name}, so changing or deleting that user would stop replication to slaves. First create another Super \
+             user, name it in innerClientAuthenticationCredentials, and restart the brokers one by one"
+        ).into())
+    }
+
+    fn merge_acl(&self, users: &mut Users) -> Result<(), Refusal> {
+        let header: AclRequest<'_> = self.request.header()?;
+        let mut acl = AclInfo::from_json(&self.request.body).map_err(UserError::from)?;
+        if acl.subject.trim().is_empty() {
+            acl.subject = header.subject.unwrap_or_default().to_owned();
+        }
+        Ok(users.merge_acl(&acl)?)
+    }
+
+    fn delete_acl(&self, users: &mut Users) -> Result<(), Refusal> {
+        let header: AclRequest<'_> = self.request.header()?;
+        let subject = header.subject.unwrap_or_default();
+        let is_done = users.acl(subject)?.is_none();
+        if !(is_done && self.allows_repeat) {
+            users.delete_acl(subject, header.policy_type, header.resource)?;
+        }
+        Ok(())
+    }
+
+    /// Applies each item of the body's list. Returns a table of those that are refused, with the reasons.
+    fn each<T: FromValue>(
+        &self,
+        name_of: fn(&T) -> &String,
+        mut apply: impl FnMut(&T) -> Result<(), UserError>,
+    ) -> Result<Vec<u8>, Refusal> {
+        let items: Vec<T> =
+            json::decode_with(&self.request.body, Limits::LARGE).map_err(UserError::from)?;
+        let mut refused = KvTable::default();
+        for item in &items {
+            if let Err(error) = apply(item) {
+                refused.table.insert(name_of(item).clone(), error.remark);
+            }
+        }
+        Ok(refused.to_wire())
+    }
+
+    fn user(&self) -> Result<UserInfo, Refusal> {
+        let mut user = if self.request.body.is_empty() {
+            UserInfo::default()
+        } else {
+            UserInfo::from_json(&self.request.body).map_err(UserError::from)?
+        };
+        user.username = username(self.request)?.to_owned();
+        Ok(user)
+    }
+
+    /// A new user would take the place of such an account, and a deleted one would bring it back.
+    fn refuse_plain_account(&self, name: &str) -> Result<(), UserError> {
+        if self.control.has_plain_account(name) {
+            return Err(format!(
+                "{name} is an account of aclFile: first remove it there, or with deleteAclConfig"
+            )
+            .into());
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn username(request: &Command) -> Result<&str, Refusal> {
+    Ok(request
+        .header::<UserRequest<'_>>()?
+        .username
+        .unwrap_or_default())
+}

@@ -1,0 +1,87 @@
+//! Requests about users and policies: 3001 to 3010 (`AdminBrokerProcessor` of RocketMQ 5.5), and our own 31050 to 31053.
+//! This file has those that only read.
+
+mod change;
+mod edit;
+
+use std::sync::Arc;
+
+use minimq_common::acl::AccessControl;
+use minimq_common::acl::internal::UserError;
+use minimq_protocol::Command;
+use minimq_protocol::code::response;
+use minimq_protocol::header::{
+    AclRequest, CheckAccessRequest, ListAclsRequest, ListUsersRequest, REVEAL_PASSWORDS,
+};
+use minimq_protocol::json::{self, Flavour, ToJson};
+
+use crate::base::Refusal;
+use crate::services::Broker;
+
+use super::context::{Handled, success};
+
+pub(super) use change::{change, change_for_slave, may_be_repeat};
+use edit::username;
+
+fn control(broker: &Broker) -> Result<&AccessControl, UserError> {
+    broker.access.as_deref().ok_or_else(UserError::switched_off)
+}
+
+/// If nothing is found, the answer has no body.
+fn found(request: &Command, body: Option<impl ToJson>) -> Command {
+    let body = body.map(|body| json::encode(&body, Flavour::Fastjson));
+    success(request).with_body(body.unwrap_or_default())
+}
+
+/// Code 3004.
+pub(super) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let user = control(broker)?.users()?.get(username(request)?)?;
+    Ok(found(request, user))
+}
+
+/// Code 3005.
+pub(super) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let control = control(broker)?;
+    let header: ListUsersRequest<'_> = request.header()?;
+    let with_passwords = header.reveal == Some(REVEAL_PASSWORDS);
+    if with_passwords && !control.is_signed_by_admin(request) {
+        return Err(UserError::from("only a Super user may copy users".to_owned()).into());
+    }
+    let users = control
+        .users()?
+        .list(header.filter.unwrap_or_default(), with_passwords);
+    Ok(found(request, (!users.is_empty()).then_some(users)))
+}
+
+/// Code 3009.
+pub(super) fn get_acl(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let header: AclRequest<'_> = request.header()?;
+    let acl = control(broker)?
+        .users()?
+        .acl(header.subject.unwrap_or_default())?;
+    Ok(found(request, acl))
+}
+
+/// Code 3010.
+pub(super) fn list_acls(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let header: ListAclsRequest<'_> = request.header()?;
+    let acls = control(broker)?.users()?.acls(
+        header.subject_filter.unwrap_or_default(),
+        header.resource_filter.unwrap_or_default(),
+    );
+    Ok(found(request, (!acls.is_empty()).then_some(acls)))
+}
+
+/// Code 31050.
+pub(super) fn check_access(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let header: CheckAccessRequest<'_> = request.header()?;
+    let Some(control) = &broker.access else {
+        return Err(Refusal::error(
+            "access control is off, so everybody may do everything",
+        ));
+    };
+    let verdict = control
+        .explain(&header)
+        .map_err(|remark| Refusal::new(response::INVALID_PARAMETER, remark))?;
+    Ok(success(request).with_body(verdict.to_wire()))
+}

@@ -1,0 +1,142 @@
+//! The users that a start creates, from keys and from `plain_acl.yml`. Each is created only once.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use minimq_protocol::body::UserInfo;
+
+use super::files::{AclFileError, Files};
+use super::user_file::UserFile;
+use super::users::{UserError, Users};
+use super::{AclSettings, AddressList, audit};
+use crate::clock::Clock;
+
+/// The Super users in a broker's keys.
+#[derive(Default)]
+pub struct ConfiguredUsers {
+    /// The first administrator.
+    pub initial: Option<UserInfo>,
+    /// The user that signs the broker's own requests.
+    pub inner: Option<UserInfo>,
+}
+
+impl ConfiguredUsers {
+    /// Whether the keys name no user.
+    pub fn is_empty(&self) -> bool {
+        self.initial.is_none() && self.inner.is_none()
+    }
+}
+
+/// Adds `configured`, and the accounts in the files of `migrate`. Without `writes` it only checks them.
+///
+/// # Errors
+/// A file cannot be read or written, or an account cannot be a user.
+pub fn provide_users(
+    path: &Path,
+    configured: &ConfiguredUsers,
+    migrate: Option<&AclSettings>,
+    writes: bool,
+) -> Result<(), AclFileError> {
+    let mut file = UserFile::open(path)?;
+    let before = file.users.clone();
+    let mut users = Users::clone(&before);
+    let inner_name = configured.inner.as_ref().map(|inner| &inner.username);
+    if let Some(initial) = &configured.initial {
+        // A file of an earlier release does not say that the first administrator was deleted, but it has a successor.
+        let has_successor = users
+            .by_name
+            .iter()
+            .any(|(name, user)| user.is_super && user.is_enabled && Some(name) != inner_name);
+        if has_successor && Some(&initial.username) != inner_name {
+            users.migrated.insert(initial.username.clone());
+        }
+        create_once(&mut users, initial)?;
+    }
+    if let Some(inner) = &configured.inner {
+        create_once(&mut users, inner)?;
+    }
+    if let Some(settings) = migrate {
+        migrate_accounts(settings, &mut users)?;
+    }
+    if writes {
+        file.save(users)?;
+        for name in file
+            .users
+            .by_name
+            .keys()
+            .filter(|name| !before.by_name.contains_key(*name))
+        {
+            audit::own_change(&format!("create the user {name} at the start"));
+        }
+    }
+    Ok(())
+}
+
+fn create_once(users: &mut Users, info: &UserInfo) -> Result<(), AclFileError> {
+    let name = &info.username;
+    let is_first_time = users.migrated.insert(name.clone());
+    match users.by_name.get(name) {
+        None if is_first_time => users
+            .create(info, true)
+            .map_err(|error| no_user(name, &error))?,
+        None => tracing::warn!(
+            "the configured user {name} is not created, because it was deleted or another Super user exists: createUser adds it"
+        ),
+        Some(user) if Some(&user.password.0) != info.password.as_ref() => tracing::warn!(
+            "the user {name} keeps its password, which is not the configured one: updateUser changes it"
+        ),
+        Some(_) => {}
+    }
+    Ok(())
+}
+
+fn migrate_accounts(settings: &AclSettings, users: &mut Users) -> Result<(), AclFileError> {
+    let (_, rules) = Files::open(
+        settings.default_file.clone(),
+        settings.folder.clone(),
+        Clock::system(),
+    )?;
+    if rules.accounts.is_empty() {
+        tracing::warn!(
+            "migrateAuthFromV1Enabled=true, but {} has no accounts (aclFile)",
+            settings.default_file.display()
+        );
+    }
+    if rules.white_list != AddressList::default() {
+        tracing::warn!(
+            "globalWhiteRemoteAddresses is not migrated: it counts only with aclEnable=true"
+        );
+    }
+    for (name, account) in &rules.accounts {
+        let Some(permissions) = &account.plain else {
+            continue;
+        };
+        if !users.migrated.insert(name.to_string()) || users.by_name.contains_key(&**name) {
+            continue;
+        }
+        let mut info = UserInfo::default();
+        info.username = name.to_string();
+        info.password = Some(account.secret.0.clone());
+        let created = users
+            .create(&info, true)
+            .and_then(|()| users.user_mut(name));
+        let user = created.map_err(|error| no_user(name, &error))?;
+        user.is_super = account.admin;
+        user.policies = Arc::new(permissions.migrated());
+        if account.white_list != AddressList::default() {
+            tracing::warn!(
+                "the whiteRemoteAddress of {name} is not migrated: the user must sign its requests"
+            );
+        }
+        if account.admin && permissions.has_lists() {
+            tracing::warn!(
+                "the admin account {name} becomes a Super user, which topicPerms and groupPerms do not limit"
+            );
+        }
+    }
+    Ok(())
+}
+
+fn no_user(name: &str, error: &UserError) -> AclFileError {
+    AclFileError::Wrong(format!("`{name}` cannot become a user: {error}"))
+}
