@@ -344,7 +344,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         peers: peers.clone(),
         account: account.clone(),
         access: access.clone(),
-        users: SetUsers::open(access.as_ref(), &keys),
+        users: SetUsers::open(access.as_ref(), &log, &keys),
         stopping: stopping.clone(),
         start_again: start_again.clone(),
         tasks: tasks.clone(),

@@ -14,7 +14,7 @@ use minimq_store::{PhysicalOffset, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::base::{Refusal, Target, in_thread};
+use crate::base::{Refusal, Target, in_thread, may_block};
 use crate::log::journal::Gap;
 
 use super::copy::{CopyError, LogCopy, TIMEOUT};
@@ -345,6 +345,11 @@ impl Follower<'_> {
 
     /// Removes from the slave's log what the master's does not have, which takes a restart of the broker. Starts that restart.
     async fn cut_log(&self, mismatch: LogMismatch) -> Result<(), CopyError> {
+        if let (Some(users), LogMismatch::Differs(at) | LogMismatch::Lost(at)) =
+            (&self.ha.users, &mismatch)
+        {
+            may_block(|| users.log_is_lost_from(*at));
+        }
         let store = self.ha.store.clone();
         let cut = move || match mismatch {
             LogMismatch::Differs(at) => cut_at_next_start(&store, at, store.log().file_size()),

@@ -2,12 +2,15 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::Command;
 use minimq_protocol::body::KvTable;
 use minimq_protocol::code::request::*;
 use minimq_protocol::code::response::{NO_PERMISSION, SLAVE_NOT_AVAILABLE};
+use minimq_protocol::header::ReportMemberRequest;
+use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use minimq_testkit::wait::until_async;
 
 use super::copies::{NameServer, SLAVE, end, has_all};
@@ -202,7 +205,12 @@ async fn a_new_slave_is_neither_ready_nor_electable_without_the_users() {
         refusal.remark().contains("yet to get the users"),
         "{refusal:?}"
     );
+
+    let master = start(empty(), &[]).await;
+    let slave = slave_of(&master, stopped(slave).await).await;
+    assert!(!reports(&slave, "yet to get the users").await);
     slave.stop().await;
+    master.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -367,4 +375,79 @@ async fn a_copy_of_many_users_is_one_change_and_names_those_that_it_refuses() {
     assert!(!text(&slave, "users.json.bak").contains("app-"));
     slave.stop().await;
     master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_that_an_asynchronous_failover_undoes_is_kept_aside() {
+    let master = start(empty(), &[]).await;
+    expect(&master, "root", send(), 0).await;
+    let slave = slave_of(&master, empty()).await;
+    let behind = slave.copy_of_store();
+    expect(&slave, "root", new_user("undone"), 0).await;
+    slave.stop().await;
+    let of_master = stopped(master).await;
+
+    let master = start(behind, &SLAVE).await;
+    expect(
+        &master,
+        "root",
+        Command::request(ELECT_MASTER).with_ext("force", "true"),
+        0,
+    )
+    .await;
+    expect(&master, "root", send(), 0).await;
+    expect(&master, "root", new_user("later"), 0).await;
+    let former = start(of_master, &[SLAVE[0], SLAVE[1], &following(&master)]).await;
+    until_async("the cut of its log", async || {
+        former.broker.start_again.is_cancelled()
+    })
+    .await;
+    let former = former.restart().await;
+    in_sync(&master, 1).await;
+    assert!(has_user(&former, "later").await && !has_user(&former, "undone").await);
+    assert!(text(&former, "users.json.kept-1").contains("undone"));
+    former.stop().await;
+    master.stop().await;
+}
+
+/// A name server that notes whether a member reports itself as electable.
+#[derive(Default)]
+struct Electable(OnceLock<bool>);
+
+impl Service for Electable {
+    type Session = ();
+
+    fn open(&self, _connection: &Connection) {}
+
+    fn request(&self, _session: &mut (), request: Command, answers: &mut Answers<'_>) {
+        if let Ok(report) = request.header::<ReportMemberRequest<'_>>() {
+            self.0.get_or_init(|| report.electable);
+        }
+        answers.answer(request.id(), Command::response_to(&request, 0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_has_lost_its_users_stands_for_no_election() {
+    for is_lost in [false, true] {
+        let reported = Arc::new(Electable::default());
+        let config = ServerConfig::new("127.0.0.1:0".parse().unwrap());
+        let server = Server::bind(config, reported.clone()).unwrap().spawn();
+        let folder = empty();
+        if is_lost {
+            fs::create_dir_all(file(&folder, "")).unwrap();
+            fs::write(file(&folder, "users.revision"), "1 digest").unwrap();
+        }
+        let name_server = format!("namesrvAddr={}", server.local_addr());
+        let member = start(
+            folder,
+            &[SYNC[0], "enableControllerMode=true", &name_server],
+        )
+        .await;
+        assert_eq!(
+            until_async("a report", async || reported.0.get().copied()).await,
+            !is_lost
+        );
+        member.stop().await;
+    }
 }

@@ -1,6 +1,7 @@
 //! `users.json`, which holds users and policies in the form of their requests. They stay out of the journal, since whoever
 //! copies the log would get the passwords.
 
+use std::fmt::Write;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -170,9 +171,26 @@ impl Users {
 
     /// A hash of users and policies. It is a secret, because guesses of passwords can be tested against it.
     pub fn digest(&self) -> String {
-        let mut content = json::encode(&self.list("", true), Flavour::Fastjson);
-        content.extend(json::encode(&self.acls("", ""), Flavour::Fastjson));
-        let hash = SigningKey::new("").prove(&content);
+        // Not the JSON, which allocates for each entry: sends wait while a slave computes this.
+        let mut content = String::new();
+        for (name, user) in &self.by_name {
+            let _ = writeln!(
+                content,
+                "{name}\n{:?} {} {}",
+                user.password.0, user.is_super, user.is_enabled
+            );
+            for (_, policy) in user.policies.both() {
+                for entry in policy.entries() {
+                    let _ = writeln!(
+                        content,
+                        "{} {:?} {:?} {:?}",
+                        entry.pattern, entry.decision, entry.actions, entry.networks
+                    );
+                }
+                content.push('\n');
+            }
+        }
+        let hash = SigningKey::new("").prove(content.as_bytes());
         hash.map(|byte| format!("{byte:02x}")).concat()
     }
 }

@@ -12,9 +12,20 @@ const KEPT_PREFIX: &str = "users.json.kept-";
 /// The users that a broker has last sent to a slave, or taken from a master. It decides only whether a file is kept aside.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Revision {
-    /// Rises whenever a master shares other users.
+    /// The first is 1. A later one is at least the end of the master's log when it shared them, so a slave with more of that log
+    /// has them.
     pub(super) number: i64,
     pub(super) digest: String,
+}
+
+impl Revision {
+    /// Matches no users, so they count as this broker's own.
+    pub(super) fn unconfirmed(self) -> Self {
+        Self {
+            digest: "unconfirmed".to_owned(),
+            ..self
+        }
+    }
 }
 
 pub(super) struct Files {

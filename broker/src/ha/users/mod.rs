@@ -30,6 +30,7 @@ use tokio::sync::watch;
 
 use crate::base::Mutex;
 use crate::config::BrokerConfig;
+use crate::log::Log;
 
 use super::Replication;
 use super::slave_access::SlaveAccount;
@@ -43,6 +44,7 @@ pub(super) use send::UserSender;
 /// This broker's copy of the users of its set.
 pub(crate) struct SetUsers {
     control: Arc<AccessControl>,
+    log: Arc<Log>,
     files: Files,
     /// Held while the users are changed or replaced, which waits for the disk.
     state: Mutex<State>,
@@ -54,6 +56,8 @@ pub(crate) struct SetUsers {
     received: watch::Sender<i64>,
     /// The file was gone at the start, and no master has sent another.
     was_lost: AtomicBool,
+    /// This store has shared users with another member, or has learnt that its master has none.
+    has_joined: AtomicBool,
 }
 
 struct State {
@@ -66,6 +70,7 @@ impl SetUsers {
     /// `None` if ACL 2.0 is off.
     pub(crate) fn open(
         control: Option<&Arc<AccessControl>>,
+        log: &Arc<Log>,
         keys: &BrokerConfig,
     ) -> Option<Arc<Self>> {
         let control = control.filter(|control| control.users().is_ok())?.clone();
@@ -79,7 +84,9 @@ impl SetUsers {
         };
         let users = Self {
             control,
+            log: log.clone(),
             files,
+            has_joined: state.revision.is_some().into(),
             state: Mutex::new(state),
             slave_accounts: Mutex::default(),
             last_request: AtomicI64::new(0),
@@ -113,7 +120,7 @@ impl Replication {
     pub(crate) fn why_no_users(&self) -> Option<String> {
         self.users.as_ref()?.why_lost().or_else(|| {
             // Without a role, the election's trouble says more.
-            (self.is_empty_slave() && self.role.is_known()).then(|| {
+            (self.is_new_slave() && self.role.is_known()).then(|| {
                 let cause = self.master.trouble();
                 format!(
                     "this slave has yet to get the users of its set: {}",
@@ -126,13 +133,16 @@ impl Replication {
     /// The first master of a set has nobody to get users from.
     pub(super) fn has_users_to_lead(&self) -> bool {
         self.users.as_ref().is_none_or(|users| {
-            users.why_lost().is_none() && !(self.is_empty_slave() && self.master.places().is_some())
+            users.why_lost().is_none() && !(self.is_new_slave() && self.master.places().is_some())
         })
     }
 
-    /// A slave gets the users before the first byte of the log.
-    fn is_empty_slave(&self) -> bool {
-        self.config.get().is_slave() && self.log.end() == 0
+    /// Whether this is a slave that has got nothing from a master yet. The log of a new set is empty on all members.
+    fn is_new_slave(&self) -> bool {
+        let has_joined = |users: &Arc<SetUsers>| users.has_joined.load(Ordering::Relaxed);
+        self.config.get().is_slave()
+            && self.log.end() == 0
+            && !self.users.as_ref().is_some_and(has_joined)
     }
 
     /// What an operator has to look at, although clients are served.

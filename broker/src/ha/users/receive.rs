@@ -134,7 +134,7 @@ impl<'b> UserReceiver<'b> {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::MustFetch => {
                 if let Some(theirs) = self.fetch().await? {
-                    may_block(|| users.adopt(theirs, 0, self.ha.is_empty_slave()))?;
+                    may_block(|| users.adopt(theirs, 0, self.ha.is_new_slave()))?;
                 }
             }
             Phase::MustStore(received) => {
@@ -144,7 +144,7 @@ impl<'b> UserReceiver<'b> {
                     .store(received.last_request, Ordering::Release);
                 may_block(|| {
                     let theirs = Users::from_json(&received.json)?;
-                    users.adopt(theirs, received.revision, self.ha.is_empty_slave())
+                    users.adopt(theirs, received.revision, self.ha.is_new_slave())
                 })?;
                 self.phase = Phase::Stored {
                     received,
@@ -154,6 +154,7 @@ impl<'b> UserReceiver<'b> {
             }
             unchanged => self.phase = unchanged,
         }
+        users.has_joined.store(true, Ordering::Relaxed);
         Ok(())
     }
 
@@ -218,6 +219,15 @@ impl SetUsers {
         self.was_lost.store(false, Ordering::Relaxed);
         self.received.send_replace(number);
         Ok(())
+    }
+
+    /// The master lacks this slave's log from `offset` on, and so may lack users that were shared there. Waits for the disk.
+    pub(in crate::ha) fn log_is_lost_from(&self, offset: i64) {
+        let mut state = self.state.lock();
+        if let Some(last) = state.revision.clone().filter(|last| last.number >= offset) {
+            self.files
+                .update_revision(&mut state.revision, last.unconfirmed());
+        }
     }
 
     /// Returns when this slave has put a revision of its master's users in force.

@@ -39,11 +39,14 @@ impl SetUsers {
         let mut state = self.state.lock();
         let users = self.in_force();
         let digest = users.digest();
-        let number = state.revision.as_ref().map_or(1, |last| {
-            last.number.saturating_add((last.digest != digest).into())
-        });
+        let number = match &state.revision {
+            None => 1,
+            Some(last) if last.digest == digest => last.number,
+            Some(last) => self.log.end().max(last.number.saturating_add(1)),
+        };
         self.files
             .update_revision(&mut state.revision, Revision { number, digest });
+        self.has_joined.store(true, Ordering::Relaxed);
         Snapshot {
             users,
             revision: number,
