@@ -4,11 +4,14 @@ use std::ops::Range;
 use std::path::Path;
 use std::process::{Command as Process, Output};
 
+use minimq_protocol::body::ArchiveCheck;
 use minimq_protocol::code::request;
+use minimq_protocol::header::SendMessageRequest;
 use minimq_protocol::message::{Verdict, VerifyBody, check};
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_protocol::{Command, crc};
 use minimq_testkit::Program;
+use minimq_testkit::wait::until;
 
 use crate::broker_process::{Wire, broker_command, start_broker};
 
@@ -47,8 +50,18 @@ fn store() -> tempfile::TempDir {
 
 /// Lets `change` alter the first journal record that has this text, given the place of its body. Returns the record's offset.
 fn change_record(store: &Path, text: &str, change: impl FnOnce(&mut [u8], Range<usize>)) -> usize {
+    change_record_from(store, 0, text, change)
+}
+
+/// As [`change_record`], from a log offset on.
+fn change_record_from(
+    store: &Path,
+    mut at: usize,
+    text: &str,
+    change: impl FnOnce(&mut [u8], Range<usize>),
+) -> usize {
     let path = store.join("commitlog").join(format!("{:020}", 0));
-    let (mut log, mut at) = (std::fs::read(&path).unwrap(), 0);
+    let mut log = std::fs::read(&path).unwrap();
     let (size, body_len) = loop {
         let Verdict::Whole(record) = check(&log[at..], VerifyBody::Crc) else {
             panic!("no record has {text}");
@@ -245,4 +258,62 @@ fn a_log_whose_snapshot_was_deleted_by_hand_is_refused() {
     );
     assert!(said(&repair(store)).contains("Middle is restored"));
     start_broker(store, &FILES).stop();
+}
+
+#[test]
+fn a_segment_whose_record_is_lost_is_listed_or_uploaded_again() {
+    for has_object in [true, false] {
+        let folder = tempfile::tempdir().unwrap();
+        let store = &folder.path().join("store");
+        let location = format!("archiveLocation={}", folder.path().display());
+        let keys = [
+            FILES[0],
+            &location,
+            "brokerName=a",
+            "archiveDelayMillis=0",
+            "flushCommitLogLeastPages=0",
+            "deadLetterReserveTime=100",
+        ];
+        let until_archived = |broker: &Program, messages| {
+            until("a sound archive", || {
+                let answer = call(broker, &Command::request(request::VERIFY_ARCHIVE));
+                let check = ArchiveCheck::from_json(&answer.body).unwrap();
+                check.messages == messages && check.faults.is_empty()
+            });
+        };
+        let mut broker = start_broker(store, &keys);
+        let topic = "%DLQ%G";
+        let header = SendMessageRequest {
+            producer_group: "P",
+            topic,
+            default_topic: "TBW102",
+            default_topic_queue_nums: 1,
+            ..SendMessageRequest::default()
+        };
+        for messages in 1..=3 {
+            call(
+                &broker,
+                &Command::request_with(request::SEND_MESSAGE, &header).with_body("x"),
+            );
+            until_archived(&broker, messages);
+        }
+        broker.stop();
+        let objects = folder.path().join("DefaultCluster/a").join(topic);
+        let mut names = Vec::from_iter(
+            objects
+                .read_dir()
+                .unwrap()
+                .map(|entry| entry.unwrap().file_name()),
+        );
+        names.sort();
+        let middle = names[1].to_str().unwrap();
+        let from = middle.split('-').next().unwrap().parse().unwrap();
+        change_record_from(store, from, topic, |record, body| record[body.end - 1] ^= 1);
+        if !has_object {
+            std::fs::remove_file(objects.join(middle)).unwrap();
+        }
+        assert!(repair(store).status.success());
+        until_archived(&start_broker(store, &keys), 3);
+        assert_eq!(objects.read_dir().unwrap().count(), 3);
+    }
 }

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
+use minimq_broker::internal::restore_archive;
 use minimq_common::clock::Clock;
 use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::body::{ArchiveCheck, ArchiveOrphans, ArchiveStatus, QuotaList};
@@ -31,6 +32,14 @@ const OPERATOR: &str = "operator";
 
 /// Opens each release's store at the time of its recording, so that nothing has expired.
 fn each_broker(check: impl Fn(&LocalBroker) + Sync) {
+    each_broker_after(|_, _| {}, check);
+}
+
+/// `prepare` gets the broker and its store before the start.
+fn each_broker_after(
+    prepare: impl Fn(&LocalBroker, &Path) + Sync,
+    check: impl Fn(&LocalBroker) + Sync,
+) {
     each_recording(RECORDING, async |folder| {
         // No key creates a user, so all of them come from the recorded file.
         let keys = Keys::broker(&folder.join("data/broker-a"))
@@ -44,6 +53,7 @@ fn each_broker(check: impl Fn(&LocalBroker) + Sync) {
         let (clock, _time) = Clock::manual(read_notes(folder)["time"].as_i64().unwrap());
         let mut broker = LocalBroker::new(keys);
         broker.environment.clock = clock;
+        prepare(&broker, &folder.join("data/broker-a"));
         broker.open().await;
         broker.settle().await;
         check(&broker);
@@ -194,6 +204,48 @@ fn archived_messages_are_read_at_their_offsets() {
         for topic in status.topics {
             assert_eq!((topic.hours, topic.waiting_messages), (365 * 24, 0));
             assert_offsets(operator, &topic.topic, LEFT);
+        }
+    });
+}
+
+#[test]
+fn the_segments_alone_restore_a_lost_store() {
+    let restore = |broker: &LocalBroker, store: &Path| {
+        // Only the users stay.
+        let entries = store
+            .read_dir()
+            .unwrap()
+            .chain(store.join("config").read_dir().unwrap());
+        for path in entries.map(|entry| entry.unwrap().path()) {
+            let name = path.file_name().unwrap().to_string_lossy();
+            if name != "config" && !name.contains("users") {
+                std::fs::remove_file(&path)
+                    .or_else(|_| std::fs::remove_dir_all(&path))
+                    .unwrap();
+            }
+        }
+        let mut report = String::new();
+        tokio::task::block_in_place(|| {
+            restore_archive(broker.keys.config(), &broker.environment, &mut |line| {
+                report += &line
+            })
+        })
+        .unwrap();
+        assert!(
+            report.contains("may be back") && report.contains("its time is unknown"),
+            "{report}"
+        );
+    };
+    each_broker_after(restore, |broker| {
+        let operator = &mut User::connect(broker, OPERATOR);
+        for phase in PHASES {
+            let topic = format!("Archived-{phase}");
+            let header: PullMessageResponse = operator.pull("readers", &topic, 0).header().unwrap();
+            assert_offsets(
+                operator,
+                &topic,
+                header.min_offset.min(LEFT.start)..LEFT.end,
+            );
         }
     });
 }

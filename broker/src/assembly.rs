@@ -320,6 +320,8 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         place: archive_place,
         stopping: stopping.clone(),
         turn: Default::default(),
+        reads: archive_reads.clone(),
+        notes: Default::default(),
         findings: Mutex::default(),
     });
     let replication = Arc::new(Replication {

@@ -15,6 +15,8 @@ use minimq_common::{logging, names, program, ready};
 use minimq_store::RecoveryProgress;
 use tokio::time::Instant;
 
+use crate::archive_restore::restore_archive;
+use crate::base::Environment;
 use crate::config::{BrokerConfig, help};
 use crate::opening::repair_journal;
 use crate::services::Broker;
@@ -42,6 +44,10 @@ struct Arguments {
     /// Repair a damaged journal as far as possible, list what is lost, and exit
     #[arg(long, conflicts_with_all = ["test", "print", "print_important"])]
     repair_journal: bool,
+
+    /// Give an empty or restored store all messages in the archive, take the archive from its former owner, and exit
+    #[arg(long, conflicts_with_all = ["test", "print", "print_important", "repair_journal"])]
+    restore_archive: bool,
 
     /// Also serve the gRPC SDKs of RocketMQ 5.x, on grpcServerPort
     #[arg(long)]
@@ -179,6 +185,9 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
     if arguments.repair_journal {
         return repair(config.to_arc());
     }
+    if arguments.restore_archive {
+        return restore(config);
+    }
     // All connections share one runtime: a runtime for each core is no faster, with one connection or with many.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -228,6 +237,20 @@ fn repair(keys: Arc<BrokerConfig>) -> Result<(), String> {
         let lines = repaired.map_err(|error| error.to_string())?;
         println!("{}", lines.map_err(|error| error.to_string())?.join("\n"));
         Ok(())
+    })
+}
+
+fn restore(config: Config<BrokerConfig>) -> Result<(), String> {
+    program::block_on("broker", 1, async {
+        let restoring = move || {
+            restore_archive(config, &Environment::default(), &mut |line| {
+                println!("{line}")
+            })
+        };
+        let restored = tokio::task::spawn_blocking(restoring).await;
+        restored
+            .map_err(|error| error.to_string())?
+            .map_err(|error| error.to_string())
     })
 }
 

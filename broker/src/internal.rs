@@ -1,4 +1,5 @@
 //! What `mqadmin` and `minimq` need of the broker. No promise covers it.
 
+pub use crate::archive_restore::restore_archive;
 pub use crate::config::{own_account, users_folder};
 pub use crate::log::journal::JournalCheck;

@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod archive_reads;
+mod archive_restore;
 mod archiver;
 mod arrivals;
 mod assembly;

@@ -51,6 +51,7 @@ const ORDER: &[&str] = &[
     "listeners",
     "start_check",
     "start",
+    "archive_restore",
     "command_line",
     "compat",
     "internal",

@@ -173,6 +173,7 @@ codes! {
         VERIFY_ARCHIVE = 31072, "B, our own: reads and checks some segments of its archive.";
         ADOPT_ARCHIVE = 31073, "B, our own: becomes the owner of its archive.";
         FIND_ARCHIVE_ORPHANS = 31074, "B, our own: lists or removes objects of its archive that it does not use.";
+        RECOVER_EXPIRED_MESSAGES = 31075, "B, our own: brings back expired messages that its archive still has.";
         UPDATE_ACCOUNT_QUOTA = 31085, "B, our own: changes the quotas of an account.";
         GET_QUOTAS = 31086, "B, our own: all quotas, and how they are used.";
         POP_MESSAGE = 200050, "B: receives messages, which are then invisible for the group, as in 5.x.";

@@ -123,6 +123,7 @@ typed! {
         31071 => GetArchiveStatusRequest,
         31072 => VerifyArchiveRequest,
         31074 => ArchiveOrphansRequest,
+        31075 => RecoverExpiredRequest,
         3001 => UserRequest,
         3002 => UserRequest,
         3003 => UserRequest,

@@ -30,6 +30,8 @@ mod on_call;
 mod one_queue;
 mod overview;
 mod receiving;
+#[cfg(feature = "s3")]
+mod recovery;
 mod replicas;
 pub(crate) mod retention;
 mod servers;

@@ -245,6 +245,7 @@ fn a_damaged_segment_is_named_and_can_be_given_up() {
     std::fs::remove_file(first).unwrap();
     is_named();
     assert_eq!(lab.json("archiveAdopt -b broker-a")["dropped"], 1);
+    assert_eq!(status(&lab)["topics"][0]["lostMessages"], 1);
     assert_eq!(lab.json("archiveVerify")[0]["sound"], true);
     assert_eq!(bodies(&lab, "T"), [(1, "sound".to_owned())]);
     lab.fails("archiveVerify -b broker-a -t Unknown", 5);
@@ -258,7 +259,7 @@ fn a_restored_broker_deletes_orphans_only_after_an_adoption() {
     let lab = with_archive(&old);
     lab.ok(&format!("backup {} -b broker-a", path("backup")));
     drop(lab);
-    let orphan = segments(&old)[0].with_file_name("stray");
+    let orphan = old.join("archive/DefaultCluster/broker-a/owner.id.f.tmp");
     std::fs::write(&orphan, "four").unwrap();
     assert_eq!(
         bare(&format!(
@@ -287,7 +288,7 @@ fn a_restored_broker_deletes_orphans_only_after_an_adoption() {
     assert_eq!(status(&lab)["readOnly"], false);
     assert_eq!(
         lab.json("archiveOrphans -b broker-a")["objects"][0]["name"],
-        "T/stray"
+        "owner.id.f.tmp"
     );
     lab.ok("archiveClean -b broker-a --dry-run");
     assert!(orphan.exists());
@@ -300,6 +301,7 @@ fn a_restored_broker_deletes_orphans_only_after_an_adoption() {
 fn the_diagnosis_names_a_damaged_segment_until_it_is_put_back() {
     let data = tempfile::tempdir().unwrap();
     let lab = with_archive(data.path());
+    leave_the_disk(&lab);
     let path = &segments(data.path())[0];
     let sound = std::fs::read(path).unwrap();
     for (bytes, is_damaged) in [(&sound[1..], true), (&sound[..], false)] {

@@ -834,7 +834,9 @@ fn retention(book: &mut Book, data: &Path) {
     let lab = super::retention::with_archive(data);
     book.know(&lab);
     let segment = &super::retention::segments(data)[0];
-    let leave_orphan = || std::fs::write(segment.with_file_name("stray"), "four").unwrap();
+    std::fs::write(segment.with_file_name("stray"), "foreign").unwrap();
+    let leave_orphan =
+        || std::fs::write(segment.with_file_name("../owner.id.f.tmp"), "four").unwrap();
     leave_orphan();
     book.take(
         Kept::Loose,
@@ -843,6 +845,7 @@ fn retention(book: &mut Book, data: &Path) {
             "archiveVerify",
             "archiveAdopt -b broker-a",
             "archiveOrphans -b broker-a",
+            "archiveRecover -t T --keep 60d",
         ],
     );
     book.text(Kept::Steady, "archiveClean -b broker-a");

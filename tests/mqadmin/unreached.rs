@@ -29,6 +29,7 @@ const FOR_MASTERS: &[&str] = &[
     "purgeTopic -t T --before beginning",
     "archiveStatus",
     "archiveVerify -t T",
+    "archiveRecover -t T",
     "consumerProgress",
     "statsAll",
     "status",

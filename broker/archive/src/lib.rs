@@ -18,5 +18,5 @@ mod segment;
 #[cfg(feature = "s3")]
 pub use place::s3_client;
 pub use place::{Condition, Object, Place, Simulated, Upload, folder};
-pub use read::{Figures, KeyQuery, Reader, Topic, is_loss};
+pub use read::{Figures, Gap, KeyQuery, Reader, Topic, is_loss};
 pub use segment::{Block, Description, Entry, Segment, SegmentWriter, describe, verify};

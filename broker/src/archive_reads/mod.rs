@@ -3,20 +3,23 @@
 //! | module | what |
 //! |---|---|
 //! | `waits` | how threads wait for the archive, and for how long |
+//! | `holes` | offsets that no segment has, at which readers stop |
 //! | `search` | messages by log offset and by key |
 //! | `times` | store times for statistics, which must not depend on the archive |
 
+mod holes;
 mod search;
 mod times;
 mod waits;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use minimq_archive::{Block, Entry, Figures, Place, Reader, Topic};
+use minimq_archive::{Block, Entry, Figures, Place, Reader, Segment, Topic};
 use minimq_store::internal::{Archive, ArchivedRecord};
 use minimq_store::{Blocking, GetRequest, ReadError, StoreError};
 use tokio::time::Instant;
@@ -25,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 use crate::base::Mutex;
 use crate::state::{Archived, Floors, Tables};
 
+pub(crate) use holes::Hole;
 use waits::Waits;
 pub(crate) use waits::unanswered;
 
@@ -41,6 +45,8 @@ pub(crate) struct ArchiveReads {
     stopping: CancellationToken,
     waits: Waits,
     statistics: Mutex<times::Allowance>,
+    /// The last hole that was met in each topic.
+    holes: Mutex<BTreeMap<String, Hole>>,
 }
 
 impl ArchiveReads {
@@ -57,6 +63,7 @@ impl ArchiveReads {
             stopping,
             waits: Waits::default(),
             statistics: Mutex::default(),
+            holes: Mutex::default(),
         }
     }
 
@@ -115,6 +122,15 @@ impl ArchiveReads {
         })
     }
 
+    /// The segments above a topic's floor. An expired one that is damaged must not stop readers.
+    pub(crate) fn live<'a>(&self, name: &'a str, segments: &'a [Segment]) -> Topic<'a> {
+        let floor = self.floors.below(name);
+        Topic {
+            name,
+            segments: &segments[segments.partition_point(|segment| segment.to <= floor)..],
+        }
+    }
+
     async fn stream_from(
         &self,
         name: &str,
@@ -122,8 +138,10 @@ impl ArchiveReads {
         offset: i64,
     ) -> io::Result<Option<Arc<Block>>> {
         let segments = &self.archived.segments(name);
-        self.reader()?
-            .stream_from(Topic { name, segments }, queue_id, offset)
+        let read = self
+            .reader()?
+            .stream_from(self.live(name, segments), queue_id, offset);
+        self.unless_in_hole(name, Hole { queue_id, offset }, read)
             .await
     }
 
@@ -134,8 +152,10 @@ impl ArchiveReads {
         offset: i64,
     ) -> io::Result<Option<Arc<Block>>> {
         let segments = &self.archived.segments(name);
-        self.reader()?
-            .block_from(Topic { name, segments }, queue_id, offset)
+        let read = self
+            .reader()?
+            .block_from(self.live(name, segments), queue_id, offset);
+        self.unless_in_hole(name, Hole { queue_id, offset }, read)
             .await
     }
 
@@ -165,6 +185,11 @@ impl Archive for ArchiveReads {
             Some(offsets) => offsets.start.max(self.floors.first(topic, queue_id))..offsets.end,
             None => 0..0,
         }
+    }
+
+    fn replaces(&self, topic: &str, at: i64) -> bool {
+        let restored = self.archived.look(topic, |entry| entry.restored.clone());
+        restored.flatten().is_some_and(|log| log.contains(&at))
     }
 
     fn scan(
@@ -214,17 +239,17 @@ impl Archive for ArchiveReads {
         time_ms: i64,
     ) -> Result<Option<i64>, StoreError> {
         let segments = &self.archived.segments(name);
+        let topic = self.live(name, segments);
         // Consumers ask whether a queue began after some time, and start at its end if they get no answer.
-        if segments
+        if topic
+            .segments
             .first()
             .is_some_and(|first| time_ms <= first.first_ms)
         {
             return Ok(Some(self.offsets(name, queue_id).start));
         }
         self.wait(PATIENCE, async {
-            self.reader()?
-                .first_since(Topic { name, segments }, queue_id, time_ms)
-                .await
+            self.reader()?.first_since(topic, queue_id, time_ms).await
         })
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use minimq_archive::{KeyQuery, Topic};
 use minimq_protocol::MessageView;
+use minimq_store::internal::Archive;
 use minimq_store::{ReadError, Store, StoreError};
 
 use crate::log::records::message_at;
@@ -29,6 +30,14 @@ impl ArchiveReads {
         likely_topic: Option<&str>,
     ) -> Result<Option<MessageView>, ReadError> {
         if let Some(message) = message_at(store, at)? {
+            // A broker that ran before its archive was restored has used some log offsets again.
+            let rival =
+                likely_topic.filter(|topic| *topic != message.topic() && self.replaces(topic, at));
+            if let Some(topic) = rival
+                && let Some(record) = self.wait(PATIENCE, self.record_at(topic, at))?
+            {
+                return Ok(MessageView::parse(record).ok());
+            }
             return Ok(Some(message));
         }
         let record = self.wait(PATIENCE, self.record_of_any_topic(at, likely_topic))?;

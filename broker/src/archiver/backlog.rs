@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use minimq_protocol::message::RecordRef;
-use minimq_store::internal::QueueCursor;
+use minimq_store::consume_queue::ConsumeQueue;
+use minimq_store::internal::{Archive, QueueCursor};
 use minimq_store::{PhysicalOffset, StoreError};
 
 use super::Archiver;
@@ -56,7 +58,7 @@ impl Archiver {
             let (start, mut cursor) = match backlog.counted.get(&queue.queue_id()) {
                 Some(counted) => (counted.start, QueueCursor::new(queue.clone(), counted.end)),
                 None => {
-                    let mut cursor = QueueCursor::at_log_offset(queue.clone(), from)?;
+                    let mut cursor = self.cursor_at(queue.clone(), from)?;
                     if let Some(entry) = cursor
                         .peek()?
                         .filter(|entry| entry.physical_offset < backlog.first_at)
@@ -84,6 +86,21 @@ impl Archiver {
                 .and_then(|record| Some(RecordRef::parse_slice(&record).ok()?.store_timestamp()));
         }
         Ok((backlog.first_at < dispatched).then_some(backlog))
+    }
+
+    /// A cursor at a log offset. It passes the filler that a slave enters for restored messages, which are not lost.
+    pub(super) fn cursor_at(
+        &self,
+        queue: Arc<ConsumeQueue>,
+        at: i64,
+    ) -> Result<QueueCursor, StoreError> {
+        let archived = self.reads.offsets(queue.topic(), queue.queue_id());
+        let mut cursor = QueueCursor::at_log_offset(queue.clone(), at)?;
+        if cursor.offset() >= archived.end {
+            return Ok(cursor);
+        }
+        cursor.peek()?;
+        Ok(QueueCursor::new(queue, cursor.offset().min(archived.end)))
     }
 
     /// Stands for a backlog that cannot be read. It holds all of the log that it may need, and is due at once.

@@ -45,17 +45,23 @@ struct Share {
 }
 
 impl Archiver {
-    /// `None` if no message is ready. Waits for the disk.
-    pub(super) fn build(&self, topic: &str) -> Result<Option<Built>, Refusal> {
+    /// A segment with the first `max_bytes` of a topic's messages in a part of the log. `None` if none is ready. Waits for the disk.
+    pub(super) fn build(
+        &self,
+        topic: &str,
+        within: Range<i64>,
+        max_bytes: usize,
+    ) -> Result<Option<Built>, Refusal> {
         let below = self
             .safe_end()
+            .min(within.end)
             .min(self.store.dispatcher().position().get());
         let listed = self
             .archived
             .look(topic, |entry| (entry.end(), entry.queues.clone()));
         let (follows, listed_queues) = listed.unwrap_or_default();
-        let mut shares = self.empty_shares(topic)?;
-        let Some(log) = self.fill(topic, &mut shares, below)? else {
+        let mut shares = self.empty_shares(topic, within.start)?;
+        let Some(log) = self.fill(topic, &mut shares, below, max_bytes)? else {
             return Ok(None);
         };
         let mut ends: BTreeMap<i32, i64> = listed_queues
@@ -103,15 +109,14 @@ impl Archiver {
     }
 
     /// One for each queue with waiting messages, by queue id.
-    fn empty_shares(&self, topic: &str) -> Result<Vec<Share>, StoreError> {
-        let from = self.waits_from(topic);
+    fn empty_shares(&self, topic: &str, from: i64) -> Result<Vec<Share>, StoreError> {
         let mut queues = self.store.queues().of_topic(topic);
         queues.retain(|queue| queue.physical_end() > from);
         queues.sort_by_key(|queue| queue.queue_id());
         let mut shares = Vec::new();
         for queue in queues {
             let queue_id = queue.queue_id();
-            let cursor = QueueCursor::at_log_offset(queue, from)?;
+            let cursor = self.cursor_at(queue, from)?;
             let offsets = cursor.offset()..cursor.offset();
             shares.push(Share {
                 queue_id,
@@ -130,6 +135,7 @@ impl Archiver {
         topic: &str,
         shares: &mut [Share],
         below: i64,
+        mut room: usize,
     ) -> Result<Option<Range<i64>>, StoreError> {
         let head = |share: &mut Share, index: usize| {
             let entry = share
@@ -144,7 +150,6 @@ impl Archiver {
         for (index, share) in shares.iter_mut().enumerate() {
             heads.extend(head(share, index)?);
         }
-        let mut room = self.config.get().archive.segment_bytes.0 as usize;
         let mut log = None;
         while room > 0 && !heads.is_empty() {
             let mut places = Vec::new();

@@ -1,6 +1,7 @@
 //! Segments leave the archive in three steps: the topic's floor passes them, they are retired from the list, and their objects are
-//! deleted.
+//! deleted. Unless they were purged, a grace period lies between the first two.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,122 +9,128 @@ use minimq_archive::Segment;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
-use crate::state::ArchiveEdit;
+use crate::state::{ArchiveEdit, ArchivedTopic, Floor};
 
-use super::{Archiver, SHORT_CALL, write_edits};
+use super::deletion::Deletions;
+use super::note::OpenNote;
+use super::rounds::{Job, PAUSE};
+use super::{Archiver, write_edits};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// An object outlasts its place in the list by this time, or by `archiveDelayMillis`. Running reads end in it, and the slaves of an
-/// `ASYNC_MASTER` learn of the change.
-const GRACE: Duration = Duration::from_secs(60);
-/// So that uploads get their turn while a large topic is deleted.
-const DELETIONS_A_ROUND: usize = 64;
-
-/// What expiry remembers from round to round.
-#[derive(Default)]
-pub(super) struct Expiry {
-    last_success: Option<Instant>,
-    batch: Option<Batch>,
-}
-
-/// Segments that were retired at some time.
-struct Batch {
-    segments: Vec<(String, Segment)>,
-    found: Instant,
-    log_end: i64,
-}
+/// The grace period is counted in so many steps. Each rewrites the topic's note, and a restart loses at most one.
+const GRACE_STEPS: u32 = 24;
 
 impl Archiver {
-    pub(super) async fn expire(self: &Arc<Self>, expiry: &mut Expiry) -> Result<(), Refusal> {
-        if expiry
-            .last_success
-            .is_some_and(|at| at.elapsed() < INTERVAL)
+    /// Ends when the broker stops.
+    pub(super) async fn keep_expiring(self: &Arc<Self>) {
+        let mut deletions = Deletions::default();
+        let mut pause = PAUSE;
+        while self
+            .stopping
+            .run_until_cancelled(tokio::time::sleep(pause))
+            .await
+            .is_some()
         {
-            return Ok(());
-        }
-        let _turn = self.turn.lock().await;
-        for topic in self.archived.topics() {
-            self.raise_floor(&topic).await?;
-            if !self.below_floor(&topic).is_empty() {
-                self.blocking(move |archiver| {
-                    let mut writer = archiver.log.writer()?;
-                    write_edits(
-                        &mut writer,
-                        &topic,
-                        [ArchiveEdit::Retired(archiver.below_floor(&topic))],
-                    )
-                })
-                .await?;
+            pause = PAUSE;
+            if !self.is_leading() || !self.has_seen_own_marker() {
+                // Another master may change the notes.
+                self.notes.lock().await.0.clear();
+                deletions = Deletions::default();
+                self.retain_faults(Job::Expiry, |_| false);
+                self.retain_faults(Job::Deletion, |_| false);
+            } else if self.findings.lock().failure.is_none() {
+                // In this order, so that a note calls a segment gone before the list forgets it.
+                self.find_retired(&mut deletions);
+                self.expire().await;
+                self.delete_objects(&mut deletions).await;
+                pause = INTERVAL;
             }
         }
-        self.delete_objects(expiry.batch.get_or_insert_with(|| self.retired()))
+    }
+
+    async fn expire(self: &Arc<Self>) {
+        let mut topics = BTreeSet::from_iter(self.archived.topics());
+        topics.extend(self.notes.lock().await.0.keys().cloned());
+        self.retain_faults(Job::Expiry, |topic| topics.contains(topic));
+        for topic in topics {
+            let outcome = self.expire_topic(&topic).await;
+            self.show_outcome(Job::Expiry, &topic, outcome);
+        }
+    }
+
+    async fn expire_topic(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
+        let mut notes = self.notes.lock().await;
+        let is_in_use = self.is_in_use(topic);
+        let raised = self.raise_floor(topic).await;
+        let purged = self
+            .archived
+            .look(topic, |entry| Some(entry.purged.as_ref()?.below));
+        self.retire_below(topic, purged.flatten().unwrap_or(0))
             .await?;
-        expiry.batch.take_if(|batch| batch.segments.is_empty());
-        expiry.last_success = Some(Instant::now());
-        Ok(())
-    }
-
-    fn below_floor(&self, topic: &str) -> Vec<Segment> {
-        let floor = self.log.tables().floors.below(topic);
-        self.archived
-            .segments(topic)
-            .iter()
-            .take_while(|segment| segment.to <= floor)
-            .copied()
-            .collect()
-    }
-
-    fn retired(&self) -> Batch {
-        let mut segments = Vec::new();
-        for topic in self.archived.topics() {
-            self.archived.look(&topic, |entry| {
-                segments.extend(
-                    entry
-                        .retired
-                        .values()
-                        .map(|segment| (topic.clone(), *segment)),
-                )
-            });
+        let open = self.open_note(&mut notes, topic).await?;
+        self.retire_below(topic, self.count_grace(topic, open))
+            .await?;
+        self.save_note(topic, open).await?;
+        if !is_in_use && self.archived.look(topic, |_| ()).is_none() {
+            notes.0.remove(topic);
         }
-        Batch {
-            segments,
-            found: Instant::now(),
-            log_end: self.log.end(),
-        }
+        raised
     }
 
-    /// Deletes some objects of the batch, once nothing can bring their segments back.
-    async fn delete_objects(self: &Arc<Self>, batch: &mut Batch) -> Result<(), Refusal> {
-        let grace = GRACE.min(Duration::from_millis(
-            self.config.get().archive.delay_ms as u64,
-        ));
-        if batch.segments.is_empty()
-            || batch.found.elapsed() < grace
-            || batch.log_end > self.safe_end()
-        {
+    /// Returns the log offset up to which the grace period is over. It counts only the monotonic time for which a master has run.
+    fn count_grace(&self, topic: &str, open: &mut OpenNote) -> i64 {
+        let grace = Duration::from_millis(self.config.get().archive.grace_ms as u64);
+        let segments = self.archived.segments(topic);
+        let expired = ending_by(&segments, self.log.tables().floors.below(topic));
+        let times = &mut open.note.expired;
+        times.retain(|end, _| {
+            expired
+                .binary_search_by_key(end, |segment| segment.to)
+                .is_ok()
+        });
+        let elapsed = open.counted_at.elapsed();
+        if times.is_empty() || elapsed >= grace / GRACE_STEPS {
+            open.counted_at = Instant::now();
+            times.values_mut().for_each(|time| *time += elapsed);
+            if let Some(last) = expired.last() {
+                times.entry(last.to).or_default();
+            }
+        }
+        let over = times.iter().rfind(|(_, time)| **time >= grace);
+        over.map_or(0, |(end, _)| *end)
+    }
+
+    async fn retire_below(self: &Arc<Self>, topic: &str, below: i64) -> Result<(), Refusal> {
+        if ending_by(&self.archived.segments(topic), below).is_empty() {
             return Ok(());
         }
-        self.check_owner().await?;
-        for _ in 0..DELETIONS_A_ROUND {
-            let Some((topic, segment)) = batch.segments.last().cloned() else {
-                break;
-            };
-            // Another master may have replaced the tables since the batch was made.
-            if self
-                .archived
-                .look(&topic, |entry| entry.retired.contains_key(&segment.mark))
-                == Some(true)
-            {
-                self.call(SHORT_CALL, self.place()?.delete(&segment.name(&topic)))
-                    .await?;
-                let deleted = ArchiveEdit::Deleted(vec![segment.mark]);
-                self.blocking(move |archiver| {
-                    write_edits(&mut archiver.log.writer()?, &topic, [deleted])
-                })
-                .await?;
-            }
-            batch.segments.pop();
+        self.edit(topic, move |entry| {
+            vec![ArchiveEdit::Retired(
+                ending_by(&entry.segments, below).to_vec(),
+            )]
+        })
+        .await
+    }
+
+    pub(super) fn without_purge_floor(&self) -> Vec<String> {
+        let lacks_it = |entry: &ArchivedTopic| entry.is_in_use() && entry.purged.is_none();
+        let mut topics = self.archived.topics();
+        topics.retain(|topic| self.archived.look(topic, lacks_it) == Some(true));
+        topics
+    }
+
+    /// Makes the present floors of newly archived topics final. Whatever raises them from now on is expiry, unless a purge says otherwise.
+    pub(super) fn tell_purges_from_expiry(&self) -> Result<(), Refusal> {
+        let mut writer = self.log.writer()?;
+        for topic in self.without_purge_floor() {
+            let mut floor = self.log.tables().floors.get(&topic).unwrap_or_default();
+            floor.below = floor.below.max(Floor::LOWEST);
+            write_edits(&mut writer, &topic, [ArchiveEdit::Purged(floor)])?;
         }
         Ok(())
     }
+}
+
+fn ending_by(segments: &[Segment], end: i64) -> &[Segment] {
+    &segments[..segments.partition_point(|segment| segment.to <= end)]
 }

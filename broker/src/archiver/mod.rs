@@ -7,19 +7,30 @@
 //! | `marker` | whether the archive is this broker set's | every member |
 //! | `rounds` | the task that talks to the archive | every member |
 //! | `build`, `upload` | makes a segment, stores it, and lists it | the master |
-//! | `expiry` | retires segments, and deletes their objects | the master |
-//! | `status`, `verify`, `adopt` | what operators ask for | |
+//! | `age`, `expiry`, `deletion` | hides old segments, retires them after a grace period, and deletes their objects | the master |
+//! | `note` | what the archive itself knows of a topic | the master |
+//! | `audit`, `relist`, `refill` | closes holes, with unlisted objects or from the log | the master |
+//! | `status`, `verify`, `orphans`, `adopt`, `losses`, `recover`, `restore` | what operators ask for | |
 //!
 //! Each step may be the last before a crash or a failover, so their order is fixed. An object is complete before the journal lists it.
 //! The log is released, and an object is deleted, only when the record that allows it is on disk and confirmed.
 
 mod adopt;
 mod age;
+mod audit;
 mod backlog;
 mod build;
+mod deletion;
 mod expiry;
 mod hold;
+mod losses;
 mod marker;
+mod note;
+mod orphans;
+mod recover;
+mod refill;
+mod relist;
+mod restore;
 mod rounds;
 mod status;
 mod upload;
@@ -38,6 +49,7 @@ use minimq_store::Store;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::archive_reads::ArchiveReads;
 use crate::base::{Environment, Mutex, Refusal, StartError, in_thread};
 use crate::config::BrokerConfig;
 use crate::log::Log;
@@ -47,6 +59,8 @@ use crate::state::{ArchiveEdit, Archived, ArchivedTopic, Owner, asked_hours};
 use backlog::Backlog;
 
 pub(crate) use hold::Hold;
+pub(crate) use orphans::Unlisted;
+pub(crate) use restore::{Inventory, refuse_unfinished_restore};
 pub(crate) use status::TopicStatus;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -54,6 +68,11 @@ const HOUR_MS: i64 = 3_600_000;
 const SHORT_CALL: Duration = Duration::from_secs(10);
 /// Time limit for a listing, or for reading a whole segment.
 const LONG_CALL: Duration = Duration::from_secs(300);
+
+/// How many objects are asked for their description at a time.
+const AT_ONCE: usize = 16;
+/// The cache of a reader that checks objects past the consumers' cache.
+const CHECK_CACHE_BYTES: usize = 4 << 20;
 
 /// The writing side of a broker's archive.
 pub(crate) struct Archiver {
@@ -66,6 +85,9 @@ pub(crate) struct Archiver {
     pub(crate) stopping: CancellationToken,
     /// Held while objects and list are changed, so that nobody takes a running upload for an orphan.
     pub(crate) turn: tokio::sync::Mutex<()>,
+    pub(crate) reads: Arc<ArchiveReads>,
+    /// Expiry holds it while it works on a topic. It is taken after `turn`.
+    pub(crate) notes: tokio::sync::Mutex<note::Notes>,
     pub(crate) findings: Mutex<Findings>,
 }
 
@@ -82,6 +104,8 @@ pub(crate) struct Findings {
     /// Why the last round has failed.
     failure: Option<String>,
     failures: u64,
+    /// Why work on single topics fails. That delays no other topic.
+    faults: BTreeMap<(rounds::Job, String), String>,
     /// The segments that failed their last verification, each with its topic, by the name of the object.
     damaged: BTreeMap<String, (String, Segment)>,
     uploaded_segments: u64,
@@ -168,6 +192,26 @@ impl Archiver {
         in_thread(move || work(&archiver))
             .await
             .map_err(|error| Refusal::error(error.to_string()))?
+    }
+
+    /// A copy of a topic's entry in the list.
+    fn entry(&self, topic: &str) -> ArchivedTopic {
+        self.archived.look(topic, Clone::clone).unwrap_or_default()
+    }
+
+    /// Writes the edits that `edits` makes of a topic's present entry.
+    async fn edit(
+        self: &Arc<Self>,
+        topic: &str,
+        edits: impl FnOnce(&ArchivedTopic) -> Vec<ArchiveEdit> + Send + 'static,
+    ) -> Result<(), Refusal> {
+        let topic = topic.to_owned();
+        self.blocking(move |archiver| {
+            let mut writer = archiver.log.writer()?;
+            let edits = edits(&archiver.entry(&topic));
+            write_edits(&mut writer, &topic, edits)
+        })
+        .await
     }
 
     /// Neither a power cut nor a failover removes the log below this offset.

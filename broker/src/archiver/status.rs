@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::config::WhenDiskFull;
+use crate::state::ArchivedTopic;
 
 use super::Archiver;
 use super::backlog::Backlog;
+use super::rounds::Job;
 
 /// The cleaner may wait this long for one upload before that counts as trouble.
 const LONGEST_HOLD: Duration = Duration::from_secs(60);
@@ -33,6 +35,8 @@ pub(crate) struct TopicStatus {
     pub(crate) topic: String,
     pub(crate) hours: i64,
     pub(crate) segments: usize,
+    /// Further segments, in their grace period.
+    pub(crate) expired_segments: usize,
     /// Archived queue offsets above the floor.
     pub(crate) messages: u64,
     pub(crate) bytes: u64,
@@ -42,7 +46,7 @@ pub(crate) struct TopicStatus {
     /// Messages that the archive lacks, and the store time of the first.
     pub(crate) waiting_messages: i64,
     pub(crate) waiting_since_ms: Option<i64>,
-    /// Messages that were damaged, or were dropped from a full disk.
+    /// Messages that were damaged, dropped from a full disk, or given up.
     pub(crate) lost_messages: i64,
 }
 
@@ -80,12 +84,13 @@ impl Archiver {
         }
     }
 
-    fn is_in_use(&self, topic: &str) -> bool {
-        self.listed_hours(topic).is_some() || !self.archived.segments(topic).is_empty()
+    pub(super) fn is_in_use(&self, topic: &str) -> bool {
+        self.archived.look(topic, ArchivedTopic::is_in_use) == Some(true)
     }
 
-    fn topic_status(&self, topic: &str, backlog: Option<&Backlog>) -> TopicStatus {
-        let segments = self.archived.segments(topic);
+    pub(super) fn topic_status(&self, topic: &str, backlog: Option<&Backlog>) -> TopicStatus {
+        let listed = self.archived.segments(topic);
+        let segments = self.reads.live(topic, &listed).segments;
         let (queues, lost_messages) = self
             .archived
             .look(topic, |entry| (entry.queues.clone(), entry.lost))
@@ -98,6 +103,7 @@ impl Archiver {
             topic: topic.to_owned(),
             hours: self.hours(topic),
             segments: segments.len(),
+            expired_segments: listed.len() - segments.len(),
             messages: counts.map(|count| count.max(0) as u64).sum(),
             bytes: segments.iter().map(|segment| segment.length).sum(),
             first_ms: segments.first().map(|segment| segment.first_ms),
@@ -110,7 +116,10 @@ impl Archiver {
 
     /// Why the archive does not do its job, and what follows from that.
     pub(crate) fn trouble(&self) -> Option<String> {
-        let cause = self.lack_of_place().or_else(|| self.failure())?;
+        let Some(cause) = self.lack_of_place().or_else(|| self.failure()) else {
+            let fault = self.findings.lock().faults.values().next().cloned();
+            return fault.map(|why| format!("the archive fails in part, and uploads go on: {why}"));
+        };
         let when_full = match self.config.get().archive.when_disk_full {
             WhenDiskFull::Hold => "sends are refused (archiveWhenDiskFull=HOLD)",
             WhenDiskFull::Drop => "they are lost (archiveWhenDiskFull=DROP)",
@@ -138,7 +147,11 @@ impl Archiver {
 
     fn failure(&self) -> Option<String> {
         let findings = self.findings.lock();
-        if let Some(failure) = &findings.failure {
+        let of_upload = findings
+            .faults
+            .iter()
+            .find_map(|((job, _), why)| (*job == Job::Upload).then_some(why));
+        if let Some(failure) = findings.failure.as_ref().or(of_upload) {
             return Some(format!("the archive fails: {failure}"));
         }
         let (at, _) = findings

@@ -1,5 +1,6 @@
 //! Decides when a topic gets its next segment, stores the object, and lists it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use crate::state::{ArchiveEdit, ArchivedTopic};
 
 use super::backlog::Backlog;
 use super::build::Built;
+use super::rounds::{Backoff, Job};
 use super::{Archiver, HOUR_MS, SHORT_CALL, write_edits};
 
 /// So many bytes of an object must get through within [`PART_CALL`].
@@ -27,6 +29,8 @@ const LEAST_HALF_MS: i64 = 1_000;
 #[derive(Default)]
 pub(super) struct Uploads {
     rest_until: Option<Instant>,
+    /// The topics whose last upload has failed.
+    failing: BTreeMap<String, Backoff>,
     /// The last upload, if it was not listed. Its object may exist even if the archive has reported a failure.
     unlisted: Option<(String, Segment)>,
 }
@@ -40,7 +44,11 @@ impl Archiver {
             .filter(|(_, backlog)| self.is_due(backlog, uploads))
             .collect();
         due.sort_by_key(|(_, backlog)| backlog.first_at);
-        let mut outcome = Ok(());
+        uploads
+            .failing
+            .retain(|topic, _| backlogs.contains_key(topic));
+        self.retain_faults(Job::Upload, |topic| backlogs.contains_key(topic));
+        due.retain(|(topic, _)| uploads.failing.get(*topic).is_none_or(Backoff::is_over));
         for (topic, backlog) in due {
             // The survey may be older than the topic's last segment.
             if backlog.from != self.waits_from(topic) || !self.is_due(backlog, uploads) {
@@ -49,21 +57,20 @@ impl Archiver {
             let _turn = self.turn.lock().await;
             self.check_owner().await?;
             self.delete_unlisted(uploads).await;
-            match self.upload(topic, uploads).await {
-                // A fault of one topic does not stop the others, and health does not wait for them.
-                Err(refusal) if !refusal.is_transient() => {
-                    self.show_failure(Some(refusal.clone()));
-                    outcome = Err(refusal);
-                }
-                uploaded => uploaded?,
+            let outcome = self.upload(topic, uploads).await;
+            match &outcome {
+                Ok(()) => _ = uploads.failing.remove(topic),
+                Err(refusal) if refusal.is_transient() => return outcome,
+                Err(_) => uploads.failing.entry(topic.clone()).or_default().fail(),
             }
+            self.show_outcome(Job::Upload, topic, outcome);
         }
         if uploads.unlisted.is_some() {
             let _turn = self.turn.lock().await;
             self.check_owner().await?;
             self.delete_unlisted(uploads).await;
         }
-        outcome
+        Ok(())
     }
 
     fn is_due(&self, backlog: &Backlog, uploads: &Uploads) -> bool {
@@ -90,7 +97,11 @@ impl Archiver {
         let begun = Instant::now();
         let end_before = self.log.end();
         let name = topic.to_owned();
-        let Some(mut built) = self.blocking(move |archiver| archiver.build(&name)).await? else {
+        let max_bytes = self.config.get().archive.segment_bytes.0 as usize;
+        let build = move |archiver: &Self| {
+            archiver.build(&name, archiver.waits_from(&name)..i64::MAX, max_bytes)
+        };
+        let Some(mut built) = self.blocking(build).await? else {
             return Ok(());
         };
         let rest_until =
@@ -115,7 +126,7 @@ impl Archiver {
         Ok(())
     }
 
-    async fn store_object(&self, name: &str, parts: Vec<Bytes>) -> Result<(), Refusal> {
+    pub(super) async fn store_object(&self, name: &str, parts: Vec<Bytes>) -> Result<(), Refusal> {
         let mut upload = self.place()?.upload(name);
         for mut part in parts {
             while !part.is_empty() {
@@ -173,13 +184,8 @@ fn edits_for(entry: &ArchivedTopic, built: &Built) -> Vec<ArchiveEdit> {
         ArchiveEdit::Added(Vec::from_iter(built.segment)),
     ];
     if built.damaged > 0 {
-        let skipped_to = if built.segment.is_some() {
-            entry.skipped_to
-        } else {
-            built.log.end
-        };
         edits.push(ArchiveEdit::Lost {
-            skipped_to,
+            skipped_to: built.log.end,
             total: entry.lost + built.damaged,
         });
     }

@@ -1,16 +1,16 @@
-//! Compares the list with the objects, in both directions.
+//! Reads the listed segments, and looks for holes between them.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_archive::Object;
+use minimq_archive::Segment;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
 use crate::state::Change;
 
-use super::marker::MARKER;
+use super::losses::{between, pass};
+use super::relist::Queues;
 use super::{Archiver, LONG_CALL, SHORT_CALL};
 
 /// One call begins no further segment after this time, or after this many.
@@ -36,90 +36,128 @@ impl Archiver {
         only: Option<&str>,
         after: Option<&str>,
     ) -> Result<Verified, Refusal> {
-        let place = self.place()?;
+        self.place()?;
         let position = after.map_or(Ok(("", 0)), parse_position)?;
         let begun = Instant::now();
         let mut verified = Verified::default();
         let mut topics = self.archived.topics();
-        topics.retain(|topic| only.is_none_or(|only| only == topic));
+        topics
+            .retain(|topic| topic.as_str() >= position.0 && only.is_none_or(|only| only == topic));
         for topic in topics {
-            for segment in self.archived.segments(&topic).iter() {
-                if (topic.as_str(), segment.from) < position {
-                    continue;
-                }
+            let listed = self.archived.segments(&topic);
+            let live = self.reads.live(&topic, &listed).segments;
+            let (done, rest) = live.split_at(
+                live.partition_point(|segment| (topic.as_str(), segment.from) < position),
+            );
+            let mut passed = self.archive_starts(&topic);
+            if let Some(last) = done.last() {
+                pass(
+                    &mut passed,
+                    &self.queues_of(&topic, last).await.unwrap_or_default(),
+                );
+            }
+            for segment in rest {
                 if verified.segments >= PAGE_SEGMENTS
                     || verified.segments > 0 && begun.elapsed() >= PAGE_TIME
                 {
                     verified.next = Some(format!("{topic}/{}", segment.from));
                     return Ok(verified);
                 }
-                match self
-                    .read(LONG_CALL, minimq_archive::verify(place, &topic, segment))
-                    .await?
-                {
-                    Ok(description) => {
-                        self.findings.lock().damaged.remove(&segment.name(&topic));
-                        verified.messages += description.messages;
-                    }
-                    // It has expired meanwhile.
-                    Err(_) if !self.archived.segments(&topic).contains(segment) => continue,
-                    Err(fault) => {
-                        let name = segment.name(&topic);
-                        self.findings
-                            .lock()
-                            .damaged
-                            .insert(name.clone(), (topic.clone(), *segment));
-                        verified.faults.push((name, fault.to_string()));
-                    }
-                }
-                verified.segments += 1;
-                verified.bytes += segment.length;
+                let queues = self.verify_segment(&topic, segment, &mut verified).await?;
+                verified
+                    .faults
+                    .extend(self.first_hole(&topic, &passed, &queues).await);
+                pass(&mut passed, &queues);
             }
+            verified.faults.extend(
+                self.first_hole(&topic, &passed, &self.local_parts(&topic, &passed))
+                    .await,
+            );
         }
         Ok(verified)
     }
 
-    /// Names a segment that has failed its last verification, and is still listed.
+    /// Returns the segment's offsets, or none if it has a fault.
+    async fn verify_segment(
+        &self,
+        topic: &str,
+        segment: &Segment,
+        verified: &mut Verified,
+    ) -> Result<Queues, Refusal> {
+        let name = segment.name(topic);
+        let mut queues = Queues::new();
+        match self
+            .read(
+                LONG_CALL,
+                minimq_archive::verify(self.place()?, topic, segment),
+            )
+            .await
+        {
+            Ok(Ok(description)) => {
+                self.findings.lock().damaged.remove(&name);
+                verified.messages += description.messages;
+                queues.extend(description.queues);
+            }
+            // It has expired meanwhile.
+            _ if !self.archived.segments(topic).contains(segment) => return Ok(queues),
+            Ok(Err(fault)) => {
+                self.findings
+                    .lock()
+                    .damaged
+                    .insert(name.clone(), (topic.to_owned(), *segment));
+                verified.faults.push((name, fault.to_string()));
+            }
+            Err(refusal) => {
+                // If the archive answers, it refuses only this object.
+                self.read_marker().await?;
+                verified.faults.push((name, refusal.remark.into_owned()));
+            }
+        }
+        verified.segments += 1;
+        verified.bytes += segment.length;
+        Ok(queues)
+    }
+
+    /// The fault for a hole between two neighbours. A segment that cannot be read has its own.
+    async fn first_hole(
+        &self,
+        topic: &str,
+        earlier: &Queues,
+        later: &Queues,
+    ) -> Option<(String, String)> {
+        for absent in between(earlier, later) {
+            if self
+                .call(SHORT_CALL, self.reads.is_hole(topic, absent.first()))
+                .await
+                == Ok(true)
+            {
+                return Some((format!("{topic}/"), absent.first().explain(topic)));
+            }
+        }
+        None
+    }
+
+    /// Names a hole, or a segment that was found missing or damaged and is still needed.
     pub(crate) fn damage(&self) -> Option<String> {
+        if let Some((topic, hole)) = self.reads.holes().pop_first() {
+            return Some(hole.explain(&topic));
+        }
         loop {
             let (topic, segment) = self.findings.lock().damaged.values().next()?.clone();
             let name = segment.name(&topic);
-            if self.archived.segments(&topic).contains(&segment) {
+            if self
+                .reads
+                .live(&topic, &self.archived.segments(&topic))
+                .segments
+                .contains(&segment)
+            {
                 return Some(format!(
                     "the segment {name} of the archive is missing or damaged: put it back from a copy and run `mqadmin archiveVerify`. \
-                     While the log has its messages, `mqadmin consume --each json` can save them"
+                     To give its messages up, delete it and run `mqadmin archiveAdopt`"
                 ));
             }
             self.findings.lock().damaged.remove(&name);
         }
-    }
-
-    /// Names and lengths of the objects that the list lacks, such as an upload before a crash. Only the owner may `remove` them.
-    pub(crate) async fn orphans(
-        self: &Arc<Self>,
-        remove: bool,
-    ) -> Result<Vec<(String, u64)>, Refusal> {
-        let place = self.place()?;
-        let _turn = self.turn.lock().await;
-        let objects = self.call(LONG_CALL, place.list("")).await?;
-        if remove && !objects.is_empty() {
-            self.check_owner().await?;
-            self.confirm_leading().await?;
-        }
-        let orphans = self.unlisted(objects);
-        if remove {
-            for orphan in &orphans {
-                self.call(SHORT_CALL, place.delete(&orphan.name)).await?;
-                tracing::info!(
-                    object = orphan.name,
-                    "orphan deleted from the archive on request"
-                );
-            }
-        }
-        Ok(orphans
-            .into_iter()
-            .map(|orphan| (orphan.name, orphan.length))
-            .collect())
     }
 
     /// A master that was replaced without knowing it has an old list. Its slaves do not confirm this record, which changes nothing.
@@ -132,17 +170,6 @@ impl Archiver {
         })
         .await?;
         self.until_safe().await
-    }
-
-    pub(super) fn unlisted(&self, mut objects: Vec<Object>) -> Vec<Object> {
-        let mut known = HashSet::from([MARKER.to_owned()]);
-        for topic in self.archived.topics() {
-            let entry = self.archived.look(&topic, Clone::clone).unwrap_or_default();
-            let segments = entry.segments.iter().chain(entry.retired.values());
-            known.extend(segments.map(|segment| segment.name(&topic)));
-        }
-        objects.retain(|object| !known.contains(&object.name));
-        objects
     }
 }
 

@@ -3,11 +3,33 @@
 use minimq_protocol::properties::name as property;
 use minimq_protocol::{MessageView, name};
 
-use super::Log;
+use crate::base::Refusal;
+use crate::state::ArchiveEdit;
+
 use super::journal::first_half;
 use super::records::is_below_floor;
+use super::{Log, PendingChange};
 
 impl Log {
+    /// Ends the grace period of the archived messages below a topic's floor, or of those before a time.
+    pub(crate) fn record_purge(
+        &self,
+        topic: &str,
+        before_ms: Option<i64>,
+    ) -> Result<PendingChange, Refusal> {
+        let durability = self.begin_change().synced();
+        let mut writer = self.writer()?;
+        let tables = self.tables();
+        let edit = tables.floors.get(topic).and_then(|floor| {
+            tables
+                .archived
+                .look(topic, |entry| entry.purge(floor, before_ms))?
+        });
+        let changes = ArchiveEdit::changes(topic, edit, writer.most_queues());
+        writer.write(changes)?;
+        Ok(durability.until(writer.end()))
+    }
+
     /// Whether a record's message has expired or was purged. The id that the sender of a delayed or transactional message gets is
     /// that of a record in an internal queue. That record goes with its topic, unless it still waits.
     pub(crate) fn is_purged(&self, message: &MessageView) -> bool {

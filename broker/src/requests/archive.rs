@@ -1,22 +1,23 @@
-//! Shows, verifies and adopts the archive, and finds its orphans: codes 31071 to 31074.
+//! Shows, verifies and adopts the archive, finds its orphans, and brings expired messages back: codes 31071 to 31075.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use minimq_archive::Object;
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
-    ArchiveAdoption, ArchiveCheck, ArchiveFault, ArchiveObject, ArchiveOrphans, ArchiveStatus,
-    TopicRetention,
+    ArchiveAdoption, ArchiveCheck, ArchiveFault, ArchiveObject, ArchiveOrphans, ArchiveRecovery,
+    ArchiveStatus, TopicRetention,
 };
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
-    ArchiveOrphansRequest, GetArchiveStatusRequest, VerifyArchiveRequest,
+    ArchiveOrphansRequest, GetArchiveStatusRequest, RecoverExpiredRequest, VerifyArchiveRequest,
 };
 use minimq_store::QueueOffset;
 use tokio::runtime::Handle;
 
-use crate::archiver::TopicStatus;
+use crate::archiver::{TopicStatus, Unlisted};
 use crate::base::Refusal;
 use crate::services::Broker;
 
@@ -81,6 +82,7 @@ fn in_archive(broker: &Broker, status: &TopicStatus) -> TopicRetention {
     let mut kept = TopicRetention::default();
     kept.is_archived = true;
     kept.segments = status.segments as i64;
+    kept.expired_segments = status.expired_segments as i64;
     kept.messages = status.messages as i64;
     kept.bytes = status.bytes as i64;
     kept.waiting_messages = status.waiting_messages;
@@ -121,13 +123,15 @@ pub(super) fn verify(broker: &Arc<Broker>, request: &Command) -> Handled {
     body.messages = verified.messages as i64;
     body.bytes = verified.bytes as i64;
     body.next = verified.next;
-    for (object, reason) in verified.faults {
-        let mut fault = ArchiveFault::default();
-        fault.object = object;
-        fault.reason = reason;
-        body.faults.push(fault);
-    }
+    body.faults = verified.faults.into_iter().map(fault).collect();
     Ok(success(request).with_body(body.to_wire()))
+}
+
+fn fault((object, reason): (String, String)) -> ArchiveFault {
+    let mut fault = ArchiveFault::default();
+    fault.object = object;
+    fault.reason = reason;
+    fault
 }
 
 /// Code 31073.
@@ -136,6 +140,8 @@ pub(super) fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
     let mut body = ArchiveAdoption::default();
     body.added = adopted.added as i64;
     body.dropped = adopted.dropped as i64;
+    body.lost_messages = adopted.lost_messages;
+    body.abandoned = adopted.abandoned as i64;
     body.skipped_topics = adopted.skipped_topics;
     Ok(success(request).with_body(body.to_wire()))
 }
@@ -143,15 +149,26 @@ pub(super) fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
 /// Code 31074.
 pub(super) fn orphans(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: ArchiveOrphansRequest = request.header()?;
-    let orphans = Handle::current().block_on(broker.archiver.orphans(header.remove))?;
+    let Unlisted { orphans, kept } =
+        Handle::current().block_on(broker.archiver.orphans(header.remove))?;
     let mut body = ArchiveOrphans::default();
     body.count = orphans.len() as i64;
-    body.bytes = orphans.iter().map(|(_, length)| *length as i64).sum();
-    for (name, length) in orphans.into_iter().take(MOST_LISTED) {
+    body.bytes = orphans.iter().map(|orphan| orphan.length as i64).sum();
+    body.kept = kept.into_iter().take(MOST_LISTED).map(fault).collect();
+    for Object { name, length } in orphans.into_iter().take(MOST_LISTED) {
         let mut object = ArchiveObject::default();
         object.name = name;
         object.bytes = length as i64;
         body.objects.push(object);
     }
+    Ok(success(request).with_body(body.to_wire()))
+}
+
+/// Code 31075.
+pub(super) fn recover(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let header: RecoverExpiredRequest<'_> = request.header()?;
+    require_topic(broker, Some(header.topic))?;
+    let body: ArchiveRecovery =
+        Handle::current().block_on(broker.archiver.recover(header.topic, header.hours))?;
     Ok(success(request).with_body(body.to_wire()))
 }

@@ -282,6 +282,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::VERIFY_ARCHIVE => cx.slow_with(Peer::Archive, command, archive::verify),
         request::ADOPT_ARCHIVE => cx.slow_with(Peer::Archive, command, archive::adopt),
         request::FIND_ARCHIVE_ORPHANS => cx.slow_with(Peer::Archive, command, archive::orphans),
+        request::RECOVER_EXPIRED_MESSAGES => cx.slow_with(Peer::Archive, command, archive::recover),
         request::GET_HELD_PULLS => cx.slow_as(command, admin::held_pulls),
         request::GET_QUEUE_LOCKS => cx.slow_as(command, admin::queue_locks),
         request::ELECT_MASTER => replication::elect_master(cx, command),

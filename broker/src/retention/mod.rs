@@ -50,7 +50,10 @@ impl Retention {
             let remark = format!("topic[{topic}] not exist");
             return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
         }
-        let (change, count) = self.remove(topic, before_ms)?;
+        let (_, count) = self.remove(topic, before_ms)?;
+        let change = self
+            .log
+            .record_purge(topic, before_ms.filter(|_| count == 0))?;
         tracing::info!(topic, before_ms, count, "topic purged");
         Ok((change, count))
     }

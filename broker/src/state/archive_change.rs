@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use minimq_archive::Segment;
 
-use super::change::{Change, In, Out};
+use super::change::{Change, In, Out, PURGED};
+use super::floors::Floor;
 
 /// Which archive the list describes. Only a broker set whose id is in the archive's marker may write there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +58,10 @@ pub(crate) enum ArchiveEdit {
         skipped_to: i64,
         total: i64,
     },
+    /// Messages below this floor never come back.
+    Purged(Floor),
+    /// A restore has dropped the topic's messages in this part of the log from the queues, because the archive has them and later ones.
+    Restored(Range<i64>),
 }
 
 impl ArchiveEdit {
@@ -90,12 +95,18 @@ impl ArchiveEdit {
             Self::Added(segments) => parts(&segments, most, Self::Added),
             Self::Retired(segments) => parts(&segments, most, Self::Retired),
             Self::Deleted(marks) => parts(&marks, most, Self::Deleted),
-            Self::Cleared | Self::Hours(_) | Self::Lost { .. } => vec![self],
+            Self::Purged(floor) => floor.split(most).into_iter().map(Self::Purged).collect(),
+            Self::Restored(_) | Self::Cleared | Self::Hours(_) | Self::Lost { .. } => vec![self],
         }
     }
 
-    pub(super) fn encode<'r, 'o>(&self, out: &'r mut Out<'o>) -> &'r mut Out<'o> {
+    pub(super) fn encode<'r, 'o>(&self, topic: &str, out: &'r mut Out<'o>) -> &'r mut Out<'o> {
+        if !matches!(self, Self::Purged(_)) {
+            out.kind(24).text(topic);
+        }
         match self {
+            Self::Purged(floor) => out.kind(23).floor(&format!("{topic}{PURGED}"), floor),
+            Self::Restored(log) => out.number(7).number(log.start).number(log.end),
             Self::Cleared => out.number(0),
             Self::Hours(hours) => out.number(1).number(*hours),
             Self::Queues(queues) => {
@@ -130,6 +141,7 @@ impl ArchiveEdit {
                 skipped_to: read.number()?,
                 total: read.number()?,
             },
+            7 => Self::Restored(read.number()?..read.number()?),
             _ => return None,
         })
     }

@@ -14,6 +14,7 @@ use crate::config::BrokerConfig;
 use super::archive_change::{ArchiveEdit, Owner};
 use super::attributes::RESERVE_TIME;
 use super::change::Change;
+use super::floors::Floor;
 
 /// What the archive has of one topic.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -21,16 +22,20 @@ pub(crate) struct ArchivedTopic {
     /// For how long the master archives it; 0: it does not. This time goes on if the attribute or the key gets lost, as under
     /// RocketMQ 4.9.8 or on a member with other keys.
     pub(crate) hours: i64,
-    /// In log order, without overlaps.
+    /// In log order, without overlaps. Expired ones stay listed, below the floor, for `archiveGraceMillis`.
     pub(crate) segments: Arc<Vec<Segment>>,
     /// The first and the next archived offset of each queue. The topic's floor may be above the first.
     pub(crate) queues: BTreeMap<i32, Range<i64>>,
-    /// Messages below this log offset are not uploaded any more.
+    /// Messages below this log offset are not uploaded any more, and readers skip the gaps that begin below it.
     pub(crate) skipped_to: i64,
-    /// How many messages were damaged, or were dropped from a full disk.
+    /// How many messages were damaged, dropped from a full disk, or given up.
     pub(crate) lost: i64,
     /// Segments whose objects are to be deleted, by their marks. They outlast the topic.
     pub(crate) retired: BTreeMap<u64, Segment>,
+    /// The part of the topic's floor that cannot be taken back. `None`: all of it, as `f8771ab` does not tell purges from expiry.
+    pub(crate) purged: Option<Floor>,
+    /// See [`ArchiveEdit::Restored`].
+    pub(crate) restored: Option<Range<i64>>,
 }
 
 impl ArchivedTopic {
@@ -45,8 +50,37 @@ impl ArchivedTopic {
         self.retired.contains_key(&segment.mark) || self.segments.contains(segment)
     }
 
+    /// Whether the topic is archived, or still has segments.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.hours > 0 || !self.segments.is_empty()
+    }
+
+    /// The edit after a purge, which has left the topic at `floor`. A purge of expired messages only, those before `before_ms`, takes
+    /// whole segments.
+    pub(crate) fn purge(&self, mut floor: Floor, before_ms: Option<i64>) -> Option<ArchiveEdit> {
+        self.purged.as_ref()?;
+        if let Some(before_ms) = before_ms {
+            let last = self
+                .segments
+                .iter()
+                .take_while(|segment| segment.first_ms < before_ms)
+                .last()?;
+            if last.to < floor.below {
+                floor = Floor {
+                    below: last.to,
+                    before_ms,
+                    ..Floor::default()
+                };
+            }
+        }
+        Some(ArchiveEdit::Purged(floor))
+    }
+
     fn apply(&mut self, edit: ArchiveEdit) {
         match edit {
+            ArchiveEdit::Purged(floor) if floor.below == 0 => self.purged = None,
+            ArchiveEdit::Purged(floor) => self.purged.get_or_insert_default().raise(floor),
+            ArchiveEdit::Restored(log) => self.restored = Some(log),
             ArchiveEdit::Cleared => *self = Self::default(),
             ArchiveEdit::Hours(hours) => self.hours = hours,
             ArchiveEdit::Queues(queues) => self.queues.extend(queues),
@@ -84,7 +118,7 @@ impl ArchivedTopic {
     }
 
     /// The edits that turn any entry into this one.
-    fn edits(self) -> [ArchiveEdit; 6] {
+    fn edits(self) -> impl Iterator<Item = ArchiveEdit> {
         [
             ArchiveEdit::Cleared,
             ArchiveEdit::Hours(self.hours),
@@ -96,6 +130,9 @@ impl ArchivedTopic {
                 total: self.lost,
             },
         ]
+        .into_iter()
+        .chain(self.purged.map(ArchiveEdit::Purged))
+        .chain(self.restored.map(ArchiveEdit::Restored))
     }
 }
 
@@ -159,6 +196,9 @@ impl Archived {
         let topics = &mut self.0.write().topics;
         let entry = topics.entry(topic.to_owned()).or_default();
         change(entry);
+        if !entry.is_in_use() {
+            entry.purged = None;
+        }
         if *entry == ArchivedTopic::default() {
             topics.remove(topic);
         }

@@ -18,6 +18,10 @@ use super::in_flight_queue::{Run, Step};
 /// journal with an unknown kind of change. They apply these offsets, and forget them with the snapshot's last change.
 pub(crate) const QUEUE_ENDS: &str = "minimq.queueEnds";
 
+/// [`ArchiveEdit::Purged`] is written as the floor of a topic with this ending, which no topic can have. A master writes that edit
+/// unasked, and `f8771ab` would give up its journal at an unknown one.
+pub(super) const PURGED: &str = ".purged";
+
 /// One change of one table. Applying it twice does no harm.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Change {
@@ -27,6 +31,8 @@ pub(crate) enum Change {
     TopicDeleted(DataVersion, String),
     /// A topic's floor rises. The log offset 0 forgets the floor of a deleted topic.
     Floor(String, Floor),
+    /// Expired messages come back: a topic's floor, and those of the named queues, are set to these values.
+    FloorLowered(String, Floor),
     /// The archive's list changes for one topic.
     Archive {
         topic: String,
@@ -134,18 +140,10 @@ impl Change {
         match self {
             Self::Topic(version, topic) => out.kind(1).version(version).bytes(&topic.to_wire()),
             Self::TopicDeleted(version, topic) => out.kind(2).version(version).text(topic),
-            Self::Archive { topic, edit } => edit.encode(out.kind(24).text(topic)),
+            Self::Archive { topic, edit } => edit.encode(topic, &mut out),
             Self::ArchiveOwner(owner) => owner.encode(out.kind(25)),
-            Self::Floor(topic, floor) => {
-                out.kind(23)
-                    .text(topic)
-                    .number(floor.below)
-                    .number(floor.before_ms)
-                    .number(floor.firsts.len() as i64);
-                floor.firsts.iter().fold(&mut out, |out, (id, first)| {
-                    out.number((*id).into()).number(*first)
-                })
-            }
+            Self::Floor(topic, floor) => out.kind(23).floor(topic, floor),
+            Self::FloorLowered(topic, floor) => out.kind(26).floor(topic, floor),
             Self::TopicsVersion(version) => out.kind(3).version(version),
             Self::Group(version, group) => out.kind(4).version(version).bytes(&group.to_wire()),
             Self::GroupDeleted(version, group) => out.kind(5).version(version).text(group),
@@ -314,16 +312,17 @@ impl Change {
                     .and_then(|share| share.try_into().ok())
                     .filter(|share| *share >= 0),
             },
-            23 => Self::Floor(
-                read.text()?,
-                Floor {
-                    below: read.number()?,
-                    before_ms: read.number()?,
-                    firsts: (0..read.number()?)
-                        .map(|_| read.small().zip(read.number()))
-                        .collect::<Option<_>>()?,
-                },
-            ),
+            23 => {
+                let name = read.text()?;
+                match name.strip_suffix(PURGED) {
+                    Some(topic) => Self::Archive {
+                        topic: topic.to_owned(),
+                        edit: ArchiveEdit::Purged(read.floor()?),
+                    },
+                    None => Self::Floor(name, read.floor()?),
+                }
+            }
+            26 => Self::FloorLowered(read.text()?, read.floor()?),
             30 => Self::AccountQuota {
                 account: read.text()?,
                 attributes: (0..read.number()?)
@@ -343,7 +342,7 @@ impl Change {
 pub(super) struct Out<'o>(&'o mut Vec<u8>);
 
 impl Out<'_> {
-    fn kind(&mut self, kind: u8) -> &mut Self {
+    pub(super) fn kind(&mut self, kind: u8) -> &mut Self {
         self.0.put_u8(kind);
         self
     }
@@ -363,7 +362,7 @@ impl Out<'_> {
         self
     }
 
-    fn text(&mut self, text: &str) -> &mut Self {
+    pub(super) fn text(&mut self, text: &str) -> &mut Self {
         self.bytes(text.as_bytes())
     }
 
@@ -381,6 +380,16 @@ impl Out<'_> {
             .number(queues.len() as i64);
         queues.iter().fold(self, |out, (id, offset)| {
             out.number((*id).into()).number(*offset)
+        })
+    }
+
+    pub(super) fn floor(&mut self, topic: &str, floor: &Floor) -> &mut Self {
+        self.text(topic)
+            .number(floor.below)
+            .number(floor.before_ms)
+            .number(floor.firsts.len() as i64);
+        floor.firsts.iter().fold(self, |out, (id, first)| {
+            out.number((*id).into()).number(*first)
         })
     }
 
@@ -453,6 +462,16 @@ impl<'b> In<'_, 'b> {
             0 => Some(None),
             _ => self.text().map(Some),
         }
+    }
+
+    fn floor(&mut self) -> Option<Floor> {
+        Some(Floor {
+            below: self.number()?,
+            before_ms: self.number()?,
+            firsts: (0..self.number()?)
+                .map(|_| self.small().zip(self.number()))
+                .collect::<Option<_>>()?,
+        })
     }
 
     fn step(&mut self) -> Option<Step> {

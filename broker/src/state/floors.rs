@@ -18,17 +18,43 @@ pub(crate) struct Floor {
 }
 
 impl Floor {
+    /// The lowest log offset of a floor, since 0 stands for none. The journal's first record lies there, so it hides no message.
+    pub(crate) const LOWEST: i64 = 1;
+
     /// The changes that raise a topic to this floor, each with at most `most` queues.
     pub(crate) fn changes(&self, topic: &str, most: usize) -> Vec<Change> {
-        let change = |firsts: &[(i32, i64)]| {
-            let firsts = firsts.iter().copied().collect();
-            Change::Floor(topic.to_owned(), Self { firsts, ..*self })
+        let parts = self.split(most).into_iter();
+        parts
+            .map(|part| Change::Floor(topic.to_owned(), part))
+            .collect()
+    }
+
+    /// One or more parts, each with at most `most` queues.
+    pub(crate) fn split(&self, most: usize) -> Vec<Self> {
+        let part = |firsts: &[(i32, i64)]| Self {
+            firsts: firsts.iter().copied().collect(),
+            ..*self
         };
-        let firsts: Vec<(i32, i64)> = self.firsts.clone().into_iter().collect();
+        let firsts = Vec::from_iter(self.firsts.clone());
         if firsts.is_empty() {
-            return vec![change(&[])];
+            return vec![part(&[])];
         }
-        firsts.chunks(most).map(change).collect()
+        firsts.chunks(most).map(part).collect()
+    }
+
+    /// Also hides what `other` hides.
+    pub(crate) fn raise(&mut self, other: Self) {
+        self.below = self.below.max(other.below);
+        self.before_ms = self.before_ms.max(other.before_ms);
+        for (queue_id, first) in other.firsts {
+            let known = self.firsts.entry(queue_id).or_default();
+            *known = first.max(*known);
+        }
+    }
+
+    /// The first offset that it leaves of a queue.
+    pub(crate) fn first(&self, queue_id: i32) -> i64 {
+        self.firsts.get(&queue_id).copied().unwrap_or(0)
     }
 }
 
@@ -67,13 +93,16 @@ impl Floors {
             all.remove(&topic);
             return;
         }
+        all.entry(topic).or_default().raise(floor);
+    }
+
+    /// See [`Change::FloorLowered`].
+    pub(super) fn lower(&self, topic: String, floor: Floor) {
+        let mut all = self.0.write();
         let known = all.entry(topic).or_default();
-        known.below = known.below.max(floor.below);
-        known.before_ms = known.before_ms.max(floor.before_ms);
-        for (queue_id, first) in floor.firsts {
-            let known = known.firsts.entry(queue_id).or_default();
-            *known = first.max(*known);
-        }
+        known.below = floor.below;
+        known.before_ms = floor.before_ms;
+        known.firsts.extend(floor.firsts);
     }
 
     /// The topic's queues begin at 0 again. Its log offset stays, or else a search by id or key would find purged messages again.

@@ -72,6 +72,7 @@ impl Tables {
                 self.received.forget_modes(None, Some(&topic));
             }
             Change::Floor(topic, floor) => self.floors.apply(topic, floor),
+            Change::FloorLowered(topic, floor) => self.floors.lower(topic, floor),
             Change::Archive { topic, edit } => self.archived.apply(&topic, edit),
             Change::ArchiveOwner(owner) => self.archived.set_owner(owner),
             Change::TopicsVersion(version) => self.topics.set_version(version),

@@ -209,7 +209,7 @@ impl WaitingRecord {
 pub(crate) fn is_topic_deleted(record: &MessageView, store: &Store) -> bool {
     let properties = record.properties();
     let at = PhysicalOffset(record.physical_offset());
-    let is_deleted = |topic| store.is_deleted(topic, at);
+    let is_deleted = |topic| minimq_store::internal::is_topic_deleted(store, topic, at);
     added(properties, property::REAL_TOPIC).is_some_and(|topic| {
         is_deleted(topic)
             || topic.starts_with(name::RETRY_PREFIX)

@@ -87,6 +87,7 @@ mod mend;
 mod numbering;
 #[doc(hidden)]
 pub mod offset;
+mod padding;
 mod prefetch;
 #[doc(hidden)]
 pub mod read;

@@ -117,6 +117,7 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::VERIFY_ARCHIVE, &[]),
     (request::ADOPT_ARCHIVE, &[]),
     (request::FIND_ARCHIVE_ORPHANS, &[]),
+    (request::RECOVER_EXPIRED_MESSAGES, &["topic"]),
     (
         request::INVOKE_BROKER_TO_RESET_OFFSET,
         &["topic", "group", "timestamp"],

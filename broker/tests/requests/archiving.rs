@@ -1,8 +1,11 @@
 //! Topics that outlive the log are copied to the archive, and nothing is deleted before that.
 
+mod grace;
+mod holes;
 mod members;
 mod outages;
 mod owners;
+mod restores;
 mod times;
 
 use std::ops::Range;
@@ -22,10 +25,11 @@ use super::timers::{Time, clean, fill};
 use super::transactions;
 
 /// Everything is due at once, both for the archive and for the cleaner.
-const EAGER: [&str; 7] = [
+const EAGER: [&str; 8] = [
     FILES,
     "archiveLocation=simulated",
     "archiveDelayMillis=0",
+    "archiveGraceMillis=0",
     "fileReservedTime=0",
     "deleteCommitLogFilesInterval=0",
     "deleteConsumeQueueFilesInterval=0",
@@ -63,19 +67,44 @@ impl Site {
         broker
     }
 
+    /// A broker whose topic T has the messages 0 to 2 in its log, and each in a segment of its own.
+    async fn broker_with_three_segments(&self, settings: &[&str]) -> Harness {
+        let broker = self.broker(settings).await;
+        done(&broker, set_topic("T", MONTH)).await;
+        for number in 0..3 {
+            send(&broker, number..number + 1).await;
+            until_archived(&broker, number + 1).await;
+        }
+        broker
+    }
+
+    /// What the archive has noted of T.
+    fn note(&self) -> String {
+        String::from_utf8_lossy(&self.objects.object("C1/b0/T.topic").unwrap_or_default())
+            .into_owned()
+    }
+
+    async fn until_noted(&self, text: &str) {
+        until_async(text, async || self.note().contains(text)).await;
+    }
+
     fn pass_hours(&self, hours: u64) {
         self.time.manual.advance(Duration::from_secs(hours * 3600));
     }
 
     fn segments(&self) -> Vec<String> {
         let mut names = self.objects.names();
-        names.retain(|name| !name.ends_with("owner.id"));
+        names.retain(|name| !name.contains('.'));
         names
     }
 }
 
 fn set_topic(topic: &str, attributes: &str) -> Command {
     super::limits::create(topic).with_ext("attributes", attributes)
+}
+
+fn purge(topic: &str) -> Command {
+    Command::request(request::PURGE_TOPIC).with_ext("topic", topic)
 }
 
 fn set_key(pair: &'static str) -> Command {

@@ -371,6 +371,7 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         (of_topic(VERIFY_ARCHIVE), 1),
         (Command::request(ADOPT_ARCHIVE), 1),
         (Command::request(FIND_ARCHIVE_ORPHANS), 1),
+        (of_topic(RECOVER_EXPIRED_MESSAGES), 1),
         (of_topic(PURGE_TOPIC), 0),
         (of_topic(DELETE_TOPIC_IN_BROKER), 0),
     ]

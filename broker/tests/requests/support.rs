@@ -102,6 +102,16 @@ impl Harness {
         folder: TemporaryFolder,
         settings: &[&str],
     ) -> Self {
+        let local = Self::configure(environment, &folder, settings);
+        Self::open(Arc::new(folder), local).await
+    }
+
+    /// A broker that is not started.
+    pub(crate) fn configure(
+        environment: Environment,
+        folder: &TemporaryFolder,
+        settings: &[&str],
+    ) -> LocalBroker {
         let at = |name: &str| folder.path().join(name);
         let keys = Keys::broker(&at("store"))
             .with([
@@ -115,7 +125,7 @@ impl Harness {
         let mut local = LocalBroker::new(keys.with(settings));
         local.environment = environment;
         local.config_file = Some(at("broker.conf"));
-        Self::open(Arc::new(folder), local).await
+        local
     }
 
     async fn open(folder: Arc<TemporaryFolder>, mut local: LocalBroker) -> Self {

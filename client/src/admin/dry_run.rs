@@ -57,6 +57,7 @@ const CHANGING: &[i32] = &[
     request::PURGE_TOPIC,
     request::ADOPT_ARCHIVE,
     request::FIND_ARCHIVE_ORPHANS,
+    request::RECOVER_EXPIRED_MESSAGES,
 ];
 
 /// A request that a dry run did not send.

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use minimq_protocol::Command;
-use minimq_protocol::body::{ArchiveAdoption, ArchiveCheck, ArchiveOrphans, ArchiveStatus};
+use minimq_protocol::body::{
+    ArchiveAdoption, ArchiveCheck, ArchiveOrphans, ArchiveRecovery, ArchiveStatus,
+};
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
     ArchiveOrphansRequest, GetArchiveStatusRequest, PurgeTopicRequest, PurgeTopicResponse,
-    VerifyArchiveRequest,
+    RecoverExpiredRequest, VerifyArchiveRequest,
 };
 
 use super::{Admin, body, header};
@@ -93,6 +95,25 @@ impl Admin {
         }
         let answer = self.call_archive(addr, request).await?;
         body(addr, &answer, ArchiveOrphans::from_json)
+    }
+
+    /// Brings back the expired messages of a topic that a master's archive still has, as far as the topic's time covers them (31075).
+    /// `hours` raises that time first.
+    pub async fn recover_expired(
+        &self,
+        addr: &str,
+        topic: &str,
+        hours: Option<i64>,
+    ) -> Result<ArchiveRecovery> {
+        let mut fields = RecoverExpiredRequest::default();
+        fields.topic = topic;
+        fields.hours = hours;
+        let request = Command::request_with(request::RECOVER_EXPIRED_MESSAGES, &fields);
+        if self.write_down(addr, &request).is_some() {
+            return Ok(ArchiveRecovery::default());
+        }
+        let answer = self.call_archive(addr, request).await?;
+        body(addr, &answer, ArchiveRecovery::from_json)
     }
 
     /// Sends the request also in a dry run.

@@ -373,6 +373,11 @@ pub const TABLE: &[Row] = {
             asks: &[Cluster(Admin)],
         },
         Row {
+            what: "bring expired messages back",
+            codes: &[RECOVER_EXPIRED_MESSAGES],
+            asks: &[Cluster(Admin)],
+        },
+        Row {
             what: "change the quotas of an account",
             codes: &[UPDATE_ACCOUNT_QUOTA],
             asks: &[Cluster(Admin)],
@@ -490,4 +495,5 @@ pub const BROKER_ADMIN_CODES: &[i32] = &[
     request::VERIFY_ARCHIVE,
     request::ADOPT_ARCHIVE,
     request::FIND_ARCHIVE_ORPHANS,
+    request::RECOVER_EXPIRED_MESSAGES,
 ];

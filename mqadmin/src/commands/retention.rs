@@ -9,7 +9,7 @@ use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional, required};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::{Colour, Report};
-use crate::text;
+use crate::{text, when};
 
 const BROKER: Opt = optional(
     'b',
@@ -60,9 +60,26 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         example: "archiveAdopt -b broker-a",
         options: &[MASTER],
         danger: Some(
-            "takes the archive from its present owner, and lets this broker delete from it",
+            "takes the archive from its present owner, lets this broker delete from it, and gives up missing segments",
         ),
         run: |cx| Box::pin(adopt(cx)),
+    },
+    CommandSpec {
+        name: "archiveRecover",
+        about: "Bring back a topic's expired messages that the archive still has",
+        example: "archiveRecover -t Orders --keep 400d",
+        options: &[
+            required('t', "topic", "The topic"),
+            long(
+                "keep",
+                Kind::Optional,
+                "First raise reserve.time to this: 36h, 30d or 52w",
+            ),
+            BROKER,
+            CLUSTER,
+        ],
+        danger: None,
+        run: |cx| Box::pin(recover(cx)),
     },
     CommandSpec {
         name: "archiveOrphans",
@@ -154,6 +171,7 @@ const COLUMNS: &[Column<TopicRetention>] = &[
     }),
     ("", "archiveLast", |one| time(one.archive_last_ms)),
     ("#Segments", "segments", |one| same(one.segments)),
+    ("", "expiredSegments", |one| same(one.expired_segments)),
     ("#Archived", "messages", |one| same(one.messages)),
     ("#Size", "bytes", |one| shown(one.bytes, size(one.bytes))),
     ("#Waiting", "waitingMessages", |one| {
@@ -213,7 +231,19 @@ fn add_status(report: Report, addr: &str, status: &ArchiveStatus) -> Report {
     if status.topics.is_empty() {
         return report.line("No topic has a reserve.time.");
     }
-    report.columns(&status.topics, COLUMNS)
+    let expired = status
+        .topics
+        .iter()
+        .filter(|topic| topic.expired_segments > 0);
+    report
+        .columns(&status.topics, COLUMNS)
+        .lines(expired.map(|topic| {
+            format!(
+                "`mqadmin archiveRecover -t {}` can still bring back {}.",
+                text::quoted(&topic.topic),
+                text::count(topic.expired_segments, "expired segment")
+            )
+        }))
 }
 
 async fn verify(cx: &Context) -> Outcome {
@@ -263,6 +293,8 @@ async fn adopt(cx: &Context) -> Outcome {
         "addr": addr,
         "added": adopted.added,
         "dropped": adopted.dropped,
+        "abandoned": adopted.abandoned,
+        "lostMessages": adopted.lost_messages,
         "skippedTopics": adopted.skipped_topics,
     });
     let skipped = adopted.skipped_topics.iter().map(|topic| {
@@ -273,7 +305,58 @@ async fn adopt(cx: &Context) -> Outcome {
         text::count(adopted.added, "segment"),
         adopted.dropped
     );
-    Ok(Report::new(json).line(line).with_warnings(skipped))
+    let lost = (adopted.lost_messages > 0).then(|| {
+        format!(
+            "gave up {}: if the objects turn up, put them back and repeat this command",
+            text::count(adopted.lost_messages, "message")
+        )
+    });
+    let abandoned = (adopted.abandoned > 0).then(|| {
+        format!("left out {} of the former owner: to get them, stop the broker before producers send, and run `mqbroker --restore-archive`", text::count(adopted.abandoned, "later segment"))
+    });
+    Ok(Report::new(json)
+        .line(line)
+        .with_warnings(skipped.chain(lost).chain(abandoned)))
+}
+
+async fn recover(cx: &Context) -> Outcome {
+    let hours = cx.optional("keep").map(|time| {
+        let hours = when::whole_hours(time).and_then(|hours| i64::try_from(hours).ok());
+        hours.ok_or_else(|| {
+            Failure::Usage(format!(
+                "--keep is {time}, it must be whole hours with a unit: use 36h, 30d or 52w"
+            ))
+        })
+    });
+    let hours = hours.transpose()?;
+    recover_at(cx, &brokers(cx).await?, cx.text("topic")?, hours).await
+}
+
+async fn recover_at(cx: &Context, brokers: &[String], topic: &str, hours: Option<i64>) -> Outcome {
+    let (done, missing) = cx
+        .each(brokers, |addr| cx.admin.recover_expired(addr, topic, hours))
+        .await?;
+    let mut report = Report::default();
+    let mut json = Vec::new();
+    for (addr, recovery) in &done {
+        report = report.line(format!(
+            "{addr}: brought back {} of topic {topic}, which keeps them for {}",
+            text::count(recovery.messages, "message"),
+            text::hours(recovery.hours)
+        ));
+        if let Some(needed) = recovery.hours_for_all {
+            let rest = format!(
+                "{addr} has older messages, which would expire again: add `--keep {needed}h` or more"
+            );
+            report = if recovery.messages == 0 {
+                report.partly(rest)
+            } else {
+                report.with_warnings([rest])
+            };
+        }
+        json.push(json!({ "addr": addr, "messages": recovery.messages, "hours": recovery.hours, "hoursForAll": recovery.hours_for_all }));
+    }
+    Ok(report.with_json(json.into()).missing(missing))
 }
 
 async fn list_orphans(cx: &Context) -> Outcome {
@@ -299,7 +382,11 @@ fn orphans_report(addr: &str, done: &str, orphans: &ArchiveOrphans) -> Report {
         .objects
         .iter()
         .map(|object| json!({ "name": object.name, "bytes": object.bytes }));
-    let json = json!({ "addr": addr, "count": orphans.count, "bytes": orphans.bytes, "objects": Vec::from_iter(objects) });
+    let kept = orphans
+        .kept
+        .iter()
+        .map(|kept| json!({ "object": kept.object, "reason": kept.reason }));
+    let json = json!({ "addr": addr, "count": orphans.count, "bytes": orphans.bytes, "objects": Vec::from_iter(objects), "kept": Vec::from_iter(kept) });
     let lines = orphans
         .objects
         .iter()
@@ -313,4 +400,10 @@ fn orphans_report(addr: &str, done: &str, orphans: &ArchiveOrphans) -> Report {
         ))
         .lines(lines)
         .lines((unlisted > 0).then(|| format!("  and {unlisted} more")))
+        .lines(
+            orphans
+                .kept
+                .iter()
+                .map(|kept| format!("  {} stays: {}", kept.object, kept.reason)),
+        )
 }

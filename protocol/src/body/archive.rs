@@ -35,6 +35,8 @@ body! {
         is_archived: bool = "archived";
         /// The size of its segments.
         bytes: i64 = "bytes";
+        /// Segments that have expired, and can still be brought back.
+        expired_segments: i64 = "expiredSegments";
         /// How long it keeps its messages.
         hours: i64 = "hours";
         /// The store time of the oldest message on the local disk.
@@ -73,7 +75,7 @@ body! {
 }
 
 body! {
-    /// A segment that is missing or damaged.
+    /// A segment that is missing or damaged, or an unused object that must stay.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ArchiveFault: Standard {
@@ -89,10 +91,14 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ArchiveAdoption: Standard, large {
+        /// Later segments of the former owner, which the broker does not serve.
+        abandoned: i64 = "abandoned";
         /// Segments that the broker did not know, and now serves.
         added: i64 = "added";
         /// Segments that the broker knew, and the archive no longer has.
         dropped: i64 = "dropped";
+        /// Messages that were given up.
+        lost_messages: i64 = "lostMessages";
         /// Topics that have segments, but no `reserve.time` that needs them.
         skipped_topics: Vec<String> = "skippedTopics";
     }
@@ -107,7 +113,9 @@ body! {
         bytes: i64 = "bytes";
         /// How many orphans were found.
         count: i64 = "count";
-        /// The first 10,000 of them.
+        /// Up to 10,000 other unused objects, which are never removed.
+        kept: Vec<ArchiveFault> = "kept";
+        /// The first 10,000 orphans.
         objects: Vec<ArchiveObject> = "objects";
     }
 }
@@ -121,5 +129,19 @@ body! {
         bytes: i64 = "bytes";
         /// Its name.
         name: String = "name";
+    }
+}
+
+body! {
+    /// Answer to RECOVER_EXPIRED_MESSAGES (31075).
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct ArchiveRecovery: Standard {
+        /// How long the topic keeps its messages now.
+        hours: i64 = "hours";
+        /// The time that would bring back the rest. `None`: nothing is left.
+        hours_for_all: Option<i64> = "hoursForAll";
+        /// The messages that are back.
+        messages: i64 = "messages";
     }
 }

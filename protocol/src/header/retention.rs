@@ -41,4 +41,13 @@ header! {
         /// Whether to remove them.
         remove: bool = b"remove" or false,
     }
+
+    /// Code 31075.
+    #[non_exhaustive]
+    pub struct RecoverExpiredRequest<'a> {
+        /// Topic.
+        topic: &'a str = b"topic",
+        /// Raises the topic's `reserve.time` to so many hours.
+        hours: Option<i64> = b"hours",
+    }
 }

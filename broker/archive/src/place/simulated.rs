@@ -40,6 +40,8 @@ struct State {
     objects: BTreeMap<String, Bytes>,
     condition: Condition,
     reads: u64,
+    /// Deletions and reads fail for the names that contain this.
+    forbidden: Option<String>,
 }
 
 impl fmt::Debug for Simulated {
@@ -55,6 +57,18 @@ impl Simulated {
     pub fn set(&self, condition: Condition) {
         self.state.lock().condition = condition;
         self.changed.notify_waiters();
+    }
+
+    /// Refuses to read or delete the objects whose names contain a text.
+    pub fn forbid(&self, part: Option<&str>) {
+        self.state.lock().forbidden = part.map(str::to_owned);
+    }
+
+    fn check_right(&self, name: &str) -> io::Result<()> {
+        match &self.state.lock().forbidden {
+            Some(part) if name.contains(part) => Err(io::ErrorKind::PermissionDenied.into()),
+            _ => Ok(()),
+        }
     }
 
     /// The present condition.
@@ -132,6 +146,7 @@ impl Objects for Simulated {
         self.state.lock().reads += u64::from(range.is_some());
         Box::pin(async move {
             self.request().await?;
+            self.check_right(&name)?;
             let bytes = self.object(&name).ok_or(io::ErrorKind::NotFound)?;
             let length = bytes.len() as u64;
             let range = range.map_or_else(|| whole_range(length), Ok)?;
@@ -156,7 +171,10 @@ impl Objects for Simulated {
     }
 
     fn delete(&self, name: String) -> Answer<'_, ()> {
-        Box::pin(self.change(name, None, Existing::Replace))
+        Box::pin(async move {
+            self.check_right(&name)?;
+            self.change(name, None, Existing::Replace).await
+        })
     }
 
     fn list(&self, folder: String) -> Answer<'_, Vec<Object>> {

@@ -2,6 +2,7 @@
 
 mod ahead;
 mod cache;
+mod gaps;
 mod loader;
 mod search;
 
@@ -12,6 +13,7 @@ use std::{fmt, io};
 use parking_lot::Mutex;
 
 use self::ahead::Streams;
+pub use self::gaps::Gap;
 pub use self::loader::Figures;
 use self::loader::{Loader, Opened};
 pub use self::search::KeyQuery;

@@ -53,7 +53,8 @@ impl Segment {
     }
 
     /// The topic in a name, and a segment with the range and the mark.
-    fn of_name(name: &str) -> Option<(&str, Self)> {
+    #[must_use]
+    pub fn of_name(name: &str) -> Option<(&str, Self)> {
         let (topic, rest) = name.split_once('/')?;
         let mut numbers = rest.split('-');
         let segment = Self {

@@ -239,7 +239,9 @@ impl<L: JournalLog> Journal<L> {
         let is_replay = !std::ptr::eq(tables, &self.tables);
         let mut raised = None;
         match &change {
-            Change::Floor(topic, _) if !is_replay => raised = Some(topic.clone()),
+            Change::Floor(topic, _) | Change::FloorLowered(topic, _) if !is_replay => {
+                raised = Some(topic.clone())
+            }
             Change::QueueEnds { topic, ends } => {
                 self.log.continue_queues(topic, ends, place.start);
                 state.queue_ends_at = Some(place.start);

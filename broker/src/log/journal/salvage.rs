@@ -131,7 +131,9 @@ fn subject(change: &Change) -> String {
         Change::TopicDeleted(_, topic) | Change::MessagesDeleted { topic, .. } => {
             format!("the deletion of topic {topic:?}")
         }
-        Change::Floor(topic, _) => format!("the expiry or purge of messages of topic {topic:?}"),
+        Change::Floor(topic, _) | Change::FloorLowered(topic, _) => {
+            format!("the expiry or purge of messages of topic {topic:?}")
+        }
         Change::Group(_, group) => format!("the settings of group {:?}", group.group_name),
         Change::GroupDeleted(_, group) => format!("the deletion of group {group:?}"),
         Change::AccountQuota { account, .. } => format!("the quotas of account {account:?}"),

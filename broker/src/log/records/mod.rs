@@ -12,7 +12,7 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
 use minimq_store::consume_queue::entry::entries;
-use minimq_store::internal::{Seam, append_untold_as};
+use minimq_store::internal::{PADDING_TOPIC, Seam, append_untold_as};
 use minimq_store::{
     AppendError, AppendMessage, AppendOutcome, Appended, Author, Blocking, LogRead, PhysicalOffset,
     ReadError, RoomTicket, Store, StoreError,
@@ -179,7 +179,7 @@ pub(crate) fn delay_place(levels: &DelayLevels, level: i32) -> Option<DelayPlace
     })
 }
 
-/// The message that a client names by its offset in the log. Records of the journal are none, nor are those below a floor.
+/// The message that a client names by its offset in the log. Journal records and padding are none, nor are those below a floor.
 /// May wait for the disk.
 pub(crate) fn message_at(store: &Store, at: i64) -> Result<Option<MessageView>, ReadError> {
     let record = store
@@ -187,7 +187,8 @@ pub(crate) fn message_at(store: &Store, at: i64) -> Result<Option<MessageView>, 
         .record(PhysicalOffset(at), Blocking::Allowed)?;
     let message = record.and_then(|record| MessageView::parse(record).ok());
     Ok(message.filter(|message| {
-        message.topic() != name::JOURNAL_TOPIC && !is_below_floor(store, message)
+        ![name::JOURNAL_TOPIC, PADDING_TOPIC].contains(&message.topic())
+            && !is_below_floor(store, message)
     }))
 }
 

@@ -30,9 +30,23 @@ impl ConsumeQueue {
         }
     }
 
+    /// Shows the entries of the records from `floor` on again.
+    pub(super) fn lower_floor(&self, floor: i64) -> Result<(), StoreError> {
+        let _writer = self.writer.lock();
+        let first = self.search_from(self.stored_min(), floor)?;
+        self.floor.store(floor, Ordering::Relaxed);
+        self.hidden.store(first, Ordering::Release);
+        Ok(())
+    }
+
     /// The offset after the last message below `floor`.
     pub(super) fn first_above(&self, floor: i64) -> Result<i64, StoreError> {
-        let mut low = self.min_offset();
+        Ok(self
+            .search_from(self.min_offset(), floor)?
+            .max(self.min_offset()))
+    }
+
+    fn search_from(&self, mut low: i64, floor: i64) -> Result<i64, StoreError> {
         let mut high = self.max_offset();
         while low < high {
             let middle = low + (high - low) / 2;
@@ -41,7 +55,7 @@ impl ConsumeQueue {
                 _ => high = middle,
             }
         }
-        Ok(low.max(self.min_offset()))
+        Ok(low)
     }
 
     /// Number and log offset of the first of these entries that has a message.

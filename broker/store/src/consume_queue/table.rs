@@ -128,10 +128,14 @@ impl ConsumeQueues {
             self.floors.remove(topic);
             return Ok(());
         }
-        self.floors.insert(topic.into(), floor);
-        self.of_topic(topic)
-            .iter()
-            .try_for_each(|queue| queue.raise_floor(floor))
+        let is_lower = self.floors.insert(topic.into(), floor) > Some(floor);
+        self.of_topic(topic).iter().try_for_each(|queue| {
+            if is_lower {
+                queue.lower_floor(floor)
+            } else {
+                queue.raise_floor(floor)
+            }
+        })
     }
 
     /// All queues of a topic, sorted by id.

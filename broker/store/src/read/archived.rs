@@ -14,7 +14,7 @@ use super::get::MAX_SCANNED;
 use super::{GetRequest, GetResult, GetStatus, MessageFilter, Reader};
 use crate::consume_queue::{Blocking, ReadError};
 use crate::error::StoreError;
-use crate::offset::QueueOffset;
+use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::store::Store;
 
 /// A message in the archive.
@@ -34,6 +34,9 @@ pub struct ArchivedRecord {
 pub trait Archive: Debug + Send + Sync {
     /// The offsets that it has of a queue, perhaps with holes. Never waits.
     fn offsets(&self, topic: &str, queue_id: i32) -> Range<i64>;
+
+    /// Whether a restore of the archive has replaced the topic's local messages at this log offset. Never waits.
+    fn replaces(&self, topic: &str, at: i64) -> bool;
 
     /// Shows `visit` the messages from the request's offset on. It may stop after any of them.
     ///
@@ -72,6 +75,13 @@ pub trait Archive: Debug + Send + Sync {
 /// Lets the store's reader reach into an archive. Only the first call counts.
 pub fn attach_archive(store: &Store, archive: Arc<dyn Archive>) {
     store.reader().archive.get_or_init(|| archive);
+}
+
+/// Whether a topic was deleted after a log offset. [`Store::is_deleted`] also holds for messages that the archive has replaced.
+#[must_use]
+pub fn is_topic_deleted(store: &Store, topic: &str, at: PhysicalOffset) -> bool {
+    let archive = store.reader().archive.get();
+    store.is_deleted(topic, at) && !archive.is_some_and(|archive| archive.replaces(topic, at.get()))
 }
 
 /// One queue, for callers that must tell its local part from its archived part.
@@ -246,7 +256,7 @@ impl<'a> Seam<'a> {
         let offset = request.offset.get();
         let local = self.local();
         let start = self.start(local.start);
-        // Unless the archive has more, the consumer steps over a hole. `OffsetTooSmall` would make it drop what it has fetched.
+        // Unless the archive has more or refuses, the consumer steps over a hole. `OffsetTooSmall` would make it drop what it has fetched.
         let after_hole = if offset < start {
             start
         } else {
@@ -266,7 +276,7 @@ impl<'a> Seam<'a> {
         let has_more = offset >= start
             && self
                 .archived()
-                .is_some_and(|archived| offset < archived.end);
+                .is_some_and(|archived| offset < archived.end.max(local.start));
         let Some(archive) = self.reader.archive.get().filter(|_| has_more) else {
             return Ok(result);
         };

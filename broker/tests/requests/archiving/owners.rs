@@ -15,12 +15,18 @@ fn adopt_request() -> Command {
     Command::request(request::ADOPT_ARCHIVE)
 }
 
-async fn adopt(broker: &Harness) -> ArchiveAdoption {
+pub(super) async fn adopt(broker: &Harness) -> ArchiveAdoption {
     ArchiveAdoption::from_json(&body_of(broker, adopt_request()).await).unwrap()
 }
 
 /// Starts a broker on what `mqadmin restore` makes of this one's log.
 async fn restore(site: &Site, original: &Harness, settings: &[&str]) -> Harness {
+    site.time
+        .broker_in(backup_of(original), &[&EAGER, settings].concat())
+        .await
+}
+
+pub(super) fn backup_of(original: &Harness) -> minimq_common::temporary::TemporaryFolder {
     let log = original.broker.store.log();
     let first = log.min_offset().get();
     let end = end(original);
@@ -40,9 +46,7 @@ async fn restore(site: &Site, original: &Harness, settings: &[&str]) -> Harness 
     restoring
         .finish(end, &catalogue(&original.broker.store, first))
         .unwrap();
-    site.time
-        .broker_in(folder, &[&EAGER, settings].concat())
-        .await
+    folder
 }
 
 /// RocketMQ 4.9.8 writes the table of topics without attributes.
@@ -110,13 +114,20 @@ async fn an_adoption_shuts_the_original_out_and_takes_none_of_its_later_messages
     fill(&restored).await;
     send(&restored, 10..12).await;
     for _ in 0..2 {
-        assert_eq!(adopt(&restored).await, ArchiveAdoption::default());
+        let adopted = adopt(&restored).await;
+        assert_eq!(
+            (adopted.added, adopted.dropped, adopted.lost_messages),
+            (0, 0, 0)
+        );
         leave_log(&restored).await;
     }
     assert_eq!(numbers(&restored, "T").await, [0, 1, 2, 10, 11]);
     send(&original, 4..5).await;
     until_trouble(&original, "belongs to another store").await;
-    assert_eq!(orphans(&restored, true).await, 1);
+    // Message 3 exists nowhere else.
+    assert_eq!(orphans(&restored, true).await, 0);
+    done(&restored, purge("T")).await;
+    until_async("an orphan", async || orphans(&restored, true).await == 1).await;
     original.stop().await;
     restored.stop().await;
 }

@@ -36,7 +36,7 @@ fn trouble(place: &Place, status: &ArchiveStatus, found: &mut Vec<Finding>) {
         (
             "archive not adopted",
             format!(
-                "if no other broker uses this archive any more, run `mqadmin archiveAdopt -b {}`",
+                "if no other broker uses this archive any more, stop this one and run `mqbroker --restore-archive`; `mqadmin archiveAdopt -b {}` takes only what this store knows",
                 place.broker
             ),
         )
@@ -56,7 +56,7 @@ fn gaps(place: &Place, status: &ArchiveStatus) -> impl Iterator<Item = Finding> 
             Severity::Warning,
             "gap in the archive",
             format!("topic {} at {}: {}", topic.topic, place.broker, text::count(topic.lost_messages, "message")),
-            "they were damaged or had left the log before they could be archived, so readers skip them",
+            "they were damaged, were given up, or had left the log before they could be archived, so readers skip them",
             "with archiveWhenDiskFull=HOLD, a broker keeps its log until it is archived; a backup may still have the messages",
         )
     })

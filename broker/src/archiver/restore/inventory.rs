@@ -1,0 +1,63 @@
+//! What an archive has, as far as names and notes tell. It needs no store.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use minimq_archive::{Place, Segment};
+
+use crate::archiver::note::{ENDING, Note};
+use crate::archiver::relist::by_topic;
+use crate::base::Refusal;
+
+pub(crate) struct Inventory(pub(super) BTreeMap<String, StoredTopic>);
+
+#[derive(Default)]
+pub(super) struct StoredTopic {
+    pub(super) objects: Vec<Segment>,
+    /// `None` if it is missing or damaged.
+    pub(super) note: Option<Note>,
+}
+
+impl Inventory {
+    pub(crate) async fn take(place: &Place) -> Result<Self, Refusal> {
+        let failed = |error: io::Error| Refusal::error(error.to_string());
+        let objects = place.list("").await.map_err(failed)?;
+        let mut topics = BTreeMap::<_, StoredTopic>::new();
+        for (topic, segments) in by_topic(&objects) {
+            topics.entry(topic).or_default().objects = segments;
+        }
+        for object in &objects {
+            if let Some(topic) = object.name.strip_suffix(ENDING)
+                && let Some(bytes) = place.get(&object.name).await.map_err(failed)?
+                && let Some(note) = Note::parse(&bytes)
+            {
+                topics.entry(topic.to_owned()).or_default().note = Some(note);
+            }
+        }
+        topics.retain(|topic, _| minimq_protocol::name::validate_topic(topic).is_ok());
+        if topics.is_empty() {
+            return Err(Refusal::error(format!(
+                "{place} has no segments: check archiveLocation, brokerClusterName and brokerName"
+            )));
+        }
+        Ok(Self(topics))
+    }
+
+    /// The highest log offset that the archive names.
+    pub(crate) fn log_end(&self) -> i64 {
+        let end = |stored: &StoredTopic| {
+            let noted = stored.note.as_ref().map_or(0, |note| {
+                let last = note.outer.last().map_or(0, |last| last.to);
+                last.max(note.floor.below)
+                    .max(note.gone_below)
+                    .max(note.skipped_to)
+            });
+            stored
+                .objects
+                .iter()
+                .map(|object| object.to)
+                .fold(noted, i64::max)
+        };
+        self.0.values().map(end).max().unwrap_or(0)
+    }
+}

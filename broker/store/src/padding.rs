@@ -1,0 +1,84 @@
+//! Moves the end of the log past the offsets that an archive has used, so that no two messages share an id.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use minimq_protocol::sys_flag::message::TRANSACTION_ROLLBACK;
+
+use crate::{AppendMessage, Appended, Author, PhysicalOffset, Store, StoreError};
+
+/// The topic of the records that only take up room.
+pub const PADDING_TOPIC: &str = "rmq_sys_PADDING";
+const MAX_BODY: i64 = 1 << 20;
+/// More than a record without a body takes.
+const MAX_HEAD: usize = 256;
+
+/// As a rolled-back message, it enters neither a queue nor the index.
+fn padding(body: &[u8]) -> AppendMessage<'_> {
+    let no_host = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+    AppendMessage {
+        topic: PADDING_TOPIC,
+        queue_id: 0,
+        flag: 0,
+        sys_flag: TRANSACTION_ROLLBACK,
+        born_timestamp: 0,
+        born_host: no_host,
+        store_host: no_host,
+        reconsume_times: 0,
+        prepared_transaction_offset: 0,
+        body,
+        properties: &[],
+        appended_properties: &[],
+        joins_previous: false,
+    }
+}
+
+fn failed(error: impl std::fmt::Display) -> StoreError {
+    StoreError::io(
+        "the commit log",
+        "extend",
+        io::Error::other(error.to_string()),
+    )
+}
+
+/// Lets the empty log of a slave begin with the first file above an offset.
+///
+/// # Errors
+/// When the log has a file, or the disk fails.
+pub fn begin_log_above(store: &Store, offset: i64, now_ms: i64) -> Result<(), StoreError> {
+    let start = store.log().next_file_start(PhysicalOffset(offset));
+    let message = padding(&[]);
+    let mut fields = message.fields(0);
+    fields.physical_offset = start.get();
+    fields.store_timestamp = now_ms;
+    let mut record = [0; MAX_HEAD];
+    let len = fields.encode_into(&mut record).map_err(failed)?;
+    while let Appended::Waiting(ticket) = store
+        .log_store()
+        .append_records(start, &record[..len])
+        .map_err(failed)?
+    {
+        store
+            .log_store()
+            .wait_room(ticket, Instant::now() + Duration::from_secs(1));
+    }
+    Ok(())
+}
+
+/// Appends padding until the log of a master ends at or above an offset.
+///
+/// # Errors
+/// When the disk fails or is full.
+pub fn pad_log(store: &Store, end: i64) -> Result<(), StoreError> {
+    let zeros = vec![0; MAX_BODY.min(store.log().file_size() / 4) as usize];
+    let mut outcomes = Vec::new();
+    while let Ok(rest @ 1..) = usize::try_from(end - store.log().max_offset().get()) {
+        let message = padding(&zeros[..rest.min(zeros.len())]);
+        store
+            .log_store()
+            .append_blocking_as(Author::Timer, &[message], &mut outcomes);
+        outcomes.pop().transpose().map_err(failed)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,101 @@
+//! Lost objects: readers stop, the log fills in, and what is given up is counted.
+
+use minimq_common::temporary::TemporaryFolder;
+
+use super::owners::adopt;
+use super::restores::restored;
+use super::*;
+
+async fn assert_stops_at(broker: &Harness, offset: i64) {
+    let answer = broker.pull("T", offset, ("TAG", "*")).await;
+    assert_eq!(
+        answer.code,
+        response::SYSTEM_ERROR,
+        "{offset}: {}",
+        answer.remark()
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_the_log_still_has_is_uploaded_again() {
+    let site = Site::new();
+    let broker = site.broker_with_three_segments(&[]).await;
+    let old = site.segments();
+    site.objects.replace(&old[0], None);
+    let broker = broker.restart().await;
+    until_async("a new object", async || site.segments().len() == 3).await;
+    site.objects.replace(&old[1], Some("damaged".into()));
+    until_async("the repair", async || {
+        verify(&broker).await.faults.is_empty()
+    })
+    .await;
+    leave_log(&broker).await;
+    assert_eq!(numbers(&broker, "T").await, [0, 1, 2]);
+    assert_eq!(status_of_t(&broker).await.lost_messages, 0);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readers_stop_at_any_hole_until_it_is_counted_and_its_object_can_return() {
+    for lost in 0..3 {
+        let site = Site::new();
+        let original = site.broker_with_three_segments(&[]).await;
+        site.until_noted("queue 0 0 3").await;
+        original.stop().await;
+        let name = &site.segments()[lost as usize];
+        let object = site.objects.object(name);
+        site.objects.replace(name, None);
+        let (broker, report) = restored(&site, TemporaryFolder::new().unwrap(), &[]).await;
+        assert!(report.contains("no object has 1 more"), "{report}");
+        assert_stops_at(&broker, lost).await;
+        assert_eq!(verify(&broker).await.faults.len(), 1);
+        assert_eq!(adopt(&broker).await.lost_messages, 1);
+        assert_eq!(adopt(&broker).await.lost_messages, 0);
+        send(&broker, 3..4).await;
+        leave_log(&broker).await;
+        let broker = broker.restart().await;
+        assert_eq!(
+            numbers(&broker, "T").await,
+            Vec::from_iter((0..4).filter(|number| *number != lost))
+        );
+        assert_eq!(verify(&broker).await.faults, []);
+        assert_eq!(status_of_t(&broker).await.lost_messages, 1);
+
+        site.objects.replace(name, object);
+        assert_eq!(orphans(&broker, true).await, 0);
+        adopt(&broker).await;
+        assert_eq!(numbers(&broker, "T").await, [0, 1, 2, 3]);
+        assert_eq!(status_of_t(&broker).await.lost_messages, 0);
+        broker.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_our_own_objects_without_a_sole_copy_are_orphans() {
+    let site = Site::new();
+    let broker = site.broker_with_three_segments(&[]).await;
+    let name = &site.segments()[1];
+    let object = site.objects.object(name);
+    site.objects.replace(name, Some("damaged".into()));
+    verify(&broker).await;
+    until_async("the replacement", async || {
+        site.objects.object(name).is_none()
+    })
+    .await;
+    site.objects.replace(name, object);
+    site.objects
+        .replace("C1/b0/T/read.me", Some("foreign".into()));
+    until_async("a spare copy", async || orphans(&broker, false).await == 1).await;
+    leave_log(&broker).await;
+    let replacement = site
+        .segments()
+        .drain(1..3)
+        .find(|other| other != name)
+        .unwrap();
+    site.objects.replace(&replacement, None);
+    assert_eq!(orphans(&broker, true).await, 0);
+    assert_eq!(adopt(&broker).await.lost_messages, 0);
+    assert_eq!(numbers(&broker, "T").await, [0, 1, 2]);
+    assert!(site.objects.object("C1/b0/T/read.me").is_some());
+    broker.stop().await;
+}
