@@ -241,7 +241,8 @@ fn repair(keys: Arc<BrokerConfig>) -> Result<(), String> {
 }
 
 fn restore(config: Config<BrokerConfig>) -> Result<(), String> {
-    program::block_on("broker", 1, async {
+    // The restore takes one blocking thread, and waits for others.
+    program::block_on("broker", 4, async {
         let restoring = move || {
             restore_archive(config, &Environment::default(), &mut |line| {
                 println!("{line}")

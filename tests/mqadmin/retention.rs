@@ -244,7 +244,13 @@ fn a_damaged_segment_is_named_and_can_be_given_up() {
     is_named();
     std::fs::remove_file(first).unwrap();
     is_named();
-    assert_eq!(lab.json("archiveAdopt -b broker-a")["dropped"], 1);
+    let adopted = lab.line("archiveAdopt -b broker-a");
+    assert!(
+        adopted.status == 0
+            && adopted.out.contains("1 no longer there")
+            && adopted.err.contains("gave up 1 message"),
+        "{adopted:?}"
+    );
     assert_eq!(status(&lab)["topics"][0]["lostMessages"], 1);
     assert_eq!(lab.json("archiveVerify")[0]["sound"], true);
     assert_eq!(bodies(&lab, "T"), [(1, "sound".to_owned())]);

@@ -34,6 +34,7 @@ impl Archiver {
         faults.extend(self.findings.lock().damaged.keys().cloned());
         let is_due =
             audit.next.is_none_or(|next| next <= Instant::now()) || !faults.is_subset(&audit.known);
+        audit.known.retain(|fault| faults.contains(fault));
         if !is_due || self.log.awaits_messages() {
             return Ok(());
         }

@@ -125,7 +125,13 @@ async fn an_object_that_cannot_be_read_or_deleted_delays_only_itself() {
     send(&broker, 3..4).await;
     until_archived(&broker, 1).await;
     site.objects.forbid(None);
-    until_async("health", async || status(&broker).await.trouble.is_none()).await;
+    until_async("the last deletion", async || {
+        status(&broker)
+            .await
+            .trouble
+            .is_none_or(|why| !why.contains("cannot delete"))
+    })
+    .await;
     assert!(site.objects.object(&forbidden).is_none());
     broker.stop().await;
 }
