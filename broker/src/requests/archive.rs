@@ -7,8 +7,8 @@ use minimq_archive::Object;
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
-    ArchiveAdoption, ArchiveCheck, ArchiveFault, ArchiveObject, ArchiveOrphans, ArchiveRecovery,
-    ArchiveStatus, TopicRetention,
+    ArchiveAdoption, ArchiveCheck, ArchiveFault, ArchiveObject, ArchiveOrphans, ArchiveStatus,
+    TopicRetention,
 };
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
@@ -168,7 +168,6 @@ pub(super) fn orphans(broker: &Arc<Broker>, request: &Command) -> Handled {
 pub(super) fn recover(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: RecoverExpiredRequest<'_> = request.header()?;
     require_topic(broker, Some(header.topic))?;
-    let body: ArchiveRecovery =
-        Handle::current().block_on(broker.archiver.recover(header.topic, header.hours))?;
+    let body = Handle::current().block_on(broker.archiver.recover(header.topic, header.hours))?;
     Ok(success(request).with_body(body.to_wire()))
 }

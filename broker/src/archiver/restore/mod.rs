@@ -182,10 +182,7 @@ impl Archiver {
     fn restore_settings(&self, plan: &Plan) -> Result<(), Refusal> {
         let queues = plan.queues.keys().last().map_or(1, |id| id + 1);
         self.write_topic(&plan.topic, plan.hours, |known| {
-            if plan.note.settings.is_some() {
-                return plan.note.settings.clone();
-            }
-            let mut settings = known.unwrap_or_else(|| {
+            let mut settings = plan.note.settings.clone().or(known).unwrap_or_else(|| {
                 TopicConfig {
                     topic_name: plan.topic.clone(),
                     read_queue_nums: queues,
