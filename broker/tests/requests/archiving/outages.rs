@@ -70,6 +70,12 @@ async fn fill_disk(site: &mut Site, settings: &[&str]) -> (Harness, i64) {
         "messageIndexEnable=false",
     ];
     let broker = site.broker_with_archive(&[&small, settings].concat()).await;
+    // An old file that is left would make room during the outage.
+    clean(
+        &broker,
+        end(&broker) - broker.broker.store.log().file_size(),
+    )
+    .await;
     site.objects.set(Condition::Failing);
     let mut count = 3;
     while try_send(&broker, count).await {
