@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::connection::{Connection, Origin, RequestSerialize, RequestSigner};
 use crate::error::{CallError, CloseReason};
+use crate::in_memory::{self, Dialer};
 use crate::limits::Limits;
 use crate::registry::Registry;
 use crate::service::{ClientSide, NoServerRequests, ServerRequests};
@@ -70,6 +71,8 @@ struct Inner {
     side: Arc<ClientSide>,
     registry: Arc<Registry>,
     connector: Option<Connector>,
+    /// Takes the place of TCP in simulations.
+    dialer: Option<Dialer>,
     peers: DashMap<Arc<str>, Arc<Peer>>,
 }
 
@@ -131,13 +134,14 @@ impl Client {
         requests: Arc<dyn ServerRequests>,
     ) -> Result<Self, TlsError> {
         let registry = Registry::new(config.limits.clone());
-        Self::with_registry(config, requests, registry)
+        Self::with_registry(config, requests, registry, None)
     }
 
     pub(crate) fn with_registry(
         config: ClientConfig,
         requests: Arc<dyn ServerRequests>,
         registry: Arc<Registry>,
+        dialer: Option<Dialer>,
     ) -> Result<Self, TlsError> {
         let connector = Connector::new(&config.tls)?;
         tokio::spawn(Registry::watch(Arc::downgrade(&registry)));
@@ -145,6 +149,7 @@ impl Client {
             side: Arc::new(ClientSide(requests)),
             registry,
             connector,
+            dialer,
             config,
             peers: DashMap::new(),
         };
@@ -301,6 +306,13 @@ impl Inner {
 
     async fn connect(&self, addr: &Arc<str>, lookup: &mut Lookup) -> Result<Connection, Arc<str>> {
         let connecting = async {
+            if let Some(dial) = &self.dialer {
+                return Ok((
+                    Stream::Memory(dial(addr)?),
+                    in_memory::ADDRESS,
+                    in_memory::ADDRESS,
+                ));
+            }
             let stream = TcpStream::connect(&*lookup.resolve(addr).await?).await?;
             stream.set_nodelay(true)?;
             watch_link(&stream, self.config.silence)?;

@@ -9,6 +9,8 @@ use crate::budget::{Budget, Budgets};
 use crate::registry::Registry;
 use crate::{CallError, Client, ClientConfig, Limits, ServerRequests, TlsError};
 
+pub use crate::in_memory::{Dialer, client_in_memory, serve_in_memory};
+
 /// One limit for the bytes that many clients have not written yet, in the place of each one's `outbox_bytes_all`. They share
 /// a limit for incomplete answers too.
 #[derive(Debug)]
@@ -39,7 +41,7 @@ impl SharedOutbox {
         requests: Arc<dyn ServerRequests>,
     ) -> Result<Client, TlsError> {
         let registry = Registry::with_budgets(config.limits.clone(), self.0.clone());
-        Client::with_registry(config, requests, registry)
+        Client::with_registry(config, requests, registry, None)
     }
 }
 

@@ -52,6 +52,7 @@ pub mod error;
 mod frame_buffer;
 #[doc(hidden)]
 pub mod grpc_client;
+mod in_memory;
 #[doc(hidden)]
 pub mod internal;
 mod latencies;
