@@ -1,6 +1,6 @@
 //! Tells those who wait for new messages: held pulls, groups that receive, and the thread that delivers delayed messages.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use minimq_protocol::name;
@@ -19,9 +19,9 @@ struct Ready {
     pulls: Vec<Held>,
     arrivals: Vec<SqlArrival>,
     /// Topics for which groups may wait to receive.
-    topics: HashSet<Box<str>>,
+    topics: BTreeSet<Box<str>>,
     /// Retry topics, each with the first topic of a new message.
-    retries: HashSet<(Box<str>, Box<str>)>,
+    retries: BTreeSet<(Box<str>, Box<str>)>,
 }
 
 /// The store calls this listener for every message that becomes readable. It answers the pulls that wait for the message.

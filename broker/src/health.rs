@@ -54,6 +54,7 @@ impl Broker {
             .or_else(|| Some(Trouble::new(self.archive_reads.failure()?).waiting()))
             // Producers and consumers are served all the same.
             .or_else(|| Some(Trouble::new(self.retention.trouble()?).waiting()))
+            .or_else(|| Some(Trouble::new(self.positions.new_sets.trouble()?).waiting()))
             // A filter server may be started only when its broker is ready.
             .or_else(|| Some(Trouble::new(self.filters.trouble()?).waiting()))
     }

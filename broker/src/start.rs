@@ -184,6 +184,9 @@ impl Broker {
             Err(reason) => broker.replication.report_no_slave_port(reason),
         }
         broker.registrar.registered_at_start().await;
+        // Until the other sets have answered, a new group would start at the first message.
+        let told = *broker.registration.told.borrow();
+        broker.positions.new_sets.soon_covered(told).await;
         if let (Some(monitoring), Some(latencies)) = (&monitoring, latencies) {
             monitoring.show(Served::new(&broker, latencies));
         }

@@ -32,7 +32,6 @@ impl Broker {
             Box::pin(self.registrar.clone().keep_registered()),
             Box::pin(expire_filter_servers(self.clone())),
             Box::pin(compare_attachments(self.clone(), attachment_check)),
-            Box::pin(adopt_readers(self.clone())),
             Box::pin(send_notices(self.clone())),
             Box::pin(expire_clients(self.clone())),
             Box::pin(self.pulls.clone().answer_due_pulls()),
@@ -51,6 +50,7 @@ impl Broker {
     pub(crate) fn start_log_tasks(self: &Arc<Self>) {
         self.spawn_all([
             Box::pin(keep_journal(self.clone())),
+            Box::pin(adopt_readers(self.clone(), self.registrar.peers.clone())),
             Box::pin(self.archiver.clone().keep_archive()),
             Box::pin(self.transactions.clone().check_transactions()),
             Box::pin(self.retention.clone().keep_expiring(Tier::Local)),

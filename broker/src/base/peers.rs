@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use minimq_protocol::body::{BrokerData, DataVersion};
+use minimq_protocol::body::{BrokerData, ConsumeStats, DataVersion};
 use minimq_protocol::header::{
     HandOverRequest, QueryDataVersionRequest, RegisterBrokerRequest, ReportMemberRequest,
     ReportMemberResponse, UnRegisterBrokerRequest,
@@ -69,6 +69,19 @@ pub(crate) enum MasterTable {
     Settings,
 }
 
+/// A group that has offsets in a topic.
+pub(crate) struct TopicReader {
+    pub(crate) group: String,
+    pub(crate) topic: String,
+}
+
+/// The groups that read some topics at another broker.
+pub(crate) struct TopicReaders {
+    pub(crate) visible: Vec<TopicReader>,
+    /// There may be more, which this broker's account may not see.
+    pub(crate) is_partial: bool,
+}
+
 /// A connection over which a log is copied.
 pub(crate) type LogStream = Box<dyn Duplex>;
 
@@ -102,6 +115,16 @@ pub(crate) trait Peers: Send + Sync {
 
     /// The broker sets that a name server knows, by name.
     fn broker_sets(&self, server: Target<'_>) -> Call<BTreeMap<String, BrokerData>>;
+
+    /// The names of the broker sets in a topic's route.
+    fn sets_with_topic(&self, server: Target<'_>, topic: &str) -> Call<Vec<String>>;
+
+    /// `greets`: this broker asks for the first time, so the other may not know its set yet.
+    fn readers(&self, broker: Target<'_>, topics: &[&str], greets: bool) -> Call<TopicReaders>;
+
+    fn progress(&self, broker: Target<'_>, reader: &TopicReader) -> Call<ConsumeStats>;
+
+    fn has_topic(&self, broker: Target<'_>, topic: &str) -> Call<bool>;
 
     /// `None`: the answer cannot be read.
     fn report(

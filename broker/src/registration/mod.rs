@@ -26,7 +26,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::base::{Call, Identity, PeerError, Peers, Registered, Target, Timings, name_servers_of};
+use crate::base::{
+    Call, Identity, PeerError, Peers, Registered, Target, Timings, in_thread, name_servers_of,
+};
 use crate::catalog::Registration;
 use crate::clients::FilterServerRegistry;
 use crate::config::BrokerConfig;
@@ -276,7 +278,7 @@ impl Registrar {
                 let make = async || {
                     let registrar = self.clone();
                     let make = move || registrar.encode(registrar.topics.to_body());
-                    tokio::task::spawn_blocking(make).await
+                    in_thread(make).await
                 };
                 match whole.get_or_try_init(make).await {
                     Ok(body) => body.clone(),

@@ -78,6 +78,7 @@ fn query_unknown(broker: &Arc<Broker>, request: &Command, connection: u64) -> Ha
             .positions
             .note_first_start(group, topic, known.read_queue_nums);
         let begin = broker.positions.begin(group, topic, queue_id);
+        broker.positions.note_start(group, topic, queue_id, begin);
         let member = (group, connection);
         broker.clients.begins(member, topic, queue_id, begin);
         if header.set_zero_if_not_found != Some(false)

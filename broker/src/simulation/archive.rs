@@ -1,6 +1,7 @@
-//! An archive that fails and stalls, and what has to hold for it. Every broker has it, but only the topics of odd seeds use it.
+//! An archive that fails and stalls, and what has to hold for it. Every broker has it, but the topics of only some seeds use it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_archive::{Condition, Segment, Simulated};
@@ -13,12 +14,16 @@ use crate::services::Broker;
 use crate::state::{ArchiveEdit, Change};
 
 use super::model::TOPICS;
-use super::{Client, MOST_QUIET_TICKS, Request, World};
+use super::scenario::Scenario;
+use super::set::Set;
+use super::world::World;
+use super::{Shared, note};
 
 /// The objects, and what the confirmed log says about them.
 #[derive(Default)]
-pub(super) struct ArchiveModel {
-    pub(super) is_used: bool,
+pub(super) struct ArchiveAudit {
+    set_name: &'static str,
+    is_used: bool,
     pub(super) objects: Simulated,
     /// The log is read up to here.
     position: i64,
@@ -28,11 +33,18 @@ pub(super) struct ArchiveModel {
     is_verified: bool,
 }
 
-impl ArchiveModel {
+impl ArchiveAudit {
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        Self {
+            set_name: scenario.name,
+            is_used: scenario.uses_archive,
+            ..Self::default()
+        }
+    }
+
     /// Reads further than the audit does. A full disk can stop the queues, and a confirmed segment releases the log all the same.
-    pub(super) fn read_log(&mut self, master: &Broker) {
+    pub(super) fn read_log(&mut self, master: &Broker, confirmed: i64) {
         let log = master.store.log();
-        let confirmed = log.dispatch_limit().get();
         if confirmed > self.position {
             let scanned = LogScanner::over(log.clone(), self.position).each(confirmed, |record| {
                 self.read(record);
@@ -94,7 +106,7 @@ impl ArchiveModel {
             "a message is deleted before it is archived"
         );
         for (topic, segment) in &self.listed {
-            let name = format!("DefaultCluster/a/{}", segment.name(topic));
+            let name = format!("DefaultCluster/{}/{}", self.set_name, segment.name(topic));
             assert!(
                 self.objects.object(&name).is_some(),
                 "{name} is needed, and missing"
@@ -104,12 +116,11 @@ impl ArchiveModel {
 }
 
 /// Called at each tick while there are faults.
-pub(super) fn disturb_by_chance(world: &mut World) {
-    let mut model = world.model.get();
-    if !model.archive.is_used {
+pub(super) fn disturb_by_chance(set: &mut Set) {
+    if !set.scenario.uses_archive {
         return;
     }
-    let condition = match world.rng.u16(..600) {
+    let condition = match set.rng.u16(..300) {
         0 => Condition::Failing,
         1 => Condition::Stalled,
         2 => Condition::LosingAnswers,
@@ -118,41 +129,42 @@ pub(super) fn disturb_by_chance(world: &mut World) {
         6..12 => Condition::Working,
         _ => return,
     };
-    model.archive.objects.set(condition);
-    model.note(format!("the archive is {condition:?}"));
+    set.archive.get().objects.set(condition);
+    set.note(format!("the archive is {condition:?}"));
 }
 
 /// Fails unless all messages reach the archive, all unneeded objects leave it, and the rest is sound.
-pub(super) fn finish(world: &mut World) {
-    if !world.model.get().archive.is_used {
-        assert!(world.model.get().archive.objects.names().is_empty());
+pub(super) fn finish(world: &mut World, set: usize) {
+    let audit = world.sets[set].archive.clone();
+    if !audit.get().is_used {
+        assert!(audit.get().objects.names().is_empty());
         return;
     }
-    let last = world.ticks + MOST_QUIET_TICKS;
-    while !world.model.get().archive.is_verified {
-        assert!(world.ticks < last, "the archive does not come to rest");
-        world.request_and_wait(verify);
-    }
+    world.repeat(set, |world| {
+        let set = &world.sets[set];
+        let master = &set.hosts[set.master().unwrap()];
+        master.spawn(verify(master.broker().clone(), audit.clone()));
+        (!audit.get().is_verified).then(|| "the archive does not come to rest".to_owned())
+    });
 }
 
-fn verify(client: Client) -> Request {
-    Box::pin(async move {
-        let archiver = &client.broker.archiver;
-        let status = archiver.status();
-        client.model.get().note(format!("{status:?}"));
-        let is_complete = client.model.get().archive.waiting.is_empty();
-        if !is_complete
-            || status.awaiting_deletion > 0
-            || status.trouble.is_some()
-            || archiver.orphans(true).await.is_err()
-        {
-            return;
-        }
-        let verified = archiver.verify(None, None).await.unwrap();
-        assert_eq!(verified.faults, []);
-        assert!(status.topics.iter().all(|topic| topic.lost_messages == 0));
-        let archive = &mut client.model.get().archive;
-        archive.check(0);
-        archive.is_verified = true;
-    })
+/// Calls the service, since the handlers of these requests block their thread until the archive answers.
+async fn verify(broker: Arc<Broker>, audit: Shared<ArchiveAudit>) {
+    let archiver = &broker.archiver;
+    let status = archiver.status();
+    note(format_args!("{status:?}"));
+    let is_complete = audit.get().waiting.is_empty();
+    if !is_complete
+        || status.awaiting_deletion > 0
+        || status.trouble.is_some()
+        || archiver.orphans(true).await.is_err()
+    {
+        return;
+    }
+    let verified = archiver.verify(None, None).await.unwrap();
+    assert_eq!(verified.faults, []);
+    assert!(status.topics.iter().all(|topic| topic.lost_messages == 0));
+    let mut audit = audit.get();
+    audit.check(0);
+    audit.is_verified = true;
 }

@@ -1,4 +1,4 @@
-//! Reads each record of the log once, when it is confirmed, and compares the members with each other.
+//! Reads each record of the log once, when it is confirmed, and holds it against the model. Compares the members with each other.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,10 +13,12 @@ use crate::log::journal::is_journal_record;
 use crate::log::journal::record::changes_in;
 use crate::log::records::read_bytes;
 use crate::services::Broker;
-use crate::state::{Change, Tables};
+use crate::state::Change;
 
-use super::host::Host;
-use super::model::{GROUPS, Model, Outcome, RETRIES, TOPICS, number_of};
+use super::floors::FloorAudit;
+use super::host::{Host, START_MS};
+use super::model::{GROUPS, Model, Outcome, Reach, number_of};
+use super::tables::{assert_same, content_of};
 
 #[derive(Default)]
 pub(super) struct Audit {
@@ -28,43 +30,11 @@ pub(super) struct Audit {
     queues: BTreeMap<(String, i32), i64>,
     /// The tables after the journal's record of an epoch at a log offset. A former master may have another record there.
     tables: BTreeMap<(Option<i64>, i64), Vec<String>>,
-}
-
-/// The content of the tables, in a form that is equal on all members.
-pub(super) fn content_of(tables: &Tables) -> Vec<String> {
-    let text = |change| match change {
-        // Renewals are not in the journal.
-        Change::Lock {
-            group,
-            queue,
-            holder,
-            ..
-        } => format!("{group} {queue:?} {holder:?}"),
-        change => format!("{change:?}"),
-    };
-    let mut content: Vec<String> = tables
-        .snapshot(usize::MAX, usize::MAX)
-        .flatten()
-        .map(text)
-        .collect();
-    content.sort();
-    content
-}
-
-/// Fails with the lines that only one of the two has.
-pub(super) fn assert_same(one: &[String], other: &[String], what: &str) {
-    let only = |own: &[String], others: &[String]| -> Vec<String> {
-        own.iter()
-            .filter(|line| !others.contains(line))
-            .cloned()
-            .collect()
-    };
-    assert!(
-        one == other,
-        "{what}: {:#?} against {:#?}",
-        only(one, other),
-        only(other, one)
-    );
+    floors: FloorAudit,
+    /// How often each message has reached its topic.
+    arrivals: BTreeMap<usize, usize>,
+    /// The log offset of each message's last dead letter in a group.
+    letters: BTreeMap<(&'static str, usize), i64>,
 }
 
 impl Audit {
@@ -72,7 +42,7 @@ impl Audit {
         self.position
     }
 
-    pub(super) fn read_log(&mut self, master: &Broker, model: &mut Model) {
+    pub(super) fn read_log(&mut self, master: &Broker, confirmed: i64, model: &Model) {
         let log = master.store.log();
         if let Some((place, bytes)) = self
             .last
@@ -85,20 +55,20 @@ impl Audit {
                 "the master lacks the confirmed record at {place:?}"
             );
         }
-        let confirmed = master
-            .store
-            .dispatcher()
-            .position()
-            .min(log.dispatch_limit())
-            .get();
+        let confirmed = master.store.dispatcher().position().get().min(confirmed);
         if confirmed <= self.position {
             return;
         }
         let mut scanner = LogScanner::over(log.clone(), self.position);
         let scanned = scanner.each(confirmed, |record| {
-            model.floors.read(record);
-            self.check_numbering(record);
-            check_content(record, model);
+            let changes = if is_journal_record(record) {
+                changes_in(record.body())
+            } else {
+                Vec::new()
+            };
+            self.floors.read(record, &changes);
+            self.check_numbering(record, &changes);
+            self.check_content(record, model);
             let at = record.physical_offset();
             self.last = Some((at..at + record.size() as i64, record.raw().to_vec()));
             Ok(())
@@ -107,8 +77,78 @@ impl Audit {
         self.position = confirmed;
     }
 
+    /// The first message that has to be in its topic, and is not. Also fails for one that has arrived before its recall or refusal.
+    pub(super) fn missing(&self, model: &Model) -> Option<String> {
+        self.arrivals
+            .keys()
+            .for_each(|number| model.check_may_arrive(*number));
+        let mut messages = model.messages.iter().enumerate();
+        let (number, message) = messages.find(|(number, message)| {
+            !self.arrivals.contains_key(number) && model.must_arrive(message)
+        })?;
+        Some(format!(
+            "message {number} never reaches its topic: {message:?}"
+        ))
+    }
+
+    fn check_content(&mut self, record: &RecordRef<'_>, model: &Model) {
+        let Some(number) = number_of(record) else {
+            return;
+        };
+        let (topic, at) = (record.topic(), record.physical_offset());
+        model.note(format!("message {number} is in {topic} at {at}"));
+        let message = &model.messages[number];
+        let priority = record
+            .properties()
+            .get(property::PRIORITY)
+            .and_then(priority_of);
+        assert_eq!(
+            priority, message.priority,
+            "the priority of message {number} in {topic}"
+        );
+        assert!(
+            message.sends > 0 || message.may_be_recalled,
+            "message {number} was refused, and is stored"
+        );
+        if topic == message.topic {
+            model.check_may_arrive(number);
+            let arrivals = self.arrivals.entry(number).or_default();
+            *arrivals += 1;
+            assert!(
+                *arrivals == 1 || *arrivals <= message.sends && model.may_arrive_twice(message),
+                "message {number} is in its topic twice: {message:?}"
+            );
+            let is_deleted = model.removals_since(topic, 0).any(|removal| {
+                let is_older = message
+                    .promise
+                    .as_ref()
+                    .is_some_and(|promise| *promise.end() <= removal.begun_ms);
+                is_older
+                    && removal.reach == Reach::Everything
+                    && removal.outcome == Outcome::Acknowledged
+                    && removal.answered_ms
+                        < Some(record.store_timestamp() - START_MS - model.clock_error_ms())
+            });
+            assert!(
+                !is_deleted,
+                "message {number} reaches a later topic of its name"
+            );
+        } else if let Some(group) = GROUPS
+            .into_iter()
+            .find(|group| name::group_of_dlq_topic(topic) == Some(group))
+        {
+            let earlier = self.letters.insert((group, number), at);
+            let has_open_letter =
+                earlier >= Some(model.expiry.log_offset) && !model.replayed.contains(group);
+            assert!(
+                !has_open_letter || self.arrivals[&number] > 1,
+                "message {number} is a dead letter of {group} twice"
+            );
+        }
+    }
+
     /// No offset is used again or skipped, unless the topic was deleted.
-    fn check_numbering(&mut self, record: &RecordRef<'_>) {
+    fn check_numbering(&mut self, record: &RecordRef<'_>, changes: &[Change]) {
         let queue = (record.topic().to_owned(), record.queue_id());
         let expected = self
             .queues
@@ -122,8 +162,10 @@ impl Audit {
             record.topic(),
             record.physical_offset()
         );
-        for topic in deleted_topics(record) {
-            self.queues.retain(|(name, _), _| *name != topic);
+        for change in changes {
+            if let Change::TopicDeleted(_, topic) = change {
+                self.queues.retain(|(name, _), _| name != topic);
+            }
         }
     }
 
@@ -176,97 +218,5 @@ impl Audit {
                 &format!("the tables of {} after the record at {at}", host.id),
             );
         }
-    }
-}
-
-fn deleted_topics(record: &RecordRef<'_>) -> Vec<String> {
-    let changes = if is_journal_record(record) {
-        changes_in(record.body())
-    } else {
-        Vec::new()
-    };
-    let deleted = |change| match change {
-        Change::TopicDeleted(_, topic) => Some(topic),
-        _ => None,
-    };
-    changes.into_iter().filter_map(deleted).collect()
-}
-
-fn check_content(record: &RecordRef<'_>, model: &mut Model) {
-    for topic in deleted_topics(record) {
-        let topic = TOPICS.into_iter().find(|known| *known == topic).unwrap();
-        *model.deletions.entry(topic).or_default() += 1;
-    }
-    let Some(number) = number_of(record) else {
-        return;
-    };
-    let at = record.physical_offset();
-    model.note(format!("message {number} is in {} at {at}", record.topic()));
-    let deletions = model.deletions_of(model.messages[number].topic);
-    let message = &mut model.messages[number];
-    assert_ne!(
-        message.sent,
-        Outcome::Refused,
-        "message {number} was refused, and is stored"
-    );
-    assert_eq!(
-        record
-            .properties()
-            .get(property::PRIORITY)
-            .and_then(priority_of),
-        message.priority,
-        "the priority of message {number} in {}",
-        record.topic()
-    );
-    if message.stored_in.is_none() && message.delay_ms > 0 {
-        message.due_ms = record.store_timestamp() + message.delay_ms;
-    }
-    let stored_in = *message.stored_in.get_or_insert(deletions);
-    let group_of = |topic_of: fn(&str) -> String| {
-        GROUPS
-            .into_iter()
-            .find(|group| topic_of(group) == record.topic())
-    };
-    if record.topic() == message.topic {
-        assert_eq!(
-            message.arrived_at.replace(at),
-            None,
-            "message {number} is in its topic twice"
-        );
-        assert_eq!(
-            stored_in, deletions,
-            "message {number} reaches a later topic of its name"
-        );
-        assert!(
-            record.store_timestamp() >= message.due_ms,
-            "message {number} is early"
-        );
-        assert_ne!(
-            message.commits,
-            Some(false),
-            "message {number} was rolled back"
-        );
-        assert_ne!(
-            message.recall,
-            Some(Outcome::Acknowledged),
-            "message {number} was recalled"
-        );
-    } else if let Some(group) = group_of(name::dlq_topic) {
-        message.finished_by.insert(group);
-        let earlier = message.dead_at.insert(group, at);
-        let has_open_letter = earlier.is_some_and(|earlier| earlier >= model.expired_below)
-            && !model.replayed.contains(group);
-        assert!(
-            !has_open_letter,
-            "message {number} is a dead letter of {group} twice"
-        );
-    } else if let Some(group) = group_of(name::retry_topic) {
-        // A replayed letter has to reach the group again. A late retry of a message that has a letter gets no second one.
-        let is_replay = record.reconsume_times() > RETRIES;
-        let is_settled = message.dead_at.contains_key(group) && !is_replay;
-        if !is_settled && !message.delivered_from.contains(&(group, at)) {
-            message.finished_by.remove(group);
-        }
-        message.retried_at.insert(group, at);
     }
 }

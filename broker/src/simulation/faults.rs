@@ -8,9 +8,12 @@ use crate::log::journal::is_journal_record;
 
 use super::host::{Host, LOG_FILE_SIZE};
 use super::network::NAME_SERVERS;
-use super::{MEMBERS, MOST_QUIET_TICKS, World, producers};
+use super::scenario::Roles;
+use super::set::Set;
+use super::world::World;
+use super::{actors, archive, now_ms};
 
-pub(super) type Fault = fn(&mut World);
+pub(super) type Fault = fn(&mut Set);
 
 pub(super) const ALL: [Fault; 11] = [
     kill,
@@ -31,10 +34,10 @@ const MOST_SKEW_MS: i64 = 12_000;
 /// A smaller disk may hold nothing but waiting messages.
 const FILES_OF_A_USABLE_DISK: i64 = 6;
 
-impl World {
+impl Set {
     /// The master, as often as any other host. `None` if that host is down.
     fn victim(&mut self) -> Option<usize> {
-        let any = self.rng.usize(..MEMBERS);
+        let any = self.rng.usize(..self.hosts.len());
         let host = self.master().filter(|_| self.rng.bool()).unwrap_or(any);
         self.hosts[host].is_up().then_some(host)
     }
@@ -58,72 +61,79 @@ impl World {
                     .epochs()
                     .is_some_and(|own| own.intact)
         };
-        let is_safe = in_sync == MEMBERS - 1
-            && self.network.get().set().in_sync.len() == MEMBERS
+        let is_safe = self.scenario.roles == Roles::Elected
+            && in_sync == self.hosts.len() - 1
+            && self.network.get().elected_set().in_sync.len() == self.hosts.len()
             && self.network.get().is_whole()
             && self.hosts.iter().all(is_intact);
         self.victim().filter(|_| is_safe)
     }
+}
 
-    fn note(&self, event: String) {
-        self.model.get().note(event);
+fn kill(set: &mut Set) {
+    if let Some(host) = set.victim() {
+        set.note(format!("{host} is killed"));
+        set.hosts[host].kill();
     }
 }
 
-fn kill(world: &mut World) {
-    if let Some(host) = world.victim() {
-        world.note(format!("{host} is killed"));
-        world.hosts[host].kill();
+fn cut_power(set: &mut Set) {
+    let victim = if set.scenario.relies_on_flush() {
+        set.model.get().notes.receives.forget_order();
+        set.victim()
+    } else {
+        set.victim_with_two_copies()
+    };
+    if let Some(host) = victim {
+        set.note(format!("{host} loses power"));
+        set.hosts[host].cut_power(&mut set.rng.fork());
     }
 }
 
-fn cut_power(world: &mut World) {
-    if let Some(host) = world.victim_with_two_copies() {
-        world.note(format!("{host} loses power"));
-        world.hosts[host].cut_power(&mut world.rng.fork());
+fn replace_member(set: &mut Set) {
+    if let Some(host) = set.victim_with_two_copies() {
+        set.note(format!("{host} is replaced by an empty member"));
+        set.hosts[host].replace_by_empty();
     }
 }
 
-fn replace_member(world: &mut World) {
-    if let Some(host) = world.victim_with_two_copies() {
-        world.note(format!("{host} is replaced by an empty member"));
-        world.hosts[host].replace_by_empty();
-    }
-}
-
-fn divide_network(world: &mut World) {
-    let Some(host) = world.victim() else { return };
-    for other in (0..=NAME_SERVERS).filter(|other| *other != host) {
-        if world.rng.bool() {
-            world.note(format!("{host} is apart from {other}"));
-            world.network.get().divide(host, other);
+fn divide_network(set: &mut Set) {
+    let Some(host) = set.victim() else { return };
+    let node = set.scenario.first_node + host;
+    for other in (0..=NAME_SERVERS).filter(|other| *other != node) {
+        if set.rng.bool() {
+            set.note(format!("{host} is apart from node {other}"));
+            set.network.get().divide(node, other);
         }
     }
 }
 
-fn hand_over(world: &mut World) {
-    world.note("the master is to hand over".to_owned());
-    let mut network = world.network.get();
-    network.wants_handover = Some(network.set().epoch);
+fn hand_over(set: &mut Set) {
+    if set.scenario.roles != Roles::Elected {
+        return;
+    }
+    set.note("the master is to hand over".to_owned());
+    let mut network = set.network.get();
+    network.wants_handover = Some(network.elected_set().epoch);
 }
 
 /// Retention, as if all messages were old.
-fn delete_old_files(world: &mut World) {
-    for host in 0..MEMBERS {
-        if world.hosts[host].is_up() && world.rng.u8(..4) > 0 {
-            world.hosts[host].broker().store.cleaner().clean_now();
-            clean(world, host);
-            if world.rng.u8(..4) == 0 {
-                let _ = world.hosts[host].broker().store.clean_expired_queues();
+fn delete_old_files(set: &mut Set) {
+    for host in 0..set.hosts.len() {
+        if set.hosts[host].is_up() && set.rng.u8(..4) > 0 {
+            set.hosts[host].broker().store.cleaner().clean_now();
+            clean(set, host);
+            if set.rng.u8(..4) == 0 {
+                let _ = set.hosts[host].broker().store.clean_expired_queues();
             }
         }
     }
 }
 
 /// One round of a host's cleaner. It deletes nothing that the audit has not read.
-fn clean(world: &mut World, host: usize) {
-    let store = world.hosts[host].broker().store.clone();
-    if world.audit.position()
+fn clean(set: &mut Set, host: usize) {
+    let store = set.hosts[host].broker().store.clone();
+    if set.audit.position()
         < store
             .log()
             .dispatch_limit()
@@ -134,31 +144,32 @@ fn clean(world: &mut World, host: usize) {
     }
     if store.cleaner().round().log_files > 0 {
         let first = store.log().min_offset().get();
-        world.note(format!("{host} deletes its log below {first}"));
-        world.model.get().expire_below(first);
+        set.note(format!("{host} deletes its log below {first}"));
+        set.model.get().expire_below(first);
+        set.archive.get().check(first);
     }
 }
 
-fn fill_disk(world: &mut World) {
-    let Some(host) = world.victim() else { return };
-    let disk = &world.hosts[host].disk;
-    let space = disk.space(world.hosts[host].root()).unwrap();
+fn fill_disk(set: &mut Set) {
+    let Some(host) = set.victim() else { return };
+    let disk = &set.hosts[host].disk;
+    let space = disk.space(set.hosts[host].root()).unwrap();
     // One in four has not a byte left.
-    let free = world
+    let free = set
         .rng
         .u64(..4 * LOG_FILE_SIZE)
         .saturating_sub(LOG_FILE_SIZE);
     let capacity = space.total - space.free + free;
-    disk.set_capacity(Some(capacity));
-    world.note(format!("the disk of {host} has {capacity} bytes"));
+    set.hosts[host].set_capacity(Some(capacity));
+    set.note(format!("the disk of {host} has {capacity} bytes"));
 }
 
 /// Kills a broker, and changes a bit in the body of a record of its journal.
-fn damage_record(world: &mut World) {
-    let Some(id) = world.victim_with_two_copies() else {
+fn damage_record(set: &mut Set) {
+    let Some(id) = set.victim_with_two_copies() else {
         return;
     };
-    let host = &mut world.hosts[id];
+    let host = &mut set.hosts[id];
     let end = host.broker().log.end() as u64;
     host.kill();
     let base = (end - 1) / LOG_FILE_SIZE * LOG_FILE_SIZE;
@@ -172,86 +183,100 @@ fn damage_record(world: &mut World) {
         }
         at += record.size();
     }
-    let last = bodies.last().filter(|_| world.rng.bool());
-    if let Some(&body) = last.or(world.rng.choice(&bodies)) {
+    let last = bodies.last().filter(|_| set.rng.bool());
+    if let Some(&body) = last.or(set.rng.choice(&bodies)) {
         bytes[body + 1] ^= 1;
         host.disk.put(&path, bytes);
-        world.note(format!(
+        set.note(format!(
             "{id} is killed, and its log is damaged at {}",
             base + body as u64
         ));
     }
 }
 
-fn set_clock(world: &mut World) {
-    let host = world.rng.usize(..MEMBERS);
-    let skew_ms = world.rng.i64(-MOST_SKEW_MS..MOST_SKEW_MS);
-    let before_ms = std::mem::replace(&mut world.hosts[host].skew_ms, skew_ms);
-    let now_ms = world.hosts[host].now_ms();
-    world.hosts[host].time.set_ms(now_ms - before_ms + skew_ms);
-    world.note(format!("the clock of {host} is off by {skew_ms} ms"));
+fn set_clock(set: &mut Set) {
+    let host = set.rng.usize(..set.hosts.len());
+    let skew_ms = set.rng.i64(-MOST_SKEW_MS..MOST_SKEW_MS);
+    let before_ms = std::mem::replace(&mut set.hosts[host].skew_ms, skew_ms);
+    let now_ms = set.hosts[host].now_ms();
+    set.hosts[host].time.set_ms(now_ms - before_ms + skew_ms);
+    let skews_ms = set.model.get().skews_ms.clone();
+    set.model.get().skews_ms = skew_ms.min(*skews_ms.start())..=skew_ms.max(*skews_ms.end());
+    set.note(format!("the clock of {host} is off by {skew_ms} ms"));
 }
 
-fn stop_filter_server(world: &mut World) {
-    world.note("the filter server is away".to_owned());
-    world.model.get().is_filter_server_away = true;
+fn stop_filter_server(set: &mut Set) {
+    set.note("the filter server is away".to_owned());
+    set.model.get().is_filter_server_away = true;
 }
 
 /// Called at each tick.
-pub(super) fn mend_by_chance(world: &mut World) {
-    let host = world.rng.usize(..MEMBERS);
-    let is_up = world.hosts[host].is_up();
-    match world.rng.u16(..300) {
-        0..20 if !is_up => world.hosts[host].start(),
+pub(super) fn disturb_by_chance(set: &mut Set, faults: &[Fault]) {
+    if set.rng.u8(..20) == 0
+        && let Some(fault) = set.rng.choice(faults)
+    {
+        set.model.get().disturbed_ms = now_ms();
+        fault(set);
+    }
+    mend_by_chance(set);
+    archive::disturb_by_chance(set);
+}
+
+fn mend_by_chance(set: &mut Set) {
+    let host = set.rng.usize(..set.hosts.len());
+    let is_up = set.hosts[host].is_up();
+    match set.rng.u16(..150) {
+        0..20 if !is_up => set.hosts[host].start(),
         // A cleaner deletes only if its disk is nearly full.
-        20..60 if is_up => clean(world, host),
-        60..62 => world.hosts[host].disk.set_capacity(None),
-        62..65 if !world.network.get().is_whole() => {
-            world.note("the network is whole".to_owned());
-            world.network.get().heal();
+        20..40 if is_up => clean(set, host),
+        60..62 => set.hosts[host].set_capacity(None),
+        62..65 if !set.network.get().is_whole() => {
+            set.note("the network is whole".to_owned());
+            set.network.get().heal();
         }
-        65..68 => world.model.get().is_filter_server_away = false,
+        65..68 => set.model.get().is_filter_server_away = false,
         _ => {}
     }
 }
 
 /// Fills the master's disk to the last byte, and fails unless its cleaner frees room for messages. Nothing that waits may prevent that.
-pub(super) fn fill_disk_until_cleaned(world: &mut World) {
-    let Some(host) = world.master() else { return };
-    let log = world.hosts[host].broker().store.log().clone();
+pub(super) fn fill_disk_until_cleaned(world: &mut World, index: usize) {
+    let set = &mut world.sets[index];
+    let Some(host) = set.master() else { return };
+    let log = set.hosts[host].broker().store.log().clone();
     if log.max_offset().get() - log.min_offset().get() < FILES_OF_A_USABLE_DISK * log.file_size() {
         return;
     }
-    let disk = &world.hosts[host].disk;
-    let space = disk.space(world.hosts[host].root()).unwrap();
-    disk.set_capacity(Some(space.total - space.free + 2 * LOG_FILE_SIZE));
-    world.note(format!("the disk of {host} gets no larger"));
-    let is_master = |world: &World| world.master() == Some(host);
+    let disk = &set.hosts[host].disk;
+    let space = disk.space(set.hosts[host].root()).unwrap();
+    set.hosts[host].set_capacity(Some(space.total - space.free + 2 * LOG_FILE_SIZE));
+    set.note(format!("the disk of {host} gets no larger"));
     let first = log.min_offset();
-    for _ in 0..200 {
-        world.request(host, producers::send);
+    for _ in 0..20 {
+        (0..6).for_each(|_| world.start_at_master(index, actors::SEND));
         world.tick();
     }
-    let last = world.ticks + MOST_QUIET_TICKS;
-    while is_master(world) && log.min_offset() == first {
-        assert!(world.ticks < last, "the disk of {host} stays full");
-        world.hosts[host].broker().store.cleaner().clean_now();
-        clean(world, host);
-        world.tick();
-    }
-    world.hosts[host].disk.set_capacity(None);
-    if world.hosts[host].is_up() {
-        world.hosts[host].broker().store.cleaner().check_disks();
+    world.repeat(index, |world| {
+        let set = &mut world.sets[index];
+        set.hosts[host].broker().store.cleaner().clean_now();
+        clean(set, host);
+        let is_full = set.master() == Some(host) && log.min_offset() == first;
+        is_full.then(|| format!("the disk of {host} stays full"))
+    });
+    let set = &mut world.sets[index];
+    set.hosts[host].set_capacity(None);
+    if set.hosts[host].is_up() {
+        set.hosts[host].broker().store.cleaner().check_disks();
     }
 }
 
-pub(super) fn mend_all(world: &mut World) {
-    world.note("all faults end".to_owned());
-    world.model.get().archive.objects.set(Condition::Working);
-    world.network.get().heal();
-    world.model.get().is_filter_server_away = false;
-    for host in &mut world.hosts {
-        host.disk.set_capacity(None);
+pub(super) fn mend_all(set: &mut Set) {
+    set.note("all faults end".to_owned());
+    set.archive.get().objects.set(Condition::Working);
+    set.network.get().heal();
+    set.model.get().is_filter_server_away = false;
+    for host in &mut set.hosts {
+        host.set_capacity(None);
         if !host.is_up() {
             host.start();
         }
@@ -261,9 +286,9 @@ pub(super) fn mend_all(world: &mut World) {
 
 /// If the only member in sync has lost its disk, the name servers cannot know what is missing. An operator then elects the member
 /// with the most complete log.
-pub(super) fn elect_if_none_is_in_sync(world: &mut World) {
-    let set = world.network.get().set();
-    if set.epoch == 0 || !set.in_sync.is_empty() {
+pub(super) fn elect_if_none_is_in_sync(set: &mut Set) {
+    let agreed = set.network.get().elected_set();
+    if set.scenario.roles != Roles::Elected || agreed.epoch == 0 || !agreed.in_sync.is_empty() {
         return;
     }
     let log_of = |host: &&Host| {
@@ -274,7 +299,7 @@ pub(super) fn elect_if_none_is_in_sync(world: &mut World) {
             end,
         )
     };
-    let best = world.hosts.iter().max_by_key(log_of).unwrap().id;
-    world.note(format!("an operator elects {best}"));
-    world.network.get().force_election(best as i64);
+    let best = set.hosts.iter().max_by_key(log_of).unwrap().id;
+    set.note(format!("an operator elects {best}"));
+    set.network.get().force_election(best as i64);
 }

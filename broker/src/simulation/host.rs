@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use fastrand::Rng;
 use minimq_archive::Place;
@@ -12,36 +13,40 @@ use minimq_store::internal;
 use minimq_store::io::SimulatedDisk;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::archiver::open_place;
 use crate::assembly::{Others, Parts, assemble};
-use crate::base::{Environment, Identity, client_of};
+use crate::base::{Environment, Identity};
 use crate::config::BrokerConfig;
 use crate::ha::{Role, RoleFiles};
 use crate::opening::Opener;
+use crate::requests::access;
+use crate::requests::outgoing::RemotePeers;
 use crate::services::Broker;
 
-use super::consumers::SimulatedFilterServer;
+use super::actors::SimulatedProducers;
+use super::archive::ArchiveAudit;
+use super::filter_server::SimulatedFilterServer;
 use super::model::Model;
-use super::network::{Network, SET, SimulatedPeers};
-use super::producers::SimulatedProducers;
-use super::{Request, Shared, TICK};
+use super::network::{Network, Node, SimulatedPeers, client_at};
+use super::scenario::{Roles, Scenario};
+use super::{Shared, now_ms};
 
 /// The year 2096. The simulated disk dates its files by the real clock, so retention takes each of them for expired.
-const START_MS: i64 = 4_000_000_000_000;
+pub(super) const START_MS: i64 = 4_000_000_000_000;
 pub(super) const LOG_FILE_SIZE: u64 = 16 << 10;
 /// The delays of the levels. The last one outlasts several log files.
-pub(super) const LEVELS_MS: [i64; 3] = [1_000, 2_000, 20_000];
+pub(super) const LEVELS_MS: [i64; 3] = [1_000, 2_000, 12_000];
+/// The only account. Clients and brokers pass by their addresses.
+pub(super) const ACCOUNT: &str = "a-tenant";
 
-const KEYS: [(&str, &str); 18] = [
+const KEYS: &[(&str, &str)] = &[
     ("archiveSegmentBytes", "4096"),
     ("archiveDelayMillis", "2000"),
-    ("brokerName", SET),
-    ("brokerRole", "SYNC_MASTER"),
-    ("enableControllerMode", "true"),
-    ("minInSyncReplicas", "2"),
+    ("enablePropertyFilter", "true"),
+    // Any group reads a queue from the beginning while all of it is in memory.
+    ("accessMessageInMemoryMaxRatio", "0"),
     ("namesrvAddr", "names:9876"),
     ("haMaxTimeSlaveNotCatchup", "3000"),
     ("mappedFileSizeConsumeQueue", "800"),
@@ -49,7 +54,7 @@ const KEYS: [(&str, &str); 18] = [
     ("maxIndexNum", "256"),
     ("deleteCommitLogFilesInterval", "0"),
     ("deleteConsumeQueueFilesInterval", "0"),
-    ("messageDelayLevel", "1s 2s 20s"),
+    ("messageDelayLevel", "1s 2s 12s"),
     ("autoCreateTopicEnable", "false"),
     ("transactionTimeOut", "1000"),
     ("transactionCheckMax", "1000"),
@@ -60,9 +65,12 @@ pub(super) struct Host {
     pub(super) id: usize,
     network: Shared<Network>,
     model: Shared<Model>,
+    scenario: Scenario,
+    archive: Shared<ArchiveAudit>,
     /// For the files in `config/`, which are always on the machine's disk.
     folder: TempDir,
     pub(super) disk: SimulatedDisk,
+    pub(super) has_small_disk: bool,
     clock: Clock,
     pub(super) time: ManualTime,
     /// How far its clock is ahead.
@@ -74,24 +82,34 @@ struct Process {
     /// First, so that its tasks end before the broker is dropped.
     runtime: Runtime,
     broker: Arc<Broker>,
-    requests: Vec<JoinHandle<()>>,
     timers_busy_since: Option<Instant>,
 }
 
-/// A task that panics must fail the run, though the runtime catches it.
-fn check_for_panic(runtime: &Runtime, task: &mut JoinHandle<()>) {
-    if let Err(error) = runtime.block_on(task) {
-        std::panic::resume_unwind(error.into_panic());
-    }
+/// Its time passes only while all its tasks wait.
+pub(super) fn paused_runtime() -> Runtime {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .unwrap()
 }
 
 impl Host {
-    pub(super) fn new(id: usize, network: Shared<Network>, model: Shared<Model>) -> Self {
-        let (clock, time) = Clock::manual(START_MS);
+    pub(super) fn new(
+        id: usize,
+        network: Shared<Network>,
+        model: Shared<Model>,
+        archive: Shared<ArchiveAudit>,
+    ) -> Self {
+        let (clock, time) = Clock::manual(START_MS + now_ms());
+        let scenario = model.get().scenario;
         Self {
             id,
             network,
             model,
+            scenario,
+            archive,
+            has_small_disk: false,
             folder: minimq_testkit::folder_in_memory(),
             disk: internal::disk_without_threads(),
             clock,
@@ -124,13 +142,55 @@ impl Host {
         })
     }
 
+    /// The end of the log that no fault of the simulation may take from this master.
+    pub(super) fn confirmed(&self) -> i64 {
+        let log = self.broker().store.log();
+        if self.scenario.relies_on_flush() {
+            log.flushed_offset().get()
+        } else {
+            log.dispatch_limit().get()
+        }
+    }
+
+    fn node(&self) -> usize {
+        self.scenario.first_node + self.id
+    }
+
+    fn set_chosen_keys(&self, sources: &mut Sources) {
+        let role = match self.scenario.roles {
+            Roles::Elected => {
+                sources.set_key("enableControllerMode", "true");
+                sources.set_key("minInSyncReplicas", "2");
+                "SYNC_MASTER"
+            }
+            _ if self.id > 0 => "SLAVE",
+            Roles::SyncMasterAndSlave => "SYNC_MASTER",
+            Roles::AsyncMasterAndSlave | Roles::LoneMaster => "ASYNC_MASTER",
+        };
+        sources.set_key("brokerRole", role);
+        sources.set_key("brokerName", self.scenario.name);
+        if self.scenario.flushes_each_change {
+            sources.set_key("flushDiskType", "SYNC_FLUSH");
+        }
+        if self.scenario.has_access_control {
+            let file = self.root().join("plain_acl.yml");
+            let rules = format!(
+                "globalWhiteRemoteAddresses: [127.0.0.*]\naccounts:\n- {{accessKey: {ACCOUNT}, secretKey: the-secret}}\n"
+            );
+            std::fs::write(&file, rules).unwrap();
+            sources.set_key("aclEnable", "true");
+            sources.set_key("aclFile", file.to_str().unwrap());
+        }
+    }
+
     fn config(&self) -> Config<BrokerConfig> {
         let mut sources = Sources::default();
         for (key, value) in KEYS {
             sources.set_key(key, value);
         }
+        self.set_chosen_keys(&mut sources);
         // With a long interval, a half message stays in its file until retention wants that.
-        let interval = if self.id == 1 { "1000" } else { "20000" };
+        let interval = if self.id == 1 { "1000" } else { "12000" };
         sources.set_key("transactionCheckInterval", interval);
         sources.set_key("brokerId", &self.id.to_string());
         sources.set_key("mappedFileSizeCommitLog", &LOG_FILE_SIZE.to_string());
@@ -141,11 +201,7 @@ impl Host {
     /// As `Broker::start`, without sockets.
     pub(super) fn start(&mut self) {
         self.model.get().note(format!("{} starts", self.id));
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()
-            .unwrap();
+        let runtime = paused_runtime();
         let entered = runtime.enter();
         let config = self.config();
         let role_files = RoleFiles::open(&config.to_arc()).unwrap();
@@ -154,11 +210,15 @@ impl Host {
         let environment = Environment {
             clock: self.clock.clone(),
             disk: Arc::new(self.disk.clone()),
-            archive: Some(Place::simulated(&self.model.get().archive.objects)),
+            archive: Some(Place::simulated(&self.archive.get().objects)),
             ..Environment::default()
         };
+        let node = self.node();
+        let client = client_at(node, &self.network);
         let peers = Arc::new(SimulatedPeers {
-            own: self.id,
+            own: node,
+            scenario: self.scenario,
+            remote: RemotePeers(client.clone()),
             network: self.network.clone(),
         });
         let mut opener = Opener {
@@ -174,17 +234,17 @@ impl Host {
                 cluster: keys.broker.broker_cluster_name.clone(),
                 name: keys.broker.broker_name.clone(),
                 id: self.id as i64,
-                address: format!("broker:{}", self.id),
-                store_host: ([127, 0, 0, 1], 1 + self.id as u16).into(),
-                ha_address: format!("log:{}", self.id),
+                address: format!("broker:{node}"),
+                store_host: ([127, 0, 0, 1], 1 + node as u16).into(),
+                ha_address: format!("log:{node}"),
             },
             clock: self.clock.clone(),
             timings: environment.timings,
             started_ms: self.clock.now_ms(),
             delay_levels: DelayLevels::parse(&keys.store.message_delay_level).unwrap(),
-            access: None,
+            access: access::open(&keys, self.clock.clone()).unwrap(),
             archive_place: open_place(&keys, &environment).unwrap(),
-            client: client_of(&keys).unwrap(),
+            client,
             config,
             role_files,
         };
@@ -195,48 +255,46 @@ impl Host {
         };
         let broker = assemble(parts, others);
         let _ = broker.replication.tend_journal();
-        broker.replication.start_following();
+        if keys.is_slave() {
+            broker.replication.start_following();
+        }
+        broker.registration.changed();
         broker.start_log_tasks();
         let slaves = broker.slaves.clone();
-        let requests = vec![
-            tokio::spawn(broker.replication.clone().keep_role()),
-            tokio::spawn(async move { slaves.expire().await }),
-        ];
-        self.network.get().brokers[self.id] = Some((broker.clone(), runtime.handle().clone()));
+        tokio::spawn(broker.replication.clone().keep_role());
+        tokio::spawn(broker.registrar.clone().keep_registered());
+        tokio::spawn(broker.pulls.clone().answer_due_pulls());
+        tokio::spawn(async move { slaves.expire().await });
+        self.network.get().nodes[node] = Some(Node::new(broker.clone()));
         drop(entered);
         self.process = Some(Process {
             runtime,
             broker,
-            requests,
             timers_busy_since: None,
         });
     }
 
     /// Lets one tick pass. With `checkpoint`, the store writes all to its disk.
-    pub(super) fn tick(&mut self, checkpoint: bool) {
-        self.time.advance(TICK);
+    pub(super) fn tick(&mut self, tick: Duration, checkpoint: bool) {
+        self.time.advance(tick);
         let Some(Process {
             runtime,
             broker,
-            requests,
             timers_busy_since,
         }) = &mut self.process
         else {
             return;
         };
-        let _span = tracing::info_span!("broker", id = self.id).entered();
+        let _span = tracing::info_span!("broker", set = self.scenario.name, id = self.id).entered();
         runtime.block_on(async {
             // A full disk fails here, and the threads of a store would try again.
             let _ = internal::do_background_work(&broker.store, checkpoint);
             broker
                 .waiting
                 .deliver_round(broker.clock.now_ms(), timers_busy_since);
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(tick).await;
             let _ = internal::do_background_work(&broker.store, false);
         });
-        for mut request in requests.extract_if(.., |request| request.is_finished()) {
-            check_for_panic(runtime, &mut request);
-        }
         if broker.start_again.is_cancelled() {
             let store = broker.store.clone();
             self.model
@@ -249,17 +307,18 @@ impl Host {
         }
     }
 
-    /// Does nothing if the broker is down.
-    pub(super) fn spawn(&mut self, request: impl FnOnce(Arc<Broker>) -> Request) {
-        if let Some(process) = &mut self.process {
-            let task = process.runtime.spawn(request(process.broker.clone()));
-            process.requests.push(task);
-        }
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.process.as_ref().unwrap().runtime.spawn(task);
+    }
+
+    pub(super) fn set_capacity(&mut self, bytes: Option<u64>) {
+        self.has_small_disk = bytes.is_some();
+        self.disk.set_capacity(bytes);
     }
 
     fn end_process(&mut self) {
-        let reachable = self.network.get().brokers[self.id].take();
-        drop(reachable);
+        let node = self.network.get().nodes[self.node()].take();
+        node.into_iter().for_each(Node::close);
         if let Some(Process {
             runtime, broker, ..
         }) = self.process.take()

@@ -7,40 +7,112 @@ use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use fastrand::Rng;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use minimq_common::internal::UnidentifiedConnections;
 use minimq_namesrv::consensus::Brokers;
 use minimq_namesrv::consensus::state::{BrokerSet, Change, Command as Decision, Sets};
-use minimq_protocol::Command;
-use minimq_protocol::body::{BrokerData, DataVersion};
-use minimq_protocol::code::{request, response};
+use minimq_protocol::body::{BrokerData, ConsumeStats, DataVersion};
+use minimq_protocol::code::response;
 use minimq_protocol::header::{
-    HandOverRequest, HandOverResponse, QueryDataVersionRequest, RegisterBrokerRequest,
-    ReportMemberRequest, ReportMemberResponse, UnRegisterBrokerRequest,
+    HandOverRequest, QueryDataVersionRequest, RegisterBrokerRequest, ReportMemberRequest,
+    ReportMemberResponse, UnRegisterBrokerRequest,
 };
+use minimq_remoting::internal::{client_in_memory, serve_in_memory};
+use minimq_remoting::{Client, ClientConfig};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::runtime::Handle;
 
-use crate::base::time::boot_time;
-use crate::base::{Call, LogStream, MasterTable, PeerError, Peers, Registered, Target};
+use crate::base::{
+    Call, LogStream, MasterTable, PeerError, Peers, Registered, Target, TopicReader, TopicReaders,
+};
 use crate::log::records::read_bytes;
-use crate::requests::replication::take_step;
+use crate::requests::BrokerService;
+use crate::requests::outgoing::RemotePeers;
 use crate::services::Broker;
 
-use super::{MEMBERS, Shared};
+use super::scenario::{Roles, Scenario};
+use super::{Shared, now_ms};
 
+const MAX_BROKERS: usize = 4;
 /// Stands for all name servers in [`Network::apart`].
-pub(super) const NAME_SERVERS: usize = MEMBERS;
-/// The name of the only broker set.
-pub(super) const SET: &str = "a";
+pub(super) const NAME_SERVERS: usize = MAX_BROKERS;
+/// The node of all clients, which reaches every broker.
+pub(super) const CLIENTS: usize = NAME_SERVERS + 1;
+
+/// A running broker.
+pub(super) struct Node {
+    broker: Arc<Broker>,
+    runtime: Handle,
+    /// What serves each connection, until that ends. A runtime would drop them in an order that differs from run to run.
+    connections: Vec<Shared<Option<BoxFuture<'static, ()>>>>,
+}
+
+impl Node {
+    pub(super) fn new(broker: Arc<Broker>) -> Self {
+        Self {
+            broker,
+            runtime: Handle::current(),
+            connections: Vec::new(),
+        }
+    }
+
+    fn accept(&mut self) -> DuplexStream {
+        let (near, far) = tokio::io::duplex(64 << 10);
+        let service = Arc::new(BrokerService::new(self.broker.clone()));
+        let id = self.connections.len() as u64 + 1;
+        let serving = Shared::new(Some(serve_in_memory(service, id, far).boxed()));
+        self.connections.push(serving.clone());
+        self.runtime.spawn(std::future::poll_fn(move |cx| {
+            let mut serving = serving.get();
+            serving.take_if(|task| task.poll_unpin(cx).is_ready());
+            if serving.is_some() {
+                Poll::Pending
+            } else {
+                Poll::Ready(())
+            }
+        }));
+        near
+    }
+
+    pub(super) fn close(self) {
+        let _entered = self.runtime.enter();
+        for serving in &self.connections {
+            serving.get().take();
+        }
+    }
+}
+
+/// The connections from one node to the brokers' ports for clients.
+pub(super) fn client_at(own: usize, network: &Shared<Network>) -> Client {
+    let network = network.clone();
+    let dial = move |address: &str| {
+        let other = number_in(address);
+        let mut network = network.get();
+        let is_reached = network.reaches(own, other);
+        let node = network
+            .nodes
+            .get_mut(other)
+            .and_then(Option::as_mut)
+            .filter(|_| is_reached);
+        Ok(node.ok_or(io::ErrorKind::ConnectionRefused)?.accept())
+    };
+    let config = ClientConfig {
+        backoff_max: Duration::ZERO,
+        ..ClientConfig::default()
+    };
+    client_in_memory(config, Box::new(dial)).unwrap()
+}
 
 #[derive(Default)]
 pub(super) struct Network {
-    /// The running brokers, and their runtimes.
-    pub(super) brokers: [Option<(Arc<Broker>, Handle)>; MEMBERS],
+    pub(super) nodes: [Option<Node>; MAX_BROKERS],
+    /// The sets that have started. The name servers go on listing a broker that is down, as they do after a power cut.
+    pub(super) scenarios: Vec<Scenario>,
     /// The pairs that do not reach each other, the lower number first.
     apart: BTreeSet<(usize, usize)>,
     /// Readers that wait for the end of a partition.
@@ -52,10 +124,6 @@ pub(super) struct Network {
     /// The master is to hand over.
     pub(super) wants_handover: Option<i64>,
     pub(super) connections: u16,
-}
-
-fn now_ms() -> i64 {
-    boot_time().as_millis() as i64
 }
 
 /// The number in an address such as `broker:1`.
@@ -81,8 +149,40 @@ impl Network {
         !self.apart.contains(&(one.min(other), one.max(other)))
     }
 
-    pub(super) fn set(&self) -> BrokerSet {
-        self.sets.get("a").cloned().unwrap_or_default()
+    /// At most one set elects its master.
+    fn elected_name(&self) -> &'static str {
+        let elected = self
+            .scenarios
+            .iter()
+            .find(|set| set.roles == Roles::Elected);
+        elected.map_or("", |set| set.name)
+    }
+
+    pub(super) fn elected_set(&self) -> BrokerSet {
+        self.sets
+            .get(self.elected_name())
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    fn route_of(&self, set: &Scenario) -> BrokerData {
+        let master = if set.roles == Roles::Elected {
+            self.elected_set().master
+        } else {
+            Some(0)
+        };
+        let member = |id: usize| {
+            let id_in_route = if master == Some(id as i64) {
+                0
+            } else {
+                id as i64 + 1
+            };
+            (id_in_route, format!("broker:{}", set.first_node + id))
+        };
+        BrokerData {
+            broker_addrs: (0..set.roles.members()).map(member).collect(),
+            ..BrokerData::default()
+        }
     }
 
     /// The name servers decide, and agree a little later.
@@ -97,7 +197,7 @@ impl Network {
 
     /// `mqadmin electMaster --force`.
     pub(super) fn force_election(&mut self, master: i64) {
-        let set = self.set();
+        let set = self.elected_set();
         let change = Change::Elect {
             epoch: set.epoch + 1,
             master,
@@ -105,7 +205,7 @@ impl Network {
         };
         self.sets
             .apply(Decision {
-                set: "a".to_owned(),
+                set: self.elected_name().to_owned(),
                 epoch: set.epoch,
                 version: set.version,
                 change,
@@ -117,7 +217,7 @@ impl Network {
         &mut self,
         report: &ReportMemberRequest<'_>,
     ) -> Result<ReportMemberResponse<'static>, PeerError> {
-        let set = self.set();
+        let set = self.elected_set();
         let known_store = set
             .members
             .get(&report.broker_id)
@@ -150,6 +250,8 @@ impl Network {
 /// The network as one broker sees it.
 pub(super) struct SimulatedPeers {
     pub(super) own: usize,
+    pub(super) scenario: Scenario,
+    pub(super) remote: RemotePeers,
     pub(super) network: Shared<Network>,
 }
 
@@ -168,9 +270,27 @@ impl SimulatedPeers {
     fn broker_at(&self, address: &str) -> Option<(Arc<Broker>, Handle)> {
         let network = self.network.get();
         let other = number_in(address);
-        network.brokers[other]
-            .clone()
-            .filter(|_| network.reaches(self.own, other))
+        let node = network.nodes[other]
+            .as_ref()
+            .filter(|_| network.reaches(self.own, other))?;
+        Some((node.broker.clone(), node.runtime.clone()))
+    }
+
+    fn if_reached<T: Send + 'static>(&self, broker: Target<'_>, call: Call<T>) -> Call<T> {
+        match self.broker_at(broker.address) {
+            Some(_) => call,
+            None => at_once(Err(no_answer())),
+        }
+    }
+
+    fn ask_name_servers<T: Send + 'static>(&self, answer: impl FnOnce(&Network) -> T) -> Call<T> {
+        let network = self.network.get();
+        at_once(
+            network
+                .reaches(self.own, NAME_SERVERS)
+                .then(|| answer(&network))
+                .ok_or_else(no_answer),
+        )
     }
 }
 
@@ -182,11 +302,18 @@ impl Peers for SimulatedPeers {
         _: Option<i64>,
         _: Bytes,
     ) -> Call<Registered> {
-        unreachable!("no client asks for routes")
+        let master = self.scenario.first_node;
+        let is_configured_slave = self.scenario.roles != Roles::Elected && self.own != master;
+        self.ask_name_servers(|_| Registered {
+            takes_parts: true,
+            master_addr: is_configured_slave.then(|| format!("broker:{master}")),
+            ha_server_addr: is_configured_slave.then(|| format!("log:{master}")),
+            ..Registered::default()
+        })
     }
 
     fn unregister(&self, _: Target<'_>, _: &UnRegisterBrokerRequest<'_>) -> Call<()> {
-        unreachable!("no client asks for routes")
+        self.ask_name_servers(|_| ())
     }
 
     fn version_differs(
@@ -195,7 +322,7 @@ impl Peers for SimulatedPeers {
         _: &QueryDataVersionRequest<'_>,
         _: DataVersion,
     ) -> Call<bool> {
-        unreachable!("no client asks for routes")
+        self.ask_name_servers(|_| false)
     }
 
     fn runtime_info(&self, _: Target<'_>) -> Call<BTreeMap<String, String>> {
@@ -207,14 +334,33 @@ impl Peers for SimulatedPeers {
     }
 
     fn broker_sets(&self, _: Target<'_>) -> Call<BTreeMap<String, BrokerData>> {
-        let others = (0..MEMBERS).filter(|id| *id != self.own);
-        let set = BrokerData {
-            broker_addrs: others
-                .map(|id| (id as i64, format!("broker:{id}")))
-                .collect(),
-            ..BrokerData::default()
-        };
-        at_once(Ok([(SET.to_owned(), set)].into()))
+        self.ask_name_servers(|network| {
+            let sets = network.scenarios.iter();
+            sets.map(|set| (set.name.to_owned(), network.route_of(set)))
+                .collect()
+        })
+    }
+
+    fn sets_with_topic(&self, _: Target<'_>, _: &str) -> Call<Vec<String>> {
+        self.ask_name_servers(|network| {
+            network
+                .scenarios
+                .iter()
+                .map(|set| set.name.to_owned())
+                .collect()
+        })
+    }
+
+    fn readers(&self, broker: Target<'_>, topics: &[&str], greets: bool) -> Call<TopicReaders> {
+        self.if_reached(broker, self.remote.readers(broker, topics, greets))
+    }
+
+    fn progress(&self, broker: Target<'_>, reader: &TopicReader) -> Call<ConsumeStats> {
+        self.if_reached(broker, self.remote.progress(broker, reader))
+    }
+
+    fn has_topic(&self, broker: Target<'_>, topic: &str) -> Call<bool> {
+        self.if_reached(broker, self.remote.has_topic(broker, topic))
     }
 
     fn report(
@@ -231,19 +377,7 @@ impl Peers for SimulatedPeers {
     }
 
     fn hand_over(&self, master: Target<'_>, step: &HandOverRequest<'_>) -> Call<i64> {
-        let Some((broker, runtime)) = self.broker_at(master.address) else {
-            return at_once(Err(no_answer()));
-        };
-        let request = Command::request_with(request::HAND_OVER, step);
-        let handling = runtime.spawn(async move { take_step(&broker, &request).await });
-        Box::pin(async move {
-            let answer = handling
-                .await
-                .ok()
-                .and_then(Result::ok)
-                .ok_or_else(no_answer)?;
-            Ok(answer.header::<HandOverResponse>().unwrap().log_end)
-        })
+        self.if_reached(master, self.remote.hand_over(master, step))
     }
 
     fn connect_for_log(&self, address: &str) -> BoxFuture<'static, io::Result<LogStream>> {
@@ -252,7 +386,7 @@ impl Peers for SimulatedPeers {
                 io::ErrorKind::ConnectionRefused.into()
             )));
         };
-        let (near, far) = tokio::io::duplex(4 << 10);
+        let (near, far) = tokio::io::duplex(8 << 10);
         let link = |pipe| -> LogStream {
             Box::new(Link {
                 pipe,

@@ -52,7 +52,7 @@ impl AccountQuotas {
     }
 
     /// The items of a snapshot.
-    pub(super) fn items(&self) -> impl Iterator<Item = Vec<Change>> {
+    pub(crate) fn items(&self) -> impl Iterator<Item = Vec<Change>> {
         self.accounts().into_iter().filter_map(|account| {
             let attributes = self.0.read().get(&account)?.clone();
             Some(vec![Change::AccountQuota {

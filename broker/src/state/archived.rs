@@ -165,7 +165,7 @@ impl Archived {
     }
 
     /// The items of a snapshot, each read when it is asked for.
-    pub(super) fn items(&self, most_queues: usize) -> impl Iterator<Item = Vec<Change>> {
+    pub(crate) fn items(&self, most_queues: usize) -> impl Iterator<Item = Vec<Change>> {
         let owner = std::iter::once_with(|| Some(vec![Change::ArchiveOwner(self.owner()?)]));
         let topics = self.topics().into_iter().map(move |topic| {
             let entry = self.look(&topic, Clone::clone).unwrap_or_default();

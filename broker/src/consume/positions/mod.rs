@@ -22,7 +22,7 @@ use crate::state::{GroupTable, OffsetTable, TopicTable};
 use crate::statistics::Stats;
 
 pub(crate) use new_queues::NewQueues;
-pub(crate) use new_sets::NewSets;
+pub(crate) use new_sets::{KnownReaders, NewSets};
 pub(crate) use rewind::{Reader, Rewinds};
 
 /// The positions of groups in queues.

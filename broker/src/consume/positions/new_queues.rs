@@ -84,24 +84,31 @@ impl Positions {
     pub(crate) fn outdate_offsets(&self, topic: &str) {
         self.new_sets.deleted_topics.lock().insert(topic.to_owned());
         for name in self.clients.groups_subscribing(topic) {
-            let Some(group) = self.clients.group(&name) else {
-                continue;
-            };
-            let members = group.members.iter().map(|member| member.connection.id());
-            let stale = Stale {
-                broadcast: (group.model == Some(MessageModel::Broadcasting))
-                    .then(|| members.collect()),
-                begun: HashSet::new(),
-            };
-            let mut all = self.new_queues.stale.lock();
-            all.entry(name).or_default().insert(topic.to_owned(), stale);
-            self.new_queues.has_stale.store(true, Ordering::Release);
+            self.outdate_offsets_of(name, topic);
         }
+    }
+
+    /// Sends the running members of a group back to the beginning of a topic's queues.
+    pub(super) fn outdate_offsets_of(&self, name: String, topic: &str) {
+        let Some(group) = self.clients.group(&name) else {
+            return;
+        };
+        let members = group.members.iter().map(|member| member.connection.id());
+        let stale = Stale {
+            broadcast: (group.model == Some(MessageModel::Broadcasting)).then(|| members.collect()),
+            begun: HashSet::new(),
+        };
+        let mut all = self.new_queues.stale.lock();
+        all.entry(name).or_default().insert(topic.to_owned(), stale);
+        self.new_queues.has_stale.store(true, Ordering::Release);
     }
 
     /// A group has asked for its offset in a topic with so many queues, and has none in that queue.
     pub(crate) fn note_first_start(&self, group: &str, topic: &str, queues: i32) {
-        if self.offsets.reads(group, topic) || !self.groups.contains(group) {
+        if self.offsets.reads(group, topic)
+            || !self.groups.contains(group)
+            || self.may_have_unknown_readers(topic)
+        {
             return;
         }
         let mut starts = self.new_queues.first_starts.lock();
@@ -114,10 +121,10 @@ impl Positions {
         );
     }
 
-    /// Whether a queue in which a group has no offset was added after the group began to read the topic.
+    /// Whether a queue in which a group has no offset may have been added after the group began to read the topic.
     pub(crate) fn is_added_queue(&self, group: &str, topic: &str, queue_id: i32) -> bool {
         if !self.offsets.reads(group, topic) {
-            return false;
+            return self.may_have_unknown_readers(topic);
         }
         // The members of a new group do not store their first offsets at the same moment.
         let starts = self.new_queues.first_starts.lock();

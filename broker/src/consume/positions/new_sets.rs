@@ -1,17 +1,30 @@
 //! A group that reads a topic at another broker set has to read this set's queues from the beginning. It gets ordinary offsets
 //! there, so lag, slaves and every kind of consumer need no rule of their own. `requests/outgoing/readers.rs` finds these groups.
+//!
+//! Until the other sets have answered, any group may be one of them, and so starts at the beginning. Nobody can ask a set that the
+//! name servers do not list. If it returns and names a group that has skipped messages here, that group goes back.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
-use minimq_protocol::body::OffsetWrapper;
-use minimq_store::StoreError;
 use tokio::sync::{Notify, watch};
 
-use crate::base::{Mutex, Refusal};
+use crate::base::{Mutex, Refusal, name_servers_of};
 use crate::catalog::PATIENCE;
+use crate::log::journal::{StoreLog, Writer};
 use crate::state::{MAX_QUEUES, Queues, offset_changes};
 
 use super::Positions;
+
+/// The topics for which all groups of the other sets have offsets here.
+#[derive(Default)]
+pub(crate) enum KnownReaders {
+    /// No name server has said yet which sets there are.
+    #[default]
+    OfNoTopic,
+    Of(HashSet<String>),
+    /// There is no other set.
+    OfAllTopics,
+}
 
 /// What requests share with the task that asks the other sets.
 #[derive(Default)]
@@ -22,9 +35,26 @@ pub(crate) struct NewSets {
     pub(crate) deleted_topics: Mutex<HashSet<String>>,
     /// The number of the last registration that a round has covered. `None`: the task does not run.
     pub(crate) covered: watch::Sender<Option<u64>>,
+    pub(crate) known: Mutex<KnownReaders>,
+    /// Why the last round has left topics in doubt.
+    pub(crate) failure: Mutex<Option<String>>,
+    /// When groups that counted as new have started behind the first message, in ms. By topic, then by group.
+    pub(crate) late_starts: Mutex<HashMap<String, HashMap<String, i64>>>,
 }
 
 impl NewSets {
+    pub(crate) fn trouble(&self) -> Option<String> {
+        let failure = self.failure.lock().clone()?;
+        Some(format!(
+            "this broker cannot find out which groups read its topics at other sets, so new groups start at the first message here, \
+             and the lag of stopped ones is too low: {failure}"
+        ))
+    }
+
+    pub(crate) fn late_start_ms(&self, group: &str, topic: &str) -> Option<i64> {
+        self.late_starts.lock().get(topic)?.get(group).copied()
+    }
+
     /// Waits a short time for the round that covers a registration. So a group that starts after a topic's creation counts as new.
     pub(crate) async fn soon_covered(&self, registration: u64) {
         let mut covered = self.covered.subscribe();
@@ -34,22 +64,41 @@ impl NewSets {
 }
 
 impl Positions {
-    /// Puts a group at the beginning of a topic's queues, unless it has offsets there.
+    /// Whether a group without offsets here may read this topic at another set.
+    pub(super) fn may_have_unknown_readers(&self, topic: &str) -> bool {
+        let has_name_servers = !name_servers_of(&self.config.get()).is_empty();
+        let was_deleted = self.new_sets.deleted_topics.lock().contains(topic);
+        match &*self.new_sets.known.lock() {
+            KnownReaders::OfNoTopic => has_name_servers,
+            KnownReaders::Of(topics) => was_deleted || !topics.contains(topic),
+            KnownReaders::OfAllTopics => false,
+        }
+    }
+
+    /// A group without an offset in a queue starts at `begin`.
+    pub(crate) fn note_start(&self, group: &str, topic: &str, queue_id: i32, begin: i64) {
+        if begin <= self.first_offset(topic, queue_id) {
+            return;
+        }
+        let (now_ms, limit) = (self.clock.now_ms(), self.config.get().max_offsets);
+        let is_known = self.groups.contains(group);
+        let mut starts = self.new_sets.late_starts.lock();
+        if is_known && starts.values().map(HashMap::len).sum::<usize>() < limit {
+            let groups = starts.entry(topic.to_owned()).or_default();
+            groups.entry(group.to_owned()).or_insert(now_ms);
+        }
+    }
+
+    /// Puts a group at the beginning of a topic's queues, unless it has started there.
     pub(crate) fn adopt_reader(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
-        let count = self.queue_count(topic);
-        if count == 0 || self.offsets.reads(group, topic) {
+        if self.offsets.reads(group, topic) {
             return Ok(());
         }
-        let last = count - 1;
-        self.check_offset_beside(self.offsets.len() + last as usize, (group, topic, last))?;
-        let begin = |queue_id| {
+        self.write_starts(&mut writer, group, topic, |queue_id| {
             let begun = self.clients.begun_at(group, topic, queue_id);
-            begun.unwrap_or_else(|| self.store.reader().min_offset(topic, queue_id).get().max(0))
-        };
-        let queues: Queues = (0..count).map(|id| (id, begin(id))).collect();
-        let changes = offset_changes(&group.into(), topic, &queues, writer.most_queues());
-        writer.write(changes)?;
+            begun.unwrap_or_else(|| self.first_offset(topic, queue_id))
+        })?;
         tracing::info!(
             group,
             topic,
@@ -58,23 +107,53 @@ impl Positions {
         Ok(())
     }
 
-    /// Whether a group with this progress at another set had stopped before the topic's first message here. No broker records when a
-    /// group began, so this tells an old group from one that began while this set was away. May wait for the archive.
-    pub(crate) fn predates_messages(
-        &self,
-        topic: &str,
-        progress: &[OffsetWrapper],
-    ) -> Result<bool, StoreError> {
-        let consumed = progress.iter().filter(|queue| queue.consumer_offset > 0);
-        let last_ms = consumed.map(|queue| queue.last_timestamp).max();
-        for queue_id in 0..self.queue_count(topic) {
-            if let Some(first_ms) = self.store.reader().earliest_time(topic, queue_id)?
-                && last_ms.is_none_or(|last_ms| last_ms > first_ms)
-            {
-                return Ok(false);
-            }
+    /// Puts a group that was taken for a new one back at the beginning, with its running members.
+    pub(crate) fn rewind_reader(&self, group: &str, topic: &str) -> Result<(), Refusal> {
+        let mut writer = self.log.writer()?;
+        self.outdate_offsets_of(group.to_owned(), topic);
+        writer.write_gathered()?;
+        self.write_starts(&mut writer, group, topic, |queue_id| {
+            self.first_offset(topic, queue_id)
+        })?;
+        if let Some(groups) = self.new_sets.late_starts.lock().get_mut(topic) {
+            groups.remove(group);
         }
-        Ok(true)
+        tracing::warn!(
+            group,
+            topic,
+            "a group has started here while its older broker set was away, and goes back to the first message"
+        );
+        Ok(())
+    }
+
+    fn write_starts(
+        &self,
+        writer: &mut Writer<'_, StoreLog>,
+        group: &str,
+        topic: &str,
+        start_of: impl Fn(i32) -> i64,
+    ) -> Result<(), Refusal> {
+        let last = self.queue_count(topic) - 1;
+        if last < 0 {
+            return Ok(());
+        }
+        let others = self
+            .offsets
+            .len()
+            .saturating_sub(self.offsets.queues(group, topic).len());
+        self.check_offset_beside(others + last as usize, (group, topic, last))?;
+        let queues: Queues = (0..=last).map(|id| (id, start_of(id))).collect();
+        writer.write(offset_changes(
+            &group.into(),
+            topic,
+            &queues,
+            writer.most_queues(),
+        ))?;
+        Ok(())
+    }
+
+    fn first_offset(&self, topic: &str, queue_id: i32) -> i64 {
+        self.store.reader().min_offset(topic, queue_id).get().max(0)
     }
 
     fn queue_count(&self, topic: &str) -> i32 {

@@ -96,15 +96,18 @@ impl Positions {
         topic: &str,
         queue_id: i32,
     ) -> Result<i64, StoreError> {
-        if let Some(offset) = self.begin_at_an_end(group, topic, queue_id) {
-            return Ok(offset);
-        }
-        let time = self.clock.now_ms() - LOOK_BACK_MS;
-        Ok(self
-            .store
-            .reader()
-            .offset_by_time(topic, queue_id, time)?
-            .get())
+        let begin = match self.begin_at_an_end(group, topic, queue_id) {
+            Some(offset) => offset,
+            None => {
+                let time = self.clock.now_ms() - LOOK_BACK_MS;
+                self.store
+                    .reader()
+                    .offset_by_time(topic, queue_id, time)?
+                    .get()
+            }
+        };
+        self.note_start(group, topic, queue_id, begin);
+        Ok(begin)
     }
 
     /// The start or the end of the queue. `None`: the consumer starts at a time.

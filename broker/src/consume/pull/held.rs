@@ -1,7 +1,7 @@
 //! Pulls that wait for messages, by topic and queue. The caller reports arrivals and the time, and gets the pulls that are
 //! to be answered.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use minimq_remoting::Responder;
 use tokio::time::Instant;
 
-use crate::base::Mutex;
+use crate::base::{HashMap, Mutex};
 use crate::clients::Admission;
 use crate::filter::PullFilter;
 use crate::filter::sql::Selector;

@@ -239,7 +239,9 @@ impl Plan {
             }
             Err(ReadError::WouldBlock) => {
                 let pulls = pulls.clone();
-                tokio::task::spawn_blocking(move || self.read_and_respond(&pulls, responder));
+                spawn(async {
+                    _ = in_thread(move || self.read_and_respond(&pulls, responder)).await
+                });
             }
             Err(error) => {
                 let what = self.describe(responder.request());

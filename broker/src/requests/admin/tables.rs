@@ -9,7 +9,7 @@ use minimq_protocol::{Command, name};
 use crate::services::Broker;
 
 use super::super::context::{Handled, success};
-use super::super::outgoing::{GREETING, TOPIC_LIST};
+use super::super::outgoing::{GREETING, HIDDEN_OFFSETS, TOPIC_LIST};
 
 /// Code 21.
 pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
@@ -28,11 +28,16 @@ pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Righ
         Some(topics) => broker.offsets.to_wrapper_of(&topics.split(';').collect()),
         None => broker.offsets.to_wrapper(),
     };
+    let total = body.offset_table.len();
     body.offset_table.retain(|key, _| {
         key.split_once('@')
             .is_some_and(|(topic, group)| rights.sees(group, topic))
     });
-    Ok(success(request).with_body(body.to_wire()))
+    let mut answer = success(request);
+    if body.offset_table.len() < total && request.ext.contains(TOPIC_LIST) {
+        answer.ext.push(HIDDEN_OFFSETS, "true");
+    }
+    Ok(answer.with_body(body.to_wire()))
 }
 
 /// Code 45.

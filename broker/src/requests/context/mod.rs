@@ -15,7 +15,7 @@ use minimq_protocol::{Command, Header, RequestId, refusal};
 use minimq_remoting::{Answers, Connection};
 use tokio::sync::Semaphore;
 
-use crate::base::{Peer, Refusal, spawn};
+use crate::base::{Peer, Refusal, in_thread, spawn};
 use crate::clients::Admission;
 use crate::log::PendingChange;
 use crate::services::Broker;
@@ -207,7 +207,7 @@ impl RequestContext<'_, '_> {
             };
             // The request keeps the read buffer alive, so it is dropped with the work.
             let worker = broker.clone();
-            let done = tokio::task::spawn_blocking(move || work(&worker, &request)).await;
+            let done = in_thread(move || work(&worker, &request)).await;
             drop(removal);
             drop(permit);
             drop(admission);

@@ -9,11 +9,13 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
-    BrokerData, ClusterInfo, DataVersion, DeployedFilters, FilterAttachment, KvTable,
+    BrokerData, ClusterInfo, ConsumeStats, ConsumerOffsetWrapper, DataVersion, DeployedFilters,
+    FilterAttachment, KvTable, TopicRouteData,
 };
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    CANNOT_WRITE, HandOverRequest, HandOverResponse, MASTER_EPOCH, QueryDataVersionRequest,
+    CANNOT_WRITE, GetConsumeStatsRequest, GetRouteInfoRequest, GetTopicStatsInfoRequest,
+    HandOverRequest, HandOverResponse, MASTER_EPOCH, QueryDataVersionRequest,
     QueryDataVersionResponse, REPLACED_MASTER, ReadLogRequest, RegisterBrokerRequest,
     RegisterBrokerResponse, ReportMemberRequest, ReportMemberResponse, TAKES_PARTS,
     UnRegisterBrokerRequest,
@@ -21,10 +23,18 @@ use minimq_protocol::header::{
 use minimq_remoting::Client;
 use tokio::net::TcpStream;
 
-use crate::base::{Call, LogStream, MasterTable, PeerError, Peers, Registered, Target};
+use crate::base::{
+    Call, LogStream, MasterTable, PeerError, Peers, Registered, Target, TopicReader, TopicReaders,
+};
 
 /// A field of the answer to request 31034: how many attachments were left out, because the caller may not see them.
 pub(crate) const HIDDEN_ATTACHMENTS: &str = "hiddenAttachments";
+/// A field of request 43: only these topics, separated by `;`. A broker that does not know it answers with all.
+pub(crate) const TOPIC_LIST: &str = "topicList";
+/// A field of request 43: the sender asks for the first time.
+pub(crate) const GREETING: &str = "greeting";
+/// A field of the answer to request 43 with [`TOPIC_LIST`]: offsets were left out, because the caller may not see them.
+pub(crate) const HIDDEN_OFFSETS: &str = "hiddenOffsets";
 
 /// The servers that this client reaches.
 pub(crate) struct RemotePeers(pub(crate) Client);
@@ -71,7 +81,7 @@ impl RemotePeers {
     }
 
     /// As [`RemotePeers::call_any`], but any code other than 0 is an error.
-    pub(super) fn call<T>(
+    fn call<T>(
         &self,
         target: Target<'_>,
         request: Command,
@@ -84,7 +94,7 @@ impl RemotePeers {
     }
 }
 
-pub(super) fn refused(answer: &Command, why: impl std::fmt::Display) -> PeerError {
+fn refused(answer: &Command, why: impl std::fmt::Display) -> PeerError {
     PeerError::Refused {
         code: answer.code,
         remark: why.to_string(),
@@ -159,6 +169,70 @@ impl Peers for RemotePeers {
                     .broker_addr_table)
             },
         )
+    }
+
+    fn sets_with_topic(&self, server: Target<'_>, topic: &str) -> Call<Vec<String>> {
+        let header = GetRouteInfoRequest {
+            topic,
+            accept_standard_json_only: None,
+        };
+        let request = Command::request_with(request::GET_ROUTEINFO_BY_TOPIC, &header);
+        self.call(server, request, |answer| {
+            let route =
+                TopicRouteData::from_json(&answer.body).map_err(|error| refused(&answer, error))?;
+            Ok(route
+                .queue_datas
+                .into_iter()
+                .map(|queues| queues.broker_name)
+                .collect())
+        })
+    }
+
+    fn readers(&self, broker: Target<'_>, topics: &[&str], greets: bool) -> Call<TopicReaders> {
+        let mut request = Command::request(request::GET_ALL_CONSUMER_OFFSET)
+            .with_ext(TOPIC_LIST, &topics.join(";"));
+        if greets {
+            request.ext.push(GREETING, "true");
+        }
+        self.call(broker, request, |answer| {
+            let offsets = ConsumerOffsetWrapper::from_json(&answer.body)
+                .map_err(|error| refused(&answer, error))?;
+            let names = offsets
+                .offset_table
+                .keys()
+                .filter_map(|key| key.split_once('@'));
+            let readers = names.map(|(topic, group)| TopicReader {
+                group: group.to_owned(),
+                topic: topic.to_owned(),
+            });
+            Ok(TopicReaders {
+                visible: readers.collect(),
+                is_partial: answer.ext.contains(HIDDEN_OFFSETS),
+            })
+        })
+    }
+
+    fn progress(&self, broker: Target<'_>, reader: &TopicReader) -> Call<ConsumeStats> {
+        let header = GetConsumeStatsRequest {
+            consumer_group: &reader.group,
+            topic: Some(&reader.topic),
+            topic_list: None,
+        };
+        let request = Command::request_with(request::GET_CONSUME_STATS, &header);
+        self.call(broker, request, |answer| {
+            ConsumeStats::from_json(&answer.body).map_err(|error| refused(&answer, error))
+        })
+    }
+
+    fn has_topic(&self, broker: Target<'_>, topic: &str) -> Call<bool> {
+        let request = Command::request_with(
+            request::GET_TOPIC_STATS_INFO,
+            &GetTopicStatsInfoRequest { topic },
+        );
+        self.call_any(broker, request, |answer| match answer.code {
+            response::SYSTEM_BUSY => Err(refused(&answer, answer.remark())),
+            code => Ok(code == response::SUCCESS),
+        })
     }
 
     fn report(

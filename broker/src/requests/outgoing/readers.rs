@@ -3,28 +3,20 @@
 //! Each set is asked once about each topic, as early as possible: a group that begins later is new, and chooses its own start. What
 //! was asked is not stored, so a new master asks again.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use minimq_protocol::body::{BrokerData, ConsumeStats, ConsumerOffsetWrapper};
-use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{GetConsumeStatsRequest, GetTopicStatsInfoRequest};
-use minimq_protocol::{Command, name, perm};
-use minimq_store::StoreError;
+use minimq_protocol::body::BrokerData;
+use minimq_protocol::{name, perm};
 use tokio::task::JoinError;
+use tokio::time::Instant;
 
-use crate::base::{PeerError, Peers, Refusal, Target, in_thread, name_servers_of};
+use crate::base::{PeerError, Peers, Refusal, Target, TopicReader, in_thread, name_servers_of};
+use crate::consume::positions::KnownReaders;
 use crate::services::Broker;
-
-use super::peers::{RemotePeers, refused};
-
-/// A field of request 43: only these topics, separated by `;`. A broker that does not know it answers with all.
-pub(crate) const TOPIC_LIST: &str = "topicList";
-/// A field of request 43: the sender asks for the first time, so the receiver may not know its set yet.
-pub(crate) const GREETING: &str = "greeting";
 
 const MASTER_ID: i64 = 0;
 const MAX_TOPICS_PER_REQUEST: usize = 100;
@@ -33,72 +25,109 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const FIRST_RETRY: Duration = Duration::from_millis(250);
 /// Interval between searches for sets that have not greeted.
 const PERIOD: Duration = Duration::from_secs(30);
+/// A set that the name servers have not listed for this long counts as removed.
+const MAX_ABSENCE: Duration = Duration::from_secs(600);
 
 #[derive(Debug, thiserror::Error)]
 enum AdoptionError {
     #[error(transparent)]
     Peer(#[from] PeerError),
     #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error(transparent)]
     Thread(#[from] JoinError),
     #[error("{}", .0.remark)]
     Refused(Refusal),
+    #[error("it hides groups from this broker's account")]
+    Hidden,
+    #[error("its master is away")]
+    NoMaster,
 }
 
-struct Topic {
-    /// This master has created it, so the groups that a set names at the first question are older.
-    is_new: bool,
-    is_readable: bool,
+impl AdoptionError {
+    fn remedy(&self) -> &'static str {
+        match self {
+            Self::Hidden | Self::Peer(PeerError::Refused { .. }) => {
+                ". With access control, give this broker an admin account in accessKey and secretKey"
+            }
+            _ => "",
+        }
+    }
 }
 
-#[derive(Default)]
 struct OtherSet {
+    /// Its brokers by id. Empty while the name servers do not list it.
+    addresses: BTreeMap<i64, String>,
+    last_listed: Instant,
     /// The topics about which it is not asked again.
     settled: HashSet<String>,
     is_greeted: bool,
-    /// Keeps a lasting failure to one line in the log.
-    is_failing: bool,
 }
 
-/// What a broker has found out since it became master.
-#[derive(Default)]
-struct Survey {
-    has_begun: bool,
-    topics: HashMap<String, Topic>,
-    sets: HashMap<String, OtherSet>,
+/// What a broker has found out in its present role.
+struct Survey<'a> {
+    asker: Asker<'a>,
+    /// Whether each topic is readable.
+    topics: BTreeMap<String, bool>,
+    /// `None`: no name server has answered yet.
+    sets: Option<BTreeMap<String, OtherSet>>,
+}
+
+/// This broker, and its way to the others.
+#[derive(Clone, Copy)]
+struct Asker<'a> {
+    broker: &'a Arc<Broker>,
+    peers: &'a dyn Peers,
 }
 
 /// Runs a round after each change of topics or of the role, and when a set appears. Ends when the broker stops.
-pub(crate) async fn adopt_readers(broker: Arc<Broker>) {
-    broker
-        .stopping
-        .run_until_cancelled(repeat_rounds(&broker))
-        .await;
-    broker.positions.new_sets.covered.send_replace(None);
+pub(crate) fn adopt_readers(
+    broker: Arc<Broker>,
+    peers: Arc<dyn Peers>,
+) -> impl Future<Output = ()> {
+    broker.positions.new_sets.covered.send_replace(Some(0));
+    async move {
+        let asker = Asker {
+            broker: &broker,
+            peers: &*peers,
+        };
+        broker
+            .stopping
+            .run_until_cancelled(repeat_rounds(asker))
+            .await;
+        broker.positions.new_sets.covered.send_replace(None);
+    }
 }
 
-async fn repeat_rounds(broker: &Arc<Broker>) {
+async fn repeat_rounds(asker: Asker<'_>) {
+    let broker = asker.broker;
     let shared = &broker.positions.new_sets;
     let mut registered = broker.registration.told.subscribe();
-    let mut survey = Survey::default();
+    let mut survey = Survey {
+        asker,
+        topics: BTreeMap::new(),
+        sets: None,
+    };
     let mut retry = FIRST_RETRY;
-    shared.covered.send_replace(Some(0));
     // A set that is greeted must find this one at the name servers.
     broker.registration.all_told().await;
     loop {
         let registration = *registered.borrow_and_update();
+        let has_routes = survey.find_sets().await;
+        let failure = survey.ask_sets().await.err();
+        survey.publish();
         let mut pause = PERIOD;
-        if broker.config.get().is_slave() {
-            survey = Survey::default();
-        } else if survey.round(broker).await {
+        if has_routes && failure.is_none() {
             retry = FIRST_RETRY;
         } else {
             pause = retry;
             retry = PERIOD.min(retry * 2);
         }
+        let earlier = std::mem::replace(&mut *shared.failure.lock(), failure);
+        if let Some(trouble) = shared.trouble().filter(|_| earlier.is_none()) {
+            tracing::warn!("{trouble}");
+        }
         shared.covered.send_replace(Some(registration));
         tokio::select! {
+            biased;
             _ = registered.changed() => {}
             () = shared.greeted.notified() => {}
             () = tokio::time::sleep(pause) => {}
@@ -106,184 +135,234 @@ async fn repeat_rounds(broker: &Arc<Broker>) {
     }
 }
 
-impl Survey {
-    /// Returns whether every question was answered.
-    async fn round(&mut self, broker: &Arc<Broker>) -> bool {
-        self.note_topics(broker);
-        if self.topics.is_empty() || name_servers_of(&broker.config.get()).is_empty() {
-            return true;
-        }
-        let Some(routes) = other_sets(broker).await else {
+impl Survey<'_> {
+    /// Returns whether a name server has answered.
+    async fn find_sets(&mut self) -> bool {
+        let Some(routes) = self.asker.other_sets().await else {
             return false;
         };
-        for name in routes.keys() {
-            self.sets.entry(name.clone()).or_default();
+        let sets = self.sets.get_or_insert_default();
+        sets.values_mut().for_each(|set| set.addresses.clear());
+        for (name, route) in routes {
+            let set = sets.entry(name).or_insert_with(|| OtherSet {
+                addresses: BTreeMap::new(),
+                last_listed: Instant::now(),
+                settled: HashSet::new(),
+                is_greeted: false,
+            });
+            set.addresses = route.broker_addrs;
+            set.last_listed = Instant::now();
         }
-        let topics = &self.topics;
-        let questions = self
-            .sets
-            .iter_mut()
-            .filter_map(|(name, set)| Some(set.ask(broker, routes.get(name)?, topics)));
-        !join_all(questions).await.contains(&false)
+        true
     }
 
-    fn note_topics(&mut self, broker: &Broker) {
-        let mut outdated = std::mem::take(&mut *broker.positions.new_sets.deleted_topics.lock());
-        for name in &outdated {
-            self.topics.remove(name);
+    /// Fails with the reason why some topic remains in doubt.
+    async fn ask_sets(&mut self) -> Result<(), String> {
+        self.note_topics();
+        let Self {
+            asker,
+            topics,
+            sets,
+        } = self;
+        if topics.is_empty() {
+            return Ok(());
         }
-        for settings in broker.topics.snapshot().1 {
-            let name = &settings.topic_name;
-            let is_readable = perm::is_readable(settings.perm) && settings.read_queue_nums > 0;
-            if let Some(topic) = self.topics.get_mut(name) {
-                // The groups that began while it was closed have not seen its queues.
-                if is_readable && !topic.is_readable {
-                    topic.is_new = false;
-                    outdated.insert(name.clone());
+        let sets = sets
+            .as_mut()
+            .ok_or("no name server lists the broker sets")?;
+        let (asker, topics) = (*asker, &*topics);
+        let mut questions = Vec::new();
+        for (name, set) in sets.iter_mut().filter(|(_, set)| set.counts()) {
+            questions.push(async move {
+                let Err(error) = set.ask(asker, topics).await else {
+                    return Ok(());
+                };
+                set.settle_by_routes(asker, name, topics).await;
+                set.open(topics).first().map_or(Ok(()), |topic| {
+                    Err(format!(
+                        "topic {topic} at {name}: {error}{}",
+                        error.remedy()
+                    ))
+                })
+            });
+        }
+        join_all(questions).await.into_iter().collect()
+    }
+
+    /// A slave stores no offsets, so it has no topics to ask about.
+    fn note_topics(&mut self) {
+        let broker = self.asker.broker;
+        let shared = &broker.positions.new_sets;
+        let deleted = shared.deleted_topics.lock().clone();
+        let before = std::mem::take(&mut self.topics);
+        if !broker.config.get().is_slave() {
+            for settings in broker.topics.snapshot().1 {
+                if self.asker.is_shared(&settings.topic_name) {
+                    let is_readable =
+                        perm::is_readable(settings.perm) && settings.read_queue_nums > 0;
+                    self.topics.insert(settings.topic_name.clone(), is_readable);
                 }
-                topic.is_readable = is_readable;
-            } else if !name.starts_with(name::RETRY_PREFIX)
-                && broker.catalog.check_name(name).is_ok()
-            {
-                let is_new = self.has_begun;
-                self.topics.insert(
-                    name.clone(),
-                    Topic {
-                        is_new,
-                        is_readable,
-                    },
-                );
             }
         }
-        for set in self.sets.values_mut() {
-            for name in &outdated {
-                set.settled.remove(name);
+        for (name, was_readable) in before {
+            // The groups that began while it was closed have not seen its queues.
+            let is_outdated = self
+                .topics
+                .get(&name)
+                .is_none_or(|is_readable| *is_readable && !was_readable);
+            if is_outdated || deleted.contains(&name) {
+                for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
+                    set.settled.remove(&name);
+                }
+                shared.late_starts.lock().remove(&name);
+                if let KnownReaders::Of(topics) = &mut *shared.known.lock() {
+                    topics.remove(&name);
+                }
             }
         }
-        self.has_begun = true;
+        shared
+            .deleted_topics
+            .lock()
+            .retain(|name| !deleted.contains(name));
+    }
+
+    fn publish(&self) {
+        let Some(sets) = &self.sets else { return };
+        let broker = self.asker.broker;
+        let sets = Vec::from_iter(sets.values().filter(|set| set.counts()));
+        let known = if sets.is_empty() {
+            KnownReaders::OfAllTopics
+        } else {
+            let is_settled = |topic: &String| {
+                sets.iter().all(|set| set.settled.contains(topic)) || !self.asker.is_shared(topic)
+            };
+            let topics = broker.topics.snapshot().1.into_iter();
+            KnownReaders::Of(
+                topics
+                    .map(|topic| topic.topic_name.clone())
+                    .filter(is_settled)
+                    .collect(),
+            )
+        };
+        *broker.positions.new_sets.known.lock() = known;
     }
 }
 
 impl OtherSet {
-    /// Asks about the topics that are not settled. Returns whether that has succeeded.
-    async fn ask(
-        &mut self,
-        broker: &Arc<Broker>,
-        route: &BrokerData,
-        topics: &HashMap<String, Topic>,
-    ) -> bool {
-        let outcome = self.try_ask(broker, route, topics).await;
-        if let Err(error) = &outcome
-            && !self.is_failing
-        {
-            tracing::warn!(
-                set = route.broker_name, %error,
-                "the groups of another set get no offsets here, so a stopped one may skip messages. \
-                 With access control, give this broker an admin account in accessKey and secretKey"
-            );
-        }
-        self.is_failing = outcome.is_err();
-        outcome.is_ok()
+    fn counts(&self) -> bool {
+        !self.addresses.is_empty() || self.last_listed.elapsed() < MAX_ABSENCE
     }
 
-    async fn try_ask(
-        &mut self,
-        broker: &Arc<Broker>,
-        route: &BrokerData,
-        topics: &HashMap<String, Topic>,
-    ) -> Result<(), AdoptionError> {
-        let Some((&id, address)) = route.broker_addrs.first_key_value() else {
-            return Ok(());
-        };
-        let member = Member {
-            broker,
-            peers: RemotePeers(broker.client.clone()),
-            target: Target::new(address, TIMEOUT),
-        };
-        let open: Vec<&str> = topics
-            .keys()
-            .map(String::as_str)
+    fn open<'t>(&self, topics: &'t BTreeMap<String, bool>) -> Vec<&'t str> {
+        let names = topics.keys().map(String::as_str);
+        names
             .filter(|topic| !self.settled.contains(*topic))
-            .collect();
+            .collect()
+    }
+
+    /// Asks about the topics that are not settled.
+    async fn ask(
+        &mut self,
+        asker: Asker<'_>,
+        topics: &BTreeMap<String, bool>,
+    ) -> Result<(), AdoptionError> {
+        let (&id, address) = self
+            .addresses
+            .first_key_value()
+            .ok_or(AdoptionError::NoMaster)?;
+        let member = Target::new(address, TIMEOUT);
         let mut outcome = Ok(());
-        for asked in open.chunks(MAX_TOPICS_PER_REQUEST) {
-            let offsets = member.offsets(asked, !self.is_greeted).await?;
+        for asked in self.open(topics).chunks(MAX_TOPICS_PER_REQUEST) {
+            let readers = asker.peers.readers(member, asked, !self.is_greeted).await?;
             self.is_greeted = true;
             let mut done = asked.to_vec();
-            for key in offsets.offset_table.keys() {
-                if let Some((topic, group)) = key.split_once('@')
-                    && asked.contains(&topic)
-                {
-                    match member.adopt(group, topic, topics[topic].is_new).await {
-                        Ok(()) => {}
-                        Err(error @ AdoptionError::Peer(PeerError::Call(_))) => return Err(error),
-                        // One group must not keep the others from their offsets.
-                        Err(error) => {
-                            done.retain(|other| *other != topic);
-                            outcome = Err(error);
-                        }
+            for reader in &readers.visible {
+                if !asked.contains(&&*reader.topic) {
+                    continue;
+                }
+                match asker.adopt(member, reader).await {
+                    Ok(()) => {}
+                    Err(error @ AdoptionError::Peer(PeerError::Call(_))) => return Err(error),
+                    // One group must not keep the others from their offsets.
+                    Err(error) => {
+                        done.retain(|topic| *topic != reader.topic);
+                        outcome = Err(error);
                     }
                 }
             }
-            // A slave may lack offsets that its master has.
-            if id == MASTER_ID {
+            if readers.is_partial {
+                outcome = Err(AdoptionError::Hidden);
+            } else if id != MASTER_ID {
+                // A slave may lack offsets that its master has.
+                outcome = Err(AdoptionError::NoMaster);
+            } else {
                 self.settled.extend(done.into_iter().map(str::to_owned));
             }
         }
         outcome
     }
-}
 
-/// The broker that answers for another set.
-struct Member<'a> {
-    broker: &'a Arc<Broker>,
-    peers: RemotePeers,
-    target: Target<'a>,
-}
-
-impl Member<'_> {
-    async fn offsets(
-        &self,
-        topics: &[&str],
-        greets: bool,
-    ) -> Result<ConsumerOffsetWrapper, PeerError> {
-        let mut request = Command::request(request::GET_ALL_CONSUMER_OFFSET)
-            .with_ext(TOPIC_LIST, &topics.join(";"));
-        if greets {
-            request.ext.push(GREETING, "true");
+    /// A set that does not answer has no readers of the topics that its master has not registered.
+    async fn settle_by_routes(
+        &mut self,
+        asker: Asker<'_>,
+        name: &str,
+        topics: &BTreeMap<String, bool>,
+    ) {
+        if !self.addresses.contains_key(&MASTER_ID) {
+            return;
         }
-        let read = |answer: Command| {
-            ConsumerOffsetWrapper::from_json(&answer.body).map_err(|error| refused(&answer, error))
-        };
-        self.peers.call(self.target, request, read).await
+        let mut absent = Vec::new();
+        for topic in self.open(topics) {
+            match asker.is_in_route(name, topic).await {
+                Some(true) => {}
+                Some(false) => absent.push(topic.to_owned()),
+                None => break,
+            }
+        }
+        // A set that has just stopped is in no route at all.
+        if !absent.is_empty()
+            && asker
+                .other_sets()
+                .await
+                .is_some_and(|sets| sets.contains_key(name))
+        {
+            self.settled.extend(absent);
+        }
+    }
+}
+
+impl Asker<'_> {
+    /// Whether it is a topic of applications, which other sets may have too.
+    fn is_shared(self, topic: &str) -> bool {
+        !topic.starts_with(name::RETRY_PREFIX) && self.broker.catalog.check_name(topic).is_ok()
     }
 
-    async fn adopt(
-        &self,
-        group: &str,
-        topic: &str,
-        is_new_topic: bool,
-    ) -> Result<(), AdoptionError> {
-        let is_internal = name::is_system_group(group) || name::BUILT_IN_GROUPS.contains(&group);
-        if is_internal || self.broker.offsets.reads(group, topic) {
+    async fn adopt(self, member: Target<'_>, reader: &TopicReader) -> Result<(), AdoptionError> {
+        let (group, topic) = (reader.group.clone(), reader.topic.clone());
+        if name::is_system_group(&group) || name::BUILT_IN_GROUPS.contains(&&*group) {
             return Ok(());
         }
-        if !is_new_topic && !self.predates_messages(group, topic).await? {
+        let broker = self.broker.clone();
+        let has_skipped = self.has_skipped(member, reader).await?;
+        if !has_skipped && broker.offsets.reads(&group, &topic) {
             return Ok(());
         }
         // Tools ask for a group's lag at the brokers that have its retry topic.
-        let retry_topic = name::retry_topic(group);
-        let lacks_retry_topic =
-            !self.broker.topics.contains(&retry_topic) && self.has_topic(&retry_topic).await?;
-        let broker = self.broker.clone();
-        let (group, topic) = (group.to_owned(), topic.to_owned());
+        let retry_topic = name::retry_topic(&group);
+        let lacks_retry_topic = !broker.topics.contains(&retry_topic)
+            && self.peers.has_topic(member, &retry_topic).await?;
         let store = move || {
-            broker.positions.adopt_reader(&group, &topic)?;
-            let queues = broker
-                .groups
-                .get(&group)
-                .map_or(1, |group| group.retry_queue_nums);
+            if has_skipped {
+                broker.positions.rewind_reader(&group, &topic)?;
+            } else {
+                broker.positions.adopt_reader(&group, &topic)?;
+            }
             if lacks_retry_topic {
+                let queues = broker
+                    .groups
+                    .get(&group)
+                    .map_or(1, |group| group.retry_queue_nums);
                 broker.catalog.topic_or_create(
                     &retry_topic,
                     queues,
@@ -296,47 +375,53 @@ impl Member<'_> {
         in_thread(store).await?.map_err(AdoptionError::Refused)
     }
 
-    async fn predates_messages(&self, group: &str, topic: &str) -> Result<bool, AdoptionError> {
-        let header = GetConsumeStatsRequest {
-            consumer_group: group,
-            topic: Some(topic),
-            topic_list: None,
+    /// Whether a group has started here as a new one, though it had consumed at the other set before. If that set is the newer
+    /// one, all its messages are younger than the group's start here.
+    async fn has_skipped(
+        self,
+        member: Target<'_>,
+        reader: &TopicReader,
+    ) -> Result<bool, PeerError> {
+        let shared = &self.broker.positions.new_sets;
+        let Some(start_ms) = shared.late_start_ms(&reader.group, &reader.topic) else {
+            return Ok(false);
         };
-        let request = Command::request_with(request::GET_CONSUME_STATS, &header);
-        let read = |answer: Command| {
-            ConsumeStats::from_json(&answer.body).map_err(|error| refused(&answer, error))
-        };
-        let stats = self.peers.call(self.target, request, read).await?;
-        let progress = Vec::from_iter(stats.offset_table.into_values());
-        let (positions, topic) = (self.broker.positions.clone(), topic.to_owned());
-        Ok(in_thread(move || positions.predates_messages(&topic, &progress)).await??)
+        let progress = self.peers.progress(member, reader).await?;
+        let mut queues = progress.offset_table.values();
+        Ok(queues.any(|queue| queue.consumer_offset > 0 && queue.last_timestamp < start_ms))
     }
 
-    async fn has_topic(&self, topic: &str) -> Result<bool, PeerError> {
-        let request = Command::request_with(
-            request::GET_TOPIC_STATS_INFO,
-            &GetTopicStatsInfoRequest { topic },
-        );
-        match self.peers.call(self.target, request, |_| Ok(true)).await {
-            Err(PeerError::Refused { code, .. }) if code != response::SYSTEM_BUSY => Ok(false),
-            outcome => outcome,
+    /// The other sets by name, of any cluster, as a topic's route has them. `None`: no name server knows this set.
+    async fn other_sets(self) -> Option<BTreeMap<String, BrokerData>> {
+        let servers = name_servers_of(&self.broker.config.get());
+        let mut answers: FuturesUnordered<_> = servers
+            .iter()
+            .map(|server| self.peers.broker_sets(Target::new(server, TIMEOUT)))
+            .collect();
+        while let Some(answer) = answers.next().await {
+            let mut sets = answer.unwrap_or_default();
+            if sets.remove(&self.broker.identity.name).is_some() {
+                return Some(sets);
+            }
         }
+        servers.is_empty().then(BTreeMap::new)
     }
-}
 
-/// The other sets by name, of any cluster, as a topic's route has them. `None`: no name server knows this set.
-async fn other_sets(broker: &Broker) -> Option<BTreeMap<String, BrokerData>> {
-    let servers = name_servers_of(&broker.config.get());
-    let peers = RemotePeers(broker.client.clone());
-    let mut answers: FuturesUnordered<_> = servers
-        .iter()
-        .map(|server| peers.broker_sets(Target::new(server, TIMEOUT)))
-        .collect();
-    while let Some(answer) = answers.next().await {
-        let mut sets = answer.unwrap_or_default();
-        if sets.remove(&broker.identity.name).is_some() {
-            return Some(sets);
+    /// `None`: no name server has the topic's route.
+    async fn is_in_route(self, set: &str, topic: &str) -> Option<bool> {
+        let servers = name_servers_of(&self.broker.config.get());
+        let mut answers: FuturesUnordered<_> = servers
+            .iter()
+            .map(|server| {
+                self.peers
+                    .sets_with_topic(Target::new(server, TIMEOUT), topic)
+            })
+            .collect();
+        while let Some(answer) = answers.next().await {
+            if let Ok(sets) = answer {
+                return Some(sets.iter().any(|name| name == set));
+            }
         }
+        None
     }
-    None
 }

@@ -1,0 +1,301 @@
+//! Operators who change topics, groups, quotas and filters.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use minimq_protocol::body::{FilterAttachment, FullGroup, QuotaList, SubscriptionGroupConfig};
+use minimq_protocol::code::request;
+use minimq_protocol::header::{
+    CreateTopicRequest, DeleteSubscriptionGroupRequest, FilterVersionRequest,
+    GetSubscriptionGroupConfigRequest,
+};
+use minimq_protocol::{Command, perm};
+use tokio::sync::RwLock;
+
+use crate::simulation::client::Client;
+use crate::simulation::host::{ACCOUNT, START_MS};
+use crate::simulation::model::{
+    CHANGING, DELETED, FILTERED, GROUPS, KEPT, Outcome, RETRIES, Reach, Removal, TOPICS,
+};
+use crate::simulation::now_ms;
+
+use super::dead_letters::INSPECTOR;
+use super::pulls::Reader;
+
+/// The group whose settings are changed and compared.
+const WATCHED: &str = "Watched";
+
+#[derive(Default)]
+pub(super) struct Notes {
+    /// The numbers of write queues that each topic may have had.
+    pub(super) write_queues: BTreeMap<&'static str, BTreeSet<i32>>,
+    /// An operator stops the consumers that pull from a topic before deleting it.
+    pub(super) deletion: Arc<RwLock<()>>,
+    /// The values that each setting may have: the last acknowledged one, and later ones that were not refused.
+    settings: BTreeMap<&'static str, Vec<i64>>,
+}
+
+fn group_request(name: &str, setting: i64) -> Command {
+    let group = SubscriptionGroupConfig {
+        retry_max_times: RETRIES,
+        which_broker_when_consume_slowly: setting,
+        ..SubscriptionGroupConfig::new(name)
+    };
+    Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
+        .with_body(FullGroup::from(group).to_wire())
+}
+
+impl Client {
+    /// Sends the requests in one read. `None` unless all succeed.
+    async fn call_all(&self, requests: Vec<Command>) -> Option<()> {
+        let answers = join_all(requests.into_iter().map(|request| self.call(request))).await;
+        answers
+            .into_iter()
+            .try_for_each(|answer| answer.ok().map(drop))
+    }
+
+    /// Queues that are read never become fewer.
+    fn topic_request(&self, topic: &'static str, write_queues: i32) -> Command {
+        let mut model = self.model.get();
+        let counts = model.notes.operators.write_queues.entry(topic).or_default();
+        counts.insert(write_queues);
+        let attributes = [
+            (topic == KEPT).then_some("+dedup.window=3600,+message.type=PRIORITY"),
+            self.scenario.uses_archive.then_some("+reserve.time=720"),
+        ];
+        let attributes = Vec::from_iter(attributes.into_iter().flatten()).join(",");
+        let header = CreateTopicRequest {
+            topic,
+            read_queue_nums: *counts.last().unwrap(),
+            write_queue_nums: write_queues,
+            perm: perm::READ | perm::WRITE,
+            topic_filter_type: "SINGLE_TAG",
+            attributes: Some(&attributes),
+            ..Default::default()
+        };
+        Command::request_with(request::UPDATE_AND_CREATE_TOPIC, &header)
+    }
+
+    /// Deploys a version, and attaches it for both topics.
+    async fn attach_filter(&self, version: i32) -> Option<()> {
+        let header = FilterVersionRequest {
+            name: "chosen",
+            version,
+        };
+        let deploy = Command::request_with(request::DEPLOY_FILTER, &header);
+        self.call(deploy.with_body(vec![version as u8; 600]))
+            .await
+            .ok()?;
+        let attach = |topic: &str| {
+            let mut attachment = FilterAttachment::default();
+            attachment.group = FILTERED.to_owned();
+            attachment.topic = topic.to_owned();
+            attachment.name = header.name.to_owned();
+            attachment.version = version;
+            attachment.on_error = self.scenario.filter.on_error.to_owned();
+            Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire())
+        };
+        self.call_all(TOPICS.map(attach).into()).await
+    }
+
+    async fn remove(&self, topic: &'static str, reach: Reach) -> Outcome {
+        let purge = Command::request(request::PURGE_TOPIC);
+        let request = match reach {
+            Reach::Everything => Command::request(request::DELETE_TOPIC_IN_BROKER),
+            Reach::Arrived => purge,
+            Reach::ArrivedBefore(before_ms) => {
+                purge.with_ext("before", &(START_MS + before_ms).to_string())
+            }
+        };
+        let index = self.model.get().removals.len();
+        self.model.get().removals.push(Removal {
+            topic,
+            reach,
+            begun_ms: now_ms(),
+            answered_ms: None,
+            outcome: Outcome::Unknown,
+        });
+        let outcome = self.call(request.with_ext("topic", topic)).await.outcome();
+        self.note(format!(
+            "the removal of {reach:?} from {topic} is {outcome:?}"
+        ));
+        let removal = &mut self.model.get().removals[index];
+        removal.answered_ms = Some(now_ms());
+        removal.outcome = outcome;
+        outcome
+    }
+
+    /// Checks the value that a master has of a setting, which is 0 at first, and then writes a new one.
+    async fn change_setting(
+        &self,
+        name: &'static str,
+        read: Command,
+        value_in: fn(&[u8]) -> i64,
+        write: fn(i64) -> Command,
+    ) -> Option<()> {
+        let _turn = self.take_turn(name)?;
+        let was_at_master = self.is_at_master();
+        let found = value_in(&self.call(read).await.ok()?.body);
+        let value = now_ms();
+        let outcome = self.call(write(value)).await.outcome();
+        let mut model = self.model.get();
+        let possible = model
+            .notes
+            .operators
+            .settings
+            .entry(name)
+            .or_insert(vec![0]);
+        assert!(
+            !was_at_master || possible.contains(&found),
+            "the setting of {name} is {found}, and not one of {possible:?}"
+        );
+        match outcome {
+            Outcome::Acknowledged => *possible = vec![value],
+            Outcome::Unknown => possible.push(value),
+            Outcome::Refused => {}
+        }
+        Some(())
+    }
+}
+
+pub(super) async fn set_up(client: Client) -> Option<()> {
+    let _turn = client
+        .take_turn("topics")
+        .filter(|_| !client.model.get().is_set_up)?;
+    let queues = client.scenario.first_queues;
+    let mut requests = Vec::from(TOPICS.map(|topic| client.topic_request(topic, queues)));
+    requests.extend(
+        GROUPS
+            .into_iter()
+            .chain([WATCHED, INSPECTOR])
+            .map(|group| group_request(group, 0)),
+    );
+    client.call_all(requests).await?;
+    if !client.scenario.joins_later {
+        let start = |group| {
+            Reader {
+                group,
+                topic: KEPT,
+                queue_id: 0,
+            }
+            .commit(0)
+        };
+        client.call_all(GROUPS.map(start).into()).await?;
+    }
+    client.attach_filter(1).await?;
+    client.model.get().is_set_up = true;
+    Some(())
+}
+
+/// Deletes a topic, or creates it, or changes the number of its queues.
+pub(super) async fn change_topic(mut client: Client) -> Option<()> {
+    let _turn = client.take_turn("topics")?;
+    let topic = client.rng.choice(TOPICS)?;
+    if topic == DELETED && client.one_in(4) {
+        let deletion = client.model.get().notes.operators.deletion.clone();
+        let _stopped = deletion.write().await;
+        client.remove(topic, Reach::Everything).await;
+        client.rng.bool().then_some(())?;
+    }
+    let queues = client.rng.i32(1..=client.scenario.max_queues);
+    client
+        .call(client.topic_request(topic, queues))
+        .await
+        .ok()
+        .map(drop)
+}
+
+/// Purges a topic, or its older part. That is rare, since a purged message cannot show other faults.
+pub(super) async fn purge(mut client: Client) -> Option<()> {
+    client.one_in(6).then_some(())?;
+    let topic = client.rng.choice(TOPICS)?;
+    if !client.one_in(3) {
+        let before_ms = now_ms() - client.rng.i64(0..10_000);
+        client.remove(topic, Reach::ArrivedBefore(before_ms)).await;
+        return Some(());
+    }
+    let last = client
+        .model
+        .get()
+        .receipts
+        .iter()
+        .map(|receipt| receipt.log_offset)
+        .max()?;
+    if client.remove(topic, Reach::Arrived).await == Outcome::Acknowledged {
+        client.model.get().purged_below.insert(topic, last + 1);
+    }
+    Some(())
+}
+
+/// Deletes a group, or changes a setting of another.
+pub(super) async fn change_group(mut client: Client) -> Option<()> {
+    if client.one_in(4) {
+        let header = DeleteSubscriptionGroupRequest {
+            group_name: CHANGING,
+            remove_offset: client.rng.bool(),
+            clean_offset: None,
+        };
+        client.note(format!("{header:?}"));
+        return client
+            .ask(request::DELETE_SUBSCRIPTIONGROUP, &header)
+            .await
+            .ok()
+            .map(drop);
+    }
+    let read = Command::request_with(
+        request::GET_SUBSCRIPTIONGROUP_CONFIG,
+        &GetSubscriptionGroupConfigRequest { group: WATCHED },
+    );
+    let value_in = |body: &[u8]| {
+        FullGroup::from_json(body)
+            .unwrap()
+            .which_broker_when_consume_slowly
+    };
+    client
+        .change_setting(WATCHED, read, value_in, |value| {
+            group_request(WATCHED, value)
+        })
+        .await
+}
+
+pub(super) async fn change_account_quota(client: Client) -> Option<()> {
+    client.scenario.has_access_control.then_some(())?;
+    let value_in = |body: &[u8]| {
+        QuotaList::from_json(body)
+            .unwrap()
+            .quotas
+            .first()
+            .map_or(0, |quota| quota.limit)
+    };
+    let write = |value| {
+        Command::request(request::UPDATE_ACCOUNT_QUOTA)
+            .with_ext("account", ACCOUNT)
+            .with_ext("attributes", &format!("+send.rate={value}"))
+    };
+    client
+        .change_setting(
+            ACCOUNT,
+            Command::request(request::GET_QUOTAS),
+            value_in,
+            write,
+        )
+        .await
+}
+
+pub(super) async fn deploy_filter(mut client: Client) -> Option<()> {
+    let version = client.rng.i32(1..=3);
+    client.attach_filter(version).await
+}
+
+/// Gives a group an offset that its queue never reaches, as a file of another broker may. The group must skip nothing.
+pub(super) async fn set_offset_beyond_end(mut client: Client) -> Option<()> {
+    client.one_in(8).then_some(())?;
+    client.note(format!("{CHANGING} is set beyond the end"));
+    let reader = Reader {
+        group: CHANGING,
+        topic: KEPT,
+        queue_id: 0,
+    };
+    client.call(reader.commit(1_000_000)).await.ok().map(drop)
+}

@@ -1,0 +1,275 @@
+//! Groups that pull, as stock consumers do. They send some messages back.
+
+use futures_util::future::join_all;
+use minimq_protocol::body::{ConsumerData, FullTopic, HeartbeatData, SubscriptionData};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{
+    ConsumerSendMsgBackRequest, GetMaxOffsetRequest, GetTopicConfigRequest, PullMessageRequest,
+    PullMessageResponse, QueryConsumerOffsetRequest, UpdateConsumerOffsetRequest,
+};
+use minimq_protocol::message::{MessageView, split_records};
+use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_protocol::{Command, name};
+
+use crate::simulation::client::Client;
+use crate::simulation::model::{CHANGING, DELETED, FILTERED, KEPT, PULLING, starts_at_end};
+use crate::simulation::now_ms;
+
+use super::Manner;
+
+/// A group in a queue.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'t> {
+    pub(super) group: &'static str,
+    pub(super) topic: &'t str,
+    pub(super) queue_id: i32,
+}
+
+pub(super) struct Pulled {
+    pub(super) records: Vec<MessageView>,
+    pub(super) next_offset: i64,
+    pub(super) has_more: bool,
+}
+
+impl Reader<'_> {
+    pub(super) fn commit(self, offset: i64) -> Command {
+        let header = UpdateConsumerOffsetRequest {
+            consumer_group: self.group,
+            topic: self.topic,
+            queue_id: self.queue_id,
+            commit_offset: offset,
+            bname: None,
+        };
+        Command::request_with(request::UPDATE_CONSUMER_OFFSET, &header)
+    }
+}
+
+impl Client {
+    /// No answer to a request that begins now may have a message of the topic below this log offset. A slave may lag.
+    pub(super) fn purged_below(&self, topic: &str) -> i64 {
+        let below = self.model.get().purged_below.get(topic).copied();
+        below.filter(|_| self.is_at_master()).unwrap_or(0)
+    }
+
+    async fn start_offset(
+        &self,
+        Reader {
+            group,
+            topic,
+            queue_id,
+        }: Reader<'_>,
+    ) -> Option<i64> {
+        let was_at_master = self.is_at_master();
+        let query = QueryConsumerOffsetRequest {
+            consumer_group: group,
+            topic,
+            queue_id,
+            ..Default::default()
+        };
+        let mut answer = self.ask(request::QUERY_CONSUMER_OFFSET, &query).await.0?;
+        if answer.code == response::QUERY_NOT_FOUND {
+            if !starts_at_end(group, topic) {
+                return Some(0);
+            }
+            // Stock consumers ask only a master for the end.
+            was_at_master.then_some(())?;
+            self.note(format!("{group} starts at the end of queue {queue_id}"));
+            let end = GetMaxOffsetRequest {
+                topic,
+                queue_id,
+                bname: None,
+            };
+            answer = self.ask(request::GET_MAX_OFFSET, &end).await.ok()?;
+        }
+        answer.ext.get("offset")?.parse().ok()
+    }
+
+    pub(super) async fn pull_at(
+        &mut self,
+        reader: Reader<'_>,
+        offset: i64,
+        manner: Manner,
+    ) -> Option<Pulled> {
+        let Reader {
+            group,
+            topic,
+            queue_id,
+        } = reader;
+        let selector = self.model.get().selector_of(group);
+        let waits = manner == Manner::Careless && self.one_in(4);
+        let header = PullMessageRequest {
+            consumer_group: group,
+            topic,
+            queue_id,
+            queue_offset: offset,
+            max_msg_nums: manner.count(&mut self.rng),
+            sys_flag: pull_flag::SUBSCRIPTION | if waits { pull_flag::SUSPEND } else { 0 },
+            suspend_timeout_millis: 500,
+            subscription: Some(selector.expression()),
+            expression_type: Some(selector.language()),
+            ..PullMessageRequest::default()
+        };
+        let purged_below = self.purged_below(topic);
+        let answer = self.ask(request::PULL_MESSAGE, &header).await.0?;
+        let header: PullMessageResponse = answer.header().ok()?;
+        let records = Vec::from_iter(split_records(answer.body.clone()).map(Result::unwrap));
+        assert!(
+            records
+                .iter()
+                .all(|record| record.physical_offset() >= purged_below),
+            "{group} pulls a purged message"
+        );
+        let next_offset = header.next_begin_offset;
+        Some(Pulled {
+            records,
+            next_offset,
+            has_more: next_offset != offset && next_offset < header.max_offset,
+        })
+    }
+
+    /// Pulls from the group's offset on, and commits.
+    async fn consume(mut self, reader: Reader<'_>, manner: Manner) -> Option<()> {
+        let Reader {
+            group,
+            topic,
+            queue_id,
+        } = reader;
+        let _turn = self.take_turn(&format!("{group} {topic} {queue_id}"))?;
+        let deletion = self.model.get().notes.operators.deletion.clone();
+        let _running = if topic == DELETED {
+            Some(deletion.try_read().ok()?)
+        } else {
+            None
+        };
+        let mut offset = self.start_offset(reader).await?;
+        loop {
+            let pulled = self.pull_at(reader, offset, manner).await?;
+            for record in &pulled.records {
+                self.handle(reader, record, manner).await?;
+            }
+            offset = pulled.next_offset;
+            self.note(format!(
+                "{group} commits {offset} in queue {queue_id} of {topic}"
+            ));
+            if topic != DELETED && self.rng.bool() {
+                self.oneway(reader.commit(offset))?;
+            } else {
+                self.call(reader.commit(offset)).await;
+            }
+            if manner == Manner::Careless || !pulled.has_more {
+                return Some(());
+            }
+        }
+    }
+
+    async fn handle(
+        &mut self,
+        Reader { group, topic, .. }: Reader<'_>,
+        record: &MessageView,
+        manner: Manner,
+    ) -> Option<()> {
+        let number = self.model.get().delivered(group, record);
+        // A message that has failed once is likely to fail again.
+        let odds = if record.reconsume_times() > 0 { 2 } else { 4 };
+        if manner == Manner::Thorough || !self.one_in(odds) {
+            self.model.get().consumption(group, number).is_finished = true;
+            return Some(());
+        }
+        self.model
+            .get()
+            .consumption(group, number)
+            .failed_ms
+            .get_or_insert(now_ms());
+        let header = ConsumerSendMsgBackRequest {
+            offset: record.physical_offset(),
+            group,
+            // Level -1 asks for a dead letter at once.
+            delay_level: self.rng.choice([-1, 1, 1, 2])?,
+            origin_topic: Some(topic),
+            ..Default::default()
+        };
+        // A consumer repeats a request whose answer is late.
+        for _ in 0..self.rng.u8(1..=2) {
+            self.ask(request::CONSUMER_SEND_MSG_BACK, &header)
+                .await
+                .ok()?;
+        }
+        Some(())
+    }
+
+    async fn queues_of(&self, topic: &str) -> Option<i32> {
+        let answer = self
+            .ask(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic })
+            .await
+            .ok()?;
+        Some(FullTopic::from_json(&answer.body).unwrap().read_queue_nums)
+    }
+}
+
+pub(super) async fn pull(mut client: Client) -> Option<()> {
+    let group = client.rng.choice([PULLING, PULLING, FILTERED, CHANGING])?;
+    let retry_topic = name::retry_topic(group);
+    let topic = client.rng.choice([KEPT, DELETED, &retry_topic])?;
+    let queues = client.queues_of(topic).await?;
+    let queue_id = client.rng.choice(0..queues)?;
+    client
+        .consume(
+            Reader {
+                group,
+                topic,
+                queue_id,
+            },
+            Manner::Careless,
+        )
+        .await
+}
+
+/// Pulls all queues of a topic in one read, and then the group's retries.
+pub(super) async fn drain(
+    mut client: Client,
+    group: &'static str,
+    topic: &'static str,
+) -> Option<()> {
+    let _turn = client.take_turn(&format!("{group} {topic}"))?;
+    for topic in [topic, &name::retry_topic(group)] {
+        let queues = 0..client.queues_of(topic).await?;
+        join_all(queues.map(|queue_id| {
+            client.fork().consume(
+                Reader {
+                    group,
+                    topic,
+                    queue_id,
+                },
+                Manner::Thorough,
+            )
+        }))
+        .await;
+    }
+    Some(())
+}
+
+/// Registers a member, and with it the group's SQL filter if it has one.
+pub(super) async fn heartbeat(client: Client) -> Option<()> {
+    let selector = client.scenario.pull_selector;
+    let subscription = SubscriptionData {
+        topic: KEPT.to_owned(),
+        expression_type: selector.language().to_owned(),
+        sub_string: selector.expression().to_owned(),
+        sub_version: now_ms(),
+        ..Default::default()
+    };
+    let heartbeat = HeartbeatData {
+        client_id: format!("member{}", client.connection.id()),
+        consumer_data_set: vec![ConsumerData {
+            group_name: PULLING.to_owned(),
+            subscription_data_set: vec![subscription],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    client
+        .call(Command::request(request::HEART_BEAT).with_body(heartbeat.to_wire()))
+        .await
+        .ok()
+        .map(drop)
+}

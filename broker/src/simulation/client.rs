@@ -1,0 +1,179 @@
+//! What an actor works with: a connection to a broker, the model of that broker's set, and random numbers.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+use futures_util::future::BoxFuture;
+use minimq_protocol::code::response;
+use minimq_protocol::refusal::RefusalKind;
+use minimq_protocol::{Command, Header, SerializeType};
+use minimq_remoting::{CallError, Connection};
+use tokio::sync::OwnedMutexGuard;
+
+use super::Shared;
+use super::model::{Model, Outcome};
+use super::scenario::Scenario;
+
+/// Actors share so many connections to each broker, so the frames of several arrive in one read.
+const SHARED_CONNECTIONS: u64 = 2;
+/// A living broker answers each request within this time, whatever else fails.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// `None`: the connection has ended.
+pub(super) struct Answer(pub(super) Option<Command>);
+
+impl Answer {
+    pub(super) fn ok(self) -> Option<Command> {
+        self.0.filter(|answer| answer.code == response::SUCCESS)
+    }
+
+    pub(super) fn outcome(&self) -> Outcome {
+        use RefusalKind::{DiskFull, NotMaster, ReadingLog, TooFewInSync};
+        let Some(answer) = &self.0 else {
+            return Outcome::Unknown;
+        };
+        match (answer.code, RefusalKind::of(answer)) {
+            (response::SUCCESS, None) => Outcome::Acknowledged,
+            _ if answer
+                .remark()
+                .starts_with("only a part of the request is done") =>
+            {
+                Outcome::Unknown
+            }
+            (response::TOPIC_NOT_EXIST | response::ILLEGAL_OPERATION, _)
+            | (_, Some(DiskFull | NotMaster | ReadingLog | TooFewInSync)) => Outcome::Refused,
+            _ => Outcome::Unknown,
+        }
+    }
+}
+
+pub(super) struct Client {
+    pub(super) model: Shared<Model>,
+    pub(super) scenario: Scenario,
+    pub(super) rng: Rng,
+    pub(super) connection: Connection,
+    pool: minimq_remoting::Client,
+    host: usize,
+    serialize: SerializeType,
+}
+
+impl Client {
+    /// `None`: the broker is down.
+    pub(super) async fn connect(
+        pool: minimq_remoting::Client,
+        model: Shared<Model>,
+        mut rng: Rng,
+        host: usize,
+    ) -> Option<Self> {
+        let scenario = model.get().scenario;
+        let number = rng.u64(..SHARED_CONNECTIONS);
+        Some(Self {
+            connection: open(&pool, scenario.first_node + host, number).await?,
+            serialize: rng.choice([SerializeType::Json, SerializeType::Rocketmq])?,
+            model,
+            scenario,
+            rng,
+            pool,
+            host,
+        })
+    }
+
+    /// Another client on the same connection.
+    pub(super) fn fork(&mut self) -> Self {
+        Self {
+            model: self.model.clone(),
+            rng: self.rng.fork(),
+            connection: self.connection.clone(),
+            pool: self.pool.clone(),
+            ..*self
+        }
+    }
+
+    /// Another client with a fresh route, on any of the shared connections.
+    pub(super) async fn reconnect(&mut self) -> Option<Self> {
+        let host = self.model.get().master.unwrap_or(self.host);
+        Self::connect(self.pool.clone(), self.model.clone(), self.rng.fork(), host).await
+    }
+
+    /// Another client of the same broker, on a connection that nobody else uses. The caller closes it.
+    pub(super) async fn on_own_connection(&mut self) -> Option<Self> {
+        let number = self.rng.u64(SHARED_CONNECTIONS..);
+        let connection = open(&self.pool, self.scenario.first_node + self.host, number).await?;
+        Some(Self {
+            connection,
+            ..self.fork()
+        })
+    }
+
+    pub(super) fn is_at_master(&self) -> bool {
+        self.model.get().master == Some(self.host)
+    }
+
+    /// Queues the frame at once. Calls that begin before the next `await` arrive in one read, in their order.
+    pub(super) fn call(&self, request: Command) -> impl Future<Output = Answer> + use<> {
+        let (code, host, model) = (request.code, self.host, self.model.clone());
+        let call = self
+            .connection
+            .start_call(request.with_serialize(self.serialize), TIMEOUT);
+        async move {
+            let answer = async { call?.await }.await;
+            assert!(
+                !matches!(answer, Err(CallError::Timeout { .. })),
+                "{host} never answers request {code}"
+            );
+            if let Ok(answer) = &answer
+                && (answer.code == response::SYSTEM_ERROR || RefusalKind::of(answer).is_some())
+            {
+                model.get().note(format!(
+                    "{host} refuses request {code}: {}",
+                    answer.remark()
+                ));
+            }
+            Answer(answer.ok().map(|answer| *answer))
+        }
+    }
+
+    /// As [`Client::call`], for a request that is only a header.
+    pub(super) fn ask<'h>(
+        &self,
+        code: i32,
+        header: &impl Header<'h>,
+    ) -> BoxFuture<'static, Answer> {
+        Box::pin(self.call(Command::request_with(code, header)))
+    }
+
+    pub(super) fn oneway(&self, request: Command) -> Option<()> {
+        self.connection
+            .oneway(request.with_serialize(self.serialize))
+            .ok()
+    }
+
+    /// `None` while another actor has the turn of this name.
+    pub(super) fn take_turn(&self, name: &str) -> Option<OwnedMutexGuard<()>> {
+        let turn = self
+            .model
+            .get()
+            .turns
+            .entry(name.to_owned())
+            .or_default()
+            .clone();
+        turn.try_lock_owned().ok()
+    }
+
+    pub(super) fn one_in(&mut self, count: u8) -> bool {
+        self.rng.u8(..count) == 0
+    }
+
+    pub(super) async fn pause_up_to(&mut self, max_ms: u64) {
+        tokio::time::sleep(Duration::from_millis(self.rng.u64(..max_ms))).await;
+    }
+
+    pub(super) fn note(&self, event: String) {
+        self.model.get().note(format!("at {}, {event}", self.host));
+    }
+}
+
+/// The pool has one connection for each address.
+async fn open(pool: &minimq_remoting::Client, node: usize, number: u64) -> Option<Connection> {
+    pool.connect(&format!("{number}.broker:{node}")).await.ok()
+}

@@ -1,0 +1,125 @@
+//! What a seed chooses before it runs.
+
+use fastrand::Rng;
+
+use super::filter_server::FilterModule;
+
+/// The members of a broker set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Roles {
+    /// Three members, of which the name servers elect one.
+    Elected,
+    SyncMasterAndSlave,
+    AsyncMasterAndSlave,
+    LoneMaster,
+}
+
+impl Roles {
+    pub(super) fn members(self) -> usize {
+        match self {
+            Self::Elected => 3,
+            Self::SyncMasterAndSlave | Self::AsyncMasterAndSlave => 2,
+            Self::LoneMaster => 1,
+        }
+    }
+}
+
+/// A subscription. Each message has a tag and the property `kind`, which follow from its number.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Selector {
+    All,
+    Tags,
+    Sql,
+}
+
+impl Selector {
+    pub(super) fn kind_of(number: usize) -> usize {
+        number % 4
+    }
+
+    pub(super) fn language(self) -> &'static str {
+        match self {
+            Self::All | Self::Tags => "TAG",
+            Self::Sql => "SQL92",
+        }
+    }
+
+    pub(super) fn expression(self) -> &'static str {
+        match self {
+            Self::All => "*",
+            Self::Tags => "T0 || T3",
+            Self::Sql => "kind > 1 OR TAGS = 'T0'",
+        }
+    }
+
+    pub(super) fn matches(self, number: usize) -> bool {
+        match self {
+            Self::All => true,
+            Self::Tags => [0, 3].contains(&Self::kind_of(number)),
+            Self::Sql => Self::kind_of(number) != 1,
+        }
+    }
+}
+
+/// The choices for one broker set.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Scenario {
+    pub(super) name: &'static str,
+    /// It joins a cluster whose groups already read its topics.
+    pub(super) joins_later: bool,
+    /// The number of its broker 0 in the network.
+    pub(super) first_node: usize,
+    pub(super) roles: Roles,
+    pub(super) flushes_each_change: bool,
+    pub(super) has_access_control: bool,
+    pub(super) uses_archive: bool,
+    pub(super) first_queues: i32,
+    pub(super) max_queues: i32,
+    pub(super) pull_selector: Selector,
+    pub(super) receive_selector: Selector,
+    pub(super) filter: FilterModule,
+}
+
+impl Scenario {
+    /// One set, or two of which one is a lone master.
+    pub(super) fn choose_all(rng: &mut Rng) -> Vec<Self> {
+        let mut roles = vec![match rng.u8(..8) {
+            0 => Roles::SyncMasterAndSlave,
+            1 => Roles::AsyncMasterAndSlave,
+            2 | 3 => Roles::LoneMaster,
+            _ => Roles::Elected,
+        }];
+        if rng.u8(..3) == 0 {
+            roles.insert(rng.usize(..2), Roles::LoneMaster);
+        }
+        let mut selector = || {
+            rng.choice([Selector::All, Selector::Tags, Selector::Sql])
+                .unwrap()
+        };
+        let (pull_selector, receive_selector) = (selector(), selector());
+        let filter = FilterModule::choose(rng);
+        let choose = |index: usize| {
+            let max_queues = rng.choice([1, 2, 4, 8]).unwrap();
+            Self {
+                name: ["a", "b"][index],
+                joins_later: index > 0,
+                first_node: index * roles[0].members(),
+                roles: roles[index],
+                flushes_each_change: rng.bool(),
+                has_access_control: rng.u8(..3) == 0,
+                uses_archive: rng.bool(),
+                first_queues: rng.i32(1..=max_queues),
+                max_queues,
+                pull_selector,
+                receive_selector,
+                filter,
+            }
+        };
+        (0..roles.len()).map(choose).collect()
+    }
+
+    /// Whether only the disk keeps what was acknowledged through a power cut.
+    pub(super) fn relies_on_flush(&self) -> bool {
+        self.roles == Roles::LoneMaster && self.flushes_each_change
+    }
+}

@@ -1,0 +1,89 @@
+//! One broker set, with its model and its audit. Sets share only the network.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use super::archive::ArchiveAudit;
+use super::audit::Audit;
+use super::host::Host;
+use super::model::Model;
+use super::network::Network;
+use super::scenario::Scenario;
+use super::{Shared, now_ms, tables};
+
+/// Reading all tables takes long, and a difference rarely heals.
+const TICKS_PER_COMPARISON: u32 = 25;
+const TICKS_PER_SNAPSHOT: u32 = 200;
+
+pub(super) struct Set {
+    pub(super) scenario: Scenario,
+    pub(super) rng: Rng,
+    pub(super) hosts: Vec<Host>,
+    pub(super) network: Shared<Network>,
+    pub(super) model: Shared<Model>,
+    pub(super) audit: Audit,
+    pub(super) archive: Shared<ArchiveAudit>,
+    ticks: u32,
+}
+
+impl Set {
+    pub(super) fn start(scenario: Scenario, network: &Shared<Network>, rng: Rng) -> Self {
+        network.get().scenarios.push(scenario);
+        let model = Shared::new(Model::new(scenario));
+        let archive = Shared::new(ArchiveAudit::new(&scenario));
+        let host = |id| Host::new(id, network.clone(), model.clone(), archive.clone());
+        let mut hosts = Vec::from_iter((0..scenario.roles.members()).map(host));
+        hosts.iter_mut().for_each(Host::start);
+        Self {
+            scenario,
+            rng,
+            hosts,
+            network: network.clone(),
+            model,
+            audit: Audit::default(),
+            archive,
+            ticks: 0,
+        }
+    }
+
+    pub(super) fn master(&self) -> Option<usize> {
+        self.hosts.iter().position(Host::takes_messages)
+    }
+
+    pub(super) fn note(&self, event: String) {
+        self.model.get().note(event);
+    }
+
+    pub(super) fn tick(&mut self, tick: Duration) {
+        self.ticks += 1;
+        for host in &mut self.hosts {
+            host.tick(tick, self.rng.u8(..30) == 0);
+        }
+        let mut masters = self.hosts.iter().filter(|host| host.takes_messages());
+        let master = masters.next();
+        assert!(masters.next().is_none(), "two masters take messages");
+        let mut model = self.model.get();
+        let former = std::mem::replace(&mut model.master, master.map(|host| host.id));
+        if former != model.master || master.is_none_or(|host| host.has_small_disk) {
+            model.disturbed_ms = now_ms();
+        }
+        if let Some(master) = master {
+            let confirmed = master.confirmed();
+            self.audit.read_log(master.broker(), confirmed, &model);
+            self.archive.get().read_log(master.broker(), confirmed);
+        }
+        if self.ticks.is_multiple_of(TICKS_PER_COMPARISON) {
+            self.audit.compare_tables(&self.hosts);
+        }
+        if self.ticks.is_multiple_of(TICKS_PER_SNAPSHOT) {
+            self.check_snapshot();
+        }
+    }
+
+    pub(super) fn check_snapshot(&self) {
+        if let Some(master) = self.master() {
+            tables::check_snapshot(self.hosts[master].broker().log.tables());
+        }
+    }
+}

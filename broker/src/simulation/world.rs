@@ -1,0 +1,171 @@
+//! The course of a run: work and faults, and then quiet until each group has had its messages.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+use tokio::runtime::Runtime;
+
+use crate::base::time::{SIMULATED, boot_time};
+
+use super::actors::{self, Actor};
+use super::client::Client;
+use super::host::paused_runtime;
+use super::network::{self, Network};
+use super::scenario::Scenario;
+use super::set::Set;
+use super::{HAS_PANICKED, Shared, archive, faults, note, now_ms};
+
+/// Time passes in these steps while there are faults. What a connection sends in one step arrives in one read.
+const BUSY_TICK: Duration = Duration::from_millis(50);
+const BUSY_TICKS: u32 = 400;
+/// Before and after, the brokers mostly wait for an election or for delayed messages.
+pub(super) const QUIET_TICK: Duration = Duration::from_millis(200);
+/// How long anything may take without faults.
+const MAX_QUIET_MS: i64 = 150_000;
+
+pub(super) struct World {
+    rng: Rng,
+    /// Runs the actors, which outlive the brokers that they call.
+    runtime: Runtime,
+    pool: minimq_remoting::Client,
+    network: Shared<Network>,
+    pub(super) sets: Vec<Set>,
+    tick: Duration,
+}
+
+impl World {
+    pub(super) fn new(seed: u64) -> Self {
+        fastrand::seed(seed);
+        SIMULATED.set(Some(Duration::from_secs(100)));
+        let network = Shared::new(Network::default());
+        let runtime = paused_runtime();
+        Self {
+            pool: runtime.block_on(async { network::client_at(network::CLIENTS, &network) }),
+            rng: Rng::with_seed(seed).fork(),
+            runtime,
+            network,
+            sets: Vec::new(),
+            tick: QUIET_TICK,
+        }
+    }
+
+    pub(super) fn run(&mut self) {
+        let mut scenarios = Scenario::choose_all(&mut self.rng);
+        note(format_args!("{scenarios:?}"));
+        self.add_set(scenarios.remove(0));
+        self.finish_set_up(0);
+        self.tick = BUSY_TICK;
+        let actors = actors::choose(&mut self.rng);
+        let faults = Vec::from_iter(faults::ALL.into_iter().filter(|_| self.rng.bool()));
+        let joins_at = self.rng.u32(..BUSY_TICKS / 2);
+        for tick in 0..BUSY_TICKS {
+            if let Some(later) = scenarios.pop_if(|_| tick == joins_at) {
+                self.add_set(later);
+            }
+            self.start_some_work(&actors);
+            for set in &mut self.sets {
+                faults::disturb_by_chance(set, &faults);
+            }
+            self.tick();
+        }
+        self.sets.iter_mut().for_each(faults::mend_all);
+        self.tick = QUIET_TICK;
+        // The later set comes first, so that its groups may start before it has heard from the other.
+        for set in (0..self.sets.len()).rev() {
+            self.finish(set);
+        }
+    }
+
+    fn add_set(&mut self, scenario: Scenario) {
+        self.sets
+            .push(Set::start(scenario, &self.network, self.rng.fork()));
+    }
+
+    fn finish_set_up(&mut self, set: usize) {
+        self.repeat(set, |world| {
+            world.start_at_master(set, actors::SET_UP);
+            let is_set_up = world.sets[set].model.get().is_set_up;
+            (!is_set_up).then(|| "the set cannot be set up".to_owned())
+        });
+    }
+
+    fn start_some_work(&mut self, actors: &[Actor]) {
+        let set = self.rng.usize(..self.sets.len());
+        if !self.sets[set].model.get().is_set_up {
+            return self.start_at_master(set, actors::SET_UP);
+        }
+        for _ in 0..self.rng.choice([0, 0, 1, 1, 1, 3]).unwrap() {
+            // Clients with an old route ask a slave, or a master that was replaced.
+            let any = self.rng.usize(..self.sets[set].hosts.len());
+            let master = self.sets[set].master().filter(|_| self.rng.u8(..8) > 0);
+            let actor = *self.rng.choice(actors).unwrap();
+            self.start(set, master.unwrap_or(any), actor);
+        }
+    }
+
+    pub(super) fn start_at_master(&mut self, set: usize, actor: Actor) {
+        if let Some(master) = self.sets[set].master() {
+            self.start(set, master, actor);
+        }
+    }
+
+    fn start(&mut self, set: usize, host: usize, actor: Actor) {
+        let model = self.sets[set].model.clone();
+        let client = Client::connect(self.pool.clone(), model, self.rng.fork(), host);
+        self.runtime
+            .spawn(async move { actor(client.await?).await });
+    }
+
+    pub(super) fn tick(&mut self) {
+        let tick = self.tick;
+        self.runtime
+            .block_on(async { tokio::time::sleep(tick).await });
+        SIMULATED.set(Some(boot_time() + tick));
+        self.network.get().elect(&mut self.rng);
+        self.sets.iter_mut().for_each(|set| set.tick(tick));
+        if HAS_PANICKED.get() {
+            std::panic::resume_unwind(Box::new("a task has panicked"));
+        }
+    }
+
+    /// Calls `attempt` from time to time, while the set has a master, until it no longer says what is missing.
+    pub(super) fn repeat(
+        &mut self,
+        set: usize,
+        mut attempt: impl FnMut(&mut Self) -> Option<String>,
+    ) {
+        let deadline_ms = now_ms() + MAX_QUIET_MS;
+        loop {
+            let missing = if self.sets[set].master().is_some() {
+                attempt(self)
+            } else {
+                faults::elect_if_none_is_in_sync(&mut self.sets[set]);
+                Some("there is no master".to_owned())
+            };
+            let Some(missing) = missing else { return };
+            assert!(
+                now_ms() < deadline_ms,
+                "{}: {missing}",
+                self.sets[set].scenario.name
+            );
+            (0..5).for_each(|_| self.tick());
+        }
+    }
+
+    fn finish(&mut self, set: usize) {
+        self.finish_set_up(set);
+        if self.rng.u8(..4) == 0 {
+            faults::fill_disk_until_cleaned(self, set);
+        }
+        self.repeat(set, |world| {
+            for actor in actors::AT_THE_END {
+                world.start_at_master(set, *actor);
+            }
+            let Set { model, audit, .. } = &world.sets[set];
+            let model = model.get();
+            audit.missing(&model).or_else(|| model.missing())
+        });
+        archive::finish(self, set);
+        self.sets[set].check_snapshot();
+    }
+}
