@@ -2,10 +2,14 @@
 
 use std::sync::{Arc, Mutex};
 
+use minimq_broker::Environment;
+use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{BEGIN_ONLY, POLLING_TIMEOUT};
+use minimq_protocol::header::{BEGIN_ONLY, POLLING_TIMEOUT, SDK_CLIENT, SDK_PEER};
+use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, MessageView};
 use minimq_remoting::{Answers, Client, Responder, ServerRequests};
+use minimq_store::io::SimulatedDisk;
 use minimq_testkit::wait::until_async;
 
 use super::journal::done;
@@ -245,5 +249,39 @@ async fn a_costly_selector_ends_a_read_at_the_first_message_that_it_has_not_seen
         .await;
     assert_eq!(received.code, POLLING_TIMEOUT);
     assert!(broker.broker.offsets.get("G", "T", 0) > Some(0));
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ordered_delivery_that_is_not_confirmed_in_time_is_refused_and_taken_back() {
+    let disk = SimulatedDisk::new();
+    let mut environment = Environment::default();
+    environment.disk = Arc::new(disk.clone());
+    let settings = ["flushDiskType=SYNC_FLUSH", "syncFlushTimeout=3600000"];
+    let broker = Harness::start_as(environment, TemporaryFolder::new().unwrap(), &settings).await;
+    broker.send("T", &[], "x").await;
+    broker.register_consumer("G", "T", ("TAG", "*"), 1).await;
+    broker.broker.settle().await;
+    let receive = |poll| {
+        pop(
+            "G",
+            "T",
+            &[poll, ("order", "true"), ("invisibleTime", "3600000")],
+        )
+        .with_ext(SDK_PEER, "127.0.0.1:9")
+        .with_ext(SDK_CLIENT, "sdk")
+    };
+    disk.hold_syncs(true);
+    let answer = broker
+        .client
+        .call(&broker.addr, receive(("pollTime", "0")), TIMEOUT)
+        .await;
+    disk.hold_syncs(false);
+    assert_eq!(
+        RefusalKind::of(&answer.unwrap()),
+        Some(RefusalKind::Unconfirmed)
+    );
+    let again = records(&broker.call(receive(LONG_POLL)).await);
+    assert_eq!(again[0].reconsume_times(), 0);
     broker.stop().await;
 }

@@ -1,6 +1,7 @@
 //! Answers that have not reached their consumer. Their messages lose no attempt, and must not be renewed.
 //!
 //! The broker learns of one when the consumer repeats the id of its request, or when a proxy ends before it has passed the answer on.
+//! It also withholds an ordered delivery that has not become durable.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,11 +22,21 @@ const PASSING_MS: i64 = 150_000;
 /// A queue id and an offset.
 type Place = (i32, i64);
 
-struct Answer {
+pub(crate) struct Answer {
     pop_ms: i64,
     /// The end of the invisible time, unless the messages are renewed.
     due_ms: Option<i64>,
     places: Vec<Place>,
+}
+
+impl Answer {
+    pub(super) fn to(request: &ReceiveRequest, batch: &ReceivedBatch) -> Self {
+        Self {
+            pop_ms: batch.pop_ms,
+            due_ms: (!request.renews).then_some(batch.pop_ms + request.invisible_ms),
+            places: batch.places.clone(),
+        }
+    }
 }
 
 struct AtProxy {
@@ -51,11 +62,7 @@ impl RecentAnswers {
         connection: &Arc<dyn ConsumerConnection>,
         batch: &ReceivedBatch,
     ) {
-        let answer = || Answer {
-            pop_ms: batch.pop_ms,
-            due_ms: (!request.renews).then_some(batch.pop_ms + request.invisible_ms),
-            places: batch.places.clone(),
-        };
+        let answer = || Answer::to(request, batch);
         if let Some(id) = &request.attempt_id {
             self.with_id.truncate(MAX_IDS - 1);
             self.with_id.push_front((id.clone(), answer()));
@@ -88,8 +95,12 @@ impl GroupWorker {
         let answers = &mut self.answers.with_id;
         let at = answers.iter().position(|(id, _)| id == attempt_id);
         if let Some((_, answer)) = at.and_then(|at| answers.remove(at)) {
-            self.take_back(&answer, answer.pop_ms);
+            self.take_back_at_once(&answer);
         }
+    }
+
+    pub(super) fn take_back_at_once(&self, answer: &Answer) {
+        self.take_back(answer, answer.pop_ms);
     }
 
     pub(super) fn take_back_from_lost_proxies(&mut self) {

@@ -16,6 +16,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::base::{HashMap, Mutex, Refusal, rank, spawn};
+use crate::log::Durability;
 use crate::state::{MAX_QUEUES, Queue, step_changes};
 use crate::statistics::GetCache;
 
@@ -23,7 +24,7 @@ use super::directory::Directory;
 use super::due::TopicHash;
 use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::holders::{Consumer, Departure, Holder};
-use super::lost_answers::RecentAnswers;
+use super::lost_answers::{Answer, RecentAnswers};
 use super::queue_ref::{PlannedSteps, QueueRef};
 use super::read::ArchiveLoads;
 use super::sdk_clients::SdkClients;
@@ -38,6 +39,8 @@ const ROUND_TIME: Duration = Duration::from_millis(200);
 /// While there is more to look through, even a request that does not wait gets this much time. With a round on top, that is less
 /// than the second that a proxy keeps in reserve.
 const MIN_SEARCH_TIME: Duration = Duration::from_millis(600);
+/// How much of that second an answer may wait for the disk and the slaves. Other clients wait longer than these can take.
+const PROXY_RESERVE: Duration = Duration::from_millis(900);
 /// Finding the requests whose time is over takes a look at all. For each so many, a millisecond passes between two such looks.
 const WAITERS_PER_MS: usize = 256;
 
@@ -46,6 +49,8 @@ pub(crate) enum Job {
     Settle(Settling),
     /// A proxy has passed on the answer that began with this message.
     PassedOn(Handle),
+    /// The consumer has got a refusal in the place of this answer.
+    Withheld(Answer),
     /// The consumer with this number has left the group.
     Leave(u32),
     /// Accounts have changed.
@@ -379,6 +384,7 @@ impl GroupWorker {
                     Job::Settle(settling) => settlements.push(settling),
                     Job::CheckRights => self.check_rights(),
                     Job::PassedOn(first) => self.answers.passed_on(first),
+                    Job::Withheld(answer) => self.take_back_at_once(&answer),
                     Job::Leave(consumer) => {
                         // What it has said about its messages before it left still counts.
                         self.settle(std::mem::take(&mut settlements));
@@ -536,21 +542,44 @@ impl GroupWorker {
                             batch.pop_ms,
                         );
                     }
-                    let log = self.receives.log.clone();
                     // Without order, a failover that loses the record only delivers the messages again early.
-                    if !batch.is_in_order || durability.is_met(&log) {
+                    if !batch.is_in_order || durability.is_met(&self.receives.log) {
                         waiter.answer(Ok(&batch));
                         continue;
                     }
-                    spawn(async move {
-                        let durable = durability.wait(&log, batch.end).await;
-                        waiter.answer(durable.map(|()| &batch));
-                    });
+                    self.answer_when_durable(waiter, batch, durability);
                 }
                 Err(refusal) => waiter.answer(Err(refusal)),
             }
         }
         has_more
+    }
+
+    fn answer_when_durable(&self, waiter: Waiter, batch: ReceivedBatch, durability: Durability) {
+        let (receives, group, topic) = (
+            self.receives.clone(),
+            self.group.clone(),
+            self.topic.clone(),
+        );
+        spawn(async move {
+            let durable = durability.wait(&receives.log, batch.end);
+            let outcome = if waiter.request.sdk_client.is_some() {
+                let why = "The disk or the slaves have not confirmed the delivery within the time of the request: try again";
+                tokio::time::timeout_at(waiter.until + PROXY_RESERVE, durable)
+                    .await
+                    .unwrap_or_else(|_| Err(Refusal::unavailable(RefusalKind::Unconfirmed, why)))
+            } else {
+                durable.await
+            };
+            if outcome.is_err() {
+                receives.submit(
+                    &group,
+                    &topic,
+                    Job::Withheld(Answer::to(&waiter.request, &batch)),
+                );
+            }
+            waiter.answer(outcome.map(|()| &batch));
+        });
     }
 
     fn remove_waiters(&mut self, is_meant: impl Fn(&Waiter) -> bool) -> VecDeque<Waiter> {
