@@ -13,6 +13,8 @@ use minimq_remoting::{Answers, Connection};
 use crate::base::{Refusal, boot_time};
 use crate::services::Broker;
 
+use super::lanes::removes_messages;
+
 /// How long a request waits for the successor. Stock producers give up after 3 s.
 const HOLD: Duration = Duration::from_millis(2_500);
 /// After this time a handover has failed. Requests are then refused at once, so that producers have time for another broker.
@@ -72,8 +74,18 @@ impl Forwarded {
         while !left.is_empty() {
             let is_last = boot_time() >= until || broker.stopping.is_cancelled();
             if let Some(master) = master_of(broker).await {
+                let later = left.split_off(if is_last {
+                    left.len()
+                } else {
+                    count_up_to_removal(&left)
+                });
                 left = call_all((&master, broker.account.is_some()), left, is_last, answers).await;
                 broker.forwarding.note_use();
+                let is_through = left.is_empty();
+                left.extend(later);
+                if is_through {
+                    continue;
+                }
             }
             if is_last || left.is_empty() {
                 break;
@@ -91,6 +103,14 @@ impl Forwarded {
         }
         left
     }
+}
+
+/// How many requests may be passed on together. If a recall had to be tried again, it would undo the sends behind it.
+fn count_up_to_removal(requests: &[Command]) -> usize {
+    let removal = requests
+        .iter()
+        .position(|request| removes_messages(request.code));
+    removal.map_or(requests.len(), |at| at + 1)
 }
 
 fn is_offset_query(request: &Command) -> bool {
