@@ -33,8 +33,13 @@ pub(super) struct Audit {
     floors: FloorAudit,
     /// How often each message has reached its topic.
     arrivals: BTreeMap<usize, usize>,
-    /// The log offset of each message's last dead letter in a group.
-    letters: BTreeMap<(&'static str, usize), i64>,
+    /// Each message's last dead letter in a group.
+    letters: BTreeMap<(&'static str, usize), Letter>,
+}
+
+struct Letter {
+    at: i64,
+    attempts: i32,
 }
 
 impl Audit {
@@ -137,9 +142,14 @@ impl Audit {
             .into_iter()
             .find(|group| name::group_of_dlq_topic(topic) == Some(group))
         {
-            let earlier = self.letters.insert((group, number), at);
-            let has_open_letter =
-                earlier >= Some(model.expiry.log_offset) && !model.replayed.contains(group);
+            let attempts = record.reconsume_times();
+            let earlier = self
+                .letters
+                .insert((group, number), Letter { at, attempts });
+            // A copy that has failed more often than its letter says looks like a replay.
+            let has_open_letter = earlier.is_some_and(|earlier| {
+                earlier.at >= model.expiry.log_offset && earlier.attempts >= attempts
+            }) && !model.replayed.contains(group);
             assert!(
                 !has_open_letter || self.arrivals[&number] > 1,
                 "message {number} is a dead letter of {group} twice"

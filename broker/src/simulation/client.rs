@@ -124,9 +124,17 @@ impl Client {
             if let Ok(answer) = &answer
                 && (answer.code == response::SYSTEM_ERROR || RefusalKind::of(answer).is_some())
             {
+                let remark = answer.remark();
+                // An actor whose requests are always refused would test nothing.
+                assert!(
+                    !remark.starts_with("header field"),
+                    "request {code}: {remark}"
+                );
+                // Temporary folders differ from run to run.
+                let words = Vec::from_iter(remark.split(' ').filter(|word| !word.contains('/')));
                 model.get().note(format!(
                     "{host} refuses request {code}: {}",
-                    answer.remark()
+                    words.join(" ")
                 ));
             }
             Answer(answer.ok().map(|answer| *answer))

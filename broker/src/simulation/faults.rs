@@ -171,6 +171,9 @@ fn damage_record(set: &mut Set) {
     };
     let host = &mut set.hosts[id];
     let end = host.broker().log.end() as u64;
+    if end == 0 {
+        return;
+    }
     host.kill();
     let base = (end - 1) / LOG_FILE_SIZE * LOG_FILE_SIZE;
     let path = host.root().join("commitlog").join(format!("{base:020}"));

@@ -293,7 +293,10 @@ impl Host {
                 .waiting
                 .deliver_round(broker.clock.now_ms(), timers_busy_since);
             tokio::time::sleep(tick).await;
-            let _ = internal::do_background_work(&broker.store, false);
+            // Otherwise no power cut could fall between an append and its flush.
+            if !self.scenario.relies_on_flush() {
+                let _ = internal::do_background_work(&broker.store, false);
+            }
         });
         if broker.start_again.is_cancelled() {
             let store = broker.store.clone();

@@ -210,11 +210,13 @@ impl Model {
             "message {number} was not filtered for {group}"
         );
         self.check_may_arrive(number);
-        // What one group has got is stored, whatever its producer was told.
-        let message = &mut self.messages[number];
-        message
-            .promise
-            .get_or_insert(message.first_sent_ms..=now_ms());
+        // What one group has got stays, whatever its producer was told. Only a power cut before the flush can take it.
+        if !self.scenario.relies_on_flush() {
+            let message = &mut self.messages[number];
+            message
+                .promise
+                .get_or_insert(message.first_sent_ms..=now_ms());
+        }
         let consumption = self.consumption(group, number);
         consumption.deliveries += 1;
         consumption.replayed_ms = None;

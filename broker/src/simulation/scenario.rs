@@ -65,7 +65,7 @@ impl Selector {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scenario {
     pub(super) name: &'static str,
-    /// It joins a cluster whose groups already read its topics.
+    /// It gets the topics when groups already read them at the other set.
     pub(super) joins_later: bool,
     /// The number of its broker 0 in the network.
     pub(super) first_node: usize,

@@ -14,7 +14,7 @@ use super::{Shared, now_ms, tables};
 
 /// Reading all tables takes long, and a difference rarely heals.
 const TICKS_PER_COMPARISON: u32 = 25;
-const TICKS_PER_SNAPSHOT: u32 = 200;
+const TICKS_PER_SNAPSHOT: u32 = 250;
 
 pub(super) struct Set {
     pub(super) scenario: Scenario,

@@ -17,7 +17,7 @@ use super::{HAS_PANICKED, Shared, archive, faults, note, now_ms};
 
 /// Time passes in these steps while there are faults. What a connection sends in one step arrives in one read.
 const BUSY_TICK: Duration = Duration::from_millis(50);
-const BUSY_TICKS: u32 = 400;
+const BUSY_TICKS: u32 = 320;
 /// Before and after, the brokers mostly wait for an election or for delayed messages.
 pub(super) const QUIET_TICK: Duration = Duration::from_millis(200);
 /// How long anything may take without faults.
@@ -50,19 +50,26 @@ impl World {
     }
 
     pub(super) fn run(&mut self) {
-        let mut scenarios = Scenario::choose_all(&mut self.rng);
+        let scenarios = Scenario::choose_all(&mut self.rng);
         note(format_args!("{scenarios:?}"));
-        self.add_set(scenarios.remove(0));
+        for scenario in scenarios {
+            self.sets
+                .push(Set::start(scenario, &self.network, self.rng.fork()));
+        }
+        // A first election would take most of the time that the later set has.
+        self.repeat(self.sets.len() - 1, |_| None);
         self.finish_set_up(0);
         self.tick = BUSY_TICK;
         let actors = actors::choose(&mut self.rng);
         let faults = Vec::from_iter(faults::ALL.into_iter().filter(|_| self.rng.bool()));
         let joins_at = self.rng.u32(..BUSY_TICKS / 2);
         for tick in 0..BUSY_TICKS {
-            if let Some(later) = scenarios.pop_if(|_| tick == joins_at) {
-                self.add_set(later);
-            }
-            self.start_some_work(&actors);
+            let set = if tick < joins_at {
+                0
+            } else {
+                self.rng.usize(..self.sets.len())
+            };
+            self.start_some_work(set, &actors);
             for set in &mut self.sets {
                 faults::disturb_by_chance(set, &faults);
             }
@@ -76,11 +83,6 @@ impl World {
         }
     }
 
-    fn add_set(&mut self, scenario: Scenario) {
-        self.sets
-            .push(Set::start(scenario, &self.network, self.rng.fork()));
-    }
-
     fn finish_set_up(&mut self, set: usize) {
         self.repeat(set, |world| {
             world.start_at_master(set, actors::SET_UP);
@@ -89,8 +91,7 @@ impl World {
         });
     }
 
-    fn start_some_work(&mut self, actors: &[Actor]) {
-        let set = self.rng.usize(..self.sets.len());
+    fn start_some_work(&mut self, set: usize, actors: &[Actor]) {
         if !self.sets[set].model.get().is_set_up {
             return self.start_at_master(set, actors::SET_UP);
         }

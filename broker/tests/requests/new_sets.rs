@@ -10,7 +10,7 @@ use minimq_testkit::{Keys, name_server};
 
 use super::journal::{commit, delete_topic, done, query_offset};
 use super::receiving::pop;
-use super::support::{Harness, records};
+use super::support::{Harness, pull_request, records};
 
 /// Two sets. The groups G and Receiving have read the one message of topic T at the old set.
 struct Sets {
@@ -118,7 +118,7 @@ async fn a_set_that_was_away_is_asked_when_it_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_master_adopts_only_groups_that_are_older_than_its_messages() {
+async fn a_restarted_master_adopts_a_group_that_has_consumed_since_its_first_message() {
     let sets = Sets::start().await;
     let new = sets.new.restart_as(&[APART]).await;
     send(&new, 3).await;
@@ -129,5 +129,84 @@ async fn a_restarted_master_adopts_only_groups_that_are_older_than_its_messages(
     done(&sets.old, commit("Another", "T", 2)).await;
     let new = new.restart_as(&[&sets.joined]).await;
     until_adopted(&new).await;
-    assert_eq!(new.broker.offsets.get("Another", "T", 0), None);
+    assert_eq!(new.broker.offsets.get("Another", "T", 0), Some(0));
+}
+
+async fn trouble(set: &Harness) -> Option<String> {
+    let mut figures = set.figures().await.into_values();
+    figures.find(|text| text.contains("which groups read its topics"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn while_a_known_set_is_away_groups_start_at_the_beginning_and_health_says_so() {
+    let sets = Sets::start().await;
+    sets.new.create_topic("T", 1).await;
+    until_adopted(&sets.new).await;
+    done(&sets.new, delete_topic("T")).await;
+    let old = sets.old.restart_as(&[APART]).await;
+    send(&sets.new, 3).await;
+    let answer = sets.new.call(query_offset("G", "T")).await;
+    assert_eq!(answer.ext.get("offset"), Some("0"));
+    let answer = sets
+        .new
+        .call(pop("Receiving", "T", &[("initMode", "1")]))
+        .await;
+    assert_eq!(records(&answer).len(), 3);
+    until_async("the trouble", async || trouble(&sets.new).await.is_some()).await;
+
+    let _old = old.restart_as(&[&sets.joined]).await;
+    until_async("its end", async || trouble(&sets.new).await.is_none()).await;
+    let answer = sets.new.call(query_offset("Late", "T")).await;
+    assert_eq!(answer.code, response::QUERY_NOT_FOUND);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn groups_that_have_skipped_go_back_when_an_unknown_set_returns() {
+    let sets = Sets::start().await;
+    let old = sets.old.restart_as(&[APART]).await;
+    let new = sets.new.restart().await;
+    send(&new, 3).await;
+    new.register_consumer("G", "T", ("TAG", "*"), 1).await;
+    until_async("the start at the end", async || {
+        new.call(query_offset("G", "T")).await.code == response::QUERY_NOT_FOUND
+    })
+    .await;
+    done(&new, commit("G", "T", 3)).await;
+    let receive = || pop("Receiving", "T", &[("initMode", "1")]);
+    assert_eq!(records(&new.call(receive()).await).len(), 0);
+
+    let _old = old.restart_as(&[&sets.joined]).await;
+    until_adopted(&new).await;
+    // The running member still has its offset.
+    done(&new, commit("G", "T", 3)).await;
+    let answer = new.call(pull_request("G", "T", 3, ("TAG", "*"))).await;
+    assert_eq!(answer.ext.get("nextBeginOffset"), Some("0"));
+    assert_eq!(new.broker.offsets.get("G", "T", 0), Some(0));
+    assert_eq!(records(&new.call(receive()).await).len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_without_an_admin_account_doubts_only_the_topics_that_it_shares() {
+    let sets = Sets::start().await;
+    let folder = sets.old.folder.path().join("conf");
+    std::fs::create_dir_all(&folder).unwrap();
+    let accounts = "accounts:\n- {accessKey: no-admin, secretKey: the-secret}\n";
+    std::fs::write(folder.join("plain_acl.yml"), accounts).unwrap();
+    let _old = sets.old.restart_as(&["aclEnable=true"]).await;
+    let mut new = sets.new;
+    send(&new, 3).await;
+    new.send("Own", &[], "x").await;
+    for account in [&[][..], &["accessKey=no-admin", "secretKey=the-secret"]] {
+        new = new.restart_as(account).await;
+        until_async("the remedy", async || {
+            trouble(&new)
+                .await
+                .is_some_and(|text| text.contains("admin account"))
+        })
+        .await;
+        let answer = new.call(query_offset("G", "T")).await;
+        assert_eq!(answer.ext.get("offset"), Some("0"));
+        let answer = new.call(query_offset("G", "Own")).await;
+        assert_eq!(answer.code, response::QUERY_NOT_FOUND);
+    }
 }

@@ -10,7 +10,7 @@ use minimq_protocol::header::{
     CreateTopicRequest, DeleteSubscriptionGroupRequest, FilterVersionRequest,
     GetSubscriptionGroupConfigRequest,
 };
-use minimq_protocol::{Command, perm};
+use minimq_protocol::{Command, name, perm};
 use tokio::sync::RwLock;
 
 use crate::simulation::client::Client;
@@ -67,6 +67,7 @@ impl Client {
         let attributes = Vec::from_iter(attributes.into_iter().flatten()).join(",");
         let header = CreateTopicRequest {
             topic,
+            default_topic: name::AUTO_CREATE_TOPIC,
             read_queue_nums: *counts.last().unwrap(),
             write_queue_nums: write_queues,
             perm: perm::READ | perm::WRITE,

@@ -7,6 +7,7 @@ use minimq_protocol::header::{
     RecallMessageRequest, SendMessageRequest, SendMessageRequestV2, SendMessageResponse,
 };
 use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::name::AUTO_CREATE_TOPIC;
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_protocol::sys_flag::message as message_flag;
 
@@ -57,6 +58,7 @@ impl Draft {
         let header = SendMessageRequestV2(SendMessageRequest {
             producer_group: GROUP,
             topic: self.topic,
+            default_topic: AUTO_CREATE_TOPIC,
             queue_id: -1,
             sys_flag: self
                 .commits

@@ -25,6 +25,8 @@ use super::Manner;
 
 /// A proxy gives a broker a second beyond the time of the poll.
 const RESERVE_MS: i64 = 1_000 + QUIET_TICK.as_millis() as i64;
+/// What other clients give it. Only an ordered delivery may use that, to wait for the slaves.
+const STOCK_RESERVE_MS: i64 = 10_000;
 /// The invisible time of a thorough consumer, and of messages that the broker renews.
 const LONG_INVISIBLE_MS: i64 = 2_000;
 
@@ -162,7 +164,12 @@ impl Client {
             .await;
         let late_ms = now_ms() - begun_ms - header.poll_time;
         assert!(
-            late_ms <= RESERVE_MS,
+            late_ms
+                <= if group == ORDERED && consumer.sdk_client.is_none() {
+                    STOCK_RESERVE_MS
+                } else {
+                    RESERVE_MS
+                },
             "a receive of {group} is answered {late_ms} ms after its deadline"
         );
         let answer = answer.ok()?;
@@ -382,6 +389,7 @@ impl Client {
         {}
         if consumer.sdk_client.is_some() {
             let header = UnregisterClientRequest {
+                client_id: "sdk",
                 consumer_group: Some(consumer.group),
                 ..Default::default()
             };
@@ -404,7 +412,9 @@ pub(super) async fn receive(mut client: Client) -> Option<()> {
         topic: client.rng.choice(TOPICS)?,
         manner: Manner::Careless,
         renews: client.one_in(3),
-        sdk_client: client.rng.bool().then(|| client.rng.u64(..)),
+        // The white list does not count for the clients of a proxy.
+        sdk_client: (!client.scenario.has_access_control && !client.one_in(3))
+            .then(|| client.rng.u64(..)),
     };
     client.run_consumer(consumer).await
 }

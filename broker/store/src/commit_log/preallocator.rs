@@ -294,6 +294,9 @@ impl Preallocator {
 
     /// Does on this thread what the two threads would do now.
     pub(crate) fn work_here(&self) {
+        if self.stop.load(Ordering::Acquire) {
+            return;
+        }
         self.tend_spares();
         while self.fill_pages(self.idle) == Some(true) {}
     }
