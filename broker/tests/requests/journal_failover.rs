@@ -1,9 +1,15 @@
 //! What a master has acknowledged besides messages survives its loss, and clients with an old route go on.
 
+use std::sync::Arc;
+
+use minimq_broker::Environment;
+use minimq_common::clock::Clock;
+use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::TRANSACTION_COMMIT;
 use minimq_protocol::refusal::{FORWARDED, RefusalKind};
+use minimq_store::io::SimulatedDisk;
 use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -342,4 +348,36 @@ async fn a_slave_agrees_to_the_deletion_of_a_topic_while_it_has_a_master() {
     assert_eq!(RefusalKind::of(&answer), Some(RefusalKind::NotMaster));
     master.stop().await;
     until_async("the refusal", async || !agrees().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_master_passes_on_no_send_before_an_earlier_recall_is_answered() {
+    let (_server, name_server) = NameServer::default().start();
+    let former = Harness::start(&[&name_server]).await;
+    let disk = SimulatedDisk::new();
+    let mut environment = Environment::default();
+    environment.disk = Arc::new(disk.clone());
+    let keys = [SLAVE[0], SLAVE[1], &name_server, "syncFlushTimeout=300"];
+    let master = Harness::start_as(environment, TemporaryFolder::new().unwrap(), &keys).await;
+    let timer = [("UNIQ_KEY", "A"), ("TIMER_DELAY_MS", "3600000")];
+    let sent = former.call(send_request("T", &timer, "x")).await;
+    has_all(&master, &former).await;
+    assert_eq!(elect(&master, false).await.code, 0);
+    let recall = Command::request(request::RECALL_MESSAGE)
+        .with_ext("topic", "T")
+        .with_ext("recallHandle", sent.ext.get("recallHandle").unwrap());
+
+    disk.hold_syncs(true);
+    let begun_ms = Clock::system().now_ms();
+    let (recalled, sent) = tokio::join!(
+        former.call(recall),
+        former.call(send_request("T", &[], "x"))
+    );
+    disk.hold_syncs(false);
+    assert_eq!(
+        [recalled.code, sent.code],
+        [response::FLUSH_DISK_TIMEOUT, 0]
+    );
+    master.broker.settle().await;
+    assert!(master.messages("T", 0).await[0].store_timestamp() >= begun_ms + 250);
 }

@@ -248,7 +248,10 @@ pub(super) async fn send_and_recall(mut client: Client) -> Option<()> {
         }
     }
     client.pause_up_to(4_000).await;
-    let mut client = client.reconnect().await?;
+    // A former master passes the requests on.
+    if client.connection.is_closed() {
+        client = client.reconnect().await?;
+    }
     let header = RecallMessageRequest {
         producer_group: None,
         topic,
