@@ -80,6 +80,8 @@ pub(crate) struct TopicReaders {
     pub(crate) visible: Vec<TopicReader>,
     /// There may be more, which this broker's account may not see.
     pub(crate) is_partial: bool,
+    /// A route may still name a broker as master that has restarted, perhaps without its store.
+    pub(crate) is_from_slave: bool,
 }
 
 /// A connection over which a log is copied.

@@ -9,7 +9,7 @@ use minimq_protocol::{Command, name};
 use crate::services::Broker;
 
 use super::super::context::{Handled, success};
-use super::super::outgoing::{GREETING, HIDDEN_OFFSETS, TOPIC_LIST};
+use super::super::outgoing::{FROM_SLAVE, GREETING, HIDDEN_OFFSETS, TOPIC_LIST};
 
 /// Code 21.
 pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
@@ -24,6 +24,10 @@ pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Righ
     if request.ext.contains(GREETING) {
         broker.positions.new_sets.greeted.notify_one();
     }
+    let mut answer = success(request);
+    if broker.config.get().is_slave() && request.ext.contains(TOPIC_LIST) {
+        answer.ext.push(FROM_SLAVE, "true");
+    }
     let mut body = match request.ext.get(TOPIC_LIST) {
         Some(topics) => broker.offsets.to_wrapper_of(&topics.split(';').collect()),
         None => broker.offsets.to_wrapper(),
@@ -33,7 +37,6 @@ pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Righ
         key.split_once('@')
             .is_some_and(|(topic, group)| rights.sees(group, topic))
     });
-    let mut answer = success(request);
     if body.offset_table.len() < total && request.ext.contains(TOPIC_LIST) {
         answer.ext.push(HIDDEN_OFFSETS, "true");
     }

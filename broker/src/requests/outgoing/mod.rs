@@ -14,6 +14,6 @@ pub(crate) use filter_servers::ConnectedFilterServers;
 pub(crate) use group_settings::copy_missing_group;
 pub(crate) use notices::send_notices;
 pub(crate) use peers::RemotePeers;
-pub(super) use peers::{GREETING, HIDDEN_ATTACHMENTS, HIDDEN_OFFSETS, TOPIC_LIST};
+pub(super) use peers::{FROM_SLAVE, GREETING, HIDDEN_ATTACHMENTS, HIDDEN_OFFSETS, TOPIC_LIST};
 pub(crate) use producers::ConnectedProducers;
 pub(crate) use readers::adopt_readers;

@@ -35,6 +35,8 @@ pub(crate) const TOPIC_LIST: &str = "topicList";
 pub(crate) const GREETING: &str = "greeting";
 /// A field of the answer to request 43 with [`TOPIC_LIST`]: offsets were left out, because the caller may not see them.
 pub(crate) const HIDDEN_OFFSETS: &str = "hiddenOffsets";
+/// A field of the same answer: its sender is not the master.
+pub(crate) const FROM_SLAVE: &str = "fromSlave";
 
 /// The servers that this client reaches.
 pub(crate) struct RemotePeers(pub(crate) Client);
@@ -208,6 +210,7 @@ impl Peers for RemotePeers {
             Ok(TopicReaders {
                 visible: readers.collect(),
                 is_partial: answer.ext.contains(HIDDEN_OFFSETS),
+                is_from_slave: answer.ext.contains(FROM_SLAVE),
             })
         })
     }

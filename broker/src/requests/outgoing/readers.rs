@@ -292,7 +292,7 @@ impl OtherSet {
             }
             if readers.is_partial {
                 outcome = Err(AdoptionError::Hidden);
-            } else if id != MASTER_ID {
+            } else if id != MASTER_ID || readers.is_from_slave {
                 // A slave may lack offsets that its master has.
                 outcome = Err(AdoptionError::NoMaster);
             } else {
