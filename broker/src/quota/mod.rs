@@ -166,8 +166,7 @@ impl Quotas {
         let mut writer = self.log.writer()?;
         let table = &self.log.tables().account_quotas;
         let attributes = table.changed(account, changes).map_err(Refusal::error)?;
-        let accounts = table.accounts();
-        if accounts.len() >= MOST_ACCOUNTS && !accounts.iter().any(|known| known == account) {
+        if !table.has_room_for(account, MOST_ACCOUNTS) {
             return Err(Refusal::error(format!(
                 "{MOST_ACCOUNTS} accounts have quotas, no more are allowed: remove those of deleted accounts"
             )));

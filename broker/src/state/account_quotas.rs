@@ -32,6 +32,12 @@ impl AccountQuotas {
         self.0.read().keys().cloned().collect()
     }
 
+    /// Whether the table has at most `max` accounts with this one.
+    pub(crate) fn has_room_for(&self, account: &str, max: usize) -> bool {
+        let all = self.0.read();
+        all.len() < max || all.contains_key(account)
+    }
+
     /// The attributes that an account would have after these changes.
     pub(crate) fn changed(
         &self,
@@ -64,5 +70,22 @@ impl AccountQuotas {
 
     pub(super) fn swap(&self, other: &Self) {
         self.0.swap(&other.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_table_has_room_only_for_its_own_accounts() {
+        let table = AccountQuotas::default();
+        let quota = Attributes::from([("send.rate".to_owned(), "1".to_owned())]);
+        for account in (0..10_000).map(|number| format!("app-{number}")) {
+            assert!(table.has_room_for(&account, 10_000));
+            table.set(account, quota.clone());
+        }
+        assert!(table.has_room_for("app-7", 10_000));
+        assert!(!table.has_room_for("other", 10_000));
     }
 }
