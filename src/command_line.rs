@@ -296,7 +296,7 @@ fn start(options: &Options) -> Result<(), String> {
                 eprintln!("Clients will connect to {}. If they cannot reach that address, set another one: --set brokerIP1=ADDRESS", cluster.brokers().join(", "));
             }
         }
-        let console = console(options, cluster.name_server(), tls);
+        let console = console(options, cluster.name_server(), tls, security.has_access_control);
         if is_enforced {
             println!("TLS is enforced: add --tls to the commands below");
         }
@@ -309,7 +309,12 @@ fn start(options: &Options) -> Result<(), String> {
 }
 
 /// Starts the console, unless `--no-console` is set or this build has none. If it fails, the cluster runs without it.
-fn console(options: &Options, name_server: &str, tls: Vec<(String, String)>) -> Option<Console> {
+fn console(
+    options: &Options,
+    name_server: &str,
+    tls: Vec<(String, String)>,
+    has_access_control: bool,
+) -> Option<Console> {
     if options.no_console || !cfg!(feature = "console") {
         return None;
     }
@@ -318,7 +323,12 @@ fn console(options: &Options, name_server: &str, tls: Vec<(String, String)>) -> 
         Some(base) => base.saturating_add(1),
         None => 9877,
     };
-    Console::start_with(name_server, port, tls)
+    let start = if has_access_control {
+        Console::start_with_login
+    } else {
+        Console::start_with
+    };
+    start(name_server, port, tls)
         .inspect_err(|why| eprintln!("warning: cannot start the console: {why}"))
         .ok()
 }

@@ -63,6 +63,17 @@ impl Context {
         Ok(cx)
     }
 
+    /// The same options with another client.
+    #[cfg(feature = "console")]
+    pub(crate) fn with_client(&self, client: Client) -> Self {
+        Self {
+            admin: client.admin(),
+            client,
+            reach: Rc::default(),
+            ..self.clone()
+        }
+    }
+
     /// The account that signs the requests, if there is one.
     #[cfg(feature = "console")]
     pub(crate) fn account(&self) -> Result<Option<minimq_client::Credentials>, Failure> {

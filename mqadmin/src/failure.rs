@@ -4,6 +4,9 @@ use minimq_client::{Error, RefusalKind};
 use minimq_common::acl::internal::USER_REMARK;
 use minimq_protocol::code::response;
 
+pub(crate) const GIVE_ACCOUNT: &str =
+    "give an account with --access-key and MINIMQ_SECRET_KEY, or in conf/tools.yml";
+
 /// A command that was not done.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
@@ -226,7 +229,7 @@ fn advice(error: &Error) -> Option<&'static str> {
                 "a Super user sees the rule with `mqadmin aclCheck`, and changes it with `createAcl` or `updateUser`"
             }
             response::SYSTEM_ERROR | response::NO_PERMISSION if needs_account(remark) => {
-                "give an account with --access-key and MINIMQ_SECRET_KEY, or in conf/tools.yml"
+                GIVE_ACCOUNT
             }
             // Refusals about users and policies have this code too, and name their own remedy.
             response::NO_PERMISSION if remark.starts_with(USER_REMARK) => return None,

@@ -31,6 +31,19 @@ impl Console {
         Err(MISSING.to_owned())
     }
 
+    /// As [`start_with`](Self::start_with), for a cluster with access control. Unless the console finds an account of its own, visitors
+    /// sign in with any account of the cluster, and have its rights.
+    ///
+    /// # Errors
+    /// The reason why it did not start, in one sentence.
+    pub fn start_with_login(
+        name_servers: &str,
+        port: u16,
+        tls: Vec<(String, String)>,
+    ) -> Result<Self, String> {
+        Self::start_with(name_servers, port, tls)
+    }
+
     /// The address for browsers.
     #[must_use]
     pub fn address(&self) -> &str {

@@ -4,6 +4,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use minimq::Cluster;
 use minimq_client::{Client, Filter, Message, StartFrom};
 use minimq_protocol::body::{RegisterBrokerBody, TopicConfig};
@@ -472,4 +474,69 @@ async fn a_binary_body_is_listed_in_hexadecimal() {
     console
         .until("/messages?topic=Orders", "(3 bytes, binary) 001bff")
         .await;
+}
+
+#[tokio::test]
+async fn with_access_control_visitors_of_minimq_sign_in_and_have_their_own_rights() {
+    let folder = tempfile::tempdir().unwrap();
+    let options = [
+        "--set=authenticationEnabled=true",
+        "--set=authorizationEnabled=true",
+        r#"--set=initAuthenticationUser={"username":"root","password":"root-secret"}"#,
+        "--filter-servers=0",
+        "--no-proxy",
+    ];
+    let (_cluster, banner) = minimq(folder.path(), &options);
+    let after = |label| {
+        let (_, rest) = banner.split_once(label).expect(&banner);
+        rest.split(['/', '\n']).next().unwrap()
+    };
+    let admin = |line: &str| {
+        let mut command = super::scene::tool(after("name server  "));
+        command
+            .args(line.split(' '))
+            .args(["--access-key=root", "--secret-key=root-secret"]);
+        command.output().unwrap().status.success()
+    };
+    let address = after("console      http://");
+    let get = async |keys: &str, path: &str| {
+        let header = format!("Basic {}", STANDARD.encode(keys));
+        ask(
+            address,
+            &format!("GET {path}"),
+            &[("Authorization", &header)],
+            "",
+        )
+        .await
+    };
+    assert!(admin("updateTopic -b broker-a -t Orders"));
+    assert!(admin("send Orders confidential"));
+    assert!(admin("createUser -b broker-a -u guest -p guest-secret"));
+
+    let nobody = ask(address, "GET /", &[], "").await;
+    assert!(nobody.head.contains("WWW-Authenticate"), "{nobody:?}");
+    let messages = "/messages?topic=Orders";
+    minimq_testkit::wait::until_async("the message", async || {
+        let page = get("root:root-secret", messages).await;
+        page.body.contains("confidential")
+    })
+    .await;
+    assert_eq!(get("root:guess", messages).await.status, 401);
+    for path in ["/", messages, "/groups", "/replication", "/diagnosis"] {
+        let page = get("guest:guest-secret", path).await;
+        assert_ne!(page.status, 401);
+        assert!(
+            !page.body.contains("confidential") && !page.body.contains("--access-key"),
+            "{page:?}"
+        );
+    }
+    assert!(admin("deleteUser -b broker-a -u guest"));
+    assert_eq!(get("guest:guest-secret", "/").await.status, 401);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plots_appear_long_before_the_first_interval_is_over() {
+    let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+    let console = Console::sampling_every(3600, cluster.name_server(), &[]);
+    console.until("/", "<svg").await;
 }

@@ -1,9 +1,7 @@
 //! Actions that change the cluster. Each runs a command of `mqadmin`: a form asks for the options, a second page says what will
 //! happen, and its button runs the command.
 
-use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
-use std::io::Read;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use maud::{Markup, html};
@@ -12,16 +10,14 @@ use minimq_protocol::name;
 use minimq_protocol::timer::RecallHandle;
 
 use super::page::{Fields, Page, address, count, group_link, number, topic_link};
-use super::server::Site;
 use super::settings::{self, Change};
+use super::site::Site;
 use super::{dead_letters, one_queue, results};
 use crate::failure::Failure;
 use crate::run::outcome_of;
 use crate::text::{self, quoted};
 use crate::when;
 
-/// Most confirmation pages that are open at once. Older ones expire.
-const MAX_TOKENS: usize = 256;
 /// Most groups that a confirmation page names.
 const MAX_NAMES: usize = 10;
 /// Most queues that a broker gives a topic.
@@ -255,41 +251,6 @@ const ACTIONS: &[Action] = &[
         kind: Kind::Recall,
     },
 ];
-
-/// Random tokens of the open confirmation pages. A form without a valid token is refused, and a token is valid once: other sites
-/// cannot forge a form, and no action runs twice.
-#[derive(Default)]
-pub(super) struct Tokens(RefCell<VecDeque<String>>);
-
-impl Tokens {
-    pub(super) fn make(&self) -> Result<String, Failure> {
-        let mut random = [0; 16];
-        std::fs::File::open("/dev/urandom")
-            .and_then(|mut file| file.read_exact(&mut random))
-            .map_err(|error| Failure::io("cannot read /dev/urandom", error))?;
-        let token: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
-        let mut tokens = self.0.borrow_mut();
-        tokens.push_back(token.clone());
-        if tokens.len() > MAX_TOKENS {
-            tokens.pop_front();
-        }
-        Ok(token)
-    }
-
-    /// Uses a token up, or refuses its form.
-    pub(super) fn redeem(&self, token: &str) -> Result<(), Failure> {
-        if self.take(token) {
-            return Ok(());
-        }
-        Err(Failure::Usage("this form was sent before, or has expired. Nothing was done now. Go back and reload its page".to_owned()))
-    }
-
-    fn take(&self, token: &str) -> bool {
-        let mut tokens = self.0.borrow_mut();
-        let found = tokens.iter().position(|known| known == token);
-        found.and_then(|at| tokens.remove(at)).is_some()
-    }
-}
 
 /// Whether the page at this path is a form.
 pub(super) fn is_form(path: &str) -> bool {
@@ -600,19 +561,6 @@ pub(super) async fn act(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_token_is_valid_once_and_the_oldest_expire() {
-        let tokens = Tokens::default();
-        let first = tokens.make().unwrap();
-        let second = tokens.make().unwrap();
-        assert!(!tokens.take("") && !tokens.take("guess"));
-        assert!(tokens.take(&second) && !tokens.take(&second));
-        for _ in 0..MAX_TOKENS {
-            tokens.make().unwrap();
-        }
-        assert!(!tokens.take(&first));
-    }
 
     #[test]
     fn the_commands_accept_the_options_of_their_actions() {

@@ -11,7 +11,7 @@ use super::page::{
     time, topic_link,
 };
 use super::search_form::{message_inputs, name_search, search_form};
-use super::server::Site;
+use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
 use crate::text;

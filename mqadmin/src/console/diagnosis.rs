@@ -12,7 +12,7 @@ use super::page::{
     Fields, Page, address, age, badge, banner, count, empty, group_link, number, part,
 };
 use super::prose::sentence;
-use super::server::Site;
+use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::diagnosis::{Diagnosis, Finding, Severity, look};
 use crate::text;

@@ -11,7 +11,7 @@ use super::page::{
     Column, Fields, Page, address, badge, count, empty, facts, group_link, number, part,
     part_below, table, time, topic_link,
 };
-use super::server::Site;
+use super::site::Site;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;

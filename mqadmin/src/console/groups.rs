@@ -20,7 +20,7 @@ use super::plot::{plot, spark};
 use super::reading::{self, Progress, members};
 use super::samples::Series;
 use super::search_form::name_search;
-use super::server::Site;
+use super::site::Site;
 use super::{dead_letters, one_queue};
 use crate::context::Context;
 use crate::failure::Failure;

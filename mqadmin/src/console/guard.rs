@@ -30,6 +30,27 @@ pub(super) enum Refusal {
     NoAccount,
     /// It has another account, or a wrong secret key.
     WrongAccount,
+    /// No broker has said whether the account is right.
+    Unverified,
+}
+
+/// What a visitor has signed in with.
+pub(super) struct Keys {
+    pub(super) access: String,
+    pub(super) secret: String,
+}
+
+pub(super) fn basic_keys(request: &Request) -> Result<Keys, Refusal> {
+    let header = only(request, "Authorization").ok_or(Refusal::NoAccount)?;
+    let decode = || {
+        let bytes = STANDARD.decode(header.strip_prefix("Basic ")?).ok()?;
+        let (access, secret) = str::from_utf8(&bytes).ok()?.split_once(':')?;
+        Some(Keys {
+            access: access.to_owned(),
+            secret: secret.to_owned(),
+        })
+    };
+    decode().ok_or(Refusal::WrongAccount)
 }
 
 /// The value of a header that occurs exactly once.
@@ -66,14 +87,8 @@ impl Guard {
         let Some(account) = &self.account else {
             return Ok(());
         };
-        let given = only(request, "Authorization").ok_or(Refusal::NoAccount)?;
-        let keys = given.strip_prefix("Basic ");
-        let keys = keys.and_then(|keys| STANDARD.decode(keys).ok());
-        let keys = keys.and_then(|keys| String::from_utf8(keys).ok());
-        let is_own = keys
-            .as_ref()
-            .and_then(|keys| keys.split_once(':'))
-            .is_some_and(|(access, secret)| account.are(access, secret));
+        let keys = basic_keys(request)?;
+        let is_own = account.are(&keys.access, &keys.secret);
         is_own.then_some(()).ok_or(Refusal::WrongAccount)
     }
 

@@ -14,7 +14,7 @@ use super::page::{
     table, topic_link,
 };
 use super::prose::sentence;
-use super::server::Site;
+use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::body::View;
 use crate::queries::fate::{Failed, failed};

@@ -10,7 +10,7 @@ use minimq_protocol::name;
 use super::page::{Column, Fields, Page, address, empty, group_link, number, table, topic_link};
 use super::search::{LIMIT, selection, through_queues, with_selection};
 use super::search_form::{input, message_inputs, search_form};
-use super::server::Site;
+use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::messages::BROKERS_MOST;
 use crate::queries::shape::body_text;

@@ -7,6 +7,7 @@ mod diagnosis;
 mod filters;
 mod groups;
 mod guard;
+mod logins;
 mod message;
 mod messages;
 mod one_queue;
@@ -25,7 +26,9 @@ mod search;
 mod search_form;
 mod server;
 mod settings;
+mod site;
 mod timers;
+mod tokens;
 mod topics;
 mod trace;
 
@@ -41,7 +44,9 @@ use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
 use self::guard::Guard;
-use self::server::Site;
+use self::logins::Logins;
+use self::server::Accounts;
+use self::site::SampledSite;
 use crate::command::{CommandSpec, Kind, Outcome, find, long};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -122,10 +127,8 @@ fn guard(cx: &Context, host: IpAddr) -> Result<Guard, Failure> {
     Ok(guard)
 }
 
-fn site(cx: Context, host: IpAddr) -> Result<Site, Failure> {
-    let guard = guard(&cx, host)?;
-    let interval = cx.number_in("interval", 1..=3_600u64)?;
-    Ok(Site::new(cx, guard, Duration::from_secs(interval)))
+fn interval(cx: &Context) -> Result<Duration, Failure> {
+    cx.number_in("interval", 1..=3_600).map(Duration::from_secs)
 }
 
 async fn run(cx: &Context) -> Outcome {
@@ -135,18 +138,20 @@ async fn run(cx: &Context) -> Outcome {
             "--host is \"{host}\", but must be an IP address such as 127.0.0.1"
         ))
     })?;
-    let site = site(cx.clone(), host)?;
+    let (guard, interval) = (guard(cx, host)?, interval(cx)?);
     let listener = listen(host, cx.number("port")?, !cx.was_given("port"))?;
     let acceptor = acceptor(&cx.tls()?)?;
     let address = address_of(&listener, &acceptor)?;
     let mut line = format!("The console is at {address}");
-    if site.guard.account.is_some() {
+    if guard.account.is_some() {
         line.push_str(" (sign in with the access key and the secret key of the account)");
     }
     cx.show(&Report::new(json!({ "address": address })).line(line))?;
-    LocalSet::new()
-        .run_until(server::serve(listener, acceptor, site))
-        .await?;
+    let serving = async {
+        let accounts = Accounts::Own(SampledSite::start(cx.clone(), interval));
+        server::serve(listener, acceptor, guard, accounts).await
+    };
+    LocalSet::new().run_until(serving).await?;
     Ok(Report::shown())
 }
 
@@ -170,6 +175,28 @@ impl Console {
         port: u16,
         tls: Vec<(String, String)>,
     ) -> Result<Self, String> {
+        Self::spawn(name_servers, port, tls, false)
+    }
+
+    /// As [`start_with`](Self::start_with), for a cluster with access control. Unless the console finds an account of its own, visitors
+    /// sign in with any account of the cluster, and have its rights.
+    ///
+    /// # Errors
+    /// The reason why it did not start, in one sentence.
+    pub fn start_with_login(
+        name_servers: &str,
+        port: u16,
+        tls: Vec<(String, String)>,
+    ) -> Result<Self, String> {
+        Self::spawn(name_servers, port, tls, true)
+    }
+
+    fn spawn(
+        name_servers: &str,
+        port: u16,
+        tls: Vec<(String, String)>,
+        needs_login: bool,
+    ) -> Result<Self, String> {
         let tls = TlsKeys(tls.into_iter().collect());
         let describe = |failure: Failure| failure.describe();
         let host = IpAddr::from([127, 0, 0, 1]);
@@ -185,15 +212,15 @@ impl Console {
                 .build();
             let Ok(runtime) = runtime else { return };
             runtime.block_on(LocalSet::new().run_until(async move {
-                match site_for(&name_servers, host, &tls).await {
+                match access(&name_servers, tls, needs_login).await {
                     Err(failure) => {
                         let _ = report.send(Err(failure.describe()));
                     }
-                    Ok(site) => {
+                    Ok((guard, accounts)) => {
                         let _ = report.send(Ok(()));
                         tokio::select! {
                             _ = stopped => {}
-                            Err(error) = server::serve(listener, acceptor, site) => {
+                            Err(error) = server::serve(listener, acceptor, guard, accounts) => {
                                 tracing::error!(error = error.describe(), "the console has stopped");
                             }
                         }
@@ -231,10 +258,26 @@ impl Drop for Console {
     }
 }
 
-async fn site_for(name_servers: &str, host: IpAddr, tls: &TlsKeys) -> Result<Site, Failure> {
+async fn access(
+    name_servers: &str,
+    tls: TlsKeys,
+    needs_login: bool,
+) -> Result<(Guard, Accounts), Failure> {
     let words = ["console", "--namesrvAddr", name_servers].map(str::to_owned);
     let (_, matches) = called(&words)?;
-    site(connect(Form::Text, matches, tls).await?, host)
+    let cx = connect(Form::Text, matches, &tls).await?;
+    let interval = interval(&cx)?;
+    let guard = Guard {
+        is_open: false,
+        proxy_name: None,
+        account: cx.account()?,
+    };
+    let accounts = if needs_login && guard.account.is_none() {
+        Accounts::OfVisitors(Logins::new(cx, tls, interval))
+    } else {
+        Accounts::Own(SampledSite::start(cx, interval))
+    };
+    Ok((guard, accounts))
 }
 
 /// Parses a command line.

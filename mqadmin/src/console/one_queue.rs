@@ -5,7 +5,7 @@ use minimq_client::MessageQueue;
 
 use super::actions::button;
 use super::page::{address, count, group_link, number, topic_link};
-use super::server::Site;
+use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::one_queue::{Position, named};
 

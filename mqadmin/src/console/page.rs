@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use maud::{DOCTYPE, Markup, html};
 
-use super::prose::{plain, sentence, with_code};
+use super::prose::{advice, plain, sentence, with_code};
 use crate::failure::Failure;
 use crate::queries::ranking::Order;
 use crate::text;
@@ -95,7 +95,7 @@ impl Page {
         };
         let body = html! {
             p.problem role="alert" { (sentence(&failure.to_string())) }
-            @if let Some(advice) = failure.advice() { p { b { "What to try: " } (with_code(advice)) "." } }
+            @if let Some(advice) = advice(failure) { p { b { "What to try: " } (with_code(advice)) "." } }
         };
         Self {
             status,

@@ -38,6 +38,10 @@ fn longest_step(times: &VecDeque<i64>) -> i64 {
         .zip(times.iter().skip(1))
         .map(|(a, b)| b - a)
         .collect();
+    // The first step is shorter than the interval.
+    if steps.len() > 1 {
+        steps.remove(0);
+    }
     steps.sort_unstable();
     let middle = steps
         .get(steps.len().saturating_sub(1) / 2)
@@ -225,6 +229,12 @@ mod tests {
                 .into_string()
                 .contains("lag unknown")
         );
+    }
+
+    #[test]
+    fn the_early_second_sample_makes_no_gap() {
+        let times = VecDeque::from([0, 2_000, 32_000]);
+        assert_eq!(runs(&times, &Series::from([Some(1.0); 3])).len(), 1);
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 use maud::{Markup, html};
 
+use crate::failure::{Failure, GIVE_ACCOUNT};
+
 /// A message without the details that only matter in a log.
 pub(super) fn plain(message: &str) -> String {
     // The name server's remark only repeats that it does not know the topic.
@@ -11,6 +13,8 @@ pub(super) fn plain(message: &str) -> String {
         (", next attempt in ", " ms"),
         (" (os error ", ")"),
         (" (CODE: ", ")"),
+        // The console of `minimq` has no such option.
+        (": give one with --access-key", "MINIMQ_SECRET_KEY"),
     ] {
         let mut pieces = text.split(start);
         let mut shorter = pieces.next().unwrap_or_default().to_owned();
@@ -52,6 +56,16 @@ pub(super) fn sentence(message: &str) -> Markup {
         text.push('.');
     }
     with_code(&text)
+}
+
+/// What a visitor can try.
+pub(super) fn advice(failure: &Failure) -> Option<&'static str> {
+    failure.advice().map(|advice| match advice {
+        GIVE_ACCOUNT => {
+            "give an account that has this right, when you sign in or start `mqadmin console`"
+        }
+        other => other,
+    })
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::page::{
     Column, Fields, Page, badge, empty, group_link, number, part, table, topic_link,
 };
-use super::server::Site;
+use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::quotas::{Quota, quotas_at};
 

@@ -7,7 +7,7 @@ use super::page::{Column, Fields, Page, badge, count, empty, part, table, time};
 use super::plot::spark;
 use super::prose::with_code;
 use super::samples::Samples;
-use super::server::Site;
+use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::overview::{BrokerState, broker_states, size};
 use crate::queries::pairs;

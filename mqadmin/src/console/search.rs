@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use super::messages::{Line, Listed, SHOWN, table_of};
 use super::page::{Fields, Page, address, count, empty, number, topic_link};
-use super::server::Site;
+use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::search::{Found, Search, Stop, readable};
 use crate::queries::selection::{Conditions, Selection};

@@ -1,26 +1,20 @@
 //! The console's HTTP server. Each connection has one request, which is checked and passed to its page.
 
-use std::cell::RefCell;
 use std::convert::Infallible;
 use std::net::TcpListener;
 use std::rc::Rc;
 use std::time::Duration;
 
 use minimq_common::http::{HttpAcceptor, Reply, Request, Response};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::task::spawn_local;
 
-use super::actions::{self, Tokens};
-use super::diagnosis::{self, Diagnoses};
-use super::guard::{Guard, Refusal};
+use super::guard::{Guard, Refusal, basic_keys};
+use super::logins::Logins;
 use super::page::{Fields, Page};
-use super::reading::{Reading, update_roster};
-use super::roster::Roster;
-use super::samples::{Sample, Samples};
-use super::{groups, message, messages, overview, replication, topics};
-use crate::context::Context;
+use super::site::{SampledSite, Site};
+use super::{actions, diagnosis, groups, message, messages, overview, replication, topics};
 use crate::failure::Failure;
-use crate::text;
 
 /// Most requests that are answered at the same time; further ones are refused.
 const MAX_REQUESTS: usize = 64;
@@ -34,93 +28,37 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Pages have no scripts, load nothing from other sites, and cannot be embedded in other pages.
 const POLICY: &str = "default-src 'none'; style-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// The state that all pages share.
-pub(super) struct Site {
-    pub(super) cx: Context,
-    pub(super) guard: Guard,
-    pub(super) samples: RefCell<Samples>,
-    pub(super) roster: RefCell<Roster>,
-    pub(super) diagnoses: Diagnoses,
-    pub(super) tokens: Tokens,
-    /// Locked while an action runs, so that actions run one after another.
-    pub(super) turn: Mutex<()>,
-    /// The time between two samples.
-    pub(super) interval: Duration,
-}
-
-impl Site {
-    pub(super) fn new(cx: Context, guard: Guard, interval: Duration) -> Self {
-        Self {
-            cx,
-            guard,
-            samples: RefCell::default(),
-            roster: RefCell::default(),
-            diagnoses: Diagnoses::default(),
-            tokens: Tokens::default(),
-            turn: Mutex::default(),
-            interval,
-        }
-    }
-
-    async fn sample(&self) {
-        let mut has_failed = false;
-        loop {
-            let reading = Reading::take(&self.cx, &self.roster).await;
-            // Logged once; the pages show the error too.
-            if let Err(failure) = &reading
-                && !has_failed
-            {
-                tracing::warn!(
-                    error = failure.describe(),
-                    "the console cannot query the cluster"
-                );
-            }
-            has_failed = reading.is_err();
-            let sample = match reading {
-                Ok(reading) => Sample::of(&reading),
-                Err(_) => Sample::empty(text::now_ms()),
-            };
-            self.samples.borrow_mut().add(sample);
-            tokio::time::sleep(self.interval).await;
-        }
-    }
-
-    /// A notice for each broker set without a master. No request to such a set fails, so a page would not notice what it lacks.
-    pub(super) async fn absent_masters(&self) -> Vec<String> {
-        let Ok(places) = update_roster(&self.cx, &self.roster).await else {
-            return Vec::new();
-        };
-        let sets = self
-            .roster
-            .borrow()
-            .sets_without_master(&places)
-            .into_iter();
-        sets.map(|set| format!("Broker set {set} has no master."))
-            .collect()
-    }
+/// Whose account signs the requests to the cluster.
+pub(super) enum Accounts {
+    /// The console's own, if it has one.
+    Own(SampledSite),
+    /// The one with which a browser has signed in.
+    OfVisitors(Logins),
 }
 
 /// Answers requests; does not return.
 pub(super) async fn serve(
     listener: TcpListener,
     mut acceptor: HttpAcceptor,
-    site: Site,
+    guard: Guard,
+    accounts: Accounts,
 ) -> Result<Infallible, Failure> {
     let listener = tokio::net::TcpListener::from_std(listener)
         .map_err(|error| Failure::io("cannot listen", error))?;
-    let site = Rc::new(site);
-    let watched = site.clone();
-    spawn_local(async move { watched.sample().await });
+    let (guard, accounts) = (Rc::new(guard), Rc::new(accounts));
     let room = Rc::new(Semaphore::new(MAX_REQUESTS));
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(PAUSE).await;
             continue;
         };
-        let (site, room) = (site.clone(), room.clone());
+        let (guard, accounts, room) = (guard.clone(), accounts.clone(), room.clone());
         let exchange = acceptor.reply(stream, MAX_FORM, async move |request| {
             match room.try_acquire() {
-                Ok(_permit) => answer(&site, request).await,
+                Ok(_permit) => match admit(&guard, &accounts, &request).await {
+                    Ok(site) => answer(&site, request).await,
+                    Err(refusal) => refuse(refusal).await.into(),
+                },
                 Err(_) => {
                     Response::text("503 Service Unavailable", "too many requests at a time\n")
                         .into()
@@ -134,10 +72,15 @@ pub(super) async fn serve(
     }
 }
 
-async fn answer(site: &Rc<Site>, request: Request) -> Reply {
-    if let Err(refusal) = site.guard.check(&request) {
-        return refuse(refusal).await.into();
+async fn admit(guard: &Guard, accounts: &Accounts, request: &Request) -> Result<Rc<Site>, Refusal> {
+    guard.check(request)?;
+    match accounts {
+        Accounts::Own(own) => Ok(own.site.clone()),
+        Accounts::OfVisitors(logins) => logins.site_of(&basic_keys(request)?).await,
     }
+}
+
+async fn answer(site: &Rc<Site>, request: Request) -> Reply {
     if request.path == "/style.css" {
         let style = include_str!("style.css");
         return respond("200 OK", "text/css; charset=utf-8", style).into();
@@ -212,7 +155,11 @@ async fn refuse(refusal: Refusal) -> Response {
         ),
         Refusal::NoAccount | Refusal::WrongAccount => (
             "401 Unauthorized",
-            "Sign in with the access key and the secret key of the account with which the console was started.\n",
+            "Sign in with a user and its password, or an access key and its secret key. A console that was started with an account accepts only that one.\n",
+        ),
+        Refusal::Unverified => (
+            "502 Bad Gateway",
+            "No broker answers, so the account cannot be checked. Reload this page when a broker runs.\n",
         ),
     };
     if refusal == Refusal::WrongAccount {

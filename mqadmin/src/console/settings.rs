@@ -9,7 +9,7 @@ use minimq_protocol::{name, perm};
 
 use super::actions::{Action, Field, Kind, MAX_QUEUES, button, field};
 use super::page::{Column, Fields, address, count, group_link, table, topic_link};
-use super::server::Site;
+use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::members::all_connections;
 use crate::queries::progress::is_shown;

@@ -5,7 +5,7 @@ use maud::html;
 use super::actions::button;
 use super::page::{Column, Fields, Page, address, empty, number, table, topic_link};
 use super::search_form::{input, search_form};
-use super::server::Site;
+use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::timers::waiting;
 use crate::text;

@@ -12,7 +12,7 @@ use super::page::{
 };
 use super::reading;
 use super::search_form::name_search;
-use super::server::Site;
+use super::site::Site;
 use crate::context::Place;
 use crate::failure::Failure;
 use crate::queries::ranking;

@@ -5,7 +5,7 @@ use minimq_client::admin::MessageTrace;
 
 use super::page::{Column, Fields, Page, address, badge, group_link, number, part, table};
 use super::search_form::{input, search_form};
-use super::server::Site;
+use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::traces::{TRACE_TOPIC, trace_of};
 use crate::text;

@@ -16,7 +16,7 @@ use super::page::{Column, Fields, MAX_WAIT, Page, age, banner, empty, group_link
 use super::plot::{plot, spark};
 use super::reading::{self, Progress, Reading};
 use super::samples::Samples;
-use super::server::Site;
+use super::site::Site;
 use super::{diagnosis, groups};
 use crate::context::Context;
 use crate::failure::Failure;
