@@ -1,24 +1,25 @@
-//! The context of a command: the values of its options, the cluster, and the form of the output.
+//! The context of a command: the cluster, the options of every command, and the form of the output.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::str::FromStr;
 
-use clap::ArgMatches;
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use futures_util::stream::{self, StreamExt};
 use minimq_client::{Admin, Client, Error};
 use minimq_protocol::body::ClusterInfo;
 
+use crate::common_args::CommonArgs;
+use crate::credentials;
 use crate::failure::Failure;
 use crate::reach::{Needs, Reach};
 use crate::report::{Form, Report};
+use crate::tls::TlsKeys;
 
 /// How many servers are asked at the same time by default.
 const PARALLEL: usize = 16;
-/// Limit of `--parallel`.
-const MAX_PARALLEL: usize = 1024;
+
+const DEFAULT_NAME_SERVER: &str = "127.0.0.1:9876";
 
 /// The context of a command.
 #[derive(Clone)]
@@ -28,8 +29,8 @@ pub(crate) struct Context {
     pub(crate) form: Form,
     pub(crate) dry_run: bool,
     pub(crate) reach: Rc<Reach>,
-    parallel: usize,
-    matches: ArgMatches,
+    pub(crate) common: Rc<CommonArgs>,
+    pub(crate) matches: clap::ArgMatches,
 }
 
 /// A broker and its place in a cluster.
@@ -42,153 +43,48 @@ pub(crate) struct Place {
 }
 
 impl Context {
-    pub(crate) fn new(
-        client: Client,
-        admin: Admin,
-        form: Form,
-        matches: ArgMatches,
-    ) -> Result<Self, Failure> {
-        let mut cx = Self {
+    /// Connects to the cluster that the options name, with their account.
+    pub(crate) async fn connect(common: CommonArgs, tls: &TlsKeys) -> Result<Self, Failure> {
+        let servers = common
+            .name_servers
+            .clone()
+            .or_else(minimq_common::names::from_environment)
+            .unwrap_or_else(|| DEFAULT_NAME_SERVER.to_owned());
+        minimq_common::names::parse_list(&servers.replace(',', ";"))
+            .map_err(|error| Failure::Usage(error.to_string()))?;
+        let mut builder = Client::builder().name_servers(servers).tls(tls.client());
+        if let Some(account) = credentials::find(&common)? {
+            builder = builder.credentials(account);
+        }
+        if let Some(timeout) = common.timeout {
+            builder = builder.request_timeout(timeout).connect_timeout(timeout);
+        }
+        Ok(Self::new(builder.build().await?, Rc::new(common)))
+    }
+
+    pub(crate) fn new(client: Client, common: Rc<CommonArgs>) -> Self {
+        let mut admin = client.admin();
+        if let Some(timeout) = common.timeout {
+            admin = admin.timeout(timeout);
+        }
+        if common.dry_run {
+            admin = admin.dry_run();
+        }
+        Self {
             admin,
             client,
-            form,
-            dry_run: matches.get_flag("dry-run"),
+            form: common.form(),
+            dry_run: common.dry_run,
             reach: Rc::default(),
-            parallel: PARALLEL,
-            matches,
-        };
-        if cx.optional("parallel").is_some() {
-            cx.parallel = cx.number_in("parallel", 1..=MAX_PARALLEL)?;
+            common,
+            matches: Default::default(),
         }
-        Ok(cx)
     }
 
-    /// The same options with another client.
+    /// The context for another operation, which collects its own unreached sets and planned requests.
     #[cfg(feature = "console")]
-    pub(crate) fn with_client(&self, client: Client) -> Self {
-        Self {
-            admin: client.admin(),
-            client,
-            reach: Rc::default(),
-            ..self.clone()
-        }
-    }
-
-    /// The account that signs the requests, if there is one.
-    #[cfg(feature = "console")]
-    pub(crate) fn account(&self) -> Result<Option<minimq_client::Credentials>, Failure> {
-        crate::credentials::find(&self.matches)
-    }
-
-    /// The `tls.` keys of the options.
-    #[cfg(feature = "console")]
-    pub(crate) fn tls(&self) -> Result<crate::tls::TlsKeys, Failure> {
-        crate::tls::TlsKeys::of(&self.matches)
-    }
-
-    /// An option's value, trimmed; empty counts as not given.
-    pub(crate) fn optional(&self, long: &str) -> Option<&str> {
-        let value = self.matches.try_get_one::<String>(long).ok().flatten()?;
-        Some(value.trim()).filter(|value| !value.is_empty())
-    }
-
-    /// The value as it was given, with blanks.
-    pub(crate) fn verbatim(&self, long: &str) -> Option<&str> {
-        let value = self.matches.try_get_one::<String>(long).ok().flatten()?;
-        Some(value)
-    }
-
-    /// Whether the option is on the command line.
-    pub(crate) fn was_given(&self, long: &str) -> bool {
-        self.matches.value_source(long) == Some(clap::parser::ValueSource::CommandLine)
-    }
-
-    /// The value of a required option, or of one with a default.
-    pub(crate) fn text(&self, long: &str) -> Result<&str, Failure> {
-        self.optional(long)
-            .ok_or_else(|| Failure::Usage(format!("--{long} must not be empty")))
-    }
-
-    /// Words that belong to no option, unchanged.
-    pub(crate) fn words(&self) -> impl Iterator<Item = &str> {
-        self.many("surplus")
-    }
-
-    /// The values of an option that may be given several times, unchanged.
-    pub(crate) fn many(&self, long: &str) -> impl Iterator<Item = &str> {
-        let values = self.matches.get_many::<String>(long);
-        values.into_iter().flatten().map(String::as_str)
-    }
-
-    pub(crate) fn flag(&self, long: &str) -> bool {
-        self.matches.get_flag(long)
-    }
-
-    pub(crate) fn number<T: FromStr>(&self, long: &str) -> Result<T, Failure> {
-        let text = self.text(long)?;
-        text.parse().map_err(|_| {
-            Failure::Usage(format!("--{long} is \"{text}\", it must be a whole number"))
-        })
-    }
-
-    pub(crate) fn optional_number<T: FromStr>(&self, long: &str) -> Result<Option<T>, Failure> {
-        self.optional(long).map(|_| self.number(long)).transpose()
-    }
-
-    pub(crate) fn number_in<T: FromStr + PartialOrd + std::fmt::Display>(
-        &self,
-        long: &str,
-        range: std::ops::RangeInclusive<T>,
-    ) -> Result<T, Failure> {
-        let number = self.number(long)?;
-        if range.contains(&number) {
-            return Ok(number);
-        }
-        Err(Failure::Usage(format!(
-            "--{long} is {number}, it must be from {} to {}",
-            range.start(),
-            range.end()
-        )))
-    }
-
-    pub(crate) fn boolean(&self, long: &str) -> Result<bool, Failure> {
-        let text = self.text(long)?;
-        match text.to_ascii_lowercase().as_str() {
-            "true" => Ok(true),
-            "false" => Ok(false),
-            _ => Err(Failure::Usage(format!(
-                "--{long} is \"{text}\", it must be true or false"
-            ))),
-        }
-    }
-
-    /// A time option in milliseconds since 1970.
-    pub(crate) fn time(&self, long: &str) -> Result<Option<i64>, Failure> {
-        self.optional(long)
-            .map(|text| crate::when::moment(text).map_err(Failure::Usage))
-            .transpose()
-    }
-
-    /// The value of `--times`, for commands that repeat.
-    pub(crate) fn rounds(&self) -> Result<Option<u64>, Failure> {
-        self.optional("times")
-            .map(|_| self.number_in("times", 1..=u64::from(u32::MAX)))
-            .transpose()
-    }
-
-    /// Two time options, of which the first must not be the later one.
-    pub(crate) fn period(
-        &self,
-        begin: &str,
-        end: &str,
-    ) -> Result<(Option<i64>, Option<i64>), Failure> {
-        match (self.time(begin)?, self.time(end)?) {
-            // The stock tool takes -1 for "no end".
-            (Some(from), Some(to)) if (0..from).contains(&to) => Err(Failure::Usage(format!(
-                "--{begin} is after --{end}, so no message can match"
-            ))),
-            period => Ok(period),
-        }
+    pub(crate) fn fresh(&self) -> Self {
+        Self::new(self.client.clone(), self.common.clone())
     }
 
     /// Prints a report now, for commands that continue. In JSON each report is one line.
@@ -215,7 +111,10 @@ impl Context {
 
     /// Not generic: the compiler would otherwise make the code of a concurrent stream for each of more than a hundred callers.
     async fn run_jobs(&self, jobs: &mut dyn Iterator<Item = LocalBoxFuture<'_, ()>>) {
-        stream::iter(jobs).buffered(self.parallel).collect().await
+        stream::iter(jobs)
+            .buffered(self.common.parallel.unwrap_or(PARALLEL))
+            .collect()
+            .await
     }
 
     /// Sends the same request to many servers at the same time. Servers that failed are listed at the end of the
@@ -271,7 +170,11 @@ impl Context {
         self.reachable(cluster, Needs::Master).await
     }
 
-    async fn reachable(&self, cluster: Option<&str>, needs: Needs) -> Result<Vec<Place>, Failure> {
+    pub(crate) async fn reachable(
+        &self,
+        cluster: Option<&str>,
+        needs: Needs,
+    ) -> Result<Vec<Place>, Failure> {
         let info = self.admin.cluster_info_with_absent_sets().await?;
         let mut places = places(&info, cluster)?;
         self.reach.note_sets(&info, cluster, needs);
@@ -301,35 +204,6 @@ impl Context {
         Ok(())
     }
 
-    /// The masters that `-b` (a name or an address) or `-c` (a cluster) selects.
-    pub(crate) async fn brokers(&self) -> Result<Vec<String>, Failure> {
-        self.chosen(Needs::Master).await
-    }
-
-    /// As [`brokers`](Self::brokers), with the slaves.
-    pub(crate) async fn brokers_and_slaves(&self) -> Result<Vec<String>, Failure> {
-        self.chosen(Needs::AnyMember).await
-    }
-
-    async fn chosen(&self, needs: Needs) -> Result<Vec<String>, Failure> {
-        let cluster = self
-            .optional("clusterName")
-            .or_else(|| self.optional("cluster"));
-        match (self.optional("brokerAddr"), cluster) {
-            (Some(broker), _) => Ok(vec![self.broker_addr(broker).await?]),
-            (None, Some(cluster)) => {
-                let places = self.reachable(Some(cluster), needs).await?;
-                if places.is_empty() {
-                    return Err(Failure::Unreached(format!("cluster {cluster} has no master")));
-                }
-                Ok(places.into_iter().map(|place| place.addr).collect())
-            }
-            (None, None) => Err(Failure::Usage(
-                "give a broker with -b host:port, or a cluster with -c NAME (a broker's name will do too; mqadmin clusterList shows them)".to_owned(),
-            )),
-        }
-    }
-
     /// The address of a broker. `broker` is an address, or the name of a master.
     pub(crate) async fn broker_addr(&self, broker: &str) -> Result<String, Failure> {
         if broker.contains(':') {
@@ -356,10 +230,10 @@ pub(crate) fn places(info: &ClusterInfo, cluster: Option<&str>) -> Result<Vec<Pl
         && !info.cluster_addr_table.contains_key(cluster)
     {
         let known: Vec<&str> = info.cluster_addr_table.keys().map(String::as_str).collect();
-        return Err(Failure::NotFound(format!(
-            "[error] Make sure the specified clusterName exists or the name server connected to is correct: no cluster {cluster}; known: {}",
-            known.join(", ")
-        )));
+        return Err(Failure::UnknownCluster {
+            cluster: cluster.to_owned(),
+            known: known.join(", "),
+        });
     }
     let wanted = info
         .cluster_addr_table

@@ -3,10 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::ArgMatches;
 use minimq_client::Credentials;
 use minimq_common::user_text;
 
+use crate::common_args::CommonArgs;
 use crate::failure::Failure;
 
 /// Largest file of credentials, bytes.
@@ -20,12 +20,17 @@ struct ToolsFile {
 }
 
 /// Finds the account: first in the options, then in the environment, then in the file.
-pub(crate) fn find(matches: &ArgMatches) -> Result<Option<Credentials>, Failure> {
-    let text = |long: &str| matches.try_get_one::<String>(long).ok().flatten().cloned();
+pub(crate) fn find(args: &CommonArgs) -> Result<Option<Credentials>, Failure> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let access = text("access-key").or_else(|| variable("MINIMQ_ACCESS_KEY"));
-    let secret = text("secret-key").or_else(|| variable("MINIMQ_SECRET_KEY"));
-    if access.is_some() && text("credentials").is_some() {
+    let access = args
+        .own_access_key
+        .clone()
+        .or_else(|| variable("MINIMQ_ACCESS_KEY"));
+    let secret = args
+        .own_secret_key
+        .clone()
+        .or_else(|| variable("MINIMQ_SECRET_KEY"));
+    if access.is_some() && args.credentials.is_some() {
         return Err(Failure::Usage("--credentials has no effect with --access-key or MINIMQ_ACCESS_KEY: give only one account".to_owned()));
     }
     match (access, secret) {
@@ -36,7 +41,7 @@ pub(crate) fn find(matches: &ArgMatches) -> Result<Option<Credentials>, Failure>
                 None => account,
             }))
         }
-        (None, None) => from_file(text("credentials").map(PathBuf::from)),
+        (None, None) => from_file(args.credentials.as_ref().map(PathBuf::from)),
         (Some(_), None) => Err(Failure::Usage(
             "an access key needs its secret: --secret-key or MINIMQ_SECRET_KEY".to_owned(),
         )),

@@ -1,11 +1,24 @@
 //! Why a command failed, and the exit status for that.
 
 use minimq_client::{Error, RefusalKind};
-use minimq_common::acl::internal::USER_REMARK;
+
 use minimq_protocol::code::response;
 
-pub(crate) const GIVE_ACCOUNT: &str =
-    "give an account with --access-key and MINIMQ_SECRET_KEY, or in conf/tools.yml";
+use crate::cause::{Cause, Item, is_denied};
+
+/// The class of a failure. Its number is the exit status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FailureKind {
+    /// Nobody waits for the result any more.
+    Abandoned = 0,
+    Usage = 1,
+    /// No server was reached.
+    Unreached = 2,
+    Refused = 3,
+    /// Only some servers were reached.
+    Incomplete = 4,
+    NotFound = 5,
+}
 
 /// A command that was not done.
 #[derive(Debug, thiserror::Error)]
@@ -13,6 +26,17 @@ pub(crate) enum Failure {
     /// The options contradict each other.
     #[error("{0}")]
     Usage(String),
+    /// The value of an option is wrong.
+    #[error("--{option} {problem}")]
+    Value { option: String, problem: String },
+    /// The command line cannot be parsed, or asks for help.
+    #[error(transparent)]
+    Syntax(#[from] clap::Error),
+    /// Begins as the stock tool's text does, which scripts look for.
+    #[error(
+        "[error] Make sure the specified clusterName exists or the name server connected to is correct: no cluster {cluster}; known: {known}"
+    )]
+    UnknownCluster { cluster: String, known: String },
     /// The requested item does not exist.
     #[error("{0}")]
     NotFound(String),
@@ -60,33 +84,43 @@ impl Failure {
         }
     }
 
-    /// 1: wrong usage, 2: no server reached, 3: refused, 4: done in part, 5: not found.
     pub(crate) fn status(&self) -> u8 {
+        self.kind() as u8
+    }
+
+    pub(crate) fn kind(&self) -> FailureKind {
         match self {
-            Self::ReaderGone => 0,
-            Self::Usage(_) | Self::Declined(_) => 1,
-            Self::NotFound(_) => 5,
-            Self::NotFoundSoFar(_) => 4,
-            Self::Unreached(_) => 2,
-            Self::Refused(_) => 3,
-            Self::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound => 5,
-            Self::Io { .. } => 3,
-            Self::Client(error) => status(error),
+            Self::ReaderGone => FailureKind::Abandoned,
+            Self::Usage(_) | Self::Value { .. } | Self::Syntax(_) | Self::Declined(_) => {
+                FailureKind::Usage
+            }
+            Self::NotFound(_) | Self::UnknownCluster { .. } => FailureKind::NotFound,
+            Self::NotFoundSoFar(_) => FailureKind::Incomplete,
+            Self::Unreached(_) => FailureKind::Unreached,
+            Self::Refused(_) => FailureKind::Refused,
+            Self::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound => {
+                FailureKind::NotFound
+            }
+            Self::Io { .. } => FailureKind::Refused,
+            Self::Client(error) => kind(error),
         }
     }
 
     /// Whether no server was reached.
     pub(crate) fn is_unanswered(&self) -> bool {
-        self.status() == 2
+        self.kind() == FailureKind::Unreached
+    }
+
+    /// Whether access control has refused a request.
+    pub(crate) fn is_denied(&self) -> bool {
+        matches!(self, Self::Client(error) if is_denied(error))
     }
 
     /// What the user can try, if there is a suggestion.
     pub(crate) fn advice(&self) -> Option<&'static str> {
         match self {
             Self::Client(error) => advice(error),
-            Self::NotFound(text) if text.contains("clusterName exists") => {
-                Some("`mqadmin clusterList` shows the clusters")
-            }
+            Self::UnknownCluster { .. } => Some("`mqadmin clusterList` shows the clusters"),
             _ => None,
         }
     }
@@ -129,11 +163,16 @@ fn with_addr(text: String, addr: &str) -> String {
     }
 }
 
-fn status(error: &Error) -> u8 {
+/// Exit statuses are released, and differ from [`Error::kind`]: a closed topic is a refusal here, and a group that is offline is not found.
+fn kind(error: &Error) -> FailureKind {
     match error {
-        Error::NoNameServer | Error::Invalid { .. } | Error::Name(_) | Error::Message { .. } => 1,
-        Error::NameServers { .. } | Error::Call(_) | Error::Timeout { .. } => 2,
-        Error::SendFailed { source, .. } => status(source),
+        Error::NoNameServer | Error::Invalid { .. } | Error::Name(_) | Error::Message { .. } => {
+            FailureKind::Usage
+        }
+        Error::NameServers { .. } | Error::Call(_) | Error::Timeout { .. } => {
+            FailureKind::Unreached
+        }
+        Error::SendFailed { source, .. } => kind(source),
         Error::TopicNotFound { .. }
         | Error::GroupNotFound { .. }
         | Error::BrokerNotFound { .. }
@@ -148,30 +187,18 @@ fn status(error: &Error) -> u8 {
                 | response::CONSUMER_NOT_ONLINE
                 | response::NO_MESSAGE,
             ..
-        } => 5,
-        Error::Refused { remark, .. } if is_missing(remark) => 5,
-        _ => 3,
+        } => FailureKind::NotFound,
+        _ if matches!(Cause::of(error), Some(Cause::Missing(_))) => FailureKind::NotFound,
+        _ => FailureKind::Refused,
     }
 }
 
-/// Whether this remark of code 1 says that a group, topic, queue or client does not exist.
-fn is_missing(remark: &str) -> bool {
-    let remark = remark.trim_end_matches('!');
-    remark.ends_with("not exist") || remark.ends_with("not online")
-}
-
-/// Whether a refusal with this text comes from access control.
-pub(crate) fn needs_account(text: &str) -> bool {
-    text.contains("AclException") || text.contains("accessKey")
-}
+pub(crate) use crate::legacy::needs_account;
 
 fn advice(error: &Error) -> Option<&'static str> {
     Some(match error {
-        Error::NameServers { .. } | Error::Call(_) if error.to_string().contains("has ended") => {
-            "the server closed the connection. If it enforces TLS, add --tls; if it asks for a certificate, --tls-config FILE"
-        }
-        Error::NameServers { .. } | Error::Call(_) if error.to_string().contains("certificate") => {
-            "check the dates and the authority of the certificates: the server's, and those that --tls-config names"
+        Error::NameServers { .. } | Error::Call(_) if let Some(cause) = Cause::of(error) => {
+            return remedy(cause);
         }
         Error::NameServers { .. } | Error::NoNameServer => {
             "give the name server's address with -n host:port or NAMESRV_ADDR, and see that mqnamesrv runs"
@@ -212,48 +239,7 @@ fn advice(error: &Error) -> Option<&'static str> {
             }
             _ => "the broker's log says more",
         },
-        Error::Refused { code, remark, .. } => match *code {
-            _ if remark.contains("access control is off") => {
-                "set aclEnable=true in the broker's file and start it again"
-            }
-            response::NO_PERMISSION
-                if remark.contains("black list")
-                    || remark.contains("cannot be changed at run time") =>
-            {
-                if remark.contains("no effect") {
-                    return None;
-                }
-                "such keys are changed in the file only, with a restart"
-            }
-            response::NO_PERMISSION if remark.contains("AclException: User:") => {
-                "a Super user sees the rule with `mqadmin aclCheck`, and changes it with `createAcl` or `updateUser`"
-            }
-            response::SYSTEM_ERROR | response::NO_PERMISSION if needs_account(remark) => {
-                GIVE_ACCOUNT
-            }
-            // Refusals about users and policies have this code too, and name their own remedy.
-            response::NO_PERMISSION if remark.starts_with(USER_REMARK) => return None,
-            response::NO_PERMISSION => {
-                "see the permission of topic and broker (`mqadmin topicRoute -l`)"
-            }
-            response::SYSTEM_ERROR if remark.contains("there is no key") => {
-                "`mqadmin getBrokerConfig -b` and `mqadmin getNamesrvConfig` show the keys"
-            }
-            response::SYSTEM_ERROR
-                if remark.contains("queueId")
-                    || remark.trim_end_matches('!').ends_with("is not exist") =>
-            {
-                "`mqadmin topicStatus -t` shows the queues"
-            }
-            response::SYSTEM_ERROR if remark.contains("onsumer group") && is_missing(remark) => {
-                "`mqadmin groupList` lists the groups of all brokers"
-            }
-            response::SYSTEM_ERROR if remark.contains("producer group") && is_missing(remark) => {
-                "`mqadmin producer -b` lists the producers of a broker"
-            }
-            response::SYSTEM_ERROR if is_missing(remark) && remark.ends_with("online") => {
-                "`mqadmin consumerConnection -g` lists the members of a group"
-            }
+        Error::Refused { code, .. } => match *code {
             response::REQUEST_CODE_NOT_SUPPORTED => {
                 "the server does not know this request: it is of another kind or an older version"
             }
@@ -264,8 +250,50 @@ fn advice(error: &Error) -> Option<&'static str> {
             response::SERVICE_NOT_AVAILABLE => {
                 "see `mqadmin status`: the broker's disk may be full or its store broken"
             }
+            _ if let Some(cause) = Cause::of(error) => return remedy(cause),
+            response::NO_PERMISSION => {
+                "see the permission of topic and broker (`mqadmin topicRoute -l`)"
+            }
             _ => return None,
         },
         _ => return None,
+    })
+}
+
+fn remedy(cause: Cause) -> Option<&'static str> {
+    Some(match cause {
+        Cause::ConnectionClosed => {
+            "the server closed the connection. If it enforces TLS, add --tls; if it asks for a certificate, --tls-config FILE"
+        }
+        Cause::Certificate => {
+            "check the dates and the authority of the certificates: the server's, and those that --tls-config names"
+        }
+        Cause::AccessControlOff => "set aclEnable=true in the broker's file and start it again",
+        Cause::FixedKey => "such keys are changed in the file only, with a restart",
+        Cause::UserDenied => {
+            "a Super user sees the rule with `mqadmin aclCheck`, and changes it with `createAcl` or `updateUser`"
+        }
+        Cause::UnknownKey => {
+            "`mqadmin getBrokerConfig -b` and `mqadmin getNamesrvConfig` show the keys"
+        }
+        Cause::WrongQueue | Cause::Missing(Item::Queue) => {
+            "`mqadmin topicStatus -t` shows the queues"
+        }
+        Cause::Missing(Item::ConsumerGroup) => {
+            "`mqadmin groupList` lists the groups of all brokers"
+        }
+        Cause::Missing(Item::ProducerGroup) => {
+            "`mqadmin producer -b` lists the producers of a broker"
+        }
+        Cause::Missing(Item::Member) => {
+            "`mqadmin consumerConnection -g` lists the members of a group"
+        }
+        Cause::AccountDenied => {
+            "give an account with --access-key and MINIMQ_SECRET_KEY, or in conf/tools.yml"
+        }
+        Cause::UserChange
+        | Cause::KeyWithoutEffect
+        | Cause::ArchiveUnreadable
+        | Cause::Missing(Item::Other) => return None,
     })
 }

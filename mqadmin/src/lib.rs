@@ -1,17 +1,19 @@
 //! `mqadmin`: the tool for administrators, with the commands and option letters of the stock tool.
 //!
-//! A command consists of a `command::CommandSpec` (name, options, an example) and a function that gets the context
-//! and returns a `report::Report`: tables for people, JSON for scripts. The client crate sends the requests. To
-//! read the code, begin with `run`, continue with `context`, then read the files in `commands`. What they share
-//! with the console is in `queries`.
+//! A command consists of a `command::CommandSpec` (name, example), a clap `Args` struct with its options, and a function that returns a
+//! `report::Report`: tables for people, JSON for scripts. To read the code, begin with `run`, continue with `context`, then read the
+//! files in `commands`. Commands and console read the cluster through `queries`, and share the changes in `operations`.
 #![forbid(unsafe_code)]
 // `report` prints, and escapes what users have written.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod arguments;
+mod catalog;
+mod cause;
 mod columns;
 mod command;
 mod commands;
+mod common_args;
 mod compat;
 #[cfg(feature = "console")]
 mod console;
@@ -20,16 +22,22 @@ mod console;
 mod console;
 mod context;
 mod credentials;
-mod effect;
 mod failure;
+mod legacy;
+mod operations;
+mod parse;
+mod period;
 mod plan;
 mod queries;
 mod reach;
 mod report;
 mod run;
 mod screen;
+mod table;
+mod target;
 mod text;
 mod tls;
+mod values;
 mod when;
 
 #[doc(hidden)]

@@ -1,17 +1,17 @@
 //! `mqadmin console` in a program that was built without the feature `console`: an error that says so.
 
-use crate::command::CommandSpec;
+use crate::command::{Run, TypedSpec};
 use crate::failure::Failure;
 
 const MISSING: &str = "this program was built without the feature `console`";
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "console",
     about: "Show the cluster in a browser (not in this build)",
     example: "console",
-    options: &[],
+
     danger: None,
-    run: |_| Box::pin(async { Err(Failure::Refused(MISSING.to_owned())) }),
+    run: &Run::<()>(|_, ()| Box::pin(async { Err(Failure::Refused(MISSING.to_owned())) })),
 }];
 
 /// A running console. This build cannot start one.

@@ -1,5 +1,6 @@
 //! `--dry-run`: shows the requests that would have changed something.
 
+use minimq_client::Admin;
 use minimq_client::admin::PlannedRequest;
 use minimq_protocol::code::request;
 use serde_json::{Map, Value, json};
@@ -10,12 +11,20 @@ use crate::report::Report;
 /// Longest value shown.
 const LONGEST: usize = 200;
 
-/// Replaces a report about changes by a list of the requests that would have been sent.
-pub(crate) fn instead_of(report: Report, mut planned: Vec<PlannedRequest>) -> Report {
+/// The requests that would have been sent.
+pub(crate) fn requests(admin: &Admin) -> Vec<PlannedRequest> {
+    let mut planned = admin.planned();
     // Requests to several servers were recorded in random order, so sort them.
     for same in planned.chunk_by_mut(|a, b| a.code == b.code) {
         same.sort_by(|a, b| a.addr.cmp(&b.addr));
     }
+    planned
+}
+
+/// Replaces a report about changes by a list of the requests that would have been sent.
+pub(crate) fn instead_of(report: Report, admin: &Admin) -> Report {
+    let planned = requests(admin);
+
     if planned.is_empty() {
         // The command changes nothing, or has itself shown what it would do.
         return report;
@@ -46,7 +55,7 @@ fn fields_json(one: &PlannedRequest) -> Map<String, Value> {
         .collect()
 }
 
-fn name(code: i32) -> &'static str {
+pub(crate) fn name(code: i32) -> &'static str {
     request::name(code).unwrap_or("unknown")
 }
 

@@ -7,51 +7,17 @@ use minimq_common::internal::{escape_line, escape_lines};
 use serde_json::Value;
 
 use crate::failure::Failure;
-use crate::text;
+use crate::table;
+pub(crate) use crate::table::{Colour, Row};
 
 /// Form of the output.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Form {
     /// For people.
+    #[default]
     Text,
     /// For scripts.
     Json,
-}
-
-/// A colour for a state. Only shown on a terminal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Colour {
-    /// Good.
-    Green,
-    /// Needs attention.
-    Yellow,
-    /// Wrong.
-    Red,
-    /// A heading.
-    Bold,
-}
-
-impl Colour {
-    fn code(self) -> &'static str {
-        match self {
-            Self::Green => "32",
-            Self::Yellow => "33",
-            Self::Red => "31",
-            Self::Bold => "1",
-        }
-    }
-
-    /// The text in this colour.
-    pub(crate) fn paint(self, text: &str) -> String {
-        format!("\x1b[{}m{text}\x1b[0m", self.code())
-    }
-}
-
-/// A row of a table.
-#[derive(Debug, Default, Clone)]
-pub(crate) struct Row {
-    pub(crate) cells: Vec<String>,
-    pub(crate) colour: Option<Colour>,
 }
 
 /// A part of the text.
@@ -197,11 +163,6 @@ impl Report {
         format!("{}\n", escape_lines(&json))
     }
 
-    #[cfg(feature = "console")]
-    pub(crate) fn json(&self) -> &Value {
-        &self.json
-    }
-
     fn to_text(&self, coloured: bool) -> String {
         let mut out = String::new();
         for block in &self.blocks {
@@ -221,10 +182,10 @@ impl Report {
                 } => match spare.zip(crate::screen::width()) {
                     Some((spare, width)) => {
                         let (mut headings, mut rows) = (headings.clone(), rows.clone());
-                        text::fit(&mut headings, &mut rows, spare, width);
-                        text::table(&mut out, &headings, &rows, coloured);
+                        table::fit(&mut headings, &mut rows, spare, width);
+                        table::append(&mut out, &headings, &rows, coloured);
                     }
-                    None => text::table(&mut out, headings, rows, coloured),
+                    None => table::append(&mut out, headings, rows, coloured),
                 },
             }
         }

@@ -2,25 +2,22 @@
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
-use std::time::Duration;
 
-use clap::ArgMatches;
-use minimq_client::Client;
+use clap::{ArgMatches, FromArgMatches};
 
-use crate::arguments::{called, normalise};
-use crate::command::{CommandSpec, Outcome, similar};
+use crate::arguments::normalise;
+use crate::catalog::{called, families, similar};
+use crate::command::{Outcome, TypedSpec, is_own, name_of, takes_value};
+use crate::common_args::CommonArgs;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::report::{Form, Report, print, warn};
+use crate::parse::parse;
+use crate::plan;
+use crate::report::{print, warn};
 use crate::tls::TlsKeys;
-use crate::{commands, credentials, effect, plan};
 
 /// Exit status if something could not be done.
 const PARTLY: u8 = 4;
-/// The default name server.
-const DEFAULT_NAME_SERVER: &str = "127.0.0.1:9876";
-/// Longest time for one request, s.
-const MAX_TIMEOUT_S: f64 = 3600.0;
 
 /// Runs `mqadmin` with these arguments. Returns the exit status.
 pub fn run(arguments: impl IntoIterator<Item = String>) -> ExitCode {
@@ -39,18 +36,9 @@ fn main(arguments: &[String]) -> u8 {
         [help, words @ ..] if help == "help" => return help_for(words),
         _ => {}
     }
-    let (arguments, spec) = normalise(arguments);
-    let Some(spec) = spec else {
-        let name = arguments.first().map_or("", String::as_str);
-        return unknown(name);
-    };
-    match spec.to_clap().try_get_matches_from(&arguments) {
-        Ok(matches) => perform(spec, matches),
-        Err(error) => {
-            // If the message cannot be printed, nothing else can be done.
-            let _ = error.print();
-            u8::from(error.use_stderr())
-        }
+    match called(arguments) {
+        Some((spec, words)) => finish(spec, perform(spec, words)),
+        None => unknown(arguments.first().map_or("", String::as_str)),
     }
 }
 
@@ -66,7 +54,7 @@ fn unknown(name: &str) -> u8 {
 
 fn list() -> u8 {
     let mut text = "The most commonly used mqadmin commands are:\n".to_owned();
-    for (family, specs) in commands::families() {
+    for (family, specs) in families() {
         text.push_str(&format!("\n {family}\n"));
         for spec in specs {
             text.push_str(&format!("   {:<24} {}\n", spec.name, spec.about));
@@ -87,19 +75,22 @@ fn help_for(words: &[String]) -> u8 {
     }
 }
 
-fn perform(spec: &'static CommandSpec, matches: ArgMatches) -> u8 {
-    let form = match matches.get_one::<String>("output").map(String::as_str) {
-        Some("json") => Form::Json,
-        _ if matches.get_flag("json") => Form::Json,
-        _ => Form::Text,
-    };
-    let outcome = effect::check(spec, &matches)
-        .and_then(|()| confirm(spec, &matches))
-        .and_then(|()| execute(spec, matches, form))
-        .and_then(|report| {
-            print(&report.to_string_in(form, false))?;
-            Ok(report)
-        });
+fn perform(spec: &TypedSpec, words: &[String]) -> Outcome {
+    let parser = spec.to_clap();
+    let line = normalise(&parser, words);
+    let matches = parse(parser, &line)?;
+    let common = CommonArgs::from_arg_matches(&matches)?;
+    if !common.yes && !common.dry_run {
+        confirm(spec, &matches)?;
+    }
+    let form = common.form();
+    let report = execute(spec, common, &matches)?;
+    print(&report.to_string_in(form, false))?;
+    Ok(report)
+}
+
+/// Prints warnings and errors, and returns the exit status.
+fn finish(spec: &TypedSpec, outcome: Outcome) -> u8 {
     match outcome {
         Ok(report) => {
             for warning in report.warnings() {
@@ -113,6 +104,11 @@ fn perform(spec: &'static CommandSpec, matches: ArgMatches) -> u8 {
             } else {
                 PARTLY
             }
+        }
+        Err(Failure::Syntax(error)) => {
+            // If the message cannot be printed, nothing else can be done.
+            let _ = error.print();
+            u8::from(error.use_stderr())
         }
         Err(failure @ Failure::ReaderGone) => failure.status(),
         Err(failure) => {
@@ -128,7 +124,7 @@ fn perform(spec: &'static CommandSpec, matches: ArgMatches) -> u8 {
             if let Some(advice) = failure.advice() {
                 warn(&format!("  try: {advice}"));
             }
-            if matches!(failure, Failure::Usage(_)) {
+            if matches!(failure, Failure::Usage(_) | Failure::Value { .. }) {
                 warn(&format!("  see: mqadmin help {}", spec.name));
             }
             failure.status()
@@ -136,15 +132,15 @@ fn perform(spec: &'static CommandSpec, matches: ArgMatches) -> u8 {
     }
 }
 
-fn execute(spec: &'static CommandSpec, matches: ArgMatches, form: Form) -> Result<Report, Failure> {
+fn execute(spec: &TypedSpec, common: CommonArgs, matches: &ArgMatches) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| Failure::io("cannot start", error))?;
     let outcome = runtime.block_on(async {
-        let tls = TlsKeys::of(&matches)?;
-        let cx = connect(form, matches, &tls).await?;
-        let outcome = outcome_of(spec, &cx).await;
+        let tls = TlsKeys::of(&common)?;
+        let cx = Context::connect(common, &tls).await?;
+        let outcome = outcome_of(spec, &cx, matches).await;
         // A command that has failed has no report that could name them.
         let unreached = cx.reach.take_unreached();
         for set in &unreached {
@@ -160,57 +156,18 @@ fn execute(spec: &'static CommandSpec, matches: ArgMatches, form: Form) -> Resul
     outcome
 }
 
-/// Connects to the cluster with the account, both selected by options.
-pub(crate) async fn connect(
-    form: Form,
-    matches: ArgMatches,
-    tls: &TlsKeys,
-) -> Result<Context, Failure> {
-    let text = |long: &str| matches.get_one::<String>(long).cloned();
-    let servers = text("namesrvAddr")
-        .or_else(minimq_common::names::from_environment)
-        .unwrap_or_else(|| DEFAULT_NAME_SERVER.to_owned());
-    minimq_common::names::parse_list(&servers.replace(',', ";"))
-        .map_err(|error| Failure::Usage(error.to_string()))?;
-    let timeout = timeout(text("timeout").as_deref())?;
-    let mut builder = Client::builder().name_servers(servers).tls(tls.client());
-    if let Some(account) = credentials::find(&matches)? {
-        builder = builder.credentials(account);
-    }
-    if let Some(timeout) = timeout {
-        builder = builder.request_timeout(timeout).connect_timeout(timeout);
-    }
-    let client = builder.build().await?;
-    let mut admin = client.admin();
-    if let Some(timeout) = timeout {
-        admin = admin.timeout(timeout);
-    }
-    if matches.get_flag("dry-run") {
-        admin = admin.dry_run();
-    }
-    Context::new(client, admin, form, matches)
-}
-
 /// Runs a command. For a dry run, returns the requests that would have been sent.
-pub(crate) async fn outcome_of(spec: &CommandSpec, cx: &Context) -> Outcome {
-    let report = (spec.run)(cx).await?.missing(cx.reach.take_unreached());
+async fn outcome_of(spec: &TypedSpec, cx: &Context, matches: &ArgMatches) -> Outcome {
+    let report = spec
+        .run
+        .run(cx, matches)
+        .await?
+        .missing(cx.reach.take_unreached());
     Ok(if cx.dry_run {
-        plan::instead_of(report, cx.admin.planned())
+        plan::instead_of(report, &cx.admin)
     } else {
         report
     })
-}
-
-fn timeout(text: Option<&str>) -> Result<Option<Duration>, Failure> {
-    let Some(text) = text else { return Ok(None) };
-    match text.trim().parse::<f64>() {
-        Ok(seconds) if seconds > 0.0 && seconds <= MAX_TIMEOUT_S => {
-            Ok(Some(Duration::from_secs_f64(seconds)))
-        }
-        _ => Err(Failure::Usage(format!(
-            "--timeout is \"{text}\", it must be seconds, above 0 and up to {MAX_TIMEOUT_S}"
-        ))),
-    }
 }
 
 /// On a terminal, asks before something is destroyed.
@@ -218,20 +175,20 @@ fn timeout(text: Option<&str>) -> Result<Option<Duration>, Failure> {
     clippy::print_stderr,
     reason = "the question repeats only what was typed"
 )]
-fn confirm(spec: &CommandSpec, matches: &ArgMatches) -> Result<(), Failure> {
+fn confirm(spec: &TypedSpec, matches: &ArgMatches) -> Result<(), Failure> {
     let Some(danger) = spec.danger else {
         return Ok(());
     };
-    let quiet = matches.get_flag("yes") || matches.get_flag("dry-run");
-    if quiet || !std::io::stdin().is_terminal() {
+    if !std::io::stdin().is_terminal() {
         return Ok(());
     }
     let options: Vec<String> = spec
-        .options
-        .iter()
+        .to_clap()
+        .get_arguments()
+        .filter(|option| is_own(option) && takes_value(option))
         .filter_map(|option| {
-            let value = matches.try_get_one::<String>(option.long).ok().flatten()?;
-            Some(format!("{}={value}", option.long))
+            let value = matches.get_raw(option.get_id().as_str())?.next()?;
+            Some(format!("{}={}", name_of(option), value.display()))
         })
         .collect();
     eprint!("This {danger} ({}). Go on? [y/N] ", options.join(", "));
@@ -245,5 +202,120 @@ fn confirm(spec: &CommandSpec, matches: &ArgMatches) -> Result<(), Failure> {
         Err(Failure::Declined(
             "the answer was not y (--yes answers, --dry-run only shows)".to_owned(),
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn normal(words: &[&str]) -> Vec<String> {
+        let words = Vec::from_iter(words.iter().map(|word| (*word).to_owned()));
+        called(&words).map_or(words.clone(), |(spec, rest)| {
+            normalise(&spec.to_clap(), rest)
+        })
+    }
+
+    #[test]
+    fn values_that_look_like_options_stay_as_they_were_typed() {
+        for line in [
+            "send T -- -file=a.csv -key",
+            "send T -p -key=17",
+            "sendMessage -t T --body -topic",
+            "topicRoute -lt -list",
+            "updateSubGroup -g -ojson",
+            "topicRoute -t -l true",
+        ] {
+            let words = Vec::from_iter(line.split(' '));
+            assert_eq!(normal(&words), words);
+        }
+    }
+
+    #[cfg(feature = "console")]
+    #[test]
+    fn the_commands_that_the_console_shows_are_valid() {
+        for line in crate::console::example_lines() {
+            let (spec, _) = called(&line).unwrap();
+            assert!(parse(spec.to_clap(), &line).is_ok(), "{line:?}");
+        }
+    }
+
+    #[test]
+    fn a_letter_with_two_meanings_is_told_by_its_value() {
+        for (typed, meant) in [
+            ("-o json", "--output json"),
+            ("-o=json", "--output=json"),
+            ("-o 17", "-o 17"),
+            ("-c East", "--cluster East"),
+            ("-c true -g G", "-c -g G"),
+            ("-c -g G", "-c -g G"),
+        ] {
+            let words = Vec::from_iter(["resetOffsetByTime"].into_iter().chain(typed.split(' ')));
+            assert_eq!(normal(&words)[1..].join(" "), meant);
+        }
+    }
+
+    #[test]
+    fn every_option_of_rocketmq_5_is_known() {
+        for row in include_str!("../../tests/golden/mqadmin/options-5.5.tsv")
+            .lines()
+            .skip(1)
+        {
+            let [command, short, long, has_value] = row.split('\t').collect::<Vec<_>>()[..] else {
+                panic!("{row}")
+            };
+            for name in [short, long].into_iter().filter(|name| !name.is_empty()) {
+                let line = normal(&[command, &format!("-{name}"), "1"]);
+                let parser = called(&line).unwrap().0.to_clap();
+                let name = line[1].trim_start_matches('-');
+                let option = parser.get_arguments().find(|arg| {
+                    arg.get_short()
+                        .is_some_and(|letter| letter.to_string() == name)
+                        || arg.get_long() == Some(name)
+                        || arg.get_all_aliases().unwrap_or_default().contains(&name)
+                });
+                assert_eq!(option.map(takes_value), Some(has_value == "True"), "{row}");
+            }
+        }
+    }
+
+    #[test]
+    fn case_and_single_dashes_are_accepted() {
+        assert_eq!(
+            normal(&["TOPICROUTE", "-topic", "T", "-n", "a:1"]),
+            ["topicRoute", "--topic", "T", "-n", "a:1"]
+        );
+        assert_eq!(
+            normal(&["topicRoute", "-tT", "-topic=T"]),
+            ["topicRoute", "-tT", "--topic=T"]
+        );
+        assert_eq!(normal(&["nonsense", "-topic"]), ["nonsense", "-topic"]);
+    }
+
+    #[test]
+    fn commands_are_found_by_the_names_that_people_type() {
+        for (typed, meant) in [
+            ("createTopic -t T", "updateTopic"),
+            ("create topic -t T", "updateTopic"),
+            ("topic create -t T", "updateTopic"),
+            ("list topics -t T", "topicList"),
+            ("topics -t T", "topicList"),
+            ("groups -t T", "groupList"),
+            ("lag -t T", "consumerProgress"),
+            ("consumer lag -t T", "consumerProgress"),
+        ] {
+            let typed: Vec<&str> = typed.split(' ').collect();
+            assert_eq!(normal(&typed), [meant, "-t", "T"], "{typed:?}");
+        }
+    }
+
+    #[test]
+    fn a_date_and_a_time_without_quotes_are_one_value() {
+        assert_eq!(
+            normal(&["resetOffsetByTime", "-s", "2026-12-23", "13:00", "-g", "G"]),
+            ["resetOffsetByTime", "-s", "2026-12-23 13:00", "-g", "G"]
+        );
+        let others = ["sendMessage", "-p", "2026-12-23", "13:00"];
+        assert_eq!(normal(&others), others);
     }
 }

@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-use clap::ArgMatches;
 use minimq_client::ClientTls;
 use minimq_common::config::environment_name;
 use minimq_common::properties_file::PropertiesFile;
 
+use crate::common_args::CommonArgs;
 use crate::failure::Failure;
 
 const BOOLEAN: &[&str] = &["true", "false"];
@@ -28,9 +28,9 @@ const CHOICES: &[(&str, &[&str])] = &[
 pub(crate) struct TlsKeys(pub(crate) HashMap<String, String>);
 
 impl TlsKeys {
-    pub(crate) fn of(matches: &ArgMatches) -> Result<Self, Failure> {
+    pub(crate) fn of(args: &CommonArgs) -> Result<Self, Failure> {
         let mut keys = HashMap::new();
-        let path = matches.get_one::<String>("tls-config");
+        let path = args.tls_config.as_ref();
         if let Some(path) = path {
             let bytes = std::fs::read(path)
                 .map_err(|error| Failure::io(format!("cannot read {path}"), error))?;
@@ -47,7 +47,7 @@ impl TlsKeys {
                 )));
             }
         }
-        if path.is_some() || matches.get_flag("tls") {
+        if path.is_some() || args.tls {
             keys.insert("tls.enable".to_owned(), "true".to_owned());
         }
         let mut keys = Self(keys);

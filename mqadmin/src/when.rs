@@ -1,5 +1,6 @@
 //! Reads times in the forms that people type, and knows the time zone.
 
+use std::str::FromStr;
 use std::sync::Once;
 
 use jiff::tz::TimeZone;
@@ -11,6 +12,41 @@ pub(crate) const LATEST: i64 = -1;
 
 /// As milliseconds, these numbers lie in the first months of 1970. Whoever types one means seconds, or a date such as 20261228.
 const NOT_MILLISECONDS: std::ops::Range<i64> = 19_700_101..10_000_000_000;
+
+/// The value of an option that is a time.
+#[derive(Clone)]
+pub(crate) struct Moment {
+    /// Since 1970.
+    pub(crate) ms: i64,
+    /// As it was typed, for messages.
+    pub(crate) text: String,
+}
+
+impl Moment {
+    fn read(text: &str, read: fn(&str) -> Result<i64, String>) -> Result<Self, String> {
+        let text = text.trim().to_owned();
+        Ok(Self {
+            ms: read(&text)?,
+            text,
+        })
+    }
+
+    pub(crate) fn due(text: &str) -> Result<Self, String> {
+        Self::read(text, due)
+    }
+
+    pub(crate) fn reset_target(text: &str) -> Result<Self, String> {
+        Self::read(text, reset_target)
+    }
+}
+
+impl FromStr for Moment {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Self::read(text, moment)
+    }
+}
 
 /// The machine's time zone. If `TZ` has an unknown value, prints one warning and uses UTC.
 pub(crate) fn zone() -> TimeZone {
@@ -32,7 +68,7 @@ pub(crate) fn moment(text: &str) -> Result<i64, String> {
 }
 
 /// As [`moment`], for the time at which a message is due.
-pub(crate) fn due(text: &str) -> Result<i64, String> {
+fn due(text: &str) -> Result<i64, String> {
     let now = Timestamp::now().to_zoned(zone());
     read_due(text, &now).ok_or_else(|| {
         format!("\"{text}\" is not a time: use +2h, 13:00, tomorrow, \"tomorrow 08:00\", \"2027-01-31 08:00\", or milliseconds since 1970")
@@ -71,7 +107,7 @@ fn on_named_day(text: &str, now: &Zoned) -> Option<Timestamp> {
 
 /// A length of time given as an option. A day has 24 hours.
 pub(crate) fn duration(text: &str) -> Result<std::time::Duration, String> {
-    let span = text.parse::<Span>().ok();
+    let span = text.trim().parse::<Span>().ok();
     let signed = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
     signed
         .and_then(|signed| signed.try_into().ok())

@@ -2,107 +2,113 @@
 
 use std::io::BufRead;
 
+use clap::Args;
 use minimq_common::user_text;
 use minimq_protocol::body::PlainAccessConfig;
 use serde_json::json;
 
 use crate::columns::{same, shown};
-use crate::command::{CommandSpec, Outcome, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::replication::absent_members;
 use crate::report::Report;
+use crate::target::Target;
+use crate::values::{List, OrEmpty};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "updateAclConfig",
         about: "Create an account on brokers, or change its secret and permissions",
         example: "updateAclConfig -c DefaultCluster -a billing -s secret123 -t Orders=SUB",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional(
-                'c',
-                "clusterName",
-                "All brokers of this cluster, with slaves",
-            ),
-            required('a', "accessKey", "The account"),
-            required(
-                's',
-                "secretKey",
-                "Its secret, at least 7 characters; - reads it from standard input",
-            ),
-            optional(
-                'w',
-                "whiteRemoteAddress",
-                "Addresses from which it needs no signature",
-            ),
-            optional('i', "defaultTopicPerm", "DENY, PUB, SUB or PUB|SUB"),
-            optional('u', "defaultGroupPerm", "DENY, PUB, SUB or PUB|SUB"),
-            optional('t', "topicPerms", "topicA=DENY,topicB=SUB"),
-            optional('g', "groupPerms", "groupA=DENY,groupB=SUB"),
-            optional('m', "admin", "true or false"),
-        ],
         danger: None,
-        run: |cx| Box::pin(update(cx)),
+        run: &Run::<UpdateAclConfigArgs>(|cx, args| Box::pin(update(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "deleteAclConfig",
         about: "Remove an account from brokers",
         example: "deleteAclConfig -c DefaultCluster -a billing",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional(
-                'c',
-                "clusterName",
-                "All brokers of this cluster, with slaves",
-            ),
-            required('a', "accessKey", "The account"),
-        ],
         danger: Some("deletes the account"),
-        run: |cx| Box::pin(delete(cx)),
+        run: &Run::<DeleteAclConfigArgs>(|cx, args| Box::pin(delete(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "clusterAclConfigVersion",
         about: "Show which version of the access rules each broker has",
         example: "clusterAclConfigVersion -c DefaultCluster",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional('c', "clusterName", "All masters of this cluster"),
-        ],
         danger: None,
-        run: |cx| Box::pin(versions(cx)),
+        run: &Run::<ClusterAclConfigVersionArgs>(|cx, args| Box::pin(versions(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "updateGlobalWhiteAddr",
         about: "Set the addresses whose requests brokers accept without a signature",
         example: "updateGlobalWhiteAddr -c DefaultCluster -g 10.0.0.*,127.0.0.1",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional(
-                'c',
-                "clusterName",
-                "All brokers of this cluster, with slaves",
-            ),
-            required(
-                'g',
-                "globalWhiteRemoteAddresses",
-                "Addresses, separated by ,",
-            ),
-            optional('p', "aclFileFullPath", "The rules file they are written to"),
-        ],
         danger: None,
-        run: |cx| Box::pin(white_addresses(cx)),
+        run: &Run::<UpdateGlobalWhiteAddrArgs>(|cx, args| Box::pin(white_addresses(cx, args))),
     },
 ];
 
-pub(super) fn list(cx: &Context, long: &str) -> Option<Vec<String>> {
-    cx.verbatim(long)
-        .map(|text| text.split(',').map(|item| item.trim().to_owned()).collect())
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+struct UpdateAclConfigArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The account
+    #[arg(short, long = "accessKey")]
+    access_key: String,
+    /// Its secret, at least 7 characters; - reads it from standard input
+    #[arg(short, long = "secretKey")]
+    secret_key: String,
+    /// Addresses from which it needs no signature
+    #[arg(short, long = "whiteRemoteAddress")]
+    white_remote_address: Option<OrEmpty>,
+    /// DENY, PUB, SUB or PUB|SUB
+    #[arg(short = 'i', long = "defaultTopicPerm")]
+    default_topic_perm: Option<String>,
+    /// DENY, PUB, SUB or PUB|SUB
+    #[arg(short = 'u', long = "defaultGroupPerm")]
+    default_group_perm: Option<String>,
+    /// topicA=DENY,topicB=SUB
+    #[arg(short, long = "topicPerms")]
+    topic_perms: Option<OrEmpty>,
+    /// groupA=DENY,groupB=SUB
+    #[arg(short, long = "groupPerms")]
+    group_perms: Option<OrEmpty>,
+    /// true or false
+    #[arg(short = 'm', long)]
+    admin: Option<bool>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+struct DeleteAclConfigArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The account
+    #[arg(short, long = "accessKey")]
+    access_key: String,
+}
+
+#[derive(Args)]
+struct ClusterAclConfigVersionArgs {
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+struct UpdateGlobalWhiteAddrArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Addresses, separated by ,
+    #[arg(short = 'g', long = "globalWhiteRemoteAddresses")]
+    addresses: String,
+    /// The rules file they are written to
+    #[arg(short = 'p', long = "aclFileFullPath")]
+    file: Option<String>,
 }
 
 /// Reads the secret. `-` means standard input, so that the secret is not visible in the list of processes.
-pub(super) fn secret(cx: &Context, long: &str) -> Result<String, Failure> {
-    let text = cx.text(long)?;
+pub(crate) fn read_secret(text: &str) -> Result<String, Failure> {
     if text != "-" {
         return Ok(text.to_owned());
     }
@@ -136,15 +142,18 @@ fn describe(account: &PlainAccessConfig) -> String {
 
 /// The brokers that get a change, and a line for each that misses it. Accounts are not copied between brokers, so a
 /// member that misses a change brings the old rules back when it is elected.
-pub(super) async fn targets(cx: &Context) -> Result<(Vec<String>, Vec<String>), Failure> {
-    let brokers = cx.brokers_and_slaves().await?;
-    if cx.optional("brokerAddr").is_some() {
+pub(crate) async fn recipients(
+    cx: &Context,
+    target: &Target,
+) -> Result<(Vec<String>, Vec<String>), Failure> {
+    let brokers = target.members(cx).await?;
+    if target.broker.is_some() {
         return Ok((brokers, Vec::new()));
     }
     let not_reached = |who| {
         format!("{who} was not reached and keeps its old rules: repeat the command when it is back")
     };
-    let mut absent: Vec<String> = match absent_members(cx, cx.optional("clusterName")).await {
+    let mut absent: Vec<String> = match absent_members(cx, target.cluster.as_deref()).await {
         Ok(members) => members.into_iter().map(not_reached).collect(),
         Err(failure) => vec![format!(
             "cannot tell whether every member was reached: {}",
@@ -152,28 +161,23 @@ pub(super) async fn targets(cx: &Context) -> Result<(Vec<String>, Vec<String>), 
         )],
     };
     // A member that registers between the two questions is in neither answer.
-    let late = cx.brokers_and_slaves().await?.into_iter();
+    let late = target.members(cx).await?.into_iter();
     absent.extend(late.filter(|addr| !brokers.contains(addr)).map(not_reached));
     Ok((brokers, absent))
 }
 
-async fn update(cx: &Context) -> Outcome {
+async fn update(cx: &Context, args: &UpdateAclConfigArgs) -> Outcome {
     let account = PlainAccessConfig {
-        access_key: Some(cx.text("accessKey")?.to_owned()),
-        secret_key: Some(secret(cx, "secretKey")?),
-        white_remote_address: cx
-            .verbatim("whiteRemoteAddress")
-            .map(|list| list.trim().to_owned()),
-        default_topic_perm: cx.optional("defaultTopicPerm").map(str::to_owned),
-        default_group_perm: cx.optional("defaultGroupPerm").map(str::to_owned),
-        topic_perms: list(cx, "topicPerms"),
-        group_perms: list(cx, "groupPerms"),
-        admin: match cx.optional("admin") {
-            Some(_) => cx.boolean("admin")?,
-            None => false,
-        },
+        access_key: Some(args.access_key.clone()),
+        secret_key: Some(read_secret(&args.secret_key)?),
+        white_remote_address: args.white_remote_address.as_deref().map(str::to_owned),
+        default_topic_perm: args.default_topic_perm.clone(),
+        default_group_perm: args.default_group_perm.clone(),
+        topic_perms: args.topic_perms.as_deref().map(|text| List::from(text).0),
+        group_perms: args.group_perms.as_deref().map(|text| List::from(text).0),
+        admin: args.admin.unwrap_or(false),
     };
-    let (brokers, absent) = targets(cx).await?;
+    let (brokers, absent) = recipients(cx, &args.target).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| cx.admin.set_account(addr, &account))
         .await?;
@@ -190,9 +194,9 @@ async fn update(cx: &Context) -> Outcome {
     )
 }
 
-async fn delete(cx: &Context) -> Outcome {
-    let key = cx.text("accessKey")?;
-    let (brokers, absent) = targets(cx).await?;
+async fn delete(cx: &Context, args: &DeleteAclConfigArgs) -> Outcome {
+    let key = &args.access_key;
+    let (brokers, absent) = recipients(cx, &args.target).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| cx.admin.delete_account(addr, key))
         .await?;
@@ -207,8 +211,8 @@ async fn delete(cx: &Context) -> Outcome {
         .missing(absent))
 }
 
-async fn versions(cx: &Context) -> Outcome {
-    let brokers = cx.brokers().await?;
+async fn versions(cx: &Context, args: &ClusterAclConfigVersionArgs) -> Outcome {
+    let brokers = args.target.masters(cx).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| cx.admin.access_version(addr))
         .await?;
@@ -245,7 +249,7 @@ async fn versions(cx: &Context) -> Outcome {
             }),
         ],
     );
-    let scope = match cx.optional("brokerAddr") {
+    let scope = match args.target.broker.as_deref() {
         Some(_) => "broker",
         None => "cluster",
     };
@@ -256,10 +260,10 @@ async fn versions(cx: &Context) -> Outcome {
         .missing(missing))
 }
 
-async fn white_addresses(cx: &Context) -> Outcome {
-    let addresses = cx.text("globalWhiteRemoteAddresses")?;
-    let file = cx.optional("aclFileFullPath");
-    let (brokers, absent) = targets(cx).await?;
+async fn white_addresses(cx: &Context, args: &UpdateGlobalWhiteAddrArgs) -> Outcome {
+    let addresses = &args.addresses;
+    let file = args.file.as_deref();
+    let (brokers, absent) = recipients(cx, &args.target).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| {
             cx.admin.set_global_white_addrs(addr, addresses, file)
@@ -276,3 +280,5 @@ async fn white_addresses(cx: &Context) -> Outcome {
             .missing(absent),
     )
 }
+
+pub(super) use crate::legacy::{list, secret, targets};

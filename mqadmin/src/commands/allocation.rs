@@ -2,36 +2,39 @@
 
 use std::collections::BTreeMap;
 
+use clap::Args;
 use minimq_client::rebalance::Allocation;
 use serde_json::{Value, json};
 
-use crate::command::{CommandSpec, Outcome, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
+use crate::values::List;
 
 /// Limit of the number of consumers.
 const MAX_CONSUMERS: usize = 100_000;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "allocateMQ",
     about: "Preview how given consumers would share the queues of a topic",
     example: "allocateMQ -t Orders -i 10.0.0.1,10.0.0.2",
-    options: &[
-        required('t', "topic", "The topic"),
-        required('i', "ipList", "The consumers, separated by ,"),
-    ],
     danger: None,
-    run: |cx| Box::pin(allocate(cx)),
+    run: &Run::<AllocateMqArgs>(|cx, args| Box::pin(allocate(cx, args))),
 }];
 
-async fn allocate(cx: &Context) -> Outcome {
-    let mut consumers: Vec<String> = cx
-        .text("ipList")?
-        .split(',')
-        .map(|ip| ip.trim().to_owned())
-        .filter(|ip| !ip.is_empty())
-        .collect();
+#[derive(Args)]
+struct AllocateMqArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The consumers, separated by ,
+    #[arg(short = 'i', long = "ipList")]
+    consumers: List,
+}
+
+async fn allocate(cx: &Context, args: &AllocateMqArgs) -> Outcome {
+    let mut consumers: Vec<String> = args.consumers.non_empty().map(str::to_owned).collect();
     consumers.sort();
     consumers.dedup();
     if consumers.is_empty() {
@@ -43,7 +46,7 @@ async fn allocate(cx: &Context) -> Outcome {
             consumers.len()
         )));
     }
-    let route = cx.admin.topic_route(cx.text("topic")?).await?;
+    let route = cx.admin.topic_route(&args.topic).await?;
     let mut result: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
     for consumer in &consumers {
         let shared = Allocation::Average

@@ -1,96 +1,118 @@
 //! Brokers and clusters: lists, runtime information, settings and permissions.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use clap::ArgAction::Set;
+use clap::Args;
 use minimq_protocol::header::MINIMQ_VERSION;
 use serde_json::json;
 
+use super::repeat::repeat;
 use super::shape::key_lines;
 use crate::columns::{Cell, Column, same, shown};
-use crate::command::{CommandSpec, Kind, Outcome, flag, long, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::brokers::{first_rate, number, version};
 use crate::queries::pairs;
 use crate::report::{Colour, Report};
+use crate::target::Target;
 use crate::text;
+use crate::values::{refuse_without, rounds, seconds};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "clusterList",
         about: "List the brokers of all clusters with their rates and disk use",
         example: "clusterList",
-        options: &[
-            flag(
-                'm',
-                "moreStats",
-                "Totals of yesterday and today instead of rates",
-            ),
-            optional('i', "interval", "Repeats at this interval, in seconds"),
-            long(
-                "times",
-                Kind::Optional,
-                "With -i: stops after this many rounds",
-            ),
-        ],
         danger: None,
-        run: |cx| Box::pin(clusters(cx)),
+        run: &Run::<ClusterListArgs>(|cx, args| Box::pin(clusters(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "brokerStatus",
         about: "Show the runtime statistics of a broker, or of each one in a cluster",
         example: "brokerStatus -b 127.0.0.1:10911",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional('c', "clusterName", "All masters and slaves of this cluster"),
-        ],
         danger: None,
-        run: |cx| Box::pin(status(cx)),
+        run: &Run::<MembersArgs>(|cx, args| Box::pin(status(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "getBrokerConfig",
         about: "Show the settings of a broker, or of each one in a cluster",
         example: "getBrokerConfig -b 127.0.0.1:10911",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional('c', "clusterName", "All masters and slaves of this cluster"),
-        ],
         danger: None,
-        run: |cx| Box::pin(get_config(cx)),
+        run: &Run::<MembersArgs>(|cx, args| Box::pin(get_config(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "updateBrokerConfig",
         about: "Change a setting of a running broker, or of a cluster's masters",
         example: "updateBrokerConfig -b 127.0.0.1:10911 -k maxMessageSize -v 1048576",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional('c', "clusterName", "All masters of this cluster"),
-            required('k', "key", "The key"),
-            required('v', "value", "Its new value"),
-        ],
         danger: None,
-        run: |cx| Box::pin(update_config(cx)),
+        run: &Run::<UpdateBrokerConfigArgs>(|cx, args| Box::pin(update_config(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "wipeWritePerm",
         about: "Keep producers away from a broker by making its routes read-only",
         example: "wipeWritePerm -b broker-a",
-        options: &[required('b', "brokerName", "The broker's name")],
         danger: Some("keeps producers away from the broker"),
-        run: |cx| Box::pin(permission(cx, false)),
+        run: &Run::<WritePermArgs>(|cx, args| Box::pin(permission(cx, args, false))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "addWritePerm",
         about: "Let producers use a broker again by making its routes writable",
         example: "addWritePerm -b broker-a",
-        options: &[required('b', "brokerName", "The broker's name")],
         danger: None,
-        run: |cx| Box::pin(permission(cx, true)),
+        run: &Run::<WritePermArgs>(|cx, args| Box::pin(permission(cx, args, true))),
     },
 ];
 
-async fn clusters(cx: &Context) -> Outcome {
-    super::repeat(cx, "interval", || cluster_table(cx)).await
+#[derive(Args)]
+struct ClusterListArgs {
+    /// Totals of yesterday and today instead of rates
+    #[arg(short, long = "moreStats")]
+    more_stats: bool,
+    /// Repeats at this interval, in seconds
+    #[arg(short, long, value_parser = seconds)]
+    interval: Option<Duration>,
+    /// With -i: stops after this many rounds
+    #[arg(long, value_parser = rounds)]
+    times: Option<u64>,
+    /// Only this cluster's brokers
+    #[arg(short, long = "clusterName")]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters and slaves of this cluster")))]
+struct MembersArgs {
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+struct UpdateBrokerConfigArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The key
+    #[arg(short, long)]
+    key: String,
+    /// Its new value
+    #[arg(short, long)]
+    value: String,
+    /// With -c: the slaves too
+    #[arg(short = 'a', long = "updateAllBroker", default_value = "false", action = Set)]
+    update_all_broker: bool,
+}
+
+#[derive(Args)]
+struct WritePermArgs {
+    /// The broker's name
+    #[arg(short, long = "brokerName")]
+    broker: String,
+}
+
+async fn clusters(cx: &Context, args: &ClusterListArgs) -> Outcome {
+    repeat(cx, args.interval, args.times, || cluster_table(cx, args)).await
 }
 
 /// A row of `clusterList`.
@@ -116,8 +138,8 @@ impl ListedBroker {
     }
 }
 
-async fn cluster_table(cx: &Context) -> Outcome {
-    let places = cx.places(None).await?;
+async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
+    let places = cx.places(args.cluster.as_deref()).await?;
     let tables = cx
         .all(&places, |place| cx.admin.broker_runtime(&place.addr))
         .await;
@@ -138,7 +160,7 @@ async fn cluster_table(cx: &Context) -> Outcome {
         });
     }
     // The text shows either rates or totals. JSON always has both.
-    let more = cx.flag("moreStats");
+    let more = args.more_stats;
     let rates = |heading: &'static str| if more { "" } else { heading };
     let totals = |heading: &'static str| if more { heading } else { "" };
     let columns: &[Column<ListedBroker>] = &[
@@ -193,13 +215,13 @@ async fn cluster_table(cx: &Context) -> Outcome {
     Ok(Report::default().columns(&rows, columns).missing(missing))
 }
 
-async fn status(cx: &Context) -> Outcome {
-    let brokers = cx.brokers_and_slaves().await?;
+async fn status(cx: &Context, args: &MembersArgs) -> Outcome {
+    let brokers = args.target.members(cx).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| cx.admin.broker_runtime(addr))
         .await?;
     let (mut json, mut report) = (serde_json::Map::new(), Report::default());
-    let named = cx.optional("brokerAddr").is_none();
+    let named = args.target.broker.is_none();
     for (addr, table) in done {
         report = report.lines(key_lines(&table).map(|line| {
             if named {
@@ -213,9 +235,12 @@ async fn status(cx: &Context) -> Outcome {
     Ok(report.with_json(json.into()).missing(missing))
 }
 
-async fn get_config(cx: &Context) -> Outcome {
-    let brokers = cx.brokers_and_slaves().await?;
-    let places = match (cx.optional("brokerAddr"), cx.optional("clusterName")) {
+async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
+    let brokers = args.target.members(cx).await?;
+    let places = match (
+        args.target.broker.as_deref(),
+        args.target.cluster.as_deref(),
+    ) {
         (None, Some(cluster)) => cx.places(Some(cluster)).await?,
         _ => Vec::new(),
     };
@@ -253,10 +278,19 @@ fn title(addr: &str, places: &[Place]) -> String {
     format!("My Master: {master}=====Slave: {addr}")
 }
 
-async fn update_config(cx: &Context) -> Outcome {
-    let (key, value) = (cx.text("key")?, cx.text("value")?);
+async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -> Outcome {
+    let (key, value) = (&args.key, &args.value);
     let settings = BTreeMap::from([(key.to_owned(), value.to_owned())]);
-    let brokers = cx.brokers().await?;
+    refuse_without(
+        args.update_all_broker && args.target.cluster.is_none(),
+        "--updateAllBroker",
+        "--clusterName",
+    )?;
+    let brokers = if args.update_all_broker {
+        args.target.members(cx).await?
+    } else {
+        args.target.masters(cx).await?
+    };
     let (done, missing) = cx
         .each(&brokers, |addr| {
             cx.admin.update_broker_config(addr, &settings)
@@ -309,8 +343,8 @@ async fn set_name(cx: &Context, broker: &str) -> Result<String, Failure> {
     })
 }
 
-async fn permission(cx: &Context, add: bool) -> Outcome {
-    let broker = &set_name(cx, cx.text("brokerName")?).await?;
+async fn permission(cx: &Context, args: &WritePermArgs, add: bool) -> Outcome {
+    let broker = &set_name(cx, &args.broker).await?;
     let verb = if add { "add" } else { "wipe" };
     let servers = cx.admin.name_servers();
     let (done, missing) = cx

@@ -1,95 +1,101 @@
 //! Dead letters: lists those that are not handled, sends them to their group again, or discards them. Brokers remember which are
 //! handled.
 
-use minimq_client::Delivery;
+use clap::Args;
 use minimq_protocol::name;
 use serde_json::json;
 
 use crate::columns::{Column, same, shown};
-use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::queries::answers::is_foreign;
-use crate::queries::dead_letters::{
-    BEGIN, DeadLetters, END, Handling, ID, KEY, Letter, MOST_LISTED, Selection, TAG, counts, handle,
-};
+use crate::operations::dead_letters::{self, Handled, Handling};
+use crate::period::Period;
+use crate::queries::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
 use crate::reach::Needs;
 use crate::report::Report;
 use crate::text;
+use crate::values::{List, within};
 
 /// Most characters of an error in a table.
 const ERROR_WIDTH: usize = 120;
+const DEFAULT_MAX: usize = 100;
 
-const GROUP: Opt = required('g', "group", "The consumer group");
-const ALL: Opt = long("all", Kind::Flag, "All of them, instead of a selection");
-
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "deadLetterList",
         about: "List the dead letters that are not handled, with error and attempts",
         example: "deadLetterList -g billing --begin -2h",
-        options: &[
-            optional(
-                'g',
-                "group",
-                "The consumer group; without it, how many each group has",
-            ),
-            BEGIN,
-            END,
-            TAG,
-            KEY,
-            ID,
-            long("max", Kind::Default("100"), "Most dead letters"),
-        ],
         danger: None,
-        run: |cx| Box::pin(list(cx)),
+        run: &Run::<DeadLetterListArgs>(|cx, args| Box::pin(list(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "deadLetterReplay",
         about: "Send dead letters to their group again",
         example: "deadLetterReplay -g billing --all",
-        options: &[GROUP, BEGIN, END, TAG, KEY, ID, ALL],
         danger: Some("delivers dead letters to the group again"),
-        run: |cx| Box::pin(handle(cx, Handling::Replay)),
+        run: &Run::<HandleArgs>(|cx, args| Box::pin(handle(cx, args, Handling::Replay))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "deadLetterDiscard",
         about: "Give up on dead letters, so that they no longer count",
         example: "deadLetterDiscard -g billing -k order-17",
-        options: &[GROUP, BEGIN, END, TAG, KEY, ID, ALL],
         danger: Some("takes dead letters off the list without delivering them"),
-        run: |cx| Box::pin(handle(cx, Handling::Discard)),
+        run: &Run::<HandleArgs>(|cx, args| Box::pin(handle(cx, args, Handling::Discard))),
     },
 ];
 
-/// Sends one dead letter to its group again, even if it was handled before. From then on it does not count.
-pub(crate) async fn send_again(
-    cx: &Context,
-    group: &str,
-    letter: &Delivery,
-) -> Result<(), Failure> {
-    let offset = letter.queue_offset();
-    // The address in the message may be that of a former master.
-    for pile in DeadLetters::of(cx, group).await?.piles {
-        if !pile.open.iter().any(|one| one.contains(&offset)) {
-            continue;
-        }
-        let there = cx.admin.pull(&pile.queue, "*", offset, 1).await?.messages;
-        if there
-            .iter()
-            .any(|one| one.offset_id() == letter.offset_id())
-        {
-            let one = offset..offset + 1;
-            let sent = cx
-                .admin
-                .replay_dead_letters(&pile.addr, group, std::slice::from_ref(&one));
-            match sent.await {
-                Err(error) if is_foreign(&error) => break,
-                other => return Ok(other.map(drop)?),
-            }
+/// The options that select dead letters.
+#[derive(Args)]
+#[command(mut_arg("begin", |arg| arg.help("Only those that became dead letters at this time or later, as yesterday, \"2026-12-23 13:00\" or -2h")))]
+#[command(mut_arg("end", |arg| arg.help("Only those before this time")))]
+struct Letters {
+    #[command(flatten)]
+    period: Period,
+    /// Only those with this tag, or with one of "A || B"
+    #[arg(long)]
+    tag: Option<String>,
+    /// Only those with this key
+    #[arg(short, long)]
+    key: Option<String>,
+    /// Only those with these ids, the producer's or the broker's, separated by commas
+    #[arg(short, long)]
+    id: Option<List>,
+}
+
+#[derive(Args)]
+struct DeadLetterListArgs {
+    /// The consumer group; without it, how many each group has
+    #[arg(short, long)]
+    group: Option<String>,
+    #[command(flatten)]
+    letters: Letters,
+    /// Most dead letters [default: 100]
+    #[arg(long, value_parser = within(1..=MOST_LISTED))]
+    max: Option<usize>,
+}
+
+#[derive(Args)]
+struct HandleArgs {
+    /// The consumer group
+    #[arg(short, long)]
+    group: String,
+    #[command(flatten)]
+    letters: Letters,
+    /// All of them, instead of a selection
+    #[arg(long)]
+    all: bool,
+}
+
+impl Letters {
+    fn selection(&self) -> Selection<'_> {
+        Selection {
+            range: self.period.range(),
+            tag: self.tag.as_deref(),
+            key: self.key.as_deref(),
+            ids: self.id.clone().map(|ids| ids.0),
         }
     }
-    Ok(cx.admin.deliver_again(group, letter).await?)
 }
 
 const COLUMNS: &[Column<Letter>] = &[
@@ -120,10 +126,10 @@ const COLUMNS: &[Column<Letter>] = &[
     ("", "offsetId", |one| same(&*one.offset_id)),
 ];
 
-async fn list(cx: &Context) -> Outcome {
-    let (selection, max) = (Selection::of(cx)?, cx.number_in("max", 1..=MOST_LISTED)?);
-    let Some(group) = cx.optional("group") else {
-        if !selection.is_all() || cx.was_given("max") {
+async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
+    let (selection, max) = (args.letters.selection(), args.max.unwrap_or(DEFAULT_MAX));
+    let Some(group) = args.group.as_deref() else {
+        if !selection.is_all() || args.max.is_some() {
             let why = "a selection and --max need a group: give it with -g";
             return Err(Failure::Usage(why.to_owned()));
         }
@@ -152,4 +158,35 @@ async fn list(cx: &Context) -> Outcome {
             text::count(total, "dead letter")
         ))
         .missing(all.missing))
+}
+
+async fn handle(cx: &Context, args: &HandleArgs, handling: Handling) -> Outcome {
+    let (group, selection) = (&args.group, args.letters.selection());
+    if selection.is_all() != args.all {
+        return Err(Failure::Usage(
+            "give either --all, or a selection with --begin, --end, --tag, -k or -i".to_owned(),
+        ));
+    }
+    let Handled {
+        count,
+        left,
+        missing,
+    } = dead_letters::handle(cx, group, &selection, handling).await?;
+    let line = match handling {
+        Handling::Replay => format!("Dead letters sent to group {group} again: {count}"),
+        Handling::Discard => format!("Dead letters of group {group} discarded: {count}"),
+    };
+    let is_waiting = handling == Handling::Replay
+        && count > 0
+        && cx.admin.consumer_connections(group, None).await.is_err();
+    let waiting = is_waiting.then(|| {
+        let topic = name::retry_topic(group);
+        format!("The group does not run. They wait in {topic}, which push consumers and receivers read, and pull consumers do not.")
+    });
+    Ok(
+        Report::new(json!({ "group": group, "count": count, "left": left }))
+            .line(format!("{line}, left: {left}"))
+            .lines(waiting)
+            .missing(missing),
+    )
 }

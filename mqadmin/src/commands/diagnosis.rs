@@ -1,51 +1,52 @@
 //! `clusterDiagnose`: finds problems of a cluster, and says why they matter and what to do. `groups` finds problems
 //! of consumer groups, `replicas` those of slaves.
 
+use std::time::Duration;
+
+use clap::Args;
 use serde_json::json;
 
-use crate::command::{CommandSpec, Kind, Outcome, long, optional};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
-use crate::queries::diagnosis::{Blocker, Diagnosis, Severity, look};
+use crate::queries::diagnosis::{Blocker, Diagnosis, Limits, Severity, look};
 use crate::report::{Colour, Report};
 use crate::text;
+use crate::values::within;
 
-/// Clocks that differ by more seconds are reported. Brokers report their time in whole seconds.
-const CLOCK_APART_S: &str = "5";
-/// A member that has messages and finishes none for this many seconds is reported.
-const STUCK_S: &str = "10";
-
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "clusterDiagnose",
     about: "Find the problems of a cluster, each with its effect and remedy",
     example: "clusterDiagnose",
-    options: &[
-        optional('c', "clusterName", "Only this cluster's brokers"),
-        long(
-            "clock",
-            Kind::Default(CLOCK_APART_S),
-            "Seconds by which clocks may differ",
-        ),
-        long(
-            "stuck",
-            Kind::Default(STUCK_S),
-            "Seconds in which a member that holds messages has to finish one",
-        ),
-        long(
-            "check",
-            Kind::Flag,
-            "Ends with status 4 if there is an error",
-        ),
-    ],
     danger: None,
-    run: |cx| Box::pin(diagnose(cx)),
+    run: &Run::<ClusterDiagnoseArgs>(|cx, args| Box::pin(diagnose(cx, args))),
 }];
 
-async fn diagnose(cx: &Context) -> Outcome {
+#[derive(Args)]
+struct ClusterDiagnoseArgs {
+    /// Only this cluster's brokers
+    #[arg(short, long = "clusterName")]
+    cluster: Option<String>,
+    /// Seconds by which clocks may differ
+    #[arg(long, default_value_t = Limits::DEFAULT.clock_apart_s, value_parser = within::<i64>(1..=86_400))]
+    clock: i64,
+    /// Seconds in which a member that holds messages has to finish one
+    #[arg(long, default_value_t = Limits::DEFAULT.stuck.as_secs(), value_parser = within::<u64>(1..=3_600))]
+    stuck: u64,
+    /// Ends with status 4 if there is an error
+    #[arg(long)]
+    check: bool,
+}
+
+async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
+    let limits = Limits {
+        clock_apart_s: args.clock,
+        stuck: Duration::from_secs(args.stuck),
+    };
     let Diagnosis {
         brokers,
         findings: found,
         missing,
-    } = look(cx).await?;
+    } = look(cx, args.cluster.as_deref(), limits).await?;
     let json: Vec<_> = found
         .iter()
         .map(|one| {
@@ -86,7 +87,7 @@ async fn diagnose(cx: &Context) -> Outcome {
         .iter()
         .filter(|one| one.severity == Severity::Error)
         .count();
-    if errors > 0 && cx.flag("check") {
+    if errors > 0 && args.check {
         report = report.partly(format!("errors found: {errors}"));
     }
     Ok(report.missing(missing))

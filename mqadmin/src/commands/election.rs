@@ -3,70 +3,86 @@
 
 use std::time::{Duration, Instant};
 
+use clap::Args;
 use minimq_client::admin::ElectedMaster;
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::body::ReplicasInfo;
 use serde_json::json;
 
 use super::user_gaps::UsersOfSet;
-use crate::command::{CommandSpec, Kind, Outcome, long, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::brokers::number;
 use crate::queries::replication::leader;
 use crate::report::Report;
+use crate::values::refuse_without;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "electMaster",
         about: "Promote a slave to master",
         example: "electMaster -b broker-a",
-        options: &[
-            required(
-                'b',
-                "brokerAddr",
-                "The slave's host:port, or a broker's name to choose its most up-to-date slave",
-            ),
-            long(
-                "force",
-                Kind::Flag,
-                "Promotes the slave even if it lacks messages, or its master runs and does not hand over",
-            ),
-        ],
         danger: Some("changes which broker takes the messages"),
-        run: |cx| Box::pin(elect(cx)),
+        run: &Run::<ElectMasterArgs>(|cx, args| Box::pin(elect(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "cleanBrokerMetadata",
         about: "Remove a broker that is gone from a set whose master is elected",
         example: "cleanBrokerMetadata --brokerName broker-a -b 2",
-        options: &[
-            optional(
-                'a',
-                "controllerAddress",
-                "The name servers that elect masters; by default those of -n",
-            ),
-            long("brokerName", Kind::Required, "The broker's set"),
-            required(
-                'b',
-                "brokerControllerIdsToClean",
-                "The broker's brokerId, as getSyncStateSet shows it",
-            ),
-        ],
         danger: Some("removes a broker from its set"),
-        run: |cx| Box::pin(remove(cx)),
+        run: &Run::<CleanBrokerMetadataArgs>(|cx, args| Box::pin(remove(cx, args))),
     },
 ];
 
-async fn remove(cx: &Context) -> Outcome {
-    let (name, id) = (
-        cx.text("brokerName")?,
-        cx.text("brokerControllerIdsToClean")?,
-    );
-    let id: i64 = id
-        .parse()
-        .map_err(|_| Failure::Usage(format!("-b: expected one brokerId, not `{id}`")))?;
-    let leader = leader(cx).await?;
+#[derive(Args)]
+struct ElectMasterArgs {
+    /// The slave's host:port, or a broker's name to choose its most up-to-date slave
+    #[arg(short, long = "brokerAddr", alias = "brokerId")]
+    broker: String,
+    /// Promotes the slave even if it lacks messages, or its master runs and does not hand over
+    #[arg(long)]
+    force: bool,
+    /// A set whose master is elected; -b is then a brokerId, as in RocketMQ 5
+    #[arg(long = "brokerName", alias = "bn")]
+    set: Option<String>,
+    /// The name servers that elect masters; by default those of -n
+    #[arg(short = 'a', long = "controllerAddress")]
+    controllers: Option<String>,
+    /// Checks that the set is in this cluster
+    #[arg(short, long = "clusterName")]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+struct CleanBrokerMetadataArgs {
+    /// The name servers that elect masters; by default those of -n
+    #[arg(short = 'a', long = "controllerAddress")]
+    controllers: Option<String>,
+    /// The broker's set
+    #[arg(long = "brokerName", alias = "bn")]
+    broker: String,
+    /// The broker's brokerId, as getSyncStateSet shows it
+    #[arg(short, long = "brokerControllerIdsToClean", value_parser = broker_id)]
+    broker_id: i64,
+    /// Checks that the set is in this cluster
+    #[arg(short, long = "clusterName")]
+    cluster: Option<String>,
+    /// Refused: stop the broker first
+    #[arg(short = 'l', long = "cleanLivingBroker")]
+    clean_living_broker: bool,
+}
+
+async fn remove(cx: &Context, args: &CleanBrokerMetadataArgs) -> Outcome {
+    let (name, id) = (&args.broker, args.broker_id);
+    if args.clean_living_broker {
+        return Err(Failure::Usage(
+            "a running broker would join its set again: stop it, and leave out --cleanLivingBroker"
+                .to_owned(),
+        ));
+    }
+    check_cluster(cx, args.cluster.as_deref(), name).await?;
+    let leader = leader(cx, args.controllers.as_deref()).await?;
     cx.admin.remove_member(&leader, name, id).await?;
     let report = Report::new(json!({"brokerName": name, "brokerId": id}));
     Ok(report.line(format!(
@@ -74,14 +90,72 @@ async fn remove(cx: &Context) -> Outcome {
     )))
 }
 
+fn broker_id(text: &str) -> Result<i64, String> {
+    text.trim()
+        .parse()
+        .map_err(|_| format!("-b: expected one brokerId, not `{text}`"))
+}
+
+/// Names of sets are unique among clusters, so `-c` only guards against a mix-up.
+async fn check_cluster(cx: &Context, cluster: Option<&str>, set: &str) -> Result<(), Failure> {
+    let Some(cluster) = cluster else {
+        return Ok(());
+    };
+    let info = cx.admin.cluster_info_with_absent_sets().await?;
+    if info
+        .cluster_addr_table
+        .get(cluster)
+        .into_iter()
+        .flatten()
+        .any(|name| name == set)
+    {
+        return Ok(());
+    }
+    Err(Failure::NotFound(format!(
+        "cluster {cluster} has no broker {set}; `mqadmin clusterList` shows the brokers"
+    )))
+}
+
+/// The address or name that `-b` stands for. The tool of RocketMQ 5 gives a set and a brokerId.
+async fn candidate(cx: &Context, args: &ElectMasterArgs) -> Result<String, Failure> {
+    let Some(set) = &args.set else {
+        refuse_without(args.cluster.is_some(), "--clusterName", "--brokerName")?;
+        return Ok(args.broker.clone());
+    };
+    let id = broker_id(&args.broker).map_err(Failure::Usage)?;
+    check_cluster(cx, args.cluster.as_deref(), set).await?;
+    let leader = leader(cx, args.controllers.as_deref()).await?;
+    let mut sets = cx
+        .admin
+        .in_sync_sets(&leader, std::slice::from_ref(set))
+        .await?;
+    let replicas = sets.replicas_info_table.remove(set).unwrap_or_default();
+    let mut members = replicas
+        .in_sync_replicas
+        .into_iter()
+        .chain(replicas.not_in_sync_replicas);
+    members
+        .find(|member| member.broker_id == id)
+        .map(|member| member.broker_address)
+        .ok_or_else(|| {
+            Failure::NotFound(format!(
+                "{set} has no brokerId {id}; `mqadmin getSyncStateSet` shows the members"
+            ))
+        })
+}
+
 /// A new master takes messages after that at the latest.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-async fn elect(cx: &Context) -> Outcome {
-    let broker = cx.text("brokerAddr")?;
+async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
+    let broker = &*candidate(cx, args).await?;
     let users = UsersOfSet::read(cx, broker).await;
     // Name servers that elect no masters know none.
-    if let Ok(leader) = leader(cx).await {
+    let leader = match leader(cx, args.controllers.as_deref()).await {
+        Err(failure) if args.controllers.is_some() => return Err(failure),
+        answer => answer.ok(),
+    };
+    if let Some(leader) = leader {
         let sets = cx
             .admin
             .in_sync_sets(&leader, &[])
@@ -98,13 +172,11 @@ async fn elect(cx: &Context) -> Outcome {
             .into_iter()
             .find(|(name, id, _)| *name == broker || id.is_some())
         {
-            cx.admin
-                .elect_member(&leader, name, id, cx.flag("force"))
-                .await?;
+            cx.admin.elect_member(&leader, name, id, args.force).await?;
             if cx.dry_run {
                 return Ok(Report::default().with_warnings(users.warning(broker)));
             }
-            let by_force = id.is_some() && cx.flag("force");
+            let by_force = id.is_some() && args.force;
             let (addr, elected) = elected(cx, &leader, (name, before), by_force).await?;
             return Ok(report(&addr, &elected).with_warnings(users.warning(&addr)));
         }
@@ -113,7 +185,7 @@ async fn elect(cx: &Context) -> Outcome {
         true => broker.to_owned(),
         false => longest(cx, broker).await?,
     };
-    let elected = cx.admin.elect_master(&addr, cx.flag("force")).await?;
+    let elected = cx.admin.elect_master(&addr, args.force).await?;
     let before = match &elected.old_master {
         None => None,
         Some(old) if elected.handed_over => Some(format!(

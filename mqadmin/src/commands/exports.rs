@@ -4,18 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use clap::Args;
 use minimq_protocol::body::{FullGroup, FullTopic};
 use minimq_protocol::json::Flavour;
 use minimq_protocol::{name, version};
 use serde_json::{Map, Value, json};
 
 use super::shape::value_of;
-use crate::command::{CommandSpec, Outcome, default, flag, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::brokers::{first_rate, number};
 use crate::queries::pairs;
 use crate::report::Report;
+use crate::target::Target;
 use crate::text;
 
 /// The default folder, as in the stock tool.
@@ -40,53 +42,62 @@ const KEPT: &[&str] = &[
     "autoCreateSubscriptionGroup",
 ];
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "exportMetadata",
         about: "Write the settings of topics and consumer groups to a JSON file",
         example: "exportMetadata -c DefaultCluster -f ./export",
-        options: &[
-            optional(
-                'c',
-                "clusterName",
-                "All masters of this cluster; queue numbers are added up",
-            ),
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            default('f', "filePath", FOLDER, "The folder to write to"),
-            flag('t', "topic", "Topics only"),
-            flag('g', "subscriptionGroup", "Groups only"),
-            flag('s', "specialTopic", "With retry and dead-letter topics"),
-        ],
         danger: None,
-        run: |cx| Box::pin(metadata(cx)),
+        run: &Run::<ExportMetadataArgs>(|cx, args| Box::pin(metadata(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "exportConfigs",
         about: "Write the main settings of a cluster's masters to a JSON file",
         example: "exportConfigs -c DefaultCluster -f ./export",
-        options: &[
-            required('c', "clusterName", "The cluster"),
-            default('f', "filePath", FOLDER, "The folder to write to"),
-        ],
         danger: None,
-        run: |cx| Box::pin(configs(cx)),
+        run: &Run::<ExportClusterArgs>(|cx, args| Box::pin(configs(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "exportMetrics",
         about: "Write a cluster's rates, disk use and versions to a JSON file",
         example: "exportMetrics -c DefaultCluster -f ./export",
-        options: &[
-            required('c', "clusterName", "The cluster"),
-            default('f', "filePath", FOLDER, "The folder to write to"),
-        ],
         danger: None,
-        run: |cx| Box::pin(metrics(cx)),
+        run: &Run::<ExportClusterArgs>(|cx, args| Box::pin(metrics(cx, args))),
     },
 ];
 
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster; queue numbers are added up")))]
+struct ExportMetadataArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The folder to write to
+    #[arg(short, long = "filePath", default_value = FOLDER)]
+    folder: String,
+    /// Topics only
+    #[arg(short, long)]
+    topic: bool,
+    /// Groups only
+    #[arg(short = 'g', long = "subscriptionGroup", conflicts_with = "topic")]
+    subscription_group: bool,
+    /// With retry and dead-letter topics
+    #[arg(short, long = "specialTopic", conflicts_with = "subscription_group")]
+    special_topic: bool,
+}
+
+#[derive(Args)]
+struct ExportClusterArgs {
+    /// The cluster
+    #[arg(short, long = "clusterName")]
+    cluster: String,
+    /// The folder to write to
+    #[arg(short, long = "filePath", default_value = FOLDER)]
+    folder: String,
+}
+
 /// Writes the whole file or nothing, and reports it.
-fn write(cx: &Context, file: &str, value: Value, missing: Vec<String>) -> Outcome {
-    let folder = Path::new(cx.text("filePath")?);
+fn write(cx: &Context, folder: &str, file: &str, value: Value, missing: Vec<String>) -> Outcome {
+    let folder = Path::new(folder);
     let path: PathBuf = folder.join(file);
     let shown = path.display();
     if cx.dry_run {
@@ -134,10 +145,10 @@ async fn groups_at(
     Ok(groups)
 }
 
-async fn metadata(cx: &Context) -> Outcome {
-    let (only_topics, only_groups) = (cx.flag("topic"), cx.flag("subscriptionGroup"));
-    let special = cx.flag("specialTopic");
-    let brokers = cx.brokers().await?;
+async fn metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
+    let (only_topics, only_groups) = (args.topic, args.subscription_group);
+    let special = args.special_topic;
+    let brokers = args.target.masters(cx).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| async move {
             let topics = match only_groups {
@@ -198,11 +209,11 @@ async fn metadata(cx: &Context) -> Outcome {
             json!({ "exportTime": time, "topicConfigTable": topics, "subscriptionGroupTable": groups }),
         ),
     };
-    write(cx, file, value, missing)
+    write(cx, &args.folder, file, value, missing)
 }
 
-async fn configs(cx: &Context) -> Outcome {
-    let cluster = cx.optional("clusterName");
+async fn configs(cx: &Context, args: &ExportClusterArgs) -> Outcome {
+    let cluster = Some(args.cluster.as_str());
     let masters = cx.masters(cluster).await?;
     let mut slaves = cx.places(cluster).await?;
     slaves.retain(|place| place.id != 0);
@@ -228,7 +239,7 @@ async fn configs(cx: &Context) -> Outcome {
             "slaveBrokerSize": slaves.len(),
         },
     });
-    write(cx, "configs.json", value, missing)
+    write(cx, &args.folder, "configs.json", value, missing)
 }
 
 /// Sums over all brokers, by their name in the file.
@@ -330,8 +341,8 @@ async fn metrics_of(
     Ok((value, tps, days))
 }
 
-async fn metrics(cx: &Context) -> Outcome {
-    let masters = cx.masters(cx.optional("clusterName")).await?;
+async fn metrics(cx: &Context, args: &ExportClusterArgs) -> Outcome {
+    let masters = cx.masters(Some(args.cluster.as_str())).await?;
     let answers = cx.all(&masters, |place| metrics_of(cx, place)).await;
     let (mut report, mut missing, mut totals) = (Map::new(), Vec::new(), Totals::default());
     for (place, answer) in masters.iter().zip(answers) {
@@ -352,7 +363,7 @@ async fn metrics(cx: &Context) -> Outcome {
         "evaluateReport": report,
         "totalData": { "totalTps": totals.tps, "totalOneDayNum": totals.day },
     });
-    write(cx, "metrics.json", value, missing)
+    write(cx, &args.folder, "metrics.json", value, missing)
 }
 
 fn total_name(key: &str) -> &'static str {

@@ -1,7 +1,9 @@
 //! Deploys filters by name, attaches them to groups, and lists both.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
 
+use clap::Args;
 use minimq_client::admin::{ClusterFilters, FilterChange};
 use minimq_common::similar::most_similar;
 use minimq_protocol::body::{FilterAttachment, FilterNote};
@@ -9,7 +11,7 @@ use serde_json::json;
 
 use super::wasm::{LocalFilter, read_module};
 use crate::columns::{Column, same, shown};
-use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional, required, word};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::filter_deploy::{
@@ -18,87 +20,104 @@ use crate::queries::filter_deploy::{
 use crate::reach::Needs;
 use crate::report::{Colour, Report};
 use crate::text;
+use crate::values::WrongValue;
 
-const GROUP: Opt = required('g', "consumerGroup", "The consumer group");
-const TOPIC: Opt = required('t', "topic", "The topic");
-pub(super) const PARAM: Opt = long(
-    "param",
-    Kind::Many,
-    "A parameter of the filter, as NAME=VALUE; may be repeated",
-);
-
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "filterDeploy",
         about: "Check a filter module, and store it as the next version of a name",
         example: "filterDeploy affordable affordable.wasm",
-        options: &[
-            word("NAME", "The filter's name"),
-            word("MODULE", "The module: binary, text or base64"),
-        ],
         danger: None,
-        run: |cx| Box::pin(deploy(cx)),
+        run: &Run::<FilterDeployArgs>(|cx, args| Box::pin(deploy(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "filterAttach",
         about: "Let a group get only the messages that a deployed filter keeps",
         example: "filterAttach affordable -g bargain-hunters -t Orders --param limit=100 --on-error dead-letter",
-        options: &[
-            word("FILTER", "NAME for the newest version, or NAME@VERSION"),
-            GROUP,
-            TOPIC,
-            PARAM,
-            long(
-                "no-params",
-                Kind::Flag,
-                "No parameters. Without this or --param, another version of the same name keeps them",
-            ),
-            long(
-                "on-error",
-                Kind::Optional,
-                "If the filter fails on a message: fail, pass, drop or dead-letter [default: as before, else fail]",
-            ),
-        ],
         danger: None,
-        run: |cx| Box::pin(attach(cx)),
+        run: &Run::<FilterAttachArgs>(|cx, args| Box::pin(attach(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "filterDetach",
         about: "Let a group get all messages of a topic again",
         example: "filterDetach -g bargain-hunters -t Orders",
-        options: &[GROUP, TOPIC],
         danger: Some("lets the group get all messages of the topic"),
-        run: |cx| Box::pin(detach(cx)),
+        run: &Run::<FilterDetachArgs>(|cx, args| Box::pin(detach(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "filterDelete",
         about: "Delete versions of a deployed filter that are not in use",
         example: "filterDelete affordable@1",
-        options: &[word("FILTER", "NAME@VERSION, or NAME for all versions")],
         danger: Some("deletes the module"),
-        run: |cx| Box::pin(delete(cx)),
+        run: &Run::<FilterDeleteArgs>(|cx, args| Box::pin(delete(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "filterVersions",
         about: "List the versions of deployed filters",
         example: "filterVersions",
-        options: &[],
         danger: None,
-        run: |cx| Box::pin(list_versions(cx)),
+        run: &Run::<()>(|cx, ()| Box::pin(list_versions(cx))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "filterAttachments",
         about: "List the groups that have a deployed filter, with its figures",
         example: "filterAttachments -g bargain-hunters",
-        options: &[optional(
-            'g',
-            "consumerGroup",
-            "Only this group, with the last failures and log lines",
-        )],
         danger: None,
-        run: |cx| Box::pin(list_attachments(cx)),
+        run: &Run::<FilterAttachmentsArgs>(|cx, args| Box::pin(list_attachments(cx, args))),
     },
 ];
+
+#[derive(Args)]
+struct FilterDeployArgs {
+    /// The filter's name
+    name: String,
+    /// The module: binary, text or base64
+    module: String,
+}
+
+#[derive(Args)]
+struct FilterAttachArgs {
+    /// NAME for the newest version, or NAME@VERSION
+    filter: String,
+    /// The consumer group
+    #[arg(short, long = "consumerGroup")]
+    group: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// A parameter of the filter, as NAME=VALUE; may be repeated
+    #[arg(long = "param")]
+    parameters: Vec<Parameter>,
+    /// No parameters. Without this or --param, another version of the same name keeps them
+    #[arg(long)]
+    no_params: bool,
+    /// If the filter fails on a message: fail, pass, drop or dead-letter [default: as before, else fail]
+    #[arg(long)]
+    on_error: Option<OnError>,
+}
+
+#[derive(Args)]
+struct FilterDetachArgs {
+    /// The consumer group
+    #[arg(short, long = "consumerGroup")]
+    group: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+}
+
+#[derive(Args)]
+struct FilterDeleteArgs {
+    /// NAME@VERSION, or NAME for all versions
+    filter: String,
+}
+
+#[derive(Args)]
+struct FilterAttachmentsArgs {
+    /// Only this group, with the last failures and log lines
+    #[arg(short, long = "consumerGroup")]
+    group: Option<String>,
+}
 
 /// Name and version of `NAME@VERSION`. The version of `NAME` is 0.
 pub(super) fn name_and_version(filter: &str) -> Result<(&str, i32), Failure> {
@@ -114,24 +133,54 @@ pub(super) fn name_and_version(filter: &str) -> Result<(&str, i32), Failure> {
     Ok((name, version.ok_or_else(wrong)?))
 }
 
-pub(super) fn parameters(cx: &Context) -> Result<BTreeMap<String, String>, Failure> {
-    let mut parameters = BTreeMap::new();
-    for pair in cx.many("param") {
-        let parts = pair
+#[derive(Clone)]
+pub(super) struct Parameter {
+    name: String,
+    value: String,
+}
+
+impl FromStr for Parameter {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parts = text
             .split_once('=')
             .filter(|(name, _)| !name.trim().is_empty());
-        let (name, value) = parts
-            .ok_or_else(|| Failure::Usage(format!("--param takes NAME=VALUE, not {pair:?}")))?;
-        if parameters
-            .insert(name.trim().to_owned(), value.to_owned())
-            .is_some()
-        {
+        let (name, value) =
+            parts.ok_or_else(|| format!("--param takes NAME=VALUE, not {text:?}"))?;
+        Ok(Self {
+            name: name.trim().to_owned(),
+            value: value.to_owned(),
+        })
+    }
+}
+
+pub(super) fn parameters(given: &[Parameter]) -> Result<BTreeMap<String, String>, Failure> {
+    let mut parameters = BTreeMap::new();
+    for Parameter { name, value } in given {
+        if parameters.insert(name.clone(), value.clone()).is_some() {
             return Err(Failure::Usage(format!(
                 "the parameter {name} is given twice"
             )));
         }
     }
     Ok(parameters)
+}
+
+/// One of [`FilterAttachment::ON_ERROR`].
+#[derive(Clone, Copy)]
+struct OnError(&'static str);
+
+impl FromStr for OnError {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        let known = FilterAttachment::ON_ERROR;
+        let found = known.iter().find(|policy| **policy == text);
+        found
+            .map(|policy| Self(policy))
+            .ok_or_else(|| WrongValue(format!("is one of {}, not {text:?}", known.join(", "))))
+    }
 }
 
 /// Names the brokers, because name servers forget one that has been away for long.
@@ -142,8 +191,8 @@ fn changed(change: &FilterChange, line: &str, remedy: &str) -> Report {
         .missing(missed.map(|line| format!("{line}; {remedy}")))
 }
 
-async fn deploy(cx: &Context) -> Outcome {
-    let (name, path) = (cx.text("NAME")?, cx.text("MODULE")?);
+async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
+    let (name, path) = (&args.name, &args.module);
     let module = read_module(path)?;
     // A broker without a filter server cannot check it.
     if cfg!(feature = "filters") {
@@ -159,23 +208,17 @@ async fn deploy(cx: &Context) -> Outcome {
     ))
 }
 
-async fn attach(cx: &Context) -> Outcome {
-    let (name, version) = name_and_version(cx.text("FILTER")?)?;
-    let (group, topic) = (cx.text("consumerGroup")?, cx.text("topic")?);
+async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
+    let (name, version) = name_and_version(&args.filter)?;
+    let (group, topic) = (&args.group, &args.topic);
     let mut attachment = FilterAttachment::new(name, group, topic);
-    (attachment.version, attachment.parameters) = (version, parameters(cx)?);
-    if cx.flag("no-params") && !attachment.parameters.is_empty() {
+    (attachment.version, attachment.parameters) = (version, parameters(&args.parameters)?);
+    if args.no_params && !attachment.parameters.is_empty() {
         return Err(Failure::Usage(
             "give either --param or --no-params".to_owned(),
         ));
     }
-    let policy = cx.verbatim("on-error");
-    if let Some(wrong) = policy.filter(|policy| !FilterAttachment::ON_ERROR.contains(policy)) {
-        return Err(Failure::Usage(format!(
-            "--on-error is one of {}, not {wrong:?}",
-            FilterAttachment::ON_ERROR.join(", ")
-        )));
-    }
+
     // A mistyped topic would leave the group without its filter.
     cx.admin.topic_route(topic).await?;
     cx.expect_all_sets(Needs::AnyMember).await?;
@@ -190,11 +233,11 @@ async fn attach(cx: &Context) -> Outcome {
         .filter(|one| one.name == name)
     {
         attachment.on_error.clone_from(&before.on_error);
-        if attachment.parameters.is_empty() && !cx.flag("no-params") {
+        if attachment.parameters.is_empty() && !args.no_params {
             attachment.parameters.clone_from(&before.parameters);
         }
     }
-    if let Some(policy) = policy {
+    if let Some(OnError(policy)) = args.on_error {
         policy.clone_into(&mut attachment.on_error);
     }
     let unknown = unknown_group(cx, &all, group).await;
@@ -244,16 +287,16 @@ async fn unknown_group(cx: &Context, all: &ClusterFilters, group: &str) -> Optio
     ))
 }
 
-async fn detach(cx: &Context) -> Outcome {
-    let (group, topic) = (cx.text("consumerGroup")?, cx.text("topic")?);
+async fn detach(cx: &Context, args: &FilterDetachArgs) -> Outcome {
+    let (group, topic) = (&args.group, &args.topic);
     cx.expect_all_sets(Needs::AnyMember).await?;
     let change = cx.admin.detach_filter(group, topic).await?;
     let line = format!("the filter of group {group} for {topic} is detached");
     Ok(changed(&change, &line, "repeat this command"))
 }
 
-async fn delete(cx: &Context) -> Outcome {
-    let filter = cx.text("FILTER")?;
+async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
+    let filter = &args.filter;
     let (name, version) = name_and_version(filter)?;
     cx.expect_all_sets(Needs::AnyMember).await?;
     let change = cx.admin.delete_filter(name, version).await?;
@@ -326,11 +369,11 @@ const ATTACHMENTS: &[Column<Attachment>] = &[
     ("", "log", |one| same(notes_json(&one.sums.log))),
 ];
 
-async fn list_attachments(cx: &Context) -> Outcome {
+async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
     let all = cx.admin.deployed_filters().await?;
     let mut rows = attachments(&all);
-    if let Some(group) = cx.optional("consumerGroup") {
+    if let Some(group) = args.group.as_deref() {
         rows.retain(|one| one.sums.attachment.group == group);
         // Brokers hide the attachments of others. A question about the group's own topic is refused if that is why there are none.
         if rows.is_empty()

@@ -1,30 +1,34 @@
 //! Creates a project with a filter. It contains a copy of the SDK or the header, so that it can be built anywhere.
 
 use std::path::Path;
+use std::str::FromStr;
 
+use clap::Args;
 use serde_json::json;
 
-use crate::command::{CommandSpec, Kind, Outcome, long, word};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
 use crate::text;
+use crate::values::{WrongValue, choice};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "filterNew",
     about: "Create a small project with a filter",
     example: "filterNew big-orders",
-    options: &[
-        word("NAME", "Name of the project, or the path of its new folder"),
-        long(
-            "template",
-            Kind::Default("rust"),
-            "rust (reads properties), json (Rust, reads a JSON body), c or assemblyscript",
-        ),
-    ],
     danger: None,
-    run: |cx| Box::pin(async move { make(cx) }),
+    run: &Run::<FilterNewArgs>(|cx, args| Box::pin(async move { make(cx, args) })),
 }];
+
+#[derive(Args)]
+struct FilterNewArgs {
+    /// Name of the project, or the path of its new folder
+    name: String,
+    /// rust (reads properties), json (Rust, reads a JSON body), c or assemblyscript
+    #[arg(long, default_value = "rust")]
+    template: Language,
+}
 
 const MANIFEST: &str = r#"[package]
 name = "NAME"
@@ -82,6 +86,31 @@ const PACKAGE: &str = r#"{
 /// Messages on which the filter of every template can be tried.
 const SAMPLES: (&str, &str) = ("orders.jsonl", include_str!("../../templates/orders.jsonl"));
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Language {
+    Rust,
+    Json,
+    C,
+    Assemblyscript,
+}
+
+impl FromStr for Language {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        choice(
+            text,
+            &[
+                ("rust", Self::Rust),
+                ("json", Self::Json),
+                ("c", Self::C),
+                ("assemblyscript", Self::Assemblyscript),
+            ],
+        )
+        .map_err(|_| WrongValue(format!("is rust, json, c or assemblyscript, not {text:?}")))
+    }
+}
+
 /// A project.
 struct Template {
     /// Path and content. The first one has the filter.
@@ -92,16 +121,16 @@ struct Template {
 }
 
 impl Template {
-    fn named(template: &str, name: &str) -> Result<Self, Failure> {
+    fn of(language: Language, name: &str) -> Self {
         let module = format!("{name}.wasm");
-        Ok(match template {
-            "rust" => Self::rust(name, include_str!("../../templates/properties.rs"), ""),
-            "json" => Self::rust(
+        match language {
+            Language::Rust => Self::rust(name, include_str!("../../templates/properties.rs"), ""),
+            Language::Json => Self::rust(
                 name,
                 include_str!("../../templates/json.rs"),
                 "serde_json = \"1\"\n",
             ),
-            "c" => Self {
+            Language::C => Self {
                 files: vec![
                     ("filter.c", include_str!("../../templates/filter.c").into()),
                     (
@@ -114,7 +143,7 @@ impl Template {
                 )],
                 module,
             },
-            "assemblyscript" => Self {
+            Language::Assemblyscript => Self {
                 files: vec![
                     (
                         "filter.ts",
@@ -129,12 +158,7 @@ impl Template {
                 ],
                 module,
             },
-            other => {
-                return Err(Failure::Usage(format!(
-                    "--template is rust, json, c or assemblyscript, not {other:?}"
-                )));
-            }
-        })
+        }
     }
 
     fn rust(name: &str, filter: &str, parser: &str) -> Self {
@@ -204,8 +228,8 @@ fn check_name(name: &str) -> Result<(), Failure> {
     )))
 }
 
-fn make(cx: &Context) -> Outcome {
-    let folder = Path::new(cx.text("NAME")?);
+fn make(cx: &Context, args: &FilterNewArgs) -> Outcome {
+    let folder = Path::new(&args.name);
     let name = folder.file_name().unwrap_or_default().to_string_lossy();
     check_name(&name)?;
     let shown = folder.display();
@@ -218,7 +242,7 @@ fn make(cx: &Context) -> Outcome {
         mut files,
         build,
         module,
-    } = Template::named(cx.text("template")?, &name)?;
+    } = Template::of(args.template, &name);
     files.push((SAMPLES.0, SAMPLES.1.into()));
     for (path, text) in files.iter().filter(|_| !cx.dry_run) {
         let path = folder.join(path);
@@ -230,7 +254,9 @@ fn make(cx: &Context) -> Outcome {
     let files: Vec<&str> = files.iter().map(|(path, _)| *path).collect();
     let (tool, source) = (own_command(), files[0]);
     let cluster = cx
-        .optional("namesrvAddr")
+        .common
+        .name_servers
+        .as_ref()
         .map(|addrs| format!(" -n {}", text::quoted(addrs)));
     let mut commands = vec![format!("cd {}", text::quoted(&folder.to_string_lossy()))];
     commands.extend(build);

@@ -3,64 +3,67 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use clap::Args;
 use minimq_client::admin::Expression;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use serde_json::json;
 
-use super::filter_deploy::{PARAM, name_and_version, parameters};
+use super::filter_deploy::{Parameter, name_and_version, parameters};
 use super::message_files::{Described, Lines};
 use super::printing::span;
 use super::shape::{message_json, message_line, value_of};
 use super::wasm::{LocalFilter, LogLine, read_module};
-use crate::command::{CommandSpec, Kind, Outcome, long, optional, word};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::period::StockPeriod;
 use crate::queries::reading::Walk;
 use crate::report::{Colour, Report};
 use crate::text;
+use crate::values::within;
 
 /// How many failures and differences are listed.
 const TOLD: usize = 20;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "filterTest",
     about: "Run a filter module locally on a file or on the messages of a topic",
     example: "filterTest big-orders.wasm -t Orders --max 1000",
-    options: &[
-        word(
-            "MODULE",
-            "A file with the module (binary, text or base64), or a deployed NAME or NAME@VERSION",
-        ),
-        PARAM,
-        long(
-            "against",
-            Kind::Optional,
-            "Another file or deployed filter: lists the messages on which the two differ",
-        ),
-        optional('t', "topic", "Over the messages of this topic"),
-        optional(
-            'f',
-            "file",
-            "Over the messages of this file, a JSON object a line; -: standard input",
-        ),
-        optional(
-            'g',
-            "consumerGroup",
-            "The consumer group that the module sees",
-        ),
-        long(
-            "beginTimestamp",
-            Kind::Optional,
-            "Stored not before, as yesterday, \"2026-12-23 13:00\", -2h, or milliseconds",
-        ),
-        long("endTimestamp", Kind::Optional, "Stored before"),
-        long("max", Kind::Default("10000"), "Maximum number of messages"),
-        long("print", Kind::Flag, "Prints the messages it keeps"),
-    ],
     danger: None,
-    run: |cx| Box::pin(test(cx)),
+    run: &Run::<FilterTestArgs>(|cx, args| Box::pin(test(cx, args))),
 }];
+
+#[derive(Args)]
+#[command(mut_arg("begin", |arg| arg.short(None).conflicts_with("file")))]
+#[command(mut_arg("end", |arg| arg.short(None).conflicts_with("file")))]
+struct FilterTestArgs {
+    /// A file with the module (binary, text or base64), or a deployed NAME or NAME@VERSION
+    module: String,
+    /// A parameter of the filter, as NAME=VALUE; may be repeated
+    #[arg(long = "param")]
+    parameters: Vec<Parameter>,
+    /// Another file or deployed filter: lists the messages on which the two differ
+    #[arg(long)]
+    against: Option<String>,
+    /// Over the messages of this topic
+    #[arg(short, long)]
+    topic: Option<String>,
+    /// Over the messages of this file, a JSON object a line; -: standard input
+    #[arg(short, long)]
+    file: Option<String>,
+    /// The consumer group that the module sees
+    #[arg(short, long = "consumerGroup")]
+    group: Option<String>,
+    #[command(flatten)]
+    period: StockPeriod,
+    /// Maximum number of messages
+    #[arg(long, default_value = "10000", value_parser = within::<u64>(1..=10_000_000))]
+    max: u64,
+    /// Prints the messages it keeps
+    #[arg(long)]
+    print: bool,
+}
 
 /// A filter, and what it has decided.
 struct Tally {
@@ -79,7 +82,7 @@ const KEPT: &str = "kept";
 
 impl Tally {
     /// `given` is a file if there is one, or if it cannot be the name of a deployed filter.
-    async fn load(cx: &Context, given: &str) -> Result<Self, Failure> {
+    async fn load(cx: &Context, args: &FilterTestArgs, given: &str) -> Result<Self, Failure> {
         let (name, module) = if Path::new(given).is_file() || given.contains(['.', '/']) {
             (given.to_owned(), read_module(given)?)
         } else {
@@ -87,16 +90,16 @@ impl Tally {
             let (found, module) = cx.admin.filter_module(name, version).await?;
             (format!("{name}@{}", found.version), module)
         };
-        let group = cx.optional("consumerGroup").unwrap_or(TOOLS_CONSUMER_GROUP);
+        let group = args.group.as_deref().unwrap_or(TOOLS_CONSUMER_GROUP);
         let filter = LocalFilter::compile(
             &name,
             &module,
-            cx.optional("topic").unwrap_or_default(),
+            args.topic.as_deref().unwrap_or_default(),
             group,
         )?;
         Ok(Self {
             name,
-            filter: filter.observed_with(parameters(cx)?),
+            filter: filter.observed_with(parameters(&args.parameters)?),
             kept: 0,
             dropped: 0,
             failed: 0,
@@ -237,13 +240,13 @@ impl Comparison {
     }
 }
 
-async fn test(cx: &Context) -> Outcome {
-    let most = cx.number_in("max", 1..=10_000_000u64)?;
-    let (topic, file) = (cx.optional("topic"), cx.optional("file"));
-    let mut tally = Tally::load(cx, cx.text("MODULE")?).await?;
-    let mut comparison = match cx.optional("against") {
+async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
+    let most = args.max;
+    let (topic, file) = (args.topic.as_deref(), args.file.as_deref());
+    let mut tally = Tally::load(cx, args, &args.module).await?;
+    let mut comparison = match args.against.as_deref() {
         Some(other) => Some(Comparison {
-            other: Tally::load(cx, other).await?,
+            other: Tally::load(cx, args, other).await?,
             differing: 0,
             differences: Vec::new(),
         }),
@@ -257,7 +260,7 @@ async fn test(cx: &Context) -> Outcome {
         verdict == KEPT
     };
     let (mut json, mut lines) = (Vec::new(), Vec::new());
-    let prints = cx.flag("print");
+    let prints = args.print;
     match (topic, file) {
         (_, Some(file)) => {
             let mut source = Lines::open(file)?;
@@ -279,7 +282,7 @@ async fn test(cx: &Context) -> Outcome {
         (Some(topic), None) => {
             let route = cx.admin.topic_route(topic).await?;
             for queue in route.readable.iter() {
-                let span = span(cx, queue).await?;
+                let span = span(cx, queue, args.period.checked()?).await?;
                 let walk = Walk {
                     queue,
                     expression: Expression::Tags("*"),

@@ -1,5 +1,6 @@
 //! Filter servers: lists the filters that they run, and uploads one to them.
 
+use clap::Args;
 use minimq_protocol::body::FilterStats;
 use minimq_protocol::crc::body_crc;
 use minimq_protocol::json::Flavour;
@@ -8,7 +9,7 @@ use serde_json::json;
 use super::shape::value_of;
 use super::wasm::{LocalFilter, read_module};
 use crate::columns::{Column, same};
-use crate::command::{CommandSpec, Kind, Outcome, long, optional, required, word};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::overview::size;
@@ -18,45 +19,52 @@ use crate::report::{Colour, Report};
 const UNAFFECTED: &str = "This does not affect consumers that upload a filter, which keep their own, or those that subscribe without one. \
                           To filter for all members of the group, use filterDeploy and filterAttach.";
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "filterList",
         about: "List the filters that filter servers run, with their statistics",
         example: "filterList",
-        options: &[optional(
-            'a',
-            "addr",
-            "Only this filter server, host:port; without it all",
-        )],
         danger: None,
-        run: |cx| Box::pin(list(cx)),
+        run: &Run::<FilterListArgs>(|cx, args| Box::pin(list(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "filterPush",
         about: "Upload a filter module to the filter servers of a topic",
         example: "filterPush big-orders.wasm -t Orders -g billing",
-        options: &[
-            word("MODULE", "The module: binary, text or base64"),
-            required('t', "topic", "The topic"),
-            required('g', "consumerGroup", "The group it filters for"),
-            long(
-                "name",
-                Kind::Optional,
-                "Class name of the subscription; without it one made from the content",
-            ),
-        ],
         danger: None,
-        run: |cx| Box::pin(push(cx)),
+        run: &Run::<FilterPushArgs>(|cx, args| Box::pin(push(cx, args))),
     },
 ];
 
-async fn push(cx: &Context) -> Outcome {
-    let path = cx.text("MODULE")?;
-    let (topic, group) = (cx.text("topic")?, cx.text("consumerGroup")?);
+#[derive(Args)]
+struct FilterListArgs {
+    /// Only this filter server, host:port; without it all
+    #[arg(short, long)]
+    addr: Option<String>,
+}
+
+#[derive(Args)]
+struct FilterPushArgs {
+    /// The module: binary, text or base64
+    module: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The group it filters for
+    #[arg(short, long = "consumerGroup")]
+    group: String,
+    /// Class name of the subscription; without it one made from the content
+    #[arg(long)]
+    name: Option<String>,
+}
+
+async fn push(cx: &Context, args: &FilterPushArgs) -> Outcome {
+    let path = &args.module;
+    let (topic, group) = (&args.topic, &args.group);
     let module = read_module(path)?;
     // Compile it locally first: a filter server would refuse the same modules.
     let filter = LocalFilter::compile(path, &module, topic, group)?;
-    let name = match cx.optional("name") {
+    let name = match args.name.as_deref() {
         Some(name) => name.to_owned(),
         None => format!("minimq.wasm.x{:08x}x{}", body_crc(&module), module.len()),
     };
@@ -89,8 +97,8 @@ async fn push(cx: &Context) -> Outcome {
     .missing(missing))
 }
 
-async fn list(cx: &Context) -> Outcome {
-    let servers: Vec<String> = match cx.optional("addr") {
+async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
+    let servers: Vec<String> = match args.addr.as_deref() {
         Some(addr) => vec![addr.to_owned()],
         None => {
             let found = cx.admin.filter_servers().await?;

@@ -1,56 +1,59 @@
 //! `findMessages`: the newest messages of a selection.
 
+use clap::Args;
 use serde_json::json;
 
 use super::shape::{message_json, message_line};
-use crate::command::{CommandSpec, Kind, Outcome, long, word};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
+use crate::period::Period;
 use crate::queries::search::{Search, Stop, readable};
-use crate::queries::selection::{BEGIN, END, SQL, Selection, TAGS, TEXT};
+use crate::queries::selection::{Content, Selection};
 use crate::report::{Form, Report};
 use crate::screen;
+use crate::values::within;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "findMessages",
     about: "Find the newest messages by time, tag, SQL expression or text in the body",
     example: "findMessages Orders --begin -2h --text \"order 17\"",
-    options: &[
-        word("TOPIC", "The topic"),
-        BEGIN,
-        END,
-        TAGS,
-        SQL,
-        TEXT,
-        long("max", Kind::Default("50"), "Most messages shown"),
-        long(
-            "limit",
-            Kind::Default("1000000"),
-            "Most messages searched; 0: no limit",
-        ),
-        long(
-            "resume",
-            Kind::Optional,
-            "Goes on at the place where a search has stopped",
-        ),
-    ],
     danger: None,
-    run: |cx| Box::pin(find(cx)),
+    run: &Run::<FindMessagesArgs>(|cx, args| Box::pin(find(cx, args))),
 }];
 
-async fn find(cx: &Context) -> Outcome {
-    let selection = Selection::of(cx)?;
-    let max = cx.number_in("max", 1..=10_000)?;
-    let limit = match cx.number_in("limit", 0..=i64::MAX)? {
+#[derive(Args)]
+struct FindMessagesArgs {
+    /// The topic
+    topic: String,
+    #[command(flatten)]
+    period: Period,
+    #[command(flatten)]
+    content: Content,
+    /// Most messages shown
+    #[arg(long, default_value = "50", value_parser = within::<usize>(1..=10_000))]
+    max: usize,
+    /// Most messages searched; 0: no limit
+    #[arg(long, default_value = "1000000", value_parser = within::<i64>(0..=i64::MAX))]
+    limit: i64,
+    /// Goes on at the place where a search has stopped
+    #[arg(long)]
+    resume: Option<String>,
+}
+
+async fn find(cx: &Context, args: &FindMessagesArgs) -> Outcome {
+    let selection = Selection::new(&args.period, &args.content)?;
+    let max = args.max;
+    let limit = match args.limit {
         0 => i64::MAX,
         limit => limit,
     };
-    cx.expect_sets_of(cx.text("TOPIC")?).await?;
+    cx.expect_sets_of(&args.topic).await?;
     let search = Search {
-        queues: &readable(cx, cx.text("TOPIC")?).await?,
+        queues: &readable(cx, &args.topic).await?,
         selection: &selection,
         max,
         limit,
-        resume: cx.optional("resume").unwrap_or_default(),
+        resume: args.resume.as_deref().unwrap_or_default(),
     };
     let bar = screen::bar("{bar:40} {human_pos} of {human_len} messages searched, {eta} left");
     let advance = |examined: i64, most: i64| {

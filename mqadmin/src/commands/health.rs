@@ -2,38 +2,45 @@
 
 use std::time::{Duration, Instant};
 
-use crate::command::{CommandSpec, Kind, Outcome, long, optional};
+use clap::Args;
+
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::health::Health;
 use crate::report::Report;
 use crate::text;
+use crate::values::within;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "clusterWait",
     about: "Wait until brokers have started and can do their jobs",
     example: "clusterWait --brokers 2",
-    options: &[
-        optional('c', "clusterName", "Only this cluster's brokers"),
-        long(
-            "brokers",
-            Kind::Default("1"),
-            "How many there must be, masters and slaves together",
-        ),
-        long("seconds", Kind::Default("60"), "Gives up after this time"),
-    ],
     danger: None,
-    run: |cx| Box::pin(wait(cx)),
+    run: &Run::<ClusterWaitArgs>(|cx, args| Box::pin(wait(cx, args))),
 }];
 
-async fn wait(cx: &Context) -> Outcome {
-    let wanted = cx.number_in("brokers", 0..=10_000usize)?;
-    let seconds = cx.number_in("seconds", 0..=86_400)?;
+#[derive(Args)]
+struct ClusterWaitArgs {
+    /// Only this cluster's brokers
+    #[arg(short, long = "clusterName")]
+    cluster: Option<String>,
+    /// How many there must be, masters and slaves together
+    #[arg(long, default_value = "1", value_parser = within::<usize>(0..=10_000))]
+    brokers: usize,
+    /// Gives up after this time
+    #[arg(long, default_value = "60", value_parser = within::<u64>(0..=86_400))]
+    seconds: u64,
+}
+
+async fn wait(cx: &Context, args: &ClusterWaitArgs) -> Outcome {
+    let wanted = args.brokers;
+    let seconds = args.seconds;
     let until = Instant::now() + Duration::from_secs(seconds);
     loop {
-        match why_not_ready(cx, wanted).await {
+        match why_not_ready(cx, args, wanted).await {
             None => return Ok(Report::done("the brokers are ready")),
             Some(why) if Instant::now() >= until => {
                 return Err(Failure::Refused(format!(
@@ -45,8 +52,8 @@ async fn wait(cx: &Context) -> Outcome {
     }
 }
 
-async fn why_not_ready(cx: &Context, wanted: usize) -> Option<String> {
-    let places = match cx.places(cx.optional("clusterName")).await {
+async fn why_not_ready(cx: &Context, args: &ClusterWaitArgs, wanted: usize) -> Option<String> {
+    let places = match cx.places(args.cluster.as_deref()).await {
         Ok(places) if places.len() >= wanted => places,
         Ok(places) => {
             return Some(format!(

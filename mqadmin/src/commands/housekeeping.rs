@@ -1,59 +1,44 @@
 //! Starts clean-ups at once that a broker does regularly.
 
+use clap::Args;
 use serde_json::json;
 
-use crate::command::{CommandSpec, Outcome, optional};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
+use crate::target::Target;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "cleanExpiredCQ",
         about: "Delete the files of queues whose messages have all expired; their offsets go on",
         example: "cleanExpiredCQ -b 127.0.0.1:10911",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional(
-                'c',
-                "cluster",
-                "All brokers of this cluster; without -b and -c: all clusters",
-            ),
-        ],
         danger: None,
-        run: |cx| Box::pin(clean(cx, Clean::ExpiredQueues)),
+        run: &Run::<CleanArgs>(|cx, args| Box::pin(clean(cx, args, Clean::ExpiredQueues))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "cleanUnusedTopic",
         about: "Delete the consume queues of topics that a broker no longer has",
         example: "cleanUnusedTopic -b 127.0.0.1:10911",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional(
-                'c',
-                "cluster",
-                "All brokers of this cluster; without -b and -c: all clusters",
-            ),
-        ],
         danger: Some("deletes the queues of topics that no broker has any more"),
-        run: |cx| Box::pin(clean(cx, Clean::UnusedTopics)),
+        run: &Run::<CleanArgs>(|cx, args| Box::pin(clean(cx, args, Clean::UnusedTopics))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "deleteExpiredCommitLog",
         about: "Delete commit log files older than fileReservedTime now",
         example: "deleteExpiredCommitLog -b 127.0.0.1:10911",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional(
-                'c',
-                "cluster",
-                "All brokers of this cluster; without -b and -c: all clusters",
-            ),
-        ],
         danger: Some("deletes commit-log files older than fileReservedTime now"),
-        run: |cx| Box::pin(clean(cx, Clean::ExpiredLog)),
+        run: &Run::<CleanArgs>(|cx, args| Box::pin(clean(cx, args, Clean::ExpiredLog))),
     },
 ];
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.long("cluster").help("All brokers of this cluster; without -b and -c: all clusters")))]
+struct CleanArgs {
+    #[command(flatten)]
+    target: Target,
+}
 
 #[derive(Clone, Copy)]
 enum Clean {
@@ -62,13 +47,12 @@ enum Clean {
     ExpiredLog,
 }
 
-async fn clean(cx: &Context, what: Clean) -> Outcome {
-    let everywhere = cx.optional("brokerAddr").is_none() && cx.optional("cluster").is_none();
-    let brokers = if everywhere {
+async fn clean(cx: &Context, args: &CleanArgs, what: Clean) -> Outcome {
+    let brokers = if args.target.is_given() {
+        args.target.members(cx).await?
+    } else {
         let places = cx.members(None).await?.into_iter();
         places.map(|place| place.addr).collect()
-    } else {
-        cx.brokers_and_slaves().await?
     };
     if brokers.is_empty() {
         return Err(Failure::NotFound("no broker is registered".to_owned()));

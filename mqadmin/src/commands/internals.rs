@@ -1,66 +1,54 @@
 //! Information that only mini-MQ's brokers have: damaged records, members whose subscriptions differ, waiting pulls,
 //! and locks.
 
+use clap::Args;
 use minimq_protocol::body::MessageQueue;
 use serde_json::{Value, json};
 
 use crate::columns::{same, shown};
-use crate::command::{CommandSpec, Opt, Outcome, optional};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::target::Target;
+
 use crate::report::Report;
 use crate::text;
 
-const BROKER: Opt = optional(
-    'b',
-    "brokerAddr",
-    "The broker, name or host:port; without -b and -c: all",
-);
-const CLUSTER: Opt = optional('c', "clusterName", "All masters of this cluster");
-
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "damagedRecords",
         about: "List the damaged parts of the commit log, which are never delivered",
         example: "damagedRecords -b broker-a",
-        options: &[BROKER, CLUSTER],
         danger: None,
-        run: |cx| Box::pin(damaged(cx)),
+        run: &Run::<MastersArgs>(|cx, args| Box::pin(damaged(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "mixedSubscriptions",
         about: "List the consumers whose subscriptions differ from their group's",
         example: "mixedSubscriptions",
-        options: &[BROKER, CLUSTER],
         danger: None,
-        run: |cx| Box::pin(mixed(cx)),
+        run: &Run::<MastersArgs>(|cx, args| Box::pin(mixed(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "heldPulls",
         about: "List the pulls that wait for new messages, by queue",
         example: "heldPulls -b broker-a",
-        options: &[BROKER, CLUSTER],
         danger: None,
-        run: |cx| Box::pin(held(cx)),
+        run: &Run::<MastersArgs>(|cx, args| Box::pin(held(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "queueLocks",
         about: "List the queues that are locked for ordered consumption, and by whom",
         example: "queueLocks -c DefaultCluster",
-        options: &[BROKER, CLUSTER],
         danger: None,
-        run: |cx| Box::pin(locks(cx)),
+        run: &Run::<MastersArgs>(|cx, args| Box::pin(locks(cx, args))),
     },
 ];
 
-/// The selected brokers, or all masters by default.
-pub(crate) async fn chosen(cx: &Context) -> Result<Vec<String>, Failure> {
-    let all = cx.optional("brokerAddr").is_none() && cx.optional("clusterName").is_none();
-    if !all {
-        return cx.brokers().await;
-    }
-    let places = cx.masters(None).await?.into_iter();
-    Ok(places.map(|place| place.addr).collect())
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
+struct MastersArgs {
+    #[command(flatten)]
+    target: Target,
 }
 
 fn queue_json(queue: &MessageQueue) -> Value {
@@ -78,8 +66,8 @@ pub(crate) fn parts<A, T, I: IntoIterator<Item = T>>(
     parts.collect()
 }
 
-async fn damaged(cx: &Context) -> Outcome {
-    let brokers = chosen(cx).await?;
+async fn damaged(cx: &Context, args: &MastersArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| cx.admin.damaged_records(addr))
         .await?;
@@ -105,8 +93,8 @@ async fn damaged(cx: &Context) -> Outcome {
     Ok(report.missing(missing))
 }
 
-async fn mixed(cx: &Context) -> Outcome {
-    let brokers = chosen(cx).await?;
+async fn mixed(cx: &Context, args: &MastersArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| cx.admin.mixed_subscriptions(addr))
         .await?;
@@ -134,8 +122,8 @@ async fn mixed(cx: &Context) -> Outcome {
     Ok(report.missing(missing))
 }
 
-async fn held(cx: &Context) -> Outcome {
-    let brokers = chosen(cx).await?;
+async fn held(cx: &Context, args: &MastersArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx.each(&brokers, |addr| cx.admin.held_pulls(addr)).await?;
     let pulls = parts(done, |mut list| {
         list.pulls.sort_by(|a, b| a.queue.cmp(&b.queue));
@@ -155,8 +143,8 @@ async fn held(cx: &Context) -> Outcome {
     Ok(report.missing(missing))
 }
 
-async fn locks(cx: &Context) -> Outcome {
-    let brokers = chosen(cx).await?;
+async fn locks(cx: &Context, args: &MastersArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx.each(&brokers, |addr| cx.admin.queue_locks(addr)).await?;
     let locks = parts(done, |mut list| {
         list.locks.sort_by(|a, b| a.queue.cmp(&b.queue));
@@ -179,3 +167,5 @@ async fn locks(cx: &Context) -> Outcome {
     );
     Ok(report.missing(missing))
 }
+
+pub(super) use crate::legacy::chosen;

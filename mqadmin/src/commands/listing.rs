@@ -1,54 +1,60 @@
 //! Lists that the stock tool does not have: keys of a namespace, groups of brokers, accounts.
 
+use clap::Args;
 use minimq_protocol::body::PlainAccessConfig;
 use minimq_protocol::json::Flavour;
 use serde_json::json;
 
-use super::internals::{chosen, parts};
+use super::internals::parts;
 use super::shape::value_of;
 use crate::columns::{Cell, Column, json_rows, same, shown};
-use crate::command::{CommandSpec, Opt, Outcome, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::report::Report;
+use crate::target::Target;
 
-const BROKER: Opt = optional(
-    'b',
-    "brokerAddr",
-    "The broker, name or host:port; without -b and -c: all",
-);
-const CLUSTER: Opt = optional('c', "clusterName", "All masters of this cluster");
-
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "kvList",
         about: "List the keys and values of a namespace on the name servers",
         example: "kvList -s ORDER_TOPIC_CONFIG",
-        options: &[required('s', "namespace", "The namespace")],
         danger: None,
-        run: |cx| Box::pin(keys(cx)),
+        run: &Run::<KvListArgs>(|cx, args| Box::pin(keys(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "groupList",
         about: "List the consumer groups of brokers with their settings",
         example: "groupList -c DefaultCluster",
-        options: &[BROKER, CLUSTER],
         danger: None,
-        run: |cx| Box::pin(groups(cx)),
+        run: &Run::<MastersArgs>(|cx, args| Box::pin(groups(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "aclList",
         about: "List the accounts of brokers with their permissions, without secrets",
         example: "aclList -b broker-a",
-        options: &[BROKER, CLUSTER],
         danger: None,
-        run: |cx| Box::pin(accounts(cx)),
+        run: &Run::<MastersArgs>(|cx, args| Box::pin(accounts(cx, args))),
     },
 ];
 
-async fn keys(cx: &Context) -> Outcome {
-    let table = cx.admin.list_kv(cx.text("namespace")?).await?;
+#[derive(Args)]
+struct KvListArgs {
+    /// The namespace
+    #[arg(short = 's', long)]
+    namespace: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
+struct MastersArgs {
+    #[command(flatten)]
+    target: Target,
+}
+
+async fn keys(cx: &Context, args: &KvListArgs) -> Outcome {
+    let table = cx.admin.list_kv(&args.namespace).await?;
     Ok(Report::new(json!(table)).text_columns(
         &table,
         &[
@@ -58,8 +64,8 @@ async fn keys(cx: &Context) -> Outcome {
     ))
 }
 
-async fn groups(cx: &Context) -> Outcome {
-    let brokers = chosen(cx).await?;
+async fn groups(cx: &Context, args: &MastersArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx.each(&brokers, |addr| cx.admin.full_groups(addr)).await?;
     let groups = parts(done, |found| found.subscription_group_table.into_values());
     let report = Report::default().columns(
@@ -82,8 +88,8 @@ async fn groups(cx: &Context) -> Outcome {
     Ok(report.missing(missing))
 }
 
-async fn accounts(cx: &Context) -> Outcome {
-    let brokers = chosen(cx).await?;
+async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
     let asked = cx.each(&brokers, |addr| cx.admin.access_rules(addr)).await;
     let (done, missing) = match asked {
         Err(Failure::Client(error)) if is_foreign(&error) => {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use clap::Args;
 use minimq_client::Error;
 use minimq_protocol::body::{Connection, ConsumerRunningInfo, FullConsumerConnection};
 use minimq_protocol::json::Flavour;
@@ -10,72 +11,104 @@ use serde_json::json;
 
 use super::shape::{key_lines, value_of};
 use crate::columns::{Cell, same};
-use crate::command::{CommandSpec, Outcome, flag, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::members::all_connections;
 use crate::report::{Colour, Report};
 use crate::text;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "consumerConnection",
         about: "List the connected members of a consumer group and its subscriptions",
         example: "consumerConnection -g billing",
-        options: &[
-            required('g', "consumerGroup", "The consumer group"),
-            optional('b', "brokerAddr", "The broker to ask, host:port"),
-        ],
         danger: None,
-        run: |cx| Box::pin(connections(cx)),
+        run: &Run::<ConsumerConnectionArgs>(|cx, args| Box::pin(connections(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "producerConnection",
         about: "List the connected members of a producer group",
         example: "producerConnection -g shop -t Orders",
-        options: &[
-            required('g', "producerGroup", "The producer group"),
-            required('t', "topic", "A topic it sends to"),
-        ],
         danger: None,
-        run: |cx| Box::pin(producer_connections(cx)),
+        run: &Run::<ProducerConnectionArgs>(|cx, args| Box::pin(producer_connections(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "producer",
         about: "List all producers that are connected to a broker",
         example: "producer -b 127.0.0.1:10911",
-        options: &[required('b', "broker", "The broker, host:port")],
         danger: None,
-        run: |cx| Box::pin(producers(cx)),
+        run: &Run::<ProducerArgs>(|cx, args| Box::pin(producers(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "consumerStatus",
         about: "Ask a group's consumers for their state, and report inconsistencies",
         example: "consumerStatus -g billing -i 127.0.0.1@4711",
-        options: &[
-            required('g', "consumerGroup", "The consumer group"),
-            optional('i', "clientId", "One member"),
-            optional('b', "brokerAddr", "The broker to ask for the members"),
-            flag('s', "jstack", "With the stacks of its threads"),
-        ],
         danger: None,
-        run: |cx| Box::pin(status(cx)),
+        run: &Run::<ConsumerStatusArgs>(|cx, args| Box::pin(status(cx, args))),
     },
 ];
+
+#[derive(Args)]
+struct ConsumerConnectionArgs {
+    /// The consumer group
+    #[arg(short, long = "consumerGroup")]
+    group: String,
+    /// The broker to ask, host:port
+    #[arg(short, long = "brokerAddr")]
+    broker: Option<String>,
+}
+
+#[derive(Args)]
+struct ProducerConnectionArgs {
+    /// The producer group
+    #[arg(short, long = "producerGroup")]
+    group: String,
+    /// A topic it sends to
+    #[arg(short, long)]
+    topic: String,
+}
+
+#[derive(Args)]
+struct ProducerArgs {
+    /// The broker, host:port
+    #[arg(short, long)]
+    broker: String,
+}
+
+#[derive(Args)]
+struct ConsumerStatusArgs {
+    /// The consumer group
+    #[arg(short, long = "consumerGroup")]
+    group: String,
+    /// One member
+    #[arg(short = 'i', long = "clientId")]
+    client_id: Option<String>,
+    /// The broker to ask for the members
+    #[arg(short, long = "brokerAddr", conflicts_with = "client_id")]
+    broker: Option<String>,
+    /// With the stacks of its threads
+    #[arg(short = 's', long)]
+    jstack: bool,
+}
 
 fn language(connection: &Connection) -> String {
     connection.language.clone().unwrap_or_default()
 }
 
-async fn connections_of(cx: &Context, group: &str) -> Result<FullConsumerConnection, Failure> {
-    if cx.optional("brokerAddr").is_none() {
+async fn connections_of(
+    cx: &Context,
+    broker: Option<&str>,
+    group: &str,
+) -> Result<FullConsumerConnection, Failure> {
+    if broker.is_none() {
         cx.expect_sets_of(&name::retry_topic(group)).await?;
     }
-    all_connections(cx, group).await
+    all_connections(cx, group, broker).await
 }
 
-async fn connections(cx: &Context) -> Outcome {
-    let found = connections_of(cx, cx.text("consumerGroup")?).await?;
+async fn connections(cx: &Context, args: &ConsumerConnectionArgs) -> Outcome {
+    let found = connections_of(cx, args.broker.as_deref(), &args.group).await?;
     let members = found.connection_set.iter();
     let members: Vec<_> = members.map(|c| (c, found.extras.of(c))).collect();
     let shown = |value: Option<String>| value.unwrap_or_default();
@@ -113,8 +146,8 @@ async fn connections(cx: &Context) -> Outcome {
         )))
 }
 
-async fn producer_connections(cx: &Context) -> Outcome {
-    let (group, topic) = (cx.text("producerGroup")?, cx.text("topic")?);
+async fn producer_connections(cx: &Context, args: &ProducerConnectionArgs) -> Outcome {
+    let (group, topic) = (&args.group, &args.topic);
     let found = cx.admin.full_producer_connections(group, topic).await?;
     let lines = found.connection_set.iter().enumerate().map(|(at, c)| {
         format!(
@@ -129,8 +162,8 @@ async fn producer_connections(cx: &Context) -> Outcome {
     Ok(Report::new(value_of(&found.to_json(Flavour::Standard))).lines(lines))
 }
 
-async fn producers(cx: &Context) -> Outcome {
-    let addr = cx.broker_addr(cx.text("broker")?).await?;
+async fn producers(cx: &Context, args: &ProducerArgs) -> Outcome {
+    let addr = cx.broker_addr(&args.broker).await?;
     let found = cx.admin.producers(&addr).await?;
     let mut lines = Vec::new();
     if found.data.is_empty() {
@@ -157,20 +190,18 @@ async fn producers(cx: &Context) -> Outcome {
 /// A queue with messages counts as blocked after this time without consumption, ms.
 const BLOCKED_MS: i64 = 60_000;
 
-async fn status(cx: &Context) -> Outcome {
-    let group = cx.text("consumerGroup")?;
-    let ids = match cx.optional("clientId") {
+async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
+    let group = &args.group;
+    let ids = match args.client_id.as_deref() {
         Some(id) => vec![id.to_owned()],
         None => {
-            let members = connections_of(cx, group).await?;
+            let members = connections_of(cx, args.broker.as_deref(), group).await?;
             let members = members.connection_set.iter();
             members.map(|member| member.client_id.clone()).collect()
         }
     };
     let answers = cx
-        .all(&ids, |id| {
-            cx.admin.running_info(group, id, cx.flag("jstack"))
-        })
+        .all(&ids, |id| cx.admin.running_info(group, id, args.jstack))
         .await;
     let mut report = Report::default();
     let mut told: BTreeMap<&str, ConsumerRunningInfo> = BTreeMap::new();
@@ -195,7 +226,7 @@ async fn status(cx: &Context) -> Outcome {
         .map(|(id, info)| json!({ "clientId": id, "info": value_of(&info.to_json(Flavour::Standard)) }))
         .collect();
     report = report.with_json(json!({ "group": group, "clients": clients, "problems": problems }));
-    if cx.optional("clientId").is_none() {
+    if args.client_id.is_none() {
         report = report
             .text_columns(
                 told.iter().enumerate(),

@@ -1,5 +1,9 @@
 //! Single messages: finds them by id, key or offset, and shows who has consumed them.
 
+use std::str::FromStr;
+
+use clap::ArgAction::Set;
+use clap::Args;
 use minimq_client::admin::{MessageLookup, TrackState};
 use minimq_client::{Delivery, Message};
 use minimq_protocol::body::MessageQueue;
@@ -10,127 +14,191 @@ use minimq_protocol::timer::is_timer_property;
 use serde_json::json;
 
 use super::message_files::is_reserved;
+use super::printing::refuse_light_queues;
 use super::sending::{receipt_json, status_name};
-use super::shape::{describe, message_json, value_of};
+use super::shape::{Charset, describe, message_json, value_of};
+use crate::cause::Cause;
 use crate::columns::same;
-use crate::command::{CommandSpec, Kind, Opt, Outcome, default, flag, long, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::dead_letters;
+use crate::period::{Period, TimeRange};
 use crate::queries::body::View;
 use crate::queries::fate::{Failed, failed};
 use crate::queries::messages::BROKERS_MOST;
-use crate::queries::shape::body_text;
+use crate::target::Target;
+use crate::values::{List, WrongValue, choice, integer, within};
+
 use crate::report::{Report, warn};
 use crate::text;
 
-/// How many messages of one broker a search by key shows, unless `--max` changes it.
-const MAX_BY_KEY: &str = "64";
 /// Most topics in which a producer's id is looked for.
 const MOST_SEARCHED: usize = 1000;
-const PRETTY: Opt = long(
-    "pretty",
-    Kind::Flag,
-    "Shows a JSON body with indentation, and all of a binary one in hexadecimal",
-);
-const BODY_FILE: Opt = long(
-    "bodyFile",
-    Kind::Optional,
-    "Writes the whole body to this file",
-);
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "queryMsgById",
         about: "Find a message by the id that the broker or its producer gave it",
         example: "queryMsgById -i 7F00000100002A9F0000000000000000",
-        options: &[
-            required('i', "msgId", "The id, several with ,"),
-            optional(
-                't',
-                "topic",
-                "Where to look for a producer's id [default: all topics]",
-            ),
-            optional(
-                'g',
-                "consumerGroup",
-                "With -d: has that group's member consume it",
-            ),
-            optional('d', "clientId", "The member"),
-            default(
-                's',
-                "sendMessage",
-                "false",
-                "Sends the message again; a dead letter goes only to its group",
-            ),
-            optional(
-                'u',
-                "unitName",
-                "Refused, because units have no meaning here",
-            ),
-            PRETTY,
-            BODY_FILE,
-        ],
         danger: None,
-        run: |cx| Box::pin(by_id(cx)),
+        run: &Run::<QueryMsgByIdArgs>(|cx, args| Box::pin(by_id(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "queryMsgByKey",
         about: "Find the messages of a topic that have a given key",
         example: "queryMsgByKey -t Orders -k order-17",
-        options: &[
-            required('t', "topic", "The topic"),
-            required('k', "msgKey", "The key"),
-            long(
-                "begin",
-                Kind::Optional,
-                "Stored not before, as yesterday, \"2026-12-23 13:00\", -2h, or milliseconds",
-            ),
-            long("end", Kind::Optional, "Stored not after"),
-            long(
-                "max",
-                Kind::Default(MAX_BY_KEY),
-                "Maximum number of messages per broker",
-            ),
-        ],
         danger: None,
-        run: |cx| Box::pin(by_key(cx)),
+        run: &Run::<QueryMsgByKeyArgs>(|cx, args| Box::pin(by_key(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "queryMsgByUniqueKey",
         about: "Find a message by the id that its producer gave it",
         example: "queryMsgByUniqueKey -t Orders -i 0A0000090DEF18B4AAC27E0F3A5C0001",
-        options: &[
-            required('i', "msgId", "The client's id"),
-            required('t', "topic", "The topic"),
-            optional(
-                'g',
-                "consumerGroup",
-                "With -d: has that group's member consume it",
-            ),
-            optional('d', "clientId", "The member"),
-            flag('a', "showAll", "All copies, not the first one only"),
-            PRETTY,
-            BODY_FILE,
-        ],
         danger: None,
-        run: |cx| Box::pin(by_unique_key(cx)),
+        run: &Run::<QueryMsgByUniqueKeyArgs>(|cx, args| Box::pin(by_unique_key(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "queryMsgByOffset",
         about: "Show the message at a given offset of a queue",
         example: "queryMsgByOffset -t Orders -b broker-a -i 0 -o 17",
-        options: &[
-            required('t', "topic", "The topic"),
-            required('b', "brokerName", "The broker's name"),
-            required('i', "queueId", "The queue"),
-            required('o', "offset", "The position in the queue"),
-            PRETTY,
-            BODY_FILE,
-        ],
         danger: None,
-        run: |cx| Box::pin(by_offset(cx)),
+        run: &Run::<QueryMsgByOffsetArgs>(|cx, args| Box::pin(by_offset(cx, args))),
     },
 ];
+
+/// How the body of a message is shown.
+#[derive(Args)]
+struct BodyDisplay {
+    /// Shows a JSON body with indentation, and all of a binary one in hexadecimal
+    #[arg(long)]
+    pretty: bool,
+    /// Writes the whole body to this file
+    #[arg(long = "bodyFile")]
+    body_file: Option<String>,
+    /// The body's character set: UTF-8, ISO-8859-1, or hex to see bytes
+    #[arg(short = 'f', long = "bodyFormat", conflicts_with_all = ["pretty", "body_file"])]
+    body_format: Option<Charset>,
+}
+
+/// A member that is to consume the message.
+#[derive(Args)]
+struct Recipient {
+    /// With -d: has that group's member consume it
+    #[arg(short, long = "consumerGroup")]
+    group: Option<String>,
+    /// The member
+    #[arg(short = 'd', long = "clientId")]
+    client_id: Option<String>,
+}
+
+#[derive(Args)]
+struct QueryMsgByIdArgs {
+    /// The id, several with ,
+    #[arg(short, long = "msgId")]
+    id: List,
+    /// Where to look for a producer's id [default: all topics]
+    #[arg(short, long)]
+    topic: Option<String>,
+    #[command(flatten)]
+    recipient: Recipient,
+    /// Sends the message again; a dead letter goes only to its group
+    #[arg(short, long = "sendMessage", default_value = "false", action = Set)]
+    send_message: bool,
+    /// Refused, because units have no meaning here
+    #[arg(short, long = "unitName")]
+    unit_name: Option<String>,
+    #[command(flatten)]
+    display: BodyDisplay,
+    /// Only this cluster's brokers
+    #[arg(short, long)]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("begin", |arg| arg.short('b').visible_alias("beginTimestamp")))]
+#[command(mut_arg("end", |arg| arg.help("Stored not after").short('e').visible_alias("endTimestamp")))]
+struct QueryMsgByKeyArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The key
+    #[arg(short, long = "msgKey")]
+    key: String,
+    #[command(flatten)]
+    period: Period,
+    /// Maximum number of messages per broker
+    #[arg(short, long, default_value = "64", value_parser = within::<i32>(1..=10_000), visible_alias = "maxNum")]
+    max: i32,
+    /// Only this cluster's brokers
+    #[arg(short, long)]
+    cluster: Option<String>,
+    /// K for keys; T is refused, because tags have no index
+    #[arg(short = 'p', long = "keyType", default_value = "K")]
+    key_type: KeyType,
+    /// Refused: --end shows older messages
+    #[arg(short, long = "lastKey")]
+    last_key: Option<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("begin", |arg| arg.short('s').visible_alias("startTime")))]
+#[command(mut_arg("end", |arg| arg.short('e').help("Stored not after").visible_alias("endTime")))]
+struct QueryMsgByUniqueKeyArgs {
+    /// The client's id
+    #[arg(short, long = "msgId")]
+    id: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    #[command(flatten)]
+    recipient: Recipient,
+    /// All copies, not the first one only
+    #[arg(short = 'a', long = "showAll", conflicts_with = "group")]
+    show_all: bool,
+    #[command(flatten)]
+    display: BodyDisplay,
+    /// Only this cluster's brokers
+    #[arg(short, long)]
+    cluster: Option<String>,
+    #[command(flatten)]
+    period: Period,
+}
+
+#[derive(Args)]
+struct QueryMsgByOffsetArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The broker's name
+    #[arg(short, long = "brokerName")]
+    broker: String,
+    /// The queue
+    #[arg(short = 'i', long = "queueId", value_parser = integer::<i32>)]
+    queue_id: i32,
+    /// The position in the queue
+    #[arg(short, long, value_parser = integer::<i64>)]
+    offset: i64,
+    #[command(flatten)]
+    display: BodyDisplay,
+    /// Refused for another topic: light message queues are not supported
+    #[arg(short, long = "routeTopic")]
+    route_topic: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyType {
+    Key,
+    Tag,
+}
+
+impl FromStr for KeyType {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        choice(text, &[("K", Self::Key), ("T", Self::Tag)])
+    }
+}
 
 fn state_name(state: TrackState, failed: Option<Failed>) -> &'static str {
     match state {
@@ -146,10 +214,10 @@ fn state_name(state: TrackState, failed: Option<Failed>) -> &'static str {
 }
 
 /// Refuses the options that show a body, for a command that passes the message on instead.
-fn shows_no_body(cx: &Context) -> Result<(), Failure> {
-    if cx.flag(PRETTY.long) || cx.optional(BODY_FILE.long).is_some() {
+fn shows_no_body(display: &BodyDisplay) -> Result<(), Failure> {
+    if display.pretty || display.body_file.is_some() || display.body_format.is_some() {
         return Err(Failure::Usage(
-            "--pretty and --bodyFile are for reading a message: leave them out to pass it on"
+            "--pretty, --bodyFormat and --bodyFile are for reading a message: leave them out to pass it on"
                 .to_owned(),
         ));
     }
@@ -157,27 +225,27 @@ fn shows_no_body(cx: &Context) -> Result<(), Failure> {
 }
 
 /// Describes a message with its body as the options want it shown. Writes the file of `--bodyFile`.
-fn describe_with_body(cx: &Context, report: Report, message: &Delivery) -> Outcome {
+fn describe_with_body(display: &BodyDisplay, report: Report, message: &Delivery) -> Outcome {
     let body = message.body();
     let mut shown = String::new();
-    if let Some(path) = cx.optional(BODY_FILE.long) {
+    if let Some(path) = &display.body_file {
         std::fs::write(path, body)
             .map_err(|error| Failure::io(format!("cannot write {path}"), error))?;
         shown = format!("{} written to {path}", text::count(body.len(), "byte"));
     }
-    if cx.flag(PRETTY.long) {
+    if display.pretty {
         let pretty = View::all_for(body)[0].show(body);
         return Ok(describe(report, message, shown).paragraph(&pretty));
     }
     if shown.is_empty() {
-        shown = body_text(body).into_owned();
+        shown = display.body_format.unwrap_or(Charset::Utf8).decode(body);
     }
     Ok(describe(report, message, shown))
 }
 
 /// Describes messages and who has consumed them. In JSON, a single message is an object and several are a list.
-async fn with_tracks(cx: &Context, messages: &[Delivery]) -> Outcome {
-    if let Some(path) = cx.optional(BODY_FILE.long) {
+async fn with_tracks(cx: &Context, display: &BodyDisplay, messages: &[Delivery]) -> Outcome {
+    if let Some(path) = &display.body_file {
         let [message] = messages else {
             return Err(Failure::Usage(format!(
                 "--bodyFile takes the body of one message, but there are {}: give one broker's id",
@@ -191,7 +259,9 @@ async fn with_tracks(cx: &Context, messages: &[Delivery]) -> Outcome {
     }
     let (mut json, mut report) = (Vec::new(), Report::default());
     for message in messages {
-        report = describe_with_body(cx, report, message)?.line("").line("");
+        report = describe_with_body(display, report, message)?
+            .line("")
+            .line("");
         let mut value = message_json(message);
         match cx.admin.message_tracks(message).await {
             Ok(tracks) => {
@@ -231,8 +301,8 @@ async fn with_tracks(cx: &Context, messages: &[Delivery]) -> Outcome {
 }
 
 /// The member selected by `-g` and `-d`, which must be used together.
-fn member(cx: &Context) -> Result<Option<(&str, &str)>, Failure> {
-    match (cx.optional("consumerGroup"), cx.optional("clientId")) {
+fn member(recipient: &Recipient) -> Result<Option<(&str, &str)>, Failure> {
+    match (recipient.group.as_deref(), recipient.client_id.as_deref()) {
         (Some(group), Some(client)) => Ok(Some((group, client))),
         (None, None) => Ok(None),
         _ => Err(Failure::Usage(
@@ -266,7 +336,7 @@ async fn send_again(cx: &Context, message: &Delivery) -> Outcome {
     let topic = message.record().topic();
     if let Some(group) = name::group_of_dlq_topic(topic) {
         // A message that is sent to the dead-letter topic would not be delivered to the group, so it takes another way.
-        super::dead_letters::send_again(cx, group, message).await?;
+        dead_letters::send_again(cx, group, message).await?;
         let line = format!("group {group} gets {id} once more");
         return Ok(Report::new(json!({ "original": id, "group": group })).line(line));
     }
@@ -301,13 +371,13 @@ async fn send_again(cx: &Context, message: &Delivery) -> Outcome {
 }
 
 /// The message with a broker's id, or else the first one with a producer's.
-async fn with_any_id(cx: &Context, id: &str) -> Result<Delivery, Failure> {
+async fn with_any_id(cx: &Context, args: &QueryMsgByIdArgs, id: &str) -> Result<Delivery, Failure> {
     let error = match cx.admin.message_by_offset_id(id).await {
         Ok(message) => return Ok(message),
         Err(error) => error,
     };
     let is_producers = id.len() >= 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let topics = match cx.optional("topic") {
+    let topics = match args.topic.as_deref() {
         Some(topic) => vec![topic.to_owned()],
         // A broker has answered, so the id was a broker's.
         None if !is_producers || error.code().is_some() => return Err(error.into()),
@@ -332,7 +402,8 @@ async fn with_any_id(cx: &Context, id: &str) -> Result<Delivery, Failure> {
     // Other failures are usual here, such as a topic that the account may not read.
     let mut failed = failed.into_iter().filter_map(Result::err);
     if first.is_none()
-        && let Some(outage) = failed.find(|error| error.to_string().contains("the archive: "))
+        && let Some(outage) =
+            failed.find(|error| Cause::of(error) == Some(Cause::ArchiveUnreadable))
     {
         return Err(outage.into());
     }
@@ -344,31 +415,55 @@ async fn with_any_id(cx: &Context, id: &str) -> Result<Delivery, Failure> {
     })
 }
 
-async fn by_id(cx: &Context) -> Outcome {
-    let ids: Vec<&str> = cx
-        .text("msgId")?
-        .split(',')
-        .map(str::trim)
-        .filter(|id| !id.is_empty())
-        .collect();
+async fn check_cluster(
+    cx: &Context,
+    args: &QueryMsgByIdArgs,
+    message: &Delivery,
+) -> Result<(), Failure> {
+    let Some(cluster) = &args.cluster else {
+        return Ok(());
+    };
+    let host = message.record().store_host().to_string();
+    let places = cx.places(Some(cluster)).await?;
+    if places
+        .iter()
+        .any(|place| place.addr == host || place.broker == message.queue().broker_name)
+    {
+        return Ok(());
+    }
+    Err(Failure::NotFound(format!(
+        "message {} was stored by {host}, which is not in cluster {cluster}: leave out -c",
+        message.id()
+    )))
+}
+
+async fn by_id(cx: &Context, args: &QueryMsgByIdArgs) -> Outcome {
+    let ids: Vec<&str> = args.id.non_empty().collect();
     if ids.is_empty() {
         return Err(Failure::Usage("--msgId names no id".to_owned()));
     }
-    if cx.was_given("unitName") {
+    if args.unit_name.is_some() {
         return Err(Failure::Usage(
             "--unitName has no effect here: give the unit's name servers with -n".to_owned(),
         ));
     }
-    let member = member(cx)?;
-    let again = cx.boolean("sendMessage")?;
+    let member = member(&args.recipient)?;
+    if args.send_message && member.is_some() {
+        return Err(Failure::Usage(
+            "--sendMessage has no effect with --consumerGroup: give only one of them".to_owned(),
+        ));
+    }
+    let again = args.send_message;
     let mut found = Vec::new();
     for id in &ids {
-        found.push(with_any_id(cx, id).await?);
+        let message = with_any_id(cx, args, id).await?;
+        check_cluster(cx, args, &message).await?;
+        found.push(message);
     }
     if !again && member.is_none() {
-        return with_tracks(cx, &found).await;
+        return with_tracks(cx, &args.display, &found).await;
     }
-    shows_no_body(cx)?;
+    shows_no_body(&args.display)?;
     let mut last = Report::default();
     for message in &found {
         let report = match member {
@@ -390,12 +485,13 @@ async fn by_id(cx: &Context) -> Outcome {
 /// The messages with a key, or with `unique` a producer's id, the oldest first. Also a line for each broker that did not tell.
 async fn look_up(
     cx: &Context,
+    cluster: Option<&str>,
     lookup: MessageLookup<'_>,
     unique: bool,
 ) -> Result<(Vec<Delivery>, Vec<String>), Failure> {
-    cx.expect_sets_of(lookup.topic).await?;
-    let brokers = cx.admin.brokers_of(lookup.topic).await?;
-    let addrs: Vec<String> = brokers.into_iter().map(|(_, addr)| addr).collect();
+    let addrs = Target::of_cluster(cluster)
+        .serving(cx, lookup.topic)
+        .await?;
     let (done, missing) = cx
         .each(&addrs, |addr| cx.admin.query_at(addr, lookup, unique))
         .await?;
@@ -404,16 +500,26 @@ async fn look_up(
     Ok((found, missing))
 }
 
-async fn by_key(cx: &Context) -> Outcome {
-    let (begin_ms, end_ms) = cx.period("begin", "end")?;
+async fn by_key(cx: &Context, args: &QueryMsgByKeyArgs) -> Outcome {
+    if args.key_type == KeyType::Tag {
+        return Err(Failure::Usage(
+            "brokers keep no index of tags: use `mqadmin findMessages TOPIC -s TAG`".to_owned(),
+        ));
+    }
+    if args.last_key.is_some() {
+        return Err(Failure::Usage(
+            "--lastKey has no effect here: --end shows older messages".to_owned(),
+        ));
+    }
+    let TimeRange { begin_ms, end_ms } = args.period.checked()?;
     let lookup = MessageLookup {
-        topic: cx.text("topic")?,
-        key: cx.text("msgKey")?,
-        max: cx.number_in("max", 1..=10_000)?,
+        topic: &args.topic,
+        key: &args.key,
+        max: args.max,
         begin_ms: begin_ms.unwrap_or(0),
         end_ms: end_ms.unwrap_or(i64::MAX),
     };
-    let (found, missing) = look_up(cx, lookup, false).await?;
+    let (found, missing) = look_up(cx, args.cluster.as_deref(), lookup, false).await?;
     if found.is_empty() && missing.is_empty() {
         return Err(Failure::NotFound(format!(
             "query message by key finished, but no message. (CODE: 208): topic {} holds no message with key {}",
@@ -436,21 +542,28 @@ async fn by_key(cx: &Context) -> Outcome {
     ))
 }
 
-async fn by_unique_key(cx: &Context) -> Outcome {
-    let (topic, id) = (cx.text("topic")?, cx.text("msgId")?);
-    if let Some(member) = member(cx)? {
-        shows_no_body(cx)?;
+async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome {
+    let (topic, id) = (&args.topic, &args.id);
+    let range = args.period.checked()?;
+    let is_narrowed = args.cluster.is_some() || range != TimeRange::default();
+    let member = member(&args.recipient)?;
+    if member.is_some() {
+        shows_no_body(&args.display)?;
+    }
+    if let Some(member) = member
+        && !is_narrowed
+    {
         return push_to(cx, member, topic, id).await;
     }
-    let (found, missing) = if cx.flag("showAll") {
+    let (mut found, missing) = if args.show_all || is_narrowed {
         let lookup = MessageLookup {
             topic,
             key: id,
             max: BROKERS_MOST as i32,
-            begin_ms: 0,
-            end_ms: i64::MAX,
+            begin_ms: range.begin_ms.unwrap_or(0),
+            end_ms: range.end_ms.unwrap_or(i64::MAX),
         };
-        look_up(cx, lookup, true).await?
+        look_up(cx, args.cluster.as_deref(), lookup, true).await?
     } else {
         let first = cx.admin.message_by_unique_id(topic, id).await?;
         (first.into_iter().collect(), Vec::new())
@@ -460,16 +573,21 @@ async fn by_unique_key(cx: &Context) -> Outcome {
             "query message by key finished, but no message. (CODE: 208): topic {topic} holds no message with id {id}"
         )));
     }
-    Ok(with_tracks(cx, &found).await?.missing(missing))
+    if let (Some(member), Some(first)) = (member, found.first()) {
+        return push_to(cx, member, topic, &first.offset_id()).await;
+    }
+    if !args.show_all {
+        found.truncate(1);
+    }
+    Ok(with_tracks(cx, &args.display, &found)
+        .await?
+        .missing(missing))
 }
 
-async fn by_offset(cx: &Context) -> Outcome {
-    let queue = MessageQueue::new(
-        cx.text("topic")?,
-        cx.text("brokerName")?,
-        cx.number("queueId")?,
-    );
-    let offset = cx.number("offset")?;
+async fn by_offset(cx: &Context, args: &QueryMsgByOffsetArgs) -> Outcome {
+    refuse_light_queues(args.route_topic.as_deref(), &args.topic)?;
+    let queue = MessageQueue::new(&args.topic, &args.broker, args.queue_id);
+    let offset = args.offset;
     let pulled = cx.admin.pull(&queue, "*", offset, 1).await?;
     let message = pulled
         .messages
@@ -486,5 +604,5 @@ async fn by_offset(cx: &Context) -> Outcome {
                 "{queue} has no message at {offset}: it begins at {from} and ends before {to}{why}"
             ))
         })?;
-    with_tracks(cx, &[message]).await
+    with_tracks(cx, &args.display, &[message]).await
 }

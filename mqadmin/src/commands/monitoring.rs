@@ -3,35 +3,42 @@
 
 use std::time::Duration;
 
+use clap::Args;
 use minimq_client::Error;
 use serde_json::json;
 
-use crate::command::{CommandSpec, Kind, Outcome, long};
+use super::repeat::after_rounds;
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::progress::{GroupProgress, all_groups};
 use crate::report::{Colour, Report, warn};
 use crate::text;
+use crate::values::{rounds, within};
 
 /// Longest pause between two rounds, s.
 const MAX_INTERVAL_S: u64 = 86_400;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "startMonitoring",
     about: "Watch all consumer groups, and report those that lag or stall",
     example: "startMonitoring --interval 60 --behind 10000",
-    options: &[
-        long("interval", Kind::Default("60"), "Seconds between rounds"),
-        long("times", Kind::Optional, "Stops after this many rounds"),
-        long(
-            "behind",
-            Kind::Default("100000"),
-            "The lag, in messages, at which a group counts as behind",
-        ),
-    ],
     danger: None,
-    run: |cx| Box::pin(watch(cx)),
+    run: &Run::<StartMonitoringArgs>(|cx, args| Box::pin(watch(cx, args))),
 }];
+
+#[derive(Args)]
+struct StartMonitoringArgs {
+    /// Seconds between rounds
+    #[arg(long, default_value = "60", value_parser = within::<u64>(1..=MAX_INTERVAL_S))]
+    interval: u64,
+    /// Stops after this many rounds
+    #[arg(long, value_parser = rounds)]
+    times: Option<u64>,
+    /// The lag, in messages, at which a group counts as behind
+    #[arg(long, default_value = "100000", value_parser = within::<i64>(1..=i64::MAX))]
+    behind: i64,
+}
 
 /// The problems of a group, each with its text.
 fn complaints(group: &GroupProgress, behind: i64) -> Vec<(&'static str, String)> {
@@ -120,10 +127,10 @@ async fn round(cx: &Context, behind: i64) -> Result<bool, Failure> {
     Ok(missing.is_empty())
 }
 
-async fn watch(cx: &Context) -> Outcome {
-    let behind = cx.number_in("behind", 1..=i64::MAX)?;
-    let interval = Duration::from_secs(cx.number_in("interval", 1..=MAX_INTERVAL_S)?);
-    let times = cx.rounds()?;
+async fn watch(cx: &Context, args: &StartMonitoringArgs) -> Outcome {
+    let behind = args.behind;
+    let interval = Duration::from_secs(args.interval);
+    let times = args.times;
     // The first round must succeed. Later ones may fail while servers cannot be reached.
     let mut incomplete = u64::from(!round(cx, behind).await?);
     let mut done = 1;
@@ -139,7 +146,7 @@ async fn watch(cx: &Context) -> Outcome {
         }
         done += 1;
     }
-    Ok(super::after_rounds(incomplete))
+    Ok(after_rounds(incomplete))
 }
 
 #[cfg(test)]

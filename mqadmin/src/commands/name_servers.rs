@@ -2,71 +2,91 @@
 
 use std::collections::BTreeMap;
 
+use clap::Args;
 use serde_json::json;
 
-use crate::command::{CommandSpec, Outcome, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::pairs;
 use crate::report::Report;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "updateKvConfig",
         about: "Set a key in a namespace on the name servers",
         example: "updateKvConfig -s ORDER_TOPIC_CONFIG -k Orders -v broker-a:4",
-        options: &[
-            required('s', "namespace", "The namespace"),
-            required('k', "key", "The key"),
-            required('v', "value", "The value"),
-        ],
         danger: None,
-        run: |cx| Box::pin(put(cx)),
+        run: &Run::<UpdateKvConfigArgs>(|cx, args| Box::pin(put(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "deleteKvConfig",
         about: "Remove a key from a namespace on the name servers",
         example: "deleteKvConfig -s ORDER_TOPIC_CONFIG -k Orders",
-        options: &[
-            required('s', "namespace", "The namespace"),
-            required('k', "key", "The key"),
-        ],
         danger: None,
-        run: |cx| Box::pin(delete(cx)),
+        run: &Run::<DeleteKvConfigArgs>(|cx, args| Box::pin(delete(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "getNamesrvConfig",
         about: "Show the settings of each name server",
         example: "getNamesrvConfig -n 127.0.0.1:9876",
-        options: &[],
         danger: None,
-        run: |cx| Box::pin(get_config(cx)),
+        run: &Run::<()>(|cx, ()| Box::pin(get_config(cx))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "updateNamesrvConfig",
         about: "Change a setting of the running name servers",
         example: "updateNamesrvConfig -k orderMessageEnable -v true",
-        options: &[
-            required('k', "key", "The key"),
-            required('v', "value", "Its new value"),
-        ],
         danger: None,
-        run: |cx| Box::pin(update_config(cx)),
+        run: &Run::<UpdateNamesrvConfigArgs>(|cx, args| Box::pin(update_config(cx, args))),
     },
 ];
 
-async fn put(cx: &Context) -> Outcome {
+#[derive(Args)]
+struct UpdateKvConfigArgs {
+    /// The namespace
+    #[arg(short = 's', long)]
+    namespace: String,
+    /// The key
+    #[arg(short, long)]
+    key: String,
+    /// The value
+    #[arg(short, long)]
+    value: String,
+}
+
+#[derive(Args)]
+struct DeleteKvConfigArgs {
+    /// The namespace
+    #[arg(short = 's', long)]
+    namespace: String,
+    /// The key
+    #[arg(short, long)]
+    key: String,
+}
+
+#[derive(Args)]
+struct UpdateNamesrvConfigArgs {
+    /// The key
+    #[arg(short, long)]
+    key: String,
+    /// Its new value
+    #[arg(short, long)]
+    value: String,
+}
+
+async fn put(cx: &Context, args: &UpdateKvConfigArgs) -> Outcome {
     cx.admin
-        .put_kv(cx.text("namespace")?, cx.text("key")?, cx.text("value")?)
+        .put_kv(&args.namespace, &args.key, &args.value)
         .await?;
     Ok(Report::done(
         "create or update kv config to namespace success.",
     ))
 }
 
-async fn delete(cx: &Context) -> Outcome {
-    let namespace = cx.text("namespace")?;
-    let key = cx.text("key")?;
+async fn delete(cx: &Context, args: &DeleteKvConfigArgs) -> Outcome {
+    let namespace = &args.namespace;
+    let key = &args.key;
     let is_unknown = matches!(cx.admin.get_kv(namespace, key).await, Ok(None));
     let unknown = is_unknown.then(|| {
         format!("namespace {namespace} had no key {key}; `mqadmin kvList` shows its keys")
@@ -95,8 +115,8 @@ async fn get_config(cx: &Context) -> Outcome {
     Ok(report.with_json(json.into()).missing(missing))
 }
 
-async fn update_config(cx: &Context) -> Outcome {
-    let (key, value) = (cx.text("key")?, cx.text("value")?);
+async fn update_config(cx: &Context, args: &UpdateNamesrvConfigArgs) -> Outcome {
+    let (key, value) = (&args.key, &args.value);
     let settings = BTreeMap::from([(key.to_owned(), value.to_owned())]);
     let servers = cx.admin.name_servers();
     let (done, missing) = cx

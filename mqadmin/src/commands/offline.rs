@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use clap::Args;
 use indicatif::ProgressBar;
 use minimq_broker::internal::JournalCheck;
 use minimq_protocol::message::RecordRef;
@@ -12,56 +13,69 @@ use minimq_store::verify::{ReaderOptions, StoreReader};
 use minimq_store::{RecoveryProgress, StoreError};
 use serde_json::{Value, json};
 
-use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional, word};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::{Colour, Form, Report, print_line};
 use crate::text;
+use crate::values::integer;
 
 /// How many findings are listed.
 const TOLD: usize = 1000;
-const DIR: Opt = word("DIR", "The store: the broker's storePathRootDir");
-const LOG: Opt = long(
-    "commit-log",
-    Kind::Optional,
-    "The folders of the log, separated by commas, if the broker's storePathCommitLog is set",
-);
-const RUNNING: Opt = long(
-    "while-running",
-    Kind::Flag,
-    "Reads the store even if a broker has it open; the end of the log may then look damaged",
-);
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "storeVerify",
         about: "Check the records, journal, queues and index of a store without changing it",
         example: "storeVerify /var/lib/minimq/store",
-        options: &[DIR, LOG, RUNNING],
         danger: None,
-        run: |cx| Box::pin(async move { verify(cx) }),
+        run: &Run::<StoreVerifyArgs>(|_, args| Box::pin(async move { verify(args) })),
     },
-    CommandSpec {
+    TypedSpec {
         name: "storeDump",
         about: "Show the records of a store on disk in log order",
         example: "storeDump /var/lib/minimq/store -t Orders --max 100",
-        options: &[
-            DIR,
-            optional('t', "topic", "Only this topic"),
-            optional('i', "queueId", "Only this queue"),
-            long(
-                "from",
-                Kind::Optional,
-                "Only from this commit-log offset on",
-            ),
-            long("max", Kind::Optional, "Maximum number of records"),
-            LOG,
-            RUNNING,
-        ],
         danger: None,
-        run: |cx| Box::pin(async move { dump(cx) }),
+        run: &Run::<StoreDumpArgs>(|cx, args| Box::pin(async move { dump(cx, args) })),
     },
 ];
+
+/// Where a store is, and how it is opened.
+#[derive(Args)]
+struct Store {
+    /// The store: the broker's storePathRootDir
+    dir: String,
+    /// The folders of the log, separated by commas, if the broker's storePathCommitLog is set
+    #[arg(long)]
+    commit_log: Option<String>,
+    /// Reads the store even if a broker has it open; the end of the log may then look damaged
+    #[arg(long)]
+    while_running: bool,
+}
+
+#[derive(Args)]
+struct StoreVerifyArgs {
+    #[command(flatten)]
+    store: Store,
+}
+
+#[derive(Args)]
+struct StoreDumpArgs {
+    /// Only this topic
+    #[arg(short, long)]
+    topic: Option<String>,
+    /// Only this queue
+    #[arg(short = 'i', long = "queueId", value_parser = integer::<i32>)]
+    queue_id: Option<i32>,
+    /// Only from this commit-log offset on
+    #[arg(long, value_parser = integer::<i64>)]
+    from: Option<i64>,
+    /// Maximum number of records
+    #[arg(long, value_parser = integer::<u64>)]
+    max: Option<u64>,
+    #[command(flatten)]
+    store: Store,
+}
 
 fn failed(error: StoreError) -> Failure {
     match error {
@@ -72,9 +86,9 @@ fn failed(error: StoreError) -> Failure {
     }
 }
 
-fn open(cx: &Context) -> Result<StoreReader, Failure> {
-    let path = Path::new(cx.text("DIR")?);
-    let given = cx.optional("commit-log");
+fn open(store: &Store) -> Result<StoreReader, Failure> {
+    let path = Path::new(&store.dir);
+    let given = store.commit_log.as_deref();
     let commit_log_folders: Vec<PathBuf> = given
         .into_iter()
         .flat_map(|list| list.split(','))
@@ -96,7 +110,7 @@ fn open(cx: &Context) -> Result<StoreReader, Failure> {
         )));
     }
     let options = ReaderOptions {
-        while_running: cx.flag("while-running"),
+        while_running: store.while_running,
         commit_log_folders,
         most_findings: TOLD,
         ..ReaderOptions::default()
@@ -121,10 +135,10 @@ fn advance(bar: &ProgressBar, progress: RecoveryProgress) {
     bar.set_position(progress.scanned);
 }
 
-fn verify(cx: &Context) -> Outcome {
-    let reader = open(cx)?;
+fn verify(args: &StoreVerifyArgs) -> Outcome {
+    let reader = open(&args.store)?;
     let bar = bar();
-    let mut journal = JournalCheck::new(Path::new(cx.text("DIR")?)).map_err(failed)?;
+    let mut journal = JournalCheck::new(Path::new(&args.store.dir)).map_err(failed)?;
     let report = verify_and_show(
         &reader,
         &mut |progress| advance(&bar, progress),
@@ -253,12 +267,12 @@ fn record_line(record: &RecordRef<'_>) -> String {
     )
 }
 
-fn dump(cx: &Context) -> Outcome {
-    let topic = cx.optional("topic");
-    let queue_id: Option<i32> = cx.optional_number("queueId")?;
-    let from: i64 = cx.optional_number("from")?.unwrap_or(i64::MIN);
-    let most: u64 = cx.optional_number("max")?.unwrap_or(u64::MAX);
-    let reader = open(cx)?;
+fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
+    let topic = args.topic.as_deref();
+    let queue_id = args.queue_id;
+    let from = args.from.unwrap_or(i64::MIN);
+    let most = args.max.unwrap_or(u64::MAX);
+    let reader = open(&args.store)?;
     let bar = bar();
     let (mut shown, mut stopped) = (0, None);
     let report = reader

@@ -1,143 +1,176 @@
 //! Offsets of groups: resetting, skipping, copying.
 
+use clap::ArgAction::Set;
+use clap::Args;
 use minimq_client::MessageQueue;
 use minimq_client::admin::QueueReset;
-use minimq_protocol::code::response;
+
 use serde_json::json;
 
+use super::one_queue::step_report;
 use crate::columns::same;
-use crate::command::{CommandSpec, Outcome, default, flag, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::offsets::{Moved, Reset, ResetDone};
+use crate::operations::one_queue::Position;
 use crate::report::Report;
-use crate::when;
+use crate::target::Target;
+use crate::values::{check_range, integer, refuse_without};
+use crate::when::{self, Moment};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "resetOffsetByTime",
         about: "Move a group's offsets to a point in time, to replay or skip messages",
         example: "resetOffsetByTime -g billing -t Orders -s 2026-01-05#09:30:00:000",
-        options: &[
-            required('g', "group", "The consumer group"),
-            required('t', "topic", "The topic"),
-            required(
-                's',
-                "timestamp",
-                "now, beginning, yesterday, \"2026-12-23 13:00\", -2h, or milliseconds",
-            ),
-            default('f', "force", "true", "Offsets may move forward too"),
-            flag('c', "cplus", "The clients are C++ clients"),
-        ],
         danger: Some("moves the group: messages are consumed again or skipped"),
-        run: |cx| Box::pin(reset(cx)),
+        run: &Run::<ResetOffsetByTimeArgs>(|cx, args| Box::pin(reset(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "skipAccumulatedMessage",
         about: "Move a group's offsets to the end of a topic, past its backlog",
         example: "skipAccumulatedMessage -g billing -t Orders",
-        options: &[
-            required('g', "group", "The consumer group"),
-            required('t', "topic", "The topic"),
-            default('f', "force", "true", "Offsets may move forward"),
-        ],
         danger: Some("skips every message the group has not consumed"),
-        run: |cx| Box::pin(skip(cx)),
+        run: &Run::<SkipAccumulatedMessageArgs>(|cx, args| Box::pin(skip(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "cloneGroupOffset",
         about: "Copy a group's offsets for one topic to another group",
         example: "cloneGroupOffset -s billing -d billing-new -t Orders",
-        options: &[
-            required('s', "srcGroup", "The group to copy from"),
-            required('d', "destGroup", "The group to copy to"),
-            required('t', "topic", "The topic"),
-            optional(
-                'o',
-                "offline",
-                "true: also topics the source group does not subscribe now",
-            ),
-        ],
         danger: Some("overwrites the offsets of the other group in that topic"),
-        run: |cx| Box::pin(clone(cx)),
+        run: &Run::<CloneGroupOffsetArgs>(|cx, args| Box::pin(clone(cx, args))),
     },
 ];
 
-async fn reset(cx: &Context) -> Outcome {
-    let when = cx.text("timestamp")?;
-    let timestamp = when::reset_target(when).map_err(Failure::Usage)?;
-    let force = cx.boolean("force")?;
-    let (group, topic) = (cx.text("group")?, cx.text("topic")?);
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help("Only this broker, name or host:port").long("broker")))]
+#[command(mut_arg("cluster", |arg| arg.short(None).long("cluster").help("Only this cluster's brokers; -c NAME means the same")))]
+struct ResetOffsetByTimeArgs {
+    /// The consumer group
+    #[arg(short, long)]
+    group: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// now, beginning, yesterday, "2026-12-23 13:00", -2h, or milliseconds
+    #[arg(short = 's', long, value_parser = Moment::reset_target)]
+    timestamp: Moment,
+    /// Offsets may move forward too
+    #[arg(short, long, default_value = "true", action = Set)]
+    force: bool,
+    /// The clients are C++ clients
+    #[arg(short, long)]
+    cplus: bool,
+    #[command(flatten)]
+    target: Target,
+    /// Only this queue, with -b
+    #[arg(short, long, value_parser = integer::<i32>, conflicts_with = "cplus")]
+    queue: Option<i32>,
+    /// With -q: this offset instead of that of the time. -o json means --output json
+    #[arg(short, long, value_parser = integer::<i64>)]
+    offset: Option<i64>,
+}
+
+#[derive(Args)]
+struct SkipAccumulatedMessageArgs {
+    /// The consumer group
+    #[arg(short, long)]
+    group: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// Offsets may move forward
+    #[arg(short, long, default_value = "true", action = Set)]
+    force: bool,
+    /// Only this cluster's brokers
+    #[arg(short, long)]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+struct CloneGroupOffsetArgs {
+    /// The group to copy from
+    #[arg(short, long = "srcGroup")]
+    src_group: String,
+    /// The group to copy to
+    #[arg(short, long = "destGroup")]
+    dest_group: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// true: also topics the source group does not subscribe now
+    #[arg(short, long)]
+    offline: Option<bool>,
+}
+
+async fn reset(cx: &Context, args: &ResetOffsetByTimeArgs) -> Outcome {
+    let target = &args.target;
+    refuse_without(
+        args.queue.is_some() && target.broker.is_none(),
+        "--queue",
+        "--broker",
+    )?;
+    refuse_without(
+        args.offset.is_some() && args.queue.is_none(),
+        "--offset",
+        "--queue",
+    )?;
+    if let (Some(broker), Some(queue_id)) = (&target.broker, args.queue) {
+        return reset_queue(cx, args, broker, queue_id).await;
+    }
+    let (when, timestamp) = (&args.timestamp.text, args.timestamp.ms);
+    let force = args.force;
+    let (group, topic) = (&args.group, &args.topic);
     let first = format!(
         "rollback consumer offset by specified group[{group}], topic[{topic}], force[{force}], timestamp(string)[{when}], timestamp(long)[{timestamp}]"
     );
-    move_to(cx, timestamp, force, cx.flag("cplus"), Some(first)).await
+    let reset = Reset {
+        force,
+        for_cpp: args.cplus,
+        ..Reset::to(timestamp, group, topic)
+    };
+    Ok(report(Some(first), reset.run(cx, target).await?))
 }
 
-async fn skip(cx: &Context) -> Outcome {
-    if !cx.boolean("force")? {
+async fn reset_queue(
+    cx: &Context,
+    args: &ResetOffsetByTimeArgs,
+    broker: &str,
+    queue_id: i32,
+) -> Outcome {
+    let position = Position::of(cx, &args.group, &args.topic, broker, queue_id).await?;
+    let wanted = match (args.offset, args.timestamp.ms) {
+        (Some(offset), _) => {
+            check_range(offset, &position.ends).map_err(|wrong| wrong.of("offset"))?
+        }
+        (None, when::LATEST) => *position.ends.end(),
+        (None, ms) => cx.admin.search_offset(&position.queue, ms).await?,
+    };
+    let from = position.offset();
+    let to = if args.force { wanted } else { wanted.min(from) };
+    let step = position.step_to(from, to)?;
+    position.take(cx, &step).await?;
+    Ok(step_report(&position, &step))
+}
+
+async fn skip(cx: &Context, args: &SkipAccumulatedMessageArgs) -> Outcome {
+    if !args.force {
         return Err(Failure::Usage(
             "with --force false no offset moves forward, so skipping has no effect".to_owned(),
         ));
     }
-    move_to(cx, when::LATEST, true, false, None).await
+    let target = Target::of_cluster(args.cluster.as_deref());
+    let reset = Reset::to(when::LATEST, &args.group, &args.topic);
+    Ok(report(None, reset.run(cx, &target).await?))
 }
 
-async fn move_to(
-    cx: &Context,
-    timestamp: i64,
-    force: bool,
-    for_cpp: bool,
-    first: Option<String>,
-) -> Outcome {
-    let (group, topic) = (cx.text("group")?, cx.text("topic")?);
-
-    cx.expect_sets_of(topic).await?;
-    let route = cx.admin.topic_route(topic).await?;
-    let addrs: Vec<String> = route
-        .each_broker()
-        .map(|(_, addr)| addr.to_owned())
-        .collect();
-    let (done, missing) = cx
-        .each(&addrs, |addr| async move {
-            let answer = if for_cpp {
-                cx.admin
-                    .reset_cpp_offsets_at(addr, topic, group, timestamp, force)
-                    .await
-            } else {
-                cx.admin
-                    .reset_offsets_at(addr, topic, group, timestamp, force)
-                    .await
-            };
-            match answer {
-                Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => Ok(None),
-                answer => answer.map(Some),
-            }
-        })
-        .await?;
-    let report = Report::default().lines(first).missing(missing);
-    if done.iter().all(|(_, table)| table.is_some()) {
-        let tables = done.into_iter().filter_map(|(_, table)| table);
-        return Ok(online_report(report, tables.flatten().collect()));
+fn report(first: Option<String>, done: ResetDone) -> Report {
+    let report = Report::default().lines(first).missing(done.missing);
+    match done.queues {
+        Moved::Online(queues) => online_report(report, queues),
+        Moved::Offline(queues) => offline_report(report, queues),
     }
-    // No member is connected, so change the offsets at the brokers.
-    let addrs: Vec<String> = done.iter().map(|(addr, _)| (*addr).to_owned()).collect();
-    let (done, missing) = cx
-        .each(&addrs, |addr| {
-            let is_there = |queue: &&MessageQueue| {
-                route
-                    .each_broker()
-                    .any(|broker| broker == (&*queue.broker_name, addr))
-            };
-            let queues: Vec<_> = route.readable.iter().filter(is_there).cloned().collect();
-            async move {
-                cx.admin
-                    .reset_queues_offline(&queues, group, timestamp, force)
-                    .await
-            }
-        })
-        .await?;
-    let resets = done.into_iter().flat_map(|(_, resets)| resets).collect();
-    Ok(offline_report(report.missing(missing), resets))
 }
 
 fn online_report(report: Report, mut rows: Vec<(MessageQueue, i64)>) -> Report {
@@ -179,13 +212,9 @@ fn offline_report(report: Report, mut resets: Vec<QueueReset>) -> Report {
     report.wrap_json(|queues| json!({ "online": false, "queues": queues }))
 }
 
-async fn clone(cx: &Context) -> Outcome {
-    let (from, to, topic) = (
-        cx.text("srcGroup")?,
-        cx.text("destGroup")?,
-        cx.text("topic")?,
-    );
-    let offline = cx.was_given("offline") && cx.boolean("offline")?;
+async fn clone(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
+    let (from, to, topic) = (&args.src_group, &args.dest_group, &args.topic);
+    let offline = args.offline.unwrap_or(false);
     if from == to {
         return Err(Failure::Usage(format!(
             "-s and -d are both {from}, so a copy has no effect"

@@ -1,12 +1,16 @@
 //! The cluster on one screen: `status`, and `top`, which repeats it.
 
+use std::time::Duration;
+
+use clap::Args;
 use minimq_protocol::header::MINIMQ_VERSION;
 use serde_json::json;
 
+use super::repeat::repeat;
 use crate::columns::{Cell, Column, json_rows, same, shown};
-use crate::command::{CommandSpec, Kind, Outcome, default, long};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
-use crate::failure::{Failure, needs_account};
+use crate::failure::Failure;
 use crate::queries::brokers::{first_rate, number, version};
 use crate::queries::health::Health;
 use crate::queries::overview::{
@@ -17,35 +21,47 @@ use crate::queries::proxies::{ProxyState, proxy_states};
 use crate::reach::Needs;
 use crate::report::{Colour, Form, Report};
 use crate::text;
+use crate::values::{rounds, seconds, within};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "status",
         about: "Show the roles, health, throughput, lag and disks on one screen",
         example: "status",
-        options: &[default(
-            'c',
-            "count",
-            "10",
-            "Number of groups to show, largest lag first",
-        )],
         danger: None,
-        run: |cx| Box::pin(status(cx)),
+        run: &Run::<StatusArgs>(|cx, args| Box::pin(status(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "top",
         about: "Watch the busiest brokers and groups",
         example: "top --interval 2",
-        options: &[
-            long("interval", Kind::Default("2"), "Seconds between rounds"),
-            long("times", Kind::Optional, "Stops after this many rounds"),
-            long("once", Kind::Flag, "One round"),
-            default('c', "count", "10", "Groups shown"),
-        ],
         danger: None,
-        run: |cx| Box::pin(top(cx)),
+        run: &Run::<TopArgs>(|cx, args| Box::pin(top(cx, args))),
     },
 ];
+
+#[derive(Args)]
+struct StatusArgs {
+    /// Number of groups to show, largest lag first
+    #[arg(short, long, default_value = "10", value_parser = within::<usize>(1..=100_000))]
+    count: usize,
+}
+
+#[derive(Args)]
+struct TopArgs {
+    /// Seconds between rounds
+    #[arg(long, default_value = "2", value_parser = seconds, conflicts_with = "once")]
+    interval: Duration,
+    /// Stops after this many rounds
+    #[arg(long, value_parser = rounds, conflicts_with = "once")]
+    times: Option<u64>,
+    /// One round
+    #[arg(long)]
+    once: bool,
+    /// Groups shown
+    #[arg(short, long, default_value = "10", value_parser = within::<usize>(1..=100_000))]
+    count: usize,
+}
 
 const BROKER_COLUMNS: &[Column<BrokerState>] = &[
     ("#Cluster", "cluster", |one| same(&*one.place.cluster)),
@@ -88,19 +104,16 @@ fn broker_columns(brokers: &[BrokerState]) -> &'static [Column<BrokerState>] {
 const BROKER_SPARE: &[&str] = &["#Cluster", "#Behind", "#Version"];
 
 /// The groups that lag most.
-async fn busiest(cx: &Context) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
-    let shown = cx.number_in("count", 1..=100_000usize)?;
+async fn busiest(cx: &Context, count: usize) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
     cx.expect_all_sets(Needs::Master).await?;
     let (mut groups, missing) = match all_groups(cx).await {
         Ok(found) => found,
         // No master answers, which the table of brokers already shows.
-        Err(failure) if failure.is_unanswered() || needs_account(&failure.describe()) => {
-            (Vec::new(), Vec::new())
-        }
+        Err(failure) if failure.is_unanswered() || failure.is_denied() => (Vec::new(), Vec::new()),
         Err(failure) => return Err(failure),
     };
     groups.sort_by(|a, b| b.diff.cmp(&a.diff).then_with(|| a.group.cmp(&b.group)));
-    groups.truncate(shown);
+    groups.truncate(count);
     Ok((groups, missing))
 }
 
@@ -165,7 +178,7 @@ fn reached(state: &Health) -> Cell {
     shown(!state.is_away(), state.word()).colour_row(state.colour())
 }
 
-async fn status(cx: &Context) -> Outcome {
+async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
     let (name_servers, proxies) = tokio::join!(name_server_states(cx), proxy_states(cx));
     let brokers = broker_states(cx).await?;
     let filter_servers = filter_server_states(cx).await;
@@ -191,7 +204,7 @@ async fn status(cx: &Context) -> Outcome {
         ))
     }));
     let mut missing: Vec<String> = missing.into_iter().map(|(_, text)| text).collect();
-    let (groups, unanswered) = busiest(cx).await?;
+    let (groups, unanswered) = busiest(cx, args.count).await?;
     missing.extend(unanswered);
     let json = json!({
         "nameServers": json_rows(&name_servers, NAME_SERVER_COLUMNS),
@@ -228,13 +241,13 @@ async fn status(cx: &Context) -> Outcome {
     Ok(report.with_json(json).missing(missing))
 }
 
-async fn top(cx: &Context) -> Outcome {
-    if cx.flag("once") {
-        return round(cx).await;
+async fn top(cx: &Context, args: &TopArgs) -> Outcome {
+    if args.once {
+        return round(cx, args).await;
     }
     let live = cx.form == Form::Text && std::io::IsTerminal::is_terminal(&std::io::stdout());
-    let rounds = super::repeat(cx, "interval", || async move {
-        let report = round(cx).await?;
+    let rounds = repeat(cx, Some(args.interval), args.times, || async move {
+        let report = round(cx, args).await?;
         if live {
             // Clear the screen only when the new content is ready, to avoid flickering.
             crate::report::print("\x1b[H\x1b[2J")?;
@@ -251,9 +264,9 @@ async fn top(cx: &Context) -> Outcome {
     }
 }
 
-async fn round(cx: &Context) -> Outcome {
+async fn round(cx: &Context, args: &TopArgs) -> Outcome {
     let brokers = broker_states(cx).await?;
-    let (groups, missing) = busiest(cx).await?;
+    let (groups, missing) = busiest(cx, args.count).await?;
     let sum = |key: &str| -> f64 {
         let tables = brokers
             .iter()

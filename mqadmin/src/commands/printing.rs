@@ -2,160 +2,183 @@
 
 use std::collections::BTreeMap;
 
+use clap::ArgAction::Set;
+use clap::Args;
+use minimq_client::MessageQueue;
 use minimq_client::admin::Expression;
-use minimq_client::{Delivery, MessageQueue};
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use serde_json::json;
 
-use super::shape::{message_json, message_line};
-use crate::command::{CommandSpec, Opt, Outcome, default, optional, required};
+use super::shape::{Charset, message_json, message_line};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::queries::reading::{MAX, Span, Walk};
+use crate::period::{StockPeriod, TimeRange};
+use crate::queries::reading::{Span, Walk};
 use crate::report::Report;
 use crate::text;
+use crate::values::{integer, refuse_without};
 
-const SINCE: &str = "Stored not before, as yesterday, \"2026-12-23 13:00\", -2h, or milliseconds";
-const TOPIC: Opt = required('t', "topic", "The topic");
-const TAGS: Opt = default('s', "subExpression", "*", "Tags, as TagA || TagB");
-const CHARSET: Opt = default(
-    'c',
-    "charsetName",
-    "UTF-8",
-    "UTF-8, ISO-8859-1, or hex to see bytes",
-);
-const BEGIN: Opt = optional('b', "beginTimestamp", SINCE);
-const END: Opt = optional('e', "endTimestamp", "Stored before");
-
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "printMsg",
         about: "Print the messages of a topic, selected by tag and time",
         example: "printMsg -t Orders -s TagA",
-        options: &[
-            TOPIC,
-            CHARSET,
-            TAGS,
-            BEGIN,
-            END,
-            default('d', "printBody", "true", "With the bodies"),
-            MAX,
-        ],
         danger: None,
-        run: |cx| Box::pin(print(cx)),
+        run: &Run::<PrintMsgArgs>(|cx, args| Box::pin(print(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "printMsgByQueue",
         about: "Print the messages of one queue (-p true), or count them by tag (-f true)",
         example: "printMsgByQueue -t Orders -a broker-a -i 0 -p true -d true",
-        options: &[
-            TOPIC,
-            required('a', "brokerName", "The broker's name"),
-            required('i', "queueId", "The queue"),
-            CHARSET,
-            TAGS,
-            BEGIN,
-            END,
-            default('p', "print-msg", "false", "Prints the messages"),
-            default('d', "printBody", "false", "With the bodies"),
-            default('f', "calculate", "false", "Counts the messages by tag"),
-            MAX,
-        ],
         danger: None,
-        run: |cx| Box::pin(print_queue(cx)),
+        run: &Run::<PrintMsgByQueueArgs>(|cx, args| Box::pin(print_queue(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "consumeMessage",
         about: "Print messages from a topic, queue or offset without committing offsets",
         example: "consumeMessage -t Orders -b broker-a -i 0 -c 10",
-        options: &[
-            TOPIC,
-            optional('b', "brokerName", "Only this broker"),
-            optional('i', "queueId", "Only this queue, with -b"),
-            optional('o', "offset", "The first offset, with -i"),
-            default(
-                'g',
-                "consumerGroup",
-                TOOLS_CONSUMER_GROUP,
-                "The group in whose name it is read; no offset is stored",
-            ),
-            optional('s', "beginTimestamp", SINCE),
-            optional('e', "endTimestamp", "Stored before"),
-            default('c', "MessageNumber", "128", "Maximum number of messages"),
-        ],
         danger: None,
-        run: |cx| Box::pin(consume(cx)),
+        run: &Run::<ConsumeMessageArgs>(|cx, args| Box::pin(consume(cx, args))),
     },
 ];
 
+#[derive(Args)]
+struct PrintMsgArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// UTF-8, ISO-8859-1, or hex to see bytes [default: UTF-8]
+    #[arg(short, long = "charsetName")]
+    charset: Option<Charset>,
+    /// Tags, as TagA || TagB
+    #[arg(short = 's', long = "subExpression", default_value = "*")]
+    tags: String,
+    #[command(flatten)]
+    period: StockPeriod,
+    /// With the bodies
+    #[arg(short = 'd', long = "printBody", default_value = "true", action = Set)]
+    print_body: bool,
+    /// Maximum number of messages
+    #[arg(long, value_parser = integer::<usize>)]
+    max: Option<usize>,
+    /// Refused for another topic: light message queues are not supported
+    #[arg(short, long = "lmqParentTopic")]
+    lmq_parent_topic: Option<String>,
+}
+
+#[derive(Args)]
+struct PrintMsgByQueueArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The broker's name
+    #[arg(short = 'a', long = "brokerName")]
+    broker: String,
+    /// The queue
+    #[arg(short = 'i', long = "queueId", value_parser = integer::<i32>)]
+    queue_id: i32,
+    /// UTF-8, ISO-8859-1, or hex to see bytes [default: UTF-8]
+    #[arg(short, long = "charsetName")]
+    charset: Option<Charset>,
+    /// Tags, as TagA || TagB
+    #[arg(short = 's', long = "subExpression", default_value = "*")]
+    tags: String,
+    #[command(flatten)]
+    period: StockPeriod,
+    /// Prints the messages
+    #[arg(short, long, default_value = "false", action = Set)]
+    print_msg: bool,
+    /// With the bodies
+    #[arg(short = 'd', long = "printBody", default_value = "false", action = Set)]
+    print_body: bool,
+    /// Counts the messages by tag
+    #[arg(short = 'f', long, default_value = "false", action = Set)]
+    calculate: bool,
+    /// Maximum number of messages
+    #[arg(long, value_parser = integer::<usize>)]
+    max: Option<usize>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("begin", |arg| arg.short('s')))]
+struct ConsumeMessageArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// Only this broker
+    #[arg(short, long = "brokerName")]
+    broker: Option<String>,
+    /// Only this queue, with -b
+    #[arg(short = 'i', long = "queueId", value_parser = integer::<i32>)]
+    queue_id: Option<i32>,
+    /// The first offset, with -i
+    #[arg(short, long, value_parser = integer::<i64>)]
+    offset: Option<i64>,
+    /// The group in whose name it is read; no offset is stored
+    #[arg(short, long = "consumerGroup", default_value = TOOLS_CONSUMER_GROUP)]
+    group: String,
+    #[command(flatten)]
+    period: StockPeriod,
+    /// Maximum number of messages
+    #[arg(short = 'c', long = "MessageNumber", default_value = "128", value_parser = integer::<i64>)]
+    max: i64,
+}
+
 /// The range of a queue between two times. The whole queue if no times are given.
-pub(crate) async fn span(cx: &Context, queue: &MessageQueue) -> Result<Span, Failure> {
-    let (begin, end) = cx.period("beginTimestamp", "endTimestamp")?;
+pub(crate) async fn span(
+    cx: &Context,
+    queue: &MessageQueue,
+    range: TimeRange,
+) -> Result<Span, Failure> {
     let (min, max) = (
         cx.admin.min_offset(queue).await?,
         cx.admin.max_offset(queue).await?,
     );
     let mut span = Span::all(min, max);
-    if let Some(when) = begin.filter(|when| *when >= 0) {
+    if let Some(when) = range.begin_ms.filter(|when| *when >= 0) {
         span.from = cx.admin.search_offset(queue, when).await?.max(min);
         span.since_ms = when;
     }
-    if let Some(when) = end.filter(|when| *when >= 0) {
+    if let Some(when) = range.end_ms.filter(|when| *when >= 0) {
         span.until_ms = when;
     }
     Ok(span)
 }
 
-/// The character set of bodies.
-#[derive(Clone, Copy)]
-enum Charset {
-    Utf8,
-    Latin1,
-    Hex,
+fn charset(given: Option<Charset>, prints_body: bool) -> Result<Charset, Failure> {
+    refuse_without(
+        given.is_some() && !prints_body,
+        "--charsetName",
+        "--printBody true",
+    )?;
+    Ok(given.unwrap_or(Charset::Utf8))
 }
 
-impl Charset {
-    fn of(cx: &Context) -> Result<Self, Failure> {
-        let name = cx.text("charsetName")?;
-        match name.to_ascii_lowercase().as_str() {
-            "utf-8" | "utf8" | "us-ascii" | "ascii" => Ok(Self::Utf8),
-            "iso-8859-1" | "latin1" => Ok(Self::Latin1),
-            "hex" => Ok(Self::Hex),
-            _ => Err(Failure::Usage(format!(
-                "--charsetName is \"{name}\", it must be UTF-8, ISO-8859-1 or hex"
-            ))),
-        }
-    }
-
-    fn line(self, message: &Delivery, body: bool) -> String {
-        let other = match self {
-            Self::Utf8 => return message_line(message, body),
-            _ if !body => return message_line(message, false),
-            Self::Latin1 => message.body().iter().map(|b| char::from(*b)).collect(),
-            Self::Hex => message
-                .body()
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect::<String>(),
-        };
-        message_line(message, false).replace("NOT PRINT BODY", &other)
+/// In RocketMQ 5, a light message queue has no route, and borrows that of another topic.
+pub(super) fn refuse_light_queues(route_topic: Option<&str>, topic: &str) -> Result<(), Failure> {
+    match route_topic {
+        Some(other) if other != topic => Err(Failure::Usage(format!(
+            "light message queues are not supported, so {topic} cannot be read through the route of {other}: leave that option out"
+        ))),
+        _ => Ok(()),
     }
 }
 
-fn limit(cx: &Context) -> Result<usize, Failure> {
-    Ok(cx.optional_number("max")?.unwrap_or(usize::MAX))
-}
-
-async fn print(cx: &Context) -> Outcome {
-    let (topic, tags) = (cx.text("topic")?, cx.text("subExpression")?);
-    let (bodies, charset, most) = (cx.boolean("printBody")?, Charset::of(cx)?, limit(cx)?);
-    // Check the times before any request is sent.
-    cx.period("beginTimestamp", "endTimestamp")?;
+async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
+    let (topic, tags) = (&args.topic, &args.tags);
+    let (bodies, charset, most) = (
+        args.print_body,
+        charset(args.charset, args.print_body)?,
+        args.max.unwrap_or(usize::MAX),
+    );
+    refuse_light_queues(args.lmq_parent_topic.as_deref(), topic)?;
+    let range = args.period.checked()?;
     cx.expect_sets_of(topic).await?;
     let route = cx.admin.topic_route(topic).await?;
     let (mut json, mut lines) = (Vec::new(), Vec::new());
     for queue in route.readable.iter() {
-        let span = span(cx, queue).await?;
+        let span = span(cx, queue, range).await?;
         lines.push(format!(
             "minOffset={}, maxOffset={}, {queue}",
             span.from, span.to
@@ -180,29 +203,25 @@ async fn print(cx: &Context) -> Outcome {
     Ok(Report::new(json.into()).lines(lines))
 }
 
-async fn print_queue(cx: &Context) -> Outcome {
-    let queue = MessageQueue::new(
-        cx.text("topic")?,
-        cx.text("brokerName")?,
-        cx.number("queueId")?,
+async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
+    let queue = MessageQueue::new(&args.topic, &args.broker, args.queue_id);
+    let (prints, bodies, counts) = (args.print_msg, args.print_body, args.calculate);
+    refuse_without(bodies && !prints, "--printBody", "--print-msg true")?;
+    let (charset, most) = (
+        charset(args.charset, args.print_body)?,
+        args.max.unwrap_or(usize::MAX),
     );
-    let (prints, bodies, counts) = (
-        cx.boolean("print-msg")?,
-        cx.boolean("printBody")?,
-        cx.boolean("calculate")?,
-    );
-    let (charset, most) = (Charset::of(cx)?, limit(cx)?);
     let route = cx.admin.topic_route(&queue.topic).await?;
     // For a queue that does not exist, a broker answers as for an empty one.
     if !route.readable.contains(&queue) {
         return Err(no_such_queue(&queue.topic));
     }
-    let span = span(cx, &queue).await?;
+    let span = span(cx, &queue, args.period.checked()?).await?;
     let mut by_tag: BTreeMap<String, u64> = BTreeMap::new();
     let (mut json, mut lines, mut count) = (Vec::new(), Vec::new(), 0);
     let walk = Walk {
         queue: &queue,
-        expression: Expression::Tags(cx.text("subExpression")?),
+        expression: Expression::Tags(&args.tags),
         group: TOOLS_CONSUMER_GROUP,
         span,
     };
@@ -245,19 +264,22 @@ fn no_such_queue(topic: &str) -> Failure {
 }
 
 /// Refuses what the stock tool refuses, with its texts.
-fn check_consume(cx: &Context) -> Result<(), Failure> {
+fn check_consume(args: &ConsumeMessageArgs) -> Result<(), Failure> {
     let refuse = |text: &str| Err(Failure::Usage(text.to_owned()));
-    if cx.number::<i64>("MessageNumber")? <= 0 {
+    if args.max <= 0 {
         return refuse("Please input a positive messageNumber!");
     }
-    let has = |long| cx.optional(long).is_some();
-    if has("queueId") && !has("brokerName") {
+
+    if args.queue_id.is_some() && args.broker.is_none() {
         return refuse("Please set the brokerName before queueId!");
     }
-    if has("offset") && !has("queueId") {
+    if args.offset.is_some() && args.queue_id.is_none() {
         return refuse("Please set queueId before offset!");
     }
-    let (begin, end) = (cx.time("beginTimestamp")?, cx.time("endTimestamp")?);
+    let TimeRange {
+        begin_ms: begin,
+        end_ms: end,
+    } = args.period.range();
     let now = text::now_ms();
     if begin.is_some_and(|begin| begin > now) {
         return refuse("Please set the beginTimestamp before now!");
@@ -276,13 +298,13 @@ fn check_consume(cx: &Context) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn consume(cx: &Context) -> Outcome {
-    check_consume(cx)?;
-    let (topic, broker) = (cx.text("topic")?, cx.optional("brokerName"));
-    let most: usize = cx.number("MessageNumber")?;
-    let queue_id: Option<i32> = cx.optional_number("queueId")?;
-    let offset: Option<i64> = cx.optional_number("offset")?;
-    let group = cx.text("consumerGroup")?;
+async fn consume(cx: &Context, args: &ConsumeMessageArgs) -> Outcome {
+    check_consume(args)?;
+    let (topic, broker) = (&args.topic, args.broker.as_deref());
+    let most = args.max as usize;
+    let queue_id = args.queue_id;
+    let offset = args.offset;
+    let group = &args.group;
     if broker.is_none() {
         cx.expect_sets_of(topic).await?;
     }
@@ -300,7 +322,7 @@ async fn consume(cx: &Context) -> Outcome {
         if json.len() >= most {
             break;
         }
-        let mut span = span(cx, queue).await?;
+        let mut span = span(cx, queue, args.period.range()).await?;
         if let Some(offset) = offset {
             span.from = offset;
         }

@@ -2,72 +2,99 @@
 
 use std::time::{Duration, Instant};
 
+use clap::ArgAction::Set;
+use clap::Args;
 use minimq_client::{Message, MessageQueue, Producer, SendReceipt};
 use serde_json::json;
 
+use super::repeat::repeat;
 use super::sending::status_name;
 use crate::columns::{same, shown};
-use crate::command::{CommandSpec, Kind, Outcome, default, long, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
+use crate::values::{refuse_without, rounds, seconds, within};
 
 /// Largest body of a probe, bytes.
 const MAX_SIZE: usize = 4 << 20;
 /// Most messages of one probe.
 const MAX_COUNT: usize = 1_000_000;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "sendMsgStatus",
         about: "Send test messages to one broker, and show the latency of each",
         example: "sendMsgStatus -b broker-a -c 10",
-        options: &[
-            required(
-                'b',
-                "brokerName",
-                "The broker's name; its own topic is used",
-            ),
-            default('s', "messageSize", "128", "Bytes of a message"),
-            default('c', "count", "50", "Messages"),
-        ],
         danger: None,
-        run: |cx| Box::pin(send_status(cx)),
+        run: &Run::<SendMsgStatusArgs>(|cx, args| Box::pin(send_status(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "checkMsgSendRT",
         about: "Send test messages to a topic's queues, and show their latency",
         example: "checkMsgSendRT -t Orders -a 10",
-        options: &[
-            required('t', "topic", "The topic; the messages stay in it"),
-            default('a', "amount", "100", "Messages"),
-            default('s', "size", "128", "Bytes of a message"),
-        ],
         danger: None,
-        run: |cx| Box::pin(check_times(cx)),
+        run: &Run::<CheckMsgSendRtArgs>(|cx, args| Box::pin(check_times(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "clusterRT",
         about: "Measure the average send latency of each master, round after round",
         example: "clusterRT -c DefaultCluster -a 10 --times 1",
-        options: &[
-            default('a', "amount", "100", "Messages to each broker in a round"),
-            default('s', "size", "128", "Bytes of a message"),
-            optional('c', "cluster", "Only this cluster"),
-            default(
-                'p',
-                "print-log",
-                "false",
-                "As lines for a log: time|room|cluster|broker|ms",
-            ),
-            default('m', "machine-room", "noname", "The room that -p prints"),
-            default('i', "interval", "10", "Seconds between rounds"),
-            long("times", Kind::Optional, "Stops after this many rounds"),
-        ],
         danger: None,
-        run: |cx| Box::pin(super::repeat(cx, "interval", move || round(cx))),
+        run: &Run::<ClusterRtArgs>(|cx, args| Box::pin(measure_cluster(cx, args))),
     },
 ];
+
+#[derive(Args)]
+struct SendMsgStatusArgs {
+    /// The broker's name; its own topic is used
+    #[arg(short, long = "brokerName")]
+    broker: String,
+    /// Bytes of a message
+    #[arg(short = 's', long = "messageSize", default_value = "128", value_parser = within::<usize>(0..=MAX_SIZE))]
+    message_size: usize,
+    /// Messages
+    #[arg(short, long, default_value = "50", value_parser = within::<usize>(1..=MAX_COUNT))]
+    count: usize,
+}
+
+#[derive(Args)]
+struct CheckMsgSendRtArgs {
+    /// The topic; the messages stay in it
+    #[arg(short, long)]
+    topic: String,
+    /// Messages
+    #[arg(short, long, default_value = "100", value_parser = within::<usize>(1..=MAX_COUNT))]
+    amount: usize,
+    /// Bytes of a message
+    #[arg(short, long, default_value = "128", value_parser = within::<usize>(0..=MAX_SIZE))]
+    size: usize,
+}
+
+#[derive(Args)]
+struct ClusterRtArgs {
+    /// Messages to each broker in a round
+    #[arg(short, long, default_value = "100", value_parser = within::<usize>(1..=MAX_COUNT))]
+    amount: usize,
+    /// Bytes of a message
+    #[arg(short, long, default_value = "128", value_parser = within::<usize>(0..=MAX_SIZE))]
+    size: usize,
+    /// Only this cluster
+    #[arg(short, long)]
+    cluster: Option<String>,
+    /// As lines for a log: time|room|cluster|broker|ms
+    #[arg(short, long, default_value = "false", action = Set)]
+    print_log: bool,
+    /// The room that -p prints [default: noname]
+    #[arg(short, long)]
+    machine_room: Option<String>,
+    /// Seconds between rounds
+    #[arg(short, long, default_value = "10", value_parser = seconds)]
+    interval: Duration,
+    /// Stops after this many rounds
+    #[arg(long, value_parser = rounds)]
+    times: Option<u64>,
+}
 
 fn body(size: usize) -> Vec<u8> {
     vec![b'a'; size]
@@ -99,10 +126,10 @@ async fn own_queues(producer: &Producer, broker: &str) -> Result<Vec<MessageQueu
     Ok(queues)
 }
 
-async fn send_status(cx: &Context) -> Outcome {
-    let broker = cx.text("brokerName")?;
-    let size = cx.number_in("messageSize", 0..=MAX_SIZE)?;
-    let count = cx.number_in("count", 1..=MAX_COUNT)?;
+async fn send_status(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
+    let broker = args.broker.as_str();
+    let size = args.message_size;
+    let count = args.count;
     let known = cx.places(None).await?;
     if !known.iter().any(|place| place.broker == broker) {
         let mut names: Vec<&str> = known.iter().map(|place| place.broker.as_str()).collect();
@@ -154,10 +181,10 @@ fn describe(receipt: &SendReceipt) -> String {
     )
 }
 
-async fn check_times(cx: &Context) -> Outcome {
-    let topic = cx.text("topic")?;
-    let size = cx.number_in("size", 0..=MAX_SIZE)?;
-    let amount = cx.number_in("amount", 1..=MAX_COUNT)?;
+async fn check_times(cx: &Context, args: &CheckMsgSendRtArgs) -> Outcome {
+    let topic = &args.topic;
+    let size = args.size;
+    let amount = args.amount;
     let producer = producer(cx).await?;
     let queues = producer.queues(topic).await?;
     let (mut sends, mut missing) = (Vec::new(), Vec::new());
@@ -197,13 +224,22 @@ async fn check_times(cx: &Context) -> Outcome {
         .missing(missing))
 }
 
+async fn measure_cluster(cx: &Context, args: &ClusterRtArgs) -> Outcome {
+    refuse_without(
+        args.machine_room.is_some() && !args.print_log,
+        "--machine-room",
+        "--print-log true",
+    )?;
+    repeat(cx, Some(args.interval), args.times, || round(cx, args)).await
+}
+
 /// Measures all brokers once.
-async fn round(cx: &Context) -> Outcome {
-    let size = cx.number_in("size", 0..=MAX_SIZE)?;
-    let amount = cx.number_in("amount", 1..=MAX_COUNT)?;
-    let as_log = cx.boolean("print-log")?;
-    let room = cx.text("machine-room")?;
-    let places = cx.masters(cx.optional("cluster")).await?;
+async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
+    let size = args.size;
+    let amount = args.amount;
+    let as_log = args.print_log;
+    let room = args.machine_room.as_deref().unwrap_or("noname");
+    let places = cx.masters(args.cluster.as_deref()).await?;
     let producer = producer(cx).await?;
     let (mut rows, mut missing) = (Vec::new(), Vec::new());
     for place in &places {

@@ -2,65 +2,83 @@
 
 use std::collections::BTreeMap;
 
+use clap::ArgAction::Set;
+use clap::Args;
 use minimq_protocol::body::{MessageQueue, OffsetWrapper};
 use minimq_protocol::name;
 use serde_json::json;
 
 use super::receiving;
 use crate::columns::{Column, json_rows, same, shown};
-use crate::command::{CommandSpec, Kind, Outcome, default, long, optional};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::progress::{all_groups, owners};
 use crate::queries::ranking::Order;
 use crate::reach::Needs;
 use crate::report::Report;
+use crate::target::Sets;
 use crate::text;
+use crate::values::refuse_without;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "consumerProgress",
     about: "Show the lag of all consumer groups, or of one group queue by queue",
     example: "consumerProgress -g billing",
-    options: &[
-        optional(
-            'g',
-            "groupName",
-            "One group, queue by queue; without it all groups",
-        ),
-        default(
-            's',
-            "showClientIP",
-            "false",
-            "With the client of each queue",
-        ),
-        long(
-            "sort",
-            Kind::Optional,
-            "Sorts all groups by name, size (members), rate or lag",
-        ),
-    ],
     danger: None,
-    run: |cx| Box::pin(progress(cx)),
+    run: &Run::<ConsumerProgressArgs>(|cx, args| Box::pin(progress(cx, args))),
 }];
 
-async fn progress(cx: &Context) -> Outcome {
-    let shows_clients = cx.boolean("showClientIP")?;
-    let Some(group) = cx.optional("groupName") else {
-        return progress_of_all(cx).await;
+#[derive(Args)]
+struct ConsumerProgressArgs {
+    /// One group, queue by queue; without it all groups
+    #[arg(short, long = "groupName")]
+    group: Option<String>,
+    /// With the client of each queue
+    #[arg(short, long = "showClientIP", default_value = "false", action = Set)]
+    show_client_ip: bool,
+    /// Sorts all groups by name, size (members), rate or lag
+    #[arg(long)]
+    sort: Option<Order>,
+    /// With -g: only this topic
+    #[arg(short, long = "topicName")]
+    topic: Option<String>,
+    /// With -g: only this cluster's queues
+    #[arg(short, long)]
+    cluster: Option<String>,
+}
+
+async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
+    let shows_clients = args.show_client_ip;
+    let Some(group) = args.group.as_deref() else {
+        refuse_without(shows_clients, "--showClientIP", "--groupName")?;
+        refuse_without(args.topic.is_some(), "--topicName", "--groupName")?;
+        refuse_without(args.cluster.is_some(), "--cluster", "--groupName")?;
+        return progress_of_all(cx, args).await;
     };
-    if cx.optional("sort").is_some() {
+    if args.sort.is_some() {
         return Err(Failure::Usage(
             "--sort sorts the list of all groups: leave out -g".to_owned(),
         ));
     }
     cx.expect_sets_of(&name::retry_topic(group)).await?;
-    let stats = cx.admin.consume_stats(group, None).await?;
+    let sets = Sets::of_cluster(cx, args.cluster.as_deref()).await?;
+    let topic = args.topic.as_deref();
+    if let Some(topic) = topic {
+        cx.admin.topic_route(topic).await?;
+    }
+    let is_wanted = |queue: &MessageQueue| {
+        sets.contains(&queue.broker_name) && topic.is_none_or(|topic| queue.topic == topic)
+    };
+    let mut stats = cx.admin.consume_stats(group, topic).await?;
+    stats.offset_table.retain(|queue, _| is_wanted(queue));
     let owners = if shows_clients {
         owners(cx, group).await
     } else {
         BTreeMap::new()
     };
     let mut received = cx.admin.received_queues(group).await?;
+    received.retain(|received| is_wanted(&received.queue));
     received.retain(|one| {
         one.waiting + one.in_flight > 0 || !one.queue.topic.starts_with(name::RETRY_PREFIX)
     });
@@ -134,8 +152,8 @@ struct QueueProgress<'a> {
     client: Option<&'a str>,
 }
 
-async fn progress_of_all(cx: &Context) -> Outcome {
-    let order = Order::of(cx)?.unwrap_or(Order::Name);
+async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
+    let order = args.sort.unwrap_or(Order::Name);
     cx.expect_all_sets(Needs::Master).await?;
     let (mut groups, missing) = all_groups(cx).await?;
     order.sort(&mut groups, |one| {

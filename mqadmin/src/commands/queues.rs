@@ -1,34 +1,50 @@
 //! Entries of consume queues.
 
+use clap::Args;
 use minimq_protocol::json::Flavour;
 
 use super::shape::value_of;
-use crate::command::{CommandSpec, Outcome, default, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
+use crate::values::{integer, within};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "queryCq",
     about: "Show a consume queue's entries, which point into the commit log",
     example: "queryCq -t Orders -q 0 -i 0 -b broker-a",
-    options: &[
-        required('t', "topic", "The topic"),
-        required('q', "queue", "The queue"),
-        required('i', "index", "The first entry"),
-        default('c', "count", "10", "Entries"),
-        optional('b', "broker", "The broker, name or host:port"),
-        optional('g', "consumer", "A group whose filter is tried"),
-    ],
     danger: None,
-    run: |cx| Box::pin(entries(cx)),
+    run: &Run::<QueryCqArgs>(|cx, args| Box::pin(entries(cx, args))),
 }];
 
-async fn entries(cx: &Context) -> Outcome {
-    let topic = cx.text("topic")?;
-    let queue_id = cx.number("queue")?;
-    let (index, count) = (cx.number("index")?, cx.number_in("count", 1..=i32::MAX)?);
-    let addr = match cx.optional("broker") {
+#[derive(Args)]
+struct QueryCqArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// The queue
+    #[arg(short, long, value_parser = integer::<i32>)]
+    queue: i32,
+    /// The first entry
+    #[arg(short, long, value_parser = integer::<i64>)]
+    index: i64,
+    /// Entries
+    #[arg(short, long, default_value = "10", value_parser = within::<i32>(1..=i32::MAX))]
+    count: i32,
+    /// The broker, name or host:port
+    #[arg(short, long)]
+    broker: Option<String>,
+    /// A group whose filter is tried
+    #[arg(short = 'g', long)]
+    consumer: Option<String>,
+}
+
+async fn entries(cx: &Context, args: &QueryCqArgs) -> Outcome {
+    let topic = &args.topic;
+    let queue_id = args.queue;
+    let (index, count) = (args.index, args.count);
+    let addr = match args.broker.as_deref() {
         Some(broker) => cx.broker_addr(broker).await?,
         None => {
             let brokers = cx.admin.brokers_of(topic).await?;
@@ -36,7 +52,7 @@ async fn entries(cx: &Context) -> Outcome {
             first.ok_or_else(|| Failure::NotFound(format!("topic {topic} has no broker")))?
         }
     };
-    let group = cx.optional("consumer");
+    let group = args.consumer.as_deref();
     let found = cx
         .admin
         .consume_queue(&addr, (topic, queue_id), index, count, group)

@@ -1,53 +1,53 @@
 //! Shows all quotas, and changes those of accounts. `updateTopic` and `updateSubGroup` change the others.
 
+use clap::Args;
 use minimq_protocol::body::attribute_changes;
 use serde_json::json;
 
 use crate::columns::{Column, same, shown};
-use crate::command::{CommandSpec, Outcome, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::quotas::{Quota, quotas_at};
 use crate::report::Report;
+use crate::target::Target;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "quotaStatus",
         about: "List the quotas of topics, groups and accounts, and who is being limited",
         example: "quotaStatus -c DefaultCluster",
-        options: &[
-            optional(
-                'b',
-                "brokerAddr",
-                "The broker, name or host:port; without -b and -c: all",
-            ),
-            optional('c', "clusterName", "All brokers of this cluster"),
-        ],
         danger: None,
-        run: |cx| Box::pin(status(cx)),
+        run: &Run::<QuotaStatusArgs>(|cx, args| Box::pin(status(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "updateAccountQuota",
         about: "Limit how fast an account may send and consume at each broker",
         example: "updateAccountQuota -c DefaultCluster -u orders-app -a +send.rate=1000",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional('c', "clusterName", "All masters of this cluster"),
-            required(
-                'u',
-                "account",
-                "The user, or the access key in plain_acl.yml",
-            ),
-            required(
-                'a',
-                "attributes",
-                "+key=value or -key, several with , (send.rate, send.bytes, consume.rate)",
-            ),
-        ],
         danger: None,
-        run: |cx| Box::pin(update_account(cx)),
+        run: &Run::<UpdateAccountQuotaArgs>(|cx, args| Box::pin(update_account(cx, args))),
     },
 ];
+
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
+#[command(mut_arg("cluster", |arg| arg.help("All brokers of this cluster")))]
+struct QuotaStatusArgs {
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+struct UpdateAccountQuotaArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The user, or the access key in plain_acl.yml
+    #[arg(short = 'u', long)]
+    account: String,
+    /// +key=value or -key, several with , (send.rate, send.bytes, consume.rate)
+    #[arg(short, long)]
+    attributes: String,
+}
 
 const COLUMNS: &[Column<Quota>] = &[
     ("#Broker Name", "broker", |one| {
@@ -71,13 +71,13 @@ const COLUMNS: &[Column<Quota>] = &[
     ("#Dropped", "dropped", |one| same(one.usage.dropped)),
 ];
 
-async fn status(cx: &Context) -> Outcome {
-    let (quotas, missing) = if cx.optional("brokerAddr").is_some() {
+async fn status(cx: &Context, args: &QuotaStatusArgs) -> Outcome {
+    let (quotas, missing) = if args.target.broker.is_some() {
         // An address needs no name server.
         let known = cx.places(None).await.unwrap_or_default();
-        quotas_at(cx, &cx.brokers_and_slaves().await?, &known).await?
+        quotas_at(cx, &args.target.members(cx).await?, &known).await?
     } else {
-        let cluster = cx.optional("clusterName");
+        let cluster = args.target.cluster.as_deref();
         // Reports the sets without a master, whose quotas are missing from the list.
         cx.masters(cluster).await?;
         let known = cx.places(cluster).await?;
@@ -87,11 +87,11 @@ async fn status(cx: &Context) -> Outcome {
     Ok(Report::default().columns(&quotas, COLUMNS).missing(missing))
 }
 
-async fn update_account(cx: &Context) -> Outcome {
-    let account = cx.text("account")?;
-    let changes = cx.text("attributes")?;
+async fn update_account(cx: &Context, args: &UpdateAccountQuotaArgs) -> Outcome {
+    let account = &args.account;
+    let changes = &args.attributes;
     attribute_changes(changes).map_err(Failure::Usage)?;
-    let brokers = cx.brokers().await?;
+    let brokers = args.target.masters(cx).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| {
             cx.admin.update_account_quota(addr, account, changes)

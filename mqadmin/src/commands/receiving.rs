@@ -1,57 +1,77 @@
 //! Groups that receive single messages: the mode of stock consumers, and what waits and is in flight.
 
+use std::str::FromStr;
+
+use clap::Args;
 use minimq_protocol::body::ReceivedQueue;
 use serde_json::json;
 
 use crate::columns::{Column, same, shown};
-use crate::command::{CommandSpec, Outcome, default, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::target::Target;
+use crate::values::{WrongValue, refuse_without, within};
+
 use crate::report::Report;
 use crate::text;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "setConsumeMode",
     about: "Let the stock Java consumers of a group pull, or receive single messages (POP)",
     example: "setConsumeMode -c DefaultCluster -t Orders -g billing -m POP",
-    options: &[
-        optional('b', "brokerAddr", "The broker, name or host:port"),
-        optional('c', "clusterName", "All masters of this cluster"),
-        required('t', "topicName", "The topic"),
-        required('g', "groupName", "The consumer group"),
-        required('m', "mode", "PULL or POP"),
-        default(
-            'q',
-            "popShareQueueNum",
-            "0",
-            "A member also receives from the queues of so many others; 0: of all",
-        ),
-    ],
     danger: None,
-    run: |cx| Box::pin(set_mode(cx)),
+    run: &Run::<SetConsumeModeArgs>(|cx, args| Box::pin(set_mode(cx, args))),
 }];
 
-async fn set_mode(cx: &Context) -> Outcome {
-    let (topic, group, mode) = (
-        cx.text("topicName")?,
-        cx.text("groupName")?,
-        cx.text("mode")?.to_uppercase(),
-    );
-    let share = match &*mode {
-        "POP" => Some(cx.number_in("popShareQueueNum", -1..=i32::MAX)?.max(0)),
-        "PULL" if cx.number::<i32>("popShareQueueNum")? != 0 => {
-            return Err(Failure::Usage(
-                "--popShareQueueNum has no effect without --mode POP".to_owned(),
-            ));
+#[derive(Args)]
+struct SetConsumeModeArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The topic
+    #[arg(short, long = "topicName")]
+    topic: String,
+    /// The consumer group
+    #[arg(short, long = "groupName")]
+    group: String,
+    /// PULL or POP
+    #[arg(short, long)]
+    mode: Mode,
+    /// A member also receives from the queues of so many others; 0: of all
+    #[arg(short = 'q', long = "popShareQueueNum", default_value = "0", value_parser = within(-1..=i32::MAX))]
+    pop_share_queue_num: i32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Pull,
+    Pop,
+}
+
+impl FromStr for Mode {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        match &*text.trim().to_uppercase() {
+            "PULL" => Ok(Self::Pull),
+            "POP" => Ok(Self::Pop),
+            other => Err(WrongValue(format!("is PULL or POP, not {other:?}"))),
         }
-        "PULL" => None,
-        _ => {
-            return Err(Failure::Usage(format!(
-                "--mode is PULL or POP, not {mode:?}"
-            )));
-        }
+    }
+}
+
+async fn set_mode(cx: &Context, args: &SetConsumeModeArgs) -> Outcome {
+    let (topic, group, mode) = (&args.topic, &args.group, args.mode);
+    let shared = args.pop_share_queue_num;
+    refuse_without(
+        mode == Mode::Pull && shared != 0,
+        "--popShareQueueNum",
+        "--mode POP",
+    )?;
+    let (mode, share) = match mode {
+        Mode::Pop => ("POP", Some(shared.max(0))),
+        Mode::Pull => ("PULL", None),
     };
-    let brokers = cx.brokers().await?;
+    let brokers = args.target.masters(cx).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| {
             cx.admin.set_consume_mode(addr, group, topic, share)

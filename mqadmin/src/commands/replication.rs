@@ -1,66 +1,80 @@
 //! How far the copies of brokers are: a master's slaves, or a slave. Who is in sync, as the name servers know it.
 
+use std::time::Duration;
+
+use clap::Args;
 use minimq_protocol::body::{HaClientRuntimeInfo, HaRuntimeInfo, ReplicaIdentity, ReplicasInfo};
 use serde_json::{Map, Value};
 
+use super::repeat::repeat;
 use super::shape::value_of;
 use crate::columns::same;
-use crate::command::{CommandSpec, Kind, Outcome, long, optional};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::queries::replication::leader;
 use crate::report::{Colour, Report};
+use crate::target::Target;
 use crate::text;
+use crate::values::{rounds, seconds};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "haStatus",
         about: "Show how far slaves are behind their masters",
         example: "haStatus -b broker-a",
-        options: &[
-            optional(
-                'b',
-                "brokerAddr",
-                "The broker, name or host:port; without -b and -c: all",
-            ),
-            optional('c', "clusterName", "All masters and slaves of this cluster"),
-            optional('i', "interval", "Repeats at this interval, in seconds"),
-            long(
-                "times",
-                Kind::Optional,
-                "With -i: stops after this many rounds",
-            ),
-        ],
         danger: None,
-        run: |cx| Box::pin(super::repeat(cx, "interval", || status(cx))),
+        run: &Run::<HaStatusArgs>(|cx, args| {
+            Box::pin(repeat(cx, args.interval, args.times, || status(cx, args)))
+        }),
     },
-    CommandSpec {
+    TypedSpec {
         name: "getSyncStateSet",
         about: "Show the masters and in-sync sets that the name servers have agreed on",
         example: "getSyncStateSet -b broker-a",
-        options: &[
-            optional(
-                'a',
-                "controllerAddress",
-                "The name servers that elect masters; by default those of -n",
-            ),
-            optional('b', "brokerName", "The broker; without -b and -c: all"),
-            optional('c', "clusterName", "All brokers of this cluster"),
-            optional('i', "interval", "Repeats at this interval, in seconds"),
-            long(
-                "times",
-                Kind::Optional,
-                "With -i: stops after this many rounds",
-            ),
-        ],
         danger: None,
-        run: |cx| Box::pin(super::repeat(cx, "interval", || in_sync(cx))),
+        run: &Run::<GetSyncStateSetArgs>(|cx, args| {
+            Box::pin(repeat(cx, args.interval, args.times, || in_sync(cx, args)))
+        }),
     },
 ];
 
-async fn in_sync(cx: &Context) -> Outcome {
-    let brokers: Vec<String> = match (cx.optional("brokerName"), cx.optional("clusterName")) {
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
+#[command(mut_arg("cluster", |arg| arg.help("All masters and slaves of this cluster")))]
+struct HaStatusArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Repeats at this interval, in seconds
+    #[arg(short, long, value_parser = seconds)]
+    interval: Option<Duration>,
+    /// With -i: stops after this many rounds
+    #[arg(long, value_parser = rounds)]
+    times: Option<u64>,
+}
+
+#[derive(Args)]
+struct GetSyncStateSetArgs {
+    /// The name servers that elect masters; by default those of -n
+    #[arg(short = 'a', long = "controllerAddress")]
+    controllers: Option<String>,
+    /// The broker; without -b and -c: all
+    #[arg(short, long = "brokerName")]
+    broker: Option<String>,
+    /// All brokers of this cluster
+    #[arg(short, long = "clusterName", conflicts_with = "broker")]
+    cluster: Option<String>,
+    /// Repeats at this interval, in seconds
+    #[arg(short, long, value_parser = seconds)]
+    interval: Option<Duration>,
+    /// With -i: stops after this many rounds
+    #[arg(long, value_parser = rounds)]
+    times: Option<u64>,
+}
+
+async fn in_sync(cx: &Context, args: &GetSyncStateSetArgs) -> Outcome {
+    let brokers: Vec<String> = match (args.broker.as_deref(), args.cluster.as_deref()) {
         (Some(broker), _) => vec![broker.to_owned()],
         (None, Some(cluster)) => {
             let places = cx.members(Some(cluster)).await?;
@@ -68,10 +82,10 @@ async fn in_sync(cx: &Context) -> Outcome {
         }
         (None, None) => Vec::new(),
     };
-    let leader = leader(cx).await?;
+    let leader = leader(cx, args.controllers.as_deref()).await?;
     let told = cx.admin.in_sync_sets(&leader, &brokers).await?;
     let sets = &told.replicas_info_table;
-    if let (Some(broker), true) = (cx.optional("brokerName"), sets.is_empty()) {
+    if let (Some(broker), true) = (args.broker.as_deref(), sets.is_empty()) {
         return Err(Failure::NotFound(format!(
             "no broker named {broker} has reported to the name servers"
         )));
@@ -119,11 +133,11 @@ fn in_sync_set(report: Report, name: &str, set: &ReplicasInfo) -> Report {
         .lines(members("NotInSyncReplica", &set.not_in_sync_replicas))
 }
 
-async fn status(cx: &Context) -> Outcome {
-    let brokers = match cx.optional("brokerAddr") {
+async fn status(cx: &Context, args: &HaStatusArgs) -> Outcome {
+    let brokers = match args.target.broker.as_deref() {
         Some(broker) => vec![cx.broker_addr(broker).await?],
         None => {
-            let places = cx.members(cx.optional("clusterName")).await?;
+            let places = cx.members(args.target.cluster.as_deref()).await?;
             places.into_iter().map(|place| place.addr).collect()
         }
     };

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use minimq_client::Delivery;
 use serde_json::{Value, json};
@@ -9,6 +10,7 @@ use serde_json::{Value, json};
 pub(super) use crate::queries::shape::{body_text, to_hex};
 use crate::report::Report;
 use crate::text;
+use crate::values::WrongValue;
 
 /// A message as JSON.
 pub(crate) fn message_json(message: &Delivery) -> Value {
@@ -69,21 +71,7 @@ pub(crate) fn describe(report: Report, message: &Delivery, body: String) -> Repo
 
 /// Describes a message on one line, for the printing commands.
 pub(crate) fn message_line(message: &Delivery, body: bool) -> String {
-    let shown = if body {
-        body_text(message.body()).into_owned()
-    } else {
-        "NOT PRINT BODY".to_owned()
-    };
-    format!(
-        "MSGID: {} broker={} queueId={} queueOffset={} tags={} keys={} stored={} BODY: {shown}",
-        message.id(),
-        message.queue().broker_name,
-        message.record().queue_id(),
-        message.queue_offset(),
-        message.tag().unwrap_or_default(),
-        message.keys().collect::<Vec<_>>().join(" "),
-        text::time(message.stored_ms()),
-    )
+    Charset::Utf8.line(message, body)
 }
 
 /// The JSON form of a body of the protocol.
@@ -96,4 +84,54 @@ pub(crate) fn key_lines(values: &BTreeMap<String, String>) -> impl Iterator<Item
     values
         .iter()
         .map(|(key, value)| format!("{key:<32}: {value}"))
+}
+
+/// The character set of bodies.
+#[derive(Clone, Copy)]
+pub(super) enum Charset {
+    Utf8,
+    Latin1,
+    Hex,
+}
+
+impl FromStr for Charset {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        match text.trim().to_ascii_lowercase().as_str() {
+            "utf-8" | "utf8" | "us-ascii" | "ascii" => Ok(Self::Utf8),
+            "iso-8859-1" | "latin1" => Ok(Self::Latin1),
+            "hex" => Ok(Self::Hex),
+            _ => Err(WrongValue::new(text, "UTF-8, ISO-8859-1 or hex")),
+        }
+    }
+}
+
+impl Charset {
+    pub(super) fn decode(self, body: &[u8]) -> String {
+        match self {
+            Self::Utf8 => body_text(body).into_owned(),
+            Self::Latin1 => body.iter().copied().map(char::from).collect(),
+            Self::Hex => to_hex(body),
+        }
+    }
+
+    /// As [`message_line`], with the body in this character set.
+    pub(super) fn line(self, message: &Delivery, body: bool) -> String {
+        let shown = if body {
+            self.decode(message.body())
+        } else {
+            "NOT PRINT BODY".to_owned()
+        };
+        format!(
+            "MSGID: {} broker={} queueId={} queueOffset={} tags={} keys={} stored={} BODY: {shown}",
+            message.id(),
+            message.queue().broker_name,
+            message.record().queue_id(),
+            message.queue_offset(),
+            message.tag().unwrap_or_default(),
+            message.keys().collect::<Vec<_>>().join(" "),
+            text::time(message.stored_ms()),
+        )
+    }
 }

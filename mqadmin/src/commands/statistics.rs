@@ -2,65 +2,74 @@
 
 use std::time::Duration;
 
+use clap::ArgAction::Set;
+use clap::Args;
 use minimq_client::Error;
 use minimq_protocol::body::OffsetWrapper;
 use minimq_protocol::name;
 use serde_json::{Value, json};
 
 use crate::columns::{same, shown};
-use crate::command::{CommandSpec, Kind, Outcome, default, flag, long, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::queries::ranking::Order;
 use crate::queries::statistics::{Rate, masters_of, rate};
 use crate::reach::Needs;
 use crate::report::Report;
 use crate::text;
+use crate::values::integer;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "brokerConsumeStats",
         about: "Show the lag of every group on one broker, queue by queue",
         example: "brokerConsumeStats -b 127.0.0.1:10911 -l 100",
-        options: &[
-            required('b', "brokerAddr", "The broker, name or host:port"),
-            optional(
-                't',
-                "timeoutMillis",
-                "Time for the request, ms [default: 50000]",
-            ),
-            default('l', "level", "0", "Smallest difference shown"),
-            default('o', "order", "false", "Ordered topics only"),
-        ],
         danger: None,
-        run: |cx| Box::pin(consume_stats(cx)),
+        run: &Run::<BrokerConsumeStatsArgs>(|cx, args| Box::pin(consume_stats(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "statsAll",
         about: "Show how fast each topic is written, and how fast each group reads it",
         example: "statsAll -t Orders",
-        options: &[
-            flag(
-                'a',
-                "activeTopic",
-                "Only topics with messages in the last day",
-            ),
-            optional('t', "topic", "Only this topic"),
-            long(
-                "sort",
-                Kind::Optional,
-                "Sorts by name, size (messages of the last day), rate or lag",
-            ),
-        ],
         danger: None,
-        run: |cx| Box::pin(stats_all(cx)),
+        run: &Run::<StatsAllArgs>(|cx, args| Box::pin(stats_all(cx, args))),
     },
 ];
 
-async fn consume_stats(cx: &Context) -> Outcome {
-    let level: i64 = cx.number("level")?;
-    let ordered = cx.boolean("order")?;
-    let addr = cx.broker_addr(cx.text("brokerAddr")?).await?;
-    let timeout = cx.optional_number("timeoutMillis")?.unwrap_or(50_000);
+#[derive(Args)]
+struct BrokerConsumeStatsArgs {
+    /// The broker, name or host:port
+    #[arg(short, long = "brokerAddr")]
+    broker: String,
+    /// Time for the request, ms [default: 50000]
+    #[arg(short, long = "timeoutMillis", value_parser = integer::<u64>)]
+    timeout_millis: Option<u64>,
+    /// Smallest difference shown
+    #[arg(short, long, default_value = "0", value_parser = integer::<i64>)]
+    level: i64,
+    /// Ordered topics only
+    #[arg(short, long, default_value = "false", action = Set)]
+    order: bool,
+}
+
+#[derive(Args)]
+struct StatsAllArgs {
+    /// Only topics with messages in the last day
+    #[arg(short, long = "activeTopic")]
+    active_topic: bool,
+    /// Only this topic
+    #[arg(short, long)]
+    topic: Option<String>,
+    /// Sorts by name, size (messages of the last day), rate or lag
+    #[arg(long)]
+    sort: Option<Order>,
+}
+
+async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
+    let level = args.level;
+    let ordered = args.order;
+    let addr = cx.broker_addr(&args.broker).await?;
+    let timeout = args.timeout_millis.unwrap_or(50_000);
     // This request gets three times the time limit of others.
     let admin = cx.admin.clone().timeout(Duration::from_millis(timeout) / 3);
     let stats = admin.broker_consume_stats(&addr, ordered).await?;
@@ -129,9 +138,9 @@ async fn stats_of_topic(cx: &Context, topic: &str) -> Result<(Rate, Vec<TopicInG
     Ok((incoming, groups))
 }
 
-async fn stats_all(cx: &Context) -> Outcome {
-    let order = Order::of(cx)?.unwrap_or(Order::Name);
-    let topics = match cx.optional("topic") {
+async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
+    let order = args.sort.unwrap_or(Order::Name);
+    let topics = match args.topic.as_deref() {
         Some(topic) => {
             cx.admin.topic_route(topic).await?;
             vec![topic.to_owned()]
@@ -152,14 +161,14 @@ async fn stats_all(cx: &Context) -> Outcome {
         let (incoming, groups) = match answer {
             Ok(found) => found,
             // The list contains names of clusters, which have no route.
-            Err(Error::TopicNotFound { .. }) if cx.optional("topic").is_none() => continue,
+            Err(Error::TopicNotFound { .. }) if args.topic.is_none() => continue,
             Err(error) => {
                 missing.push(format!("{topic}: {error}"));
                 continue;
             }
         };
         let out: i64 = groups.iter().map(|one| one.out.day).sum();
-        if cx.flag("activeTopic") && incoming.day + out == 0 {
+        if args.active_topic && incoming.day + out == 0 {
             continue;
         }
         if groups.is_empty() {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use clap::Args;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use minimq_client::admin::{Expression, PullRequest, PullStatus};
 use minimq_client::{Delivery, Error, MessageQueue};
@@ -10,11 +11,13 @@ use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 
 use super::shape::{message_json, message_line};
 use super::wasm::{LocalFilter, read_module};
-use crate::command::{CommandSpec, Kind, Outcome, long, word};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::queries::selection::{SQL, Selection, TAGS, TEXT};
+use crate::period::Period;
+use crate::queries::selection::{Content, Selection};
 use crate::report::{Colour, Report, warn};
+use crate::values::{integer, within};
 
 /// How long a broker may hold a pull.
 const HOLD: Duration = Duration::from_secs(15);
@@ -23,26 +26,30 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Limit of the number of queues.
 const MAX_QUEUES: usize = 4096;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "tail",
     about: "Print a topic's messages as they arrive, without committing offsets",
     example: "tail Orders --sql \"price > 10\"",
-    options: &[
-        word("TOPIC", "The topic"),
-        TAGS,
-        SQL,
-        TEXT,
-        long("wasm", Kind::Optional, "A filter module, run here"),
-        long(
-            "last",
-            Kind::Default("0"),
-            "Begins with the last N messages of each queue",
-        ),
-        long("max", Kind::Optional, "Stops after this many messages"),
-    ],
     danger: None,
-    run: |cx| Box::pin(tail(cx)),
+    run: &Run::<TailArgs>(|cx, args| Box::pin(tail(cx, args))),
 }];
+
+#[derive(Args)]
+struct TailArgs {
+    /// The topic
+    topic: String,
+    #[command(flatten)]
+    content: Content,
+    /// A filter module, run here
+    #[arg(long)]
+    wasm: Option<String>,
+    /// Begins with the last N messages of each queue
+    #[arg(long, default_value = "0", value_parser = within::<i64>(0..=i64::from(i32::MAX)))]
+    last: i64,
+    /// Stops after this many messages
+    #[arg(long, value_parser = integer::<u64>)]
+    max: Option<u64>,
+}
 
 async fn pull(
     cx: &Context,
@@ -79,13 +86,13 @@ async fn pull(
     }
 }
 
-async fn tail(cx: &Context) -> Outcome {
-    let topic = cx.text("TOPIC")?;
-    let last = cx.number_in("last", 0..=i64::from(i32::MAX))?;
-    let most: Option<u64> = cx.optional_number("max")?;
-    let selection = Selection::of(cx)?;
+async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
+    let topic = &args.topic;
+    let last = args.last;
+    let most = args.max;
+    let selection = Selection::new(&Period::default(), &args.content)?;
     let expression = selection.expression();
-    let mut filter = match cx.optional("wasm") {
+    let mut filter = match args.wasm.as_deref() {
         Some(path) => Some(LocalFilter::compile(
             path,
             &read_module(path)?,

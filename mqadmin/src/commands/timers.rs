@@ -1,51 +1,65 @@
 //! Timed messages: lists those that wait, and recalls them.
 
+use clap::Args;
 use minimq_protocol::body::WaitingMessage;
 use serde_json::json;
 
 use crate::columns::{Column, same, shown};
-use crate::command::{CommandSpec, Kind, Outcome, long, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::timers::waiting;
 use crate::report::Report;
 use crate::text;
+use crate::values::within;
 
 /// The most messages that are listed.
 const MOST_LISTED: usize = 100_000;
 /// The most messages that one recall by key takes. A broker finds little more by one key.
 const MOST_RECALLED: usize = 1000;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "timerList",
         about: "List the timed messages that wait for a topic, the next one first",
         example: "timerList -t Orders -k order-17",
-        options: &[
-            required('t', "topic", "The topic"),
-            optional('k', "key", "Only those with this key or id"),
-            long("max", Kind::Default("100"), "Most messages"),
-        ],
         danger: None,
-        run: |cx| Box::pin(list(cx)),
+        run: &Run::<TimerListArgs>(|cx, args| Box::pin(list(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "timerRecall",
         about: "Take back timed messages, so that they are never delivered",
         example: "timerRecall -t Orders -k order-17",
-        options: &[
-            optional('t', "topic", "The topic, with -k"),
-            optional('k', "key", "All messages that wait with this key or id"),
-            long(
-                "handle",
-                Kind::Optional,
-                "Instead of these: the recall handle of one message",
-            ),
-        ],
         danger: Some("keeps the messages from ever being delivered"),
-        run: |cx| Box::pin(recall(cx)),
+        run: &Run::<TimerRecallArgs>(|cx, args| Box::pin(recall(cx, args))),
     },
 ];
+
+#[derive(Args)]
+struct TimerListArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// Only those with this key or id
+    #[arg(short, long)]
+    key: Option<String>,
+    /// Most messages
+    #[arg(long, default_value = "100", value_parser = within::<usize>(1..=MOST_LISTED))]
+    max: usize,
+}
+
+#[derive(Args)]
+struct TimerRecallArgs {
+    /// The topic, with -k
+    #[arg(short, long)]
+    topic: Option<String>,
+    /// All messages that wait with this key or id
+    #[arg(short, long)]
+    key: Option<String>,
+    /// Instead of these: the recall handle of one message
+    #[arg(long)]
+    handle: Option<String>,
+}
 
 const COLUMNS: &[Column<WaitingMessage>] = &[
     ("#Due", "due", |one| {
@@ -64,11 +78,10 @@ const COLUMNS: &[Column<WaitingMessage>] = &[
     ("", "recallHandle", |one| same(one.recall_handle.as_deref())),
 ];
 
-async fn list(cx: &Context) -> Outcome {
-    let max = cx.number_in("max", 1..=MOST_LISTED)?;
-    cx.expect_sets_of(cx.text("topic")?).await?;
-    let (mut messages, missing) =
-        waiting(cx, cx.text("topic")?, cx.optional("key"), max + 1).await?;
+async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
+    let max = args.max;
+    cx.expect_sets_of(&args.topic).await?;
+    let (mut messages, missing) = waiting(cx, &args.topic, args.key.as_deref(), max + 1).await?;
     let has_more = messages.len() > max;
     messages.truncate(max);
     let more = has_more.then(|| "More messages wait: --max shows them.".to_owned());
@@ -78,12 +91,12 @@ async fn list(cx: &Context) -> Outcome {
         .missing(missing))
 }
 
-async fn recall(cx: &Context) -> Outcome {
+async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
     let mut asked = None;
     let (handles, mut missing) = match (
-        cx.optional("handle"),
-        cx.optional("topic"),
-        cx.optional("key"),
+        args.handle.as_deref(),
+        args.topic.as_deref(),
+        args.key.as_deref(),
     ) {
         (Some(handle), None, None) => (vec![Some(handle.to_owned())], Vec::new()),
         (None, Some(topic), Some(key)) => {

@@ -1,33 +1,55 @@
 //! Shows message traces: who sent a message, who consumed it, and how long that took.
 
+use clap::Args;
 use serde_json::json;
 
 use crate::columns::same;
-use crate::command::{CommandSpec, Outcome, default, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
-use crate::queries::traces::{TRACE_TOPIC, trace_of};
+use crate::period::StockPeriod;
+use crate::queries::traces::{MAX_TRACES, TRACE_TOPIC, trace_of};
 use crate::report::Report;
 use crate::text;
+use crate::values::within;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "queryMsgTraceById",
     about: "Show who sent and who consumed a traced message, and when",
     example: "queryMsgTraceById -i 0A0000090DEF18B4AAC27E0F3A5C0001",
-    options: &[
-        required('i', "msgId", "The client's id"),
-        default('t', "traceTopic", TRACE_TOPIC, "The topic traces are in"),
-    ],
     danger: None,
-    run: |cx| Box::pin(query(cx)),
+    run: &Run::<QueryMsgTraceByIdArgs>(|cx, args| Box::pin(query(cx, args))),
 }];
+
+#[derive(Args)]
+#[command(mut_arg("end", |arg| arg.help("Stored not after")))]
+struct QueryMsgTraceByIdArgs {
+    /// The client's id
+    #[arg(short, long = "msgId")]
+    id: String,
+    /// The topic traces are in
+    #[arg(short, long = "traceTopic", default_value = TRACE_TOPIC)]
+    trace_topic: String,
+    #[command(flatten)]
+    period: StockPeriod,
+    /// Most trace messages read at each broker
+    #[arg(short = 'c', long = "maxNum", default_value_t = MAX_TRACES, value_parser = within(1..=10_000))]
+    max_num: i32,
+}
 
 fn outcome(success: bool) -> String {
     if success { "success" } else { "failed" }.to_owned()
 }
 
-async fn query(cx: &Context) -> Outcome {
-    let id = cx.text("msgId")?;
-    let trace = trace_of(cx, cx.text("traceTopic")?, id).await?;
+async fn query(cx: &Context, args: &QueryMsgTraceByIdArgs) -> Outcome {
+    let id = &args.id;
+    let trace = trace_of(
+        cx,
+        &args.trace_topic,
+        id,
+        args.period.checked()?,
+        args.max_num,
+    )
+    .await?;
     let sends = trace.sends.iter().map(|send| {
         json!({
             "group": send.group, "topic": send.topic, "tags": send.tags, "keys": send.keys, "clientHost": send.client_host,

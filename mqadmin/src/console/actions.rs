@@ -1,5 +1,4 @@
-//! Actions that change the cluster. Each runs a command of `mqadmin`: a form asks for the options, a second page says what will
-//! happen, and its button runs the command.
+//! Actions that change the cluster. A form asks for the values, a second page says what will happen, and its button does it.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -9,272 +8,20 @@ use minimq_protocol::body::OffsetWrapper;
 use minimq_protocol::name;
 use minimq_protocol::timer::RecallHandle;
 
+use super::forms::{Action, Field, Kind, MAX_QUEUES, find};
 use super::page::{Fields, Page, address, count, group_link, number, topic_link};
-use super::settings::{self, Change};
+use super::perform::perform;
 use super::site::Site;
 use super::{dead_letters, one_queue, results};
 use crate::failure::Failure;
-use crate::run::outcome_of;
+
 use crate::text::{self, quoted};
-use crate::when;
+use crate::{plan, when};
 
 /// Most groups that a confirmation page names.
 const MAX_NAMES: usize = 10;
-/// Most queues that a broker gives a topic.
-pub(super) const MAX_QUEUES: i64 = 16_384;
-
-/// A field of a form.
-pub(super) struct Field {
-    pub(super) name: &'static str,
-    pub(super) label: &'static str,
-    pub(super) hint: &'static str,
-    /// The options of the command that get the field's value.
-    pub(super) options: &'static [&'static str],
-    /// Initial value.
-    pub(super) initial: &'static str,
-    pub(super) is_required: bool,
-}
-
-pub(super) const fn field(
-    name: &'static str,
-    label: &'static str,
-    hint: &'static str,
-    options: &'static [&'static str],
-) -> Field {
-    Field {
-        name,
-        label,
-        hint,
-        options,
-        initial: "",
-        is_required: true,
-    }
-}
-
-const TOPIC: Field = field("topic", "Topic", "", &["topic"]);
-const GROUP: Field = field("group", "Consumer group", "", &["group"]);
-
-const BROKER: Field = field("broker", "Broker", "", &["brokerName"]);
-const QUEUE: Field = field("queue", "Queue", "", &["queueId"]);
-const OFFSET: Field = field("offset", "Offset of the message", "", &["offset"]);
-
-/// A field that narrows a selection.
-const fn only(label: &'static str, option: &'static [&'static str; 1]) -> Field {
-    Field {
-        is_required: false,
-        ..field(option[0], label, "Optional", option)
-    }
-}
-
-const DEAD_LETTERS: &[Field] = &[
-    GROUP,
-    only("Stored since", &["begin"]),
-    only("Stored before", &["end"]),
-    only("Tag", &["tag"]),
-    only("Key", &["key"]),
-    only("Message id", &["id"]),
-];
-
-/// A change that the console offers.
-pub(super) struct Action {
-    pub(super) path: &'static str,
-    pub(super) title: &'static str,
-    /// The command, with options that are always the same.
-    pub(super) command: &'static [&'static str],
-    pub(super) fields: &'static [Field],
-    pub(super) kind: Kind,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    CreateTopic,
-    Send,
-    Reset,
-    Skip,
-    SendAgain,
-    Replay,
-    Discard,
-    SkipOne,
-    DeadLetterOne,
-    SetOffset,
-    Recall,
-    Settings(Change),
-}
-
-impl Kind {
-    /// Whether it deletes something, or can make a group miss messages.
-    fn is_destructive(self) -> bool {
-        match self {
-            Self::CreateTopic | Self::Send | Self::SendAgain | Self::Replay => false,
-            Self::Reset
-            | Self::Skip
-            | Self::Discard
-            | Self::SkipOne
-            | Self::DeadLetterOne
-            | Self::SetOffset
-            | Self::Recall => true,
-            Self::Settings(change) => !change.is_edit(),
-        }
-    }
-}
-
-/// A button that opens the action at this address. The action's kind decides how the button looks.
-pub(super) fn button(label: &str, target: &str) -> Markup {
-    let path = target.split('?').next().unwrap_or(target);
-    let is_destructive = find(path).is_ok_and(|action| action.kind.is_destructive());
-    html! { a.button.danger[is_destructive] href=(target) { (label) } }
-}
-
-const ACTIONS: &[Action] = &[
-    Action {
-        path: "/create-topic",
-        title: "Create a topic",
-        command: &["updateTopic"],
-        fields: &[
-            field("topic", "Name", "Letters, digits, - and _", &["topic"]),
-            field(
-                "cluster",
-                "Cluster",
-                "The topic is created at all its masters",
-                &["clusterName"],
-            ),
-            Field {
-                initial: "8",
-                ..field(
-                    "queues",
-                    "Queues at each master",
-                    "At most this many members of a group can consume a master's messages at the same time",
-                    &["readQueueNums", "writeQueueNums"],
-                )
-            },
-        ],
-        kind: Kind::CreateTopic,
-    },
-    Action {
-        path: "/send-message",
-        title: "Send a test message",
-        command: &["sendMessage"],
-        fields: &[
-            TOPIC,
-            field("body", "Body", "", &["body"]),
-            Field {
-                is_required: false,
-                ..field("tag", "Tag", "Optional", &["tags"])
-            },
-            Field {
-                is_required: false,
-                ..field("key", "Key", "Optional", &["key"])
-            },
-        ],
-        kind: Kind::Send,
-    },
-    Action {
-        path: "/reset-group",
-        title: "Reset a group",
-        command: &["resetOffsetByTime"],
-        fields: &[
-            GROUP,
-            TOPIC,
-            field(
-                "time",
-                "Continue with messages stored since",
-                "beginning, yesterday, -2h, 2026-12-23 13:00, or now",
-                &["timestamp"],
-            ),
-        ],
-        kind: Kind::Reset,
-    },
-    Action {
-        path: "/skip-messages",
-        title: "Skip unconsumed messages",
-        command: &["skipAccumulatedMessage"],
-        fields: &[GROUP, TOPIC],
-        kind: Kind::Skip,
-    },
-    Action {
-        path: "/send-again",
-        title: "Send a dead letter again",
-        command: &["queryMsgById", "--sendMessage=true"],
-        fields: &[
-            field("topic", "Topic of the dead letters", "", &[]),
-            field("id", "Broker's message id", "", &["msgId"]),
-        ],
-        kind: Kind::SendAgain,
-    },
-    Action {
-        path: "/replay-dead-letters",
-        title: "Send dead letters again",
-        command: &["deadLetterReplay"],
-        fields: DEAD_LETTERS,
-        kind: Kind::Replay,
-    },
-    Action {
-        path: "/discard-dead-letters",
-        title: "Discard dead letters",
-        command: &["deadLetterDiscard"],
-        fields: DEAD_LETTERS,
-        kind: Kind::Discard,
-    },
-    Action {
-        path: "/skip-message",
-        title: "Skip one message",
-        command: &["skipMessage"],
-        fields: &[GROUP, TOPIC, BROKER, QUEUE, OFFSET],
-        kind: Kind::SkipOne,
-    },
-    Action {
-        path: "/dead-letter-message",
-        title: "Move a message to the dead letters",
-        command: &["skipMessage", "--dead-letter"],
-        fields: &[GROUP, TOPIC, BROKER, QUEUE, OFFSET],
-        kind: Kind::DeadLetterOne,
-    },
-    Action {
-        path: "/set-offset",
-        title: "Set the offset of a queue",
-        command: &["setQueueOffset"],
-        fields: &[
-            GROUP,
-            TOPIC,
-            BROKER,
-            QUEUE,
-            field("from", "Offset now", "", &["from"]),
-            field("to", "Continue at offset", "", &["to"]),
-        ],
-        kind: Kind::SetOffset,
-    },
-    Action {
-        path: "/recall",
-        title: "Recall a timed message",
-        command: &["timerRecall"],
-        fields: &[field("handle", "Recall handle", "", &["handle"])],
-        kind: Kind::Recall,
-    },
-];
-
-/// Whether the page at this path is a form.
-pub(super) fn is_form(path: &str) -> bool {
-    find(path).is_ok()
-}
-
-fn find(path: &str) -> Result<&'static Action, Failure> {
-    let mut all = ACTIONS.iter().chain(settings::ACTIONS);
-    let found = all.find(|action| action.path == path);
-    found.ok_or_else(|| Failure::NotFound(format!("there is no page {path}")))
-}
 
 impl Action {
-    /// The command line of this action.
-    fn words(&self, fields: &Fields) -> Vec<String> {
-        let mut words: Vec<String> = self.command.iter().map(|word| (*word).to_owned()).collect();
-        for field in self.fields {
-            let value = fields.verbatim(field.name);
-            let given = field.options.iter().filter(|_| !value.is_empty());
-            words.extend(given.map(|option| format!("--{option}={value}")));
-        }
-        words
-    }
-
     fn is_filled(&self, fields: &Fields) -> bool {
         let mut required = self.fields.iter().filter(|field| field.is_required);
         required.all(|field| !fields.get(field.name).is_empty())
@@ -347,17 +94,13 @@ impl Action {
         Page::failed_form(self.tab(), labelled.as_ref().unwrap_or(failure), form)
     }
 
-    /// A command's complaint about an option, reworded to name the field of the form.
+    /// A complaint about a value, reworded to name the field's label.
     fn with_label(&self, failure: &Failure) -> Option<Failure> {
-        let Failure::Usage(text) = failure else {
+        let Failure::Value { option, problem } = failure else {
             return None;
         };
-        let (option, rest) = text.strip_prefix("--")?.split_once(' ')?;
-        let field = self
-            .fields
-            .iter()
-            .find(|field| field.options.contains(&option))?;
-        Some(Failure::Usage(format!("\"{}\" {rest}", field.label)))
+        let field = self.fields.iter().find(|field| field.name == option)?;
+        Some(Failure::Usage(format!("\"{}\" {problem}", field.label)))
     }
 
     fn tab(&self) -> &'static str {
@@ -400,7 +143,7 @@ async fn consequence(action: &Action, site: &Site, fields: &Fields) -> Result<Ma
         Kind::Replay => dead_letters::consequence(site, fields, true).await,
         Kind::Discard => dead_letters::consequence(site, fields, false).await,
         Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
-            one_queue::consequence(site, &action.words(fields)).await
+            one_queue::consequence(site, action.kind, fields).await
         }
         Kind::CreateTopic => {
             name::check_topic(topic).map_err(|error| Failure::Usage(error.to_string()))?;
@@ -463,7 +206,7 @@ async fn consequence(action: &Action, site: &Site, fields: &Fields) -> Result<Ma
         Kind::SendAgain => {
             let group = name::group_of_dlq_topic(topic)
                 .ok_or_else(|| Failure::Usage(format!("{topic} is not a topic of dead letters")))?;
-            let message = super::message::find(site, fields).await?;
+            let message = super::message::find(&site.cx, fields).await?;
             Ok(html! {
                 p { "Message " b { (message.id()) } " will be delivered to group " (group_link(group)) " once more. If the group fails again, the message becomes a dead letter again." }
             })
@@ -536,23 +279,26 @@ pub(super) async fn act(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<
     }
     site.tokens.redeem(token)?;
     // In a task of its own: it finishes even if the browser disconnects.
-    let (watched, words) = (site.clone(), action.words(fields));
+    let (watched, form) = (site.clone(), fields.clone());
     let done = tokio::task::spawn_local(async move {
-        let (spec, cx) = super::command(&watched.cx, &words)?;
+        let cx = watched.cx.fresh();
         let _turn = watched.turn.lock().await;
-        let outcome = outcome_of(spec, &cx).await;
+        let done = perform(&cx, action.kind, &form).await;
         watched.diagnoses.outdate();
-        outcome
+        done.map(|done| match cx.dry_run {
+            true => results::planned(&plan::requests(&cx.admin)),
+            false => done.missing(cx.reach.take_unreached()).banner(),
+        })
     });
     let done = done
         .await
         .map_err(|error| Failure::Refused(format!("the command was interrupted: {error}")))?;
-    let report = match done {
-        Ok(report) => report,
+    let result = match done {
+        Ok(result) => result,
         Err(failure) => return Ok(action.failed(site, fields, &failure).await),
     };
     let body = html! {
-        @if site.cx.dry_run { (results::planned(&report)) } @else { (results::done(action.kind, fields, &report)) }
+        (result)
         div.actions { a.button href=(action.back(fields)) { "Back" } }
     };
     Ok(Page::new(action.tab(), action.title, body))
@@ -561,19 +307,6 @@ pub(super) async fn act(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_commands_accept_the_options_of_their_actions() {
-        for action in ACTIONS.iter().chain(settings::ACTIONS) {
-            let query: Vec<String> = action
-                .fields
-                .iter()
-                .map(|field| format!("{}=1", field.name))
-                .collect();
-            let words = action.words(&Fields::read(query.join("&").as_bytes()));
-            assert!(super::super::called(&words).is_ok(), "{words:?}");
-        }
-    }
 
     #[test]
     fn words_are_quoted_for_a_shell() {

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use maud::{Markup, html};
 use minimq_protocol::name;
 
-use super::actions::button;
+use super::forms::button;
 use super::page::{
     Column, Fields, Page, ROWS, address, count, empty, group_link, is_found, number, part, table,
     time, topic_link,
@@ -15,6 +15,7 @@ use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
 use crate::text;
+use crate::values::List;
 
 const PATH: &str = "/dead-letters";
 /// Most characters of an error in the list. The message's page has all.
@@ -26,7 +27,22 @@ pub(super) fn address_of(group: &str) -> String {
 }
 
 fn selection(fields: &Fields) -> Result<Selection<'_>, Failure> {
-    Selection::read(|name| Some(fields.get(name)).filter(|value| !value.is_empty()))
+    Ok(Selection {
+        range: fields.period("begin", "end")?.range(),
+        tag: fields.optional("tag"),
+        key: fields.optional("key"),
+        ids: fields.optional("id").map(|ids| List::from(ids).0),
+    })
+}
+
+/// The selection of an action. An empty form must not select all.
+pub(super) fn required_selection(fields: &Fields) -> Result<Selection<'_>, Failure> {
+    let selection = selection(fields)?;
+    if selection.is_all() {
+        let why = "select dead letters; \"now\" in \"Stored before\" selects all";
+        return Err(Failure::Usage(why.to_owned()));
+    }
+    Ok(selection)
 }
 
 pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
@@ -111,7 +127,7 @@ async fn letters(site: &Site, group: &str, fields: &Fields) -> Result<Page, Fail
         .chunks(ROWS)
         .nth(page as usize - 1)
         .unwrap_or_default();
-    let chosen = Selection::OPTIONS.map(|name| (name, fields.get(name)));
+    let chosen = ["begin", "end", "tag", "key", "id"].map(|name| (name, fields.get(name)));
     let link = |path: &str, more: (&str, &str)| {
         address(path, &[&[("group", group)], &chosen[..], &[more]].concat())
     };
@@ -167,11 +183,8 @@ pub(super) async fn consequence(
     fields: &Fields,
     replays: bool,
 ) -> Result<Markup, Failure> {
-    let (group, selection) = (fields.must("group")?, selection(fields)?);
-    if selection.is_all() {
-        let why = "select dead letters; \"now\" in \"Stored before\" selects all";
-        return Err(Failure::Usage(why.to_owned()));
-    }
+    let (group, selection) = (fields.must("group")?, required_selection(fields)?);
+
     let all = DeadLetters::of(&site.cx, group).await?;
     let selected = all.count_of(&site.cx, &selection).await?;
     if selected == 0 {

@@ -1,11 +1,8 @@
 //! The diagnosis page. A diagnosis may take many seconds, so it runs in the background and the page shows its last result.
 
-use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
-use std::time::Duration;
 
 use maud::{Markup, html};
-use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
 use super::page::{
@@ -14,63 +11,11 @@ use super::page::{
 use super::prose::sentence;
 use super::site::Site;
 use crate::failure::Failure;
-use crate::queries::diagnosis::{Diagnosis, Finding, Severity, look};
+use crate::queries::diagnosis::{Diagnosis, Finding, Limits, Severity, look};
 use crate::text;
 
-/// How long the page waits for a diagnosis that is running.
-const MAX_WAIT: Duration = Duration::from_secs(1);
-/// A result older than this is replaced by a new diagnosis.
-const MAX_AGE_MS: i64 = 60_000;
-/// A diagnosis that has failed is repeated after this time.
-const RETRY_MS: i64 = 10_000;
 /// Most findings of each kind, on the page that shows all kinds.
 const FIRST: usize = 5;
-
-/// The end of a diagnosis, ms since 1970, and its result.
-type Ended = (i64, Result<Diagnosis, Failure>);
-
-/// The last diagnosis, and whether one is running.
-#[derive(Default)]
-pub(super) struct Diagnoses {
-    is_running: Cell<bool>,
-    /// Whether the cluster is known to have changed since the last diagnosis began.
-    is_outdated: Cell<bool>,
-    last: RefCell<Option<Ended>>,
-    ended: Notify,
-}
-
-impl Diagnoses {
-    pub(super) fn outdate(&self) {
-        self.is_outdated.set(true);
-    }
-
-    fn is_old(&self) -> bool {
-        match &*self.last.borrow() {
-            Some((ended_ms, Ok(_))) => {
-                self.is_outdated.get() || text::now_ms() - ended_ms > MAX_AGE_MS
-            }
-            Some((ended_ms, Err(_))) => text::now_ms() - ended_ms > RETRY_MS,
-            None => true,
-        }
-    }
-
-    /// The last result, unless it is too old to judge the cluster by. It may be older than `MAX_AGE_MS`, so that a page that
-    /// refreshes itself keeps its findings while the next diagnosis runs.
-    pub(super) fn recent(&self) -> Option<Ref<'_, Ended>> {
-        let oldest_ms = text::now_ms() - 2 * MAX_AGE_MS;
-        Ref::filter_map(self.last.borrow(), |last| {
-            last.as_ref().filter(|(ended_ms, _)| *ended_ms >= oldest_ms)
-        })
-        .ok()
-    }
-
-    /// Gives a running diagnosis a moment to end.
-    async fn wait(&self) {
-        if self.is_running.get() {
-            let _ = tokio::time::timeout(MAX_WAIT, self.ended.notified()).await;
-        }
-    }
-}
 
 pub(super) async fn renew_if_old(site: &Rc<Site>) {
     if site.diagnoses.is_old() {
@@ -86,11 +31,7 @@ fn begin(site: &Rc<Site>) {
     site.diagnoses.is_outdated.set(false);
     let site = site.clone();
     spawn_local(async move {
-        let found = async {
-            let (_, cx) = super::command(&site.cx, &["clusterDiagnose".to_owned()])?;
-            look(&cx).await
-        };
-        let found = found.await;
+        let found = look(&site.cx.fresh(), None, Limits::DEFAULT).await;
         site.diagnoses.last.replace(Some((text::now_ms(), found)));
         site.diagnoses.is_running.set(false);
         site.diagnoses.ended.notify_waiters();

@@ -11,7 +11,7 @@ use minimq_protocol::body::{
 use minimq_protocol::name;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::actions::button;
+use super::forms::button;
 use super::page::{
     Column, Fields, MAX_WAIT, Page, address, badge, count, empty, group_link, is_found, number,
     part, part_below, sorting, table, tile, time, topic_link, total,
@@ -226,7 +226,7 @@ async fn progress_of(cx: &Context, group: &str) -> Result<(ConsumeStats, Vec<Str
 pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let group = fields.must("name")?;
-    let members = match all_connections(cx, group).await {
+    let members = match all_connections(cx, group, None).await {
         Ok(found) => found,
         Err(Failure::Client(error)) if has_nothing(&error) => FullConsumerConnection::default(),
         Err(failure) => return Err(failure),

@@ -78,7 +78,7 @@ impl Logins {
             .tls(self.tls.client())
             .credentials(account);
         let client = builder.build().await.map_err(|_| Refusal::WrongAccount)?;
-        Ok(self.anonymous.with_client(client))
+        Ok(Context::new(client, self.anonymous.common.clone()))
     }
 }
 

@@ -15,6 +15,7 @@ use super::page::{
 };
 use super::prose::sentence;
 use super::site::Site;
+use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::body::View;
 use crate::queries::fate::{Failed, failed};
@@ -28,12 +29,12 @@ const MAX_BYTES: usize = 4096;
 const PLACE: [&str; 5] = ["topic", "id", "broker", "queue", "offset"];
 
 /// The messages with an id. A broker's id has one message; a producer's id may have several, if it sent the message again.
-pub(super) async fn with_id(site: &Site, topic: &str, id: &str) -> Result<Vec<Delivery>, Failure> {
-    let admin = &site.cx.admin;
+pub(super) async fn with_id(cx: &Context, topic: &str, id: &str) -> Result<Vec<Delivery>, Failure> {
+    let admin = &cx.admin;
     if let Ok(place) = id.parse::<OffsetId>() {
         // A broker's id contains its address. Only brokers of this cluster are asked: a link from elsewhere could name any address.
         let addr = place.host.to_string();
-        let places = site.cx.places(None).await?;
+        let places = cx.places(None).await?;
         if places.iter().any(|place| place.addr == addr) {
             return Ok(vec![admin.message_at(&addr, place.physical_offset).await?]);
         }
@@ -48,7 +49,7 @@ pub(super) async fn with_id(site: &Site, topic: &str, id: &str) -> Result<Vec<De
 }
 
 /// The message that the address selects, by queue and offset or by an id.
-pub(super) async fn find(site: &Site, fields: &Fields) -> Result<Delivery, Failure> {
+pub(super) async fn find(cx: &Context, fields: &Fields) -> Result<Delivery, Failure> {
     let topic = fields.must("topic")?;
     let missing = || {
         Failure::NotFound(format!(
@@ -56,7 +57,7 @@ pub(super) async fn find(site: &Site, fields: &Fields) -> Result<Delivery, Failu
         ))
     };
     if !fields.get("id").is_empty() {
-        let found = with_id(site, topic, fields.get("id")).await?;
+        let found = with_id(cx, topic, fields.get("id")).await?;
         return found.into_iter().next().ok_or_else(missing);
     }
     let (queue, offset) = (fields.must("queue")?, fields.must("offset")?);
@@ -64,7 +65,7 @@ pub(super) async fn find(site: &Site, fields: &Fields) -> Result<Delivery, Failu
         return Err(missing());
     };
     let queue = MessageQueue::new(topic, fields.must("broker")?, queue);
-    let pulled = site.cx.admin.pull(&queue, "*", offset, 1).await?;
+    let pulled = cx.admin.pull(&queue, "*", offset, 1).await?;
     let mut messages = pulled.messages.into_iter();
     messages
         .find(|message| message.queue_offset() == offset)
@@ -82,7 +83,7 @@ fn names(view: View) -> [&'static str; 3] {
 
 /// A file name for the body, and all its bytes.
 pub(super) async fn download(site: &Site, fields: &Fields) -> Result<(String, Vec<u8>), Failure> {
-    let message = find(site, fields).await?;
+    let message = find(&site.cx, fields).await?;
     let [.., ending] = names(View::all_for(message.body())[0]);
     // Not the producer's id, which may be any text.
     let name = format!(
@@ -143,7 +144,7 @@ fn state(track: &MessageTrack, failed: Option<Failed>) -> Markup {
 }
 
 pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
-    let message = find(site, fields).await?;
+    let message = find(&site.cx, fields).await?;
     let record = message.record();
     let topic = record.topic();
     let dead = name::group_of_dlq_topic(topic);

@@ -7,105 +7,13 @@ use minimq_client::Delivery;
 use minimq_client::admin::{Expression, MessageLookup};
 use minimq_protocol::name;
 
-use super::page::{Column, Fields, Page, address, empty, group_link, number, table, topic_link};
+use super::message_list::{Line, Listed, Place, SHOWN, table_of};
+use super::page::{Fields, Page, empty, group_link, topic_link};
 use super::search::{LIMIT, selection, through_queues, with_selection};
 use super::search_form::{input, message_inputs, search_form};
 use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::messages::BROKERS_MOST;
-use crate::queries::shape::body_text;
-use crate::text;
-
-/// Most messages on one page.
-pub(super) const SHOWN: usize = 30;
-/// Most characters of a body in the list.
-const PREVIEW: usize = 120;
-
-/// Position of a message in the list: newest first, within one millisecond by queue. The next page begins after the last position of
-/// this one.
-type Place = (Reverse<i64>, String, i32, Reverse<i64>);
-
-/// One message in the list.
-pub(super) struct Line {
-    place: Place,
-    link: String,
-    tag: String,
-    keys: String,
-    body: String,
-}
-
-/// The address of the message's page: by queue and offset; by the broker's id if the queue is unknown.
-fn link(message: &Delivery) -> String {
-    let (queue, record) = (message.queue(), message.record());
-    if queue.broker_name.is_empty() {
-        let id = message.offset_id();
-        return address("/message", &[("topic", record.topic()), ("id", &id)]);
-    }
-    let (id, offset) = (
-        record.queue_id().to_string(),
-        message.queue_offset().to_string(),
-    );
-    address(
-        "/message",
-        &[
-            ("topic", record.topic()),
-            ("broker", &queue.broker_name),
-            ("queue", &id),
-            ("offset", &offset),
-        ],
-    )
-}
-
-fn preview(body: &str) -> String {
-    let mut letters = body.chars();
-    let mut preview: String = letters.by_ref().take(PREVIEW).collect();
-    if letters.next().is_some() {
-        preview.push('…');
-    }
-    preview
-}
-
-impl Line {
-    pub(super) fn of(message: &Delivery) -> Self {
-        let body = body_text(message.body());
-        Self {
-            place: (
-                Reverse(message.stored_ms()),
-                message.queue().broker_name.clone(),
-                message.record().queue_id(),
-                Reverse(message.queue_offset()),
-            ),
-            link: link(message),
-            tag: message.tag().unwrap_or_default().to_owned(),
-            keys: message.keys().collect::<Vec<_>>().join(" "),
-            body: preview(&body),
-        }
-    }
-
-    fn row(&self) -> Vec<Markup> {
-        let (Reverse(stored_ms), broker, queue, Reverse(offset)) = &self.place;
-        vec![
-            html! { a href=(self.link) { (text::time(*stored_ms)) } },
-            html! { @if !broker.is_empty() { (broker) " / " } (queue) },
-            html! { (number(*offset)) },
-            html! { (self.tag) },
-            html! { (self.keys) },
-            html! { code { (self.body) } },
-        ]
-    }
-}
-
-pub(super) fn table_of(lines: &[Line]) -> Markup {
-    let columns = [
-        Column::Whole("Stored"),
-        Column::Text("Queue"),
-        Column::Number("Offset"),
-        Column::Text("Tag"),
-        Column::Text("Keys"),
-        Column::Text("Body"),
-    ];
-    table(&columns, lines.iter().map(Line::row))
-}
 
 /// The position after which a page of a search by key begins.
 fn place(fields: &Fields) -> Option<Place> {
@@ -118,19 +26,6 @@ fn place(fields: &Fields) -> Option<Place> {
         queue,
         Reverse(offset),
     ))
-}
-
-/// The result of a search.
-#[derive(Default)]
-pub(super) struct Listed {
-    pub(super) lines: Vec<Line>,
-    /// How far the search has come.
-    pub(super) state: Markup,
-    /// Text and address of a link to older messages.
-    pub(super) older: Option<(&'static str, String)>,
-    /// The address at which a search that is still running goes on.
-    pub(super) next_step: Option<String>,
-    pub(super) notices: Vec<String>,
 }
 
 async fn by_name(site: &Site, topic: &str, fields: &Fields) -> Result<Listed, Failure> {
@@ -153,7 +48,7 @@ async fn by_name(site: &Site, topic: &str, fields: &Fields) -> Result<Listed, Fa
         };
         site.cx.admin.messages_by_key(lookup).await?
     } else {
-        super::message::with_id(site, topic, id).await?
+        super::message::with_id(&site.cx, topic, id).await?
     };
     let is_kept = |one: &Delivery| {
         selection.keeps(one) && (key.is_empty() || one.keys().any(|own| own == key))

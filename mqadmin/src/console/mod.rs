@@ -1,18 +1,22 @@
 //! `mqadmin console`: shows the cluster in a browser. `server` handles HTTP, `guard` checks each request, and the other files are
-//! pages. They use the functions of the other commands, and run those commands to change something.
+//! pages. They read the cluster through `queries`, and `perform` changes it through `operations`.
 
 mod actions;
 mod dead_letters;
+mod diagnoses;
 mod diagnosis;
 mod filters;
+mod forms;
 mod groups;
 mod guard;
 mod logins;
 mod message;
+mod message_list;
 mod messages;
 mod one_queue;
 mod overview;
 mod page;
+mod perform;
 mod plot;
 mod prose;
 mod quotas;
@@ -37,52 +41,61 @@ use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use clap::ArgMatches;
+use clap::Args;
 use minimq_common::http::HttpAcceptor;
 use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
+#[cfg(test)]
+pub(crate) use self::forms::example_lines;
 use self::guard::Guard;
 use self::logins::Logins;
 use self::server::Accounts;
 use self::site::SampledSite;
-use crate::command::{CommandSpec, Kind, Outcome, find, long};
+use crate::command::{Outcome, Run, TypedSpec};
+use crate::common_args::CommonArgs;
 use crate::context::Context;
+use crate::credentials;
 use crate::failure::Failure;
-use crate::report::{Form, Report};
-use crate::run::connect;
+use crate::report::Report;
 use crate::tls::TlsKeys;
+use crate::values::{WrongValue, integer, within};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+const DEFAULT_PORT: u16 = 9877;
+const DEFAULT_INTERVAL_S: u64 = 30;
+
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "console",
     about: "Show the cluster in a browser",
     example: "console --port 9877",
-    options: &[
-        long(
-            "port",
-            Kind::Default("9877"),
-            "The port; 0 takes a free one. Without this option, a free port is taken if 9877 is in use",
-        ),
-        long(
-            "host",
-            Kind::Default("127.0.0.1"),
-            "The address to listen on. Other addresses than loopback need an account, with which browsers have to sign in",
-        ),
-        long(
-            "proxyName",
-            Kind::Optional,
-            "The host name of a proxy in front of the console. Needs an account too",
-        ),
-        long(
-            "interval",
-            Kind::Default("30"),
-            "Seconds between two points of a plot. A plot has 120 points",
-        ),
-    ],
     danger: None,
-    run: |cx| Box::pin(run(cx)),
+    run: &Run::<ConsoleArgs>(|cx, args| Box::pin(run(cx, args))),
 }];
+
+#[derive(Args)]
+struct ConsoleArgs {
+    /// The port; 0 takes a free one. Without this option, a free port is taken if 9877 is in use [default: 9877]
+    #[arg(long, value_parser = integer::<u16>)]
+    port: Option<u16>,
+    /// The address to listen on. Other addresses than loopback need an account, with which browsers have to sign in
+    #[arg(long, default_value = "127.0.0.1", value_parser = ip_address)]
+    host: IpAddr,
+    /// The host name of a proxy in front of the console. Needs an account too
+    #[arg(long = "proxyName")]
+    proxy_name: Option<String>,
+    /// Seconds between two points of a plot. A plot has 120 points
+    #[arg(long, default_value_t = DEFAULT_INTERVAL_S, value_parser = within::<u64>(1..=3_600))]
+    interval: u64,
+}
+
+fn ip_address(text: &str) -> Result<IpAddr, WrongValue> {
+    text.trim().parse().map_err(|_| {
+        WrongValue(format!(
+            "is \"{text}\", but must be an IP address such as 127.0.0.1"
+        ))
+    })
+}
 
 /// The address of the console for browsers.
 fn address_of(listener: &TcpListener, acceptor: &HttpAcceptor) -> Result<String, Failure> {
@@ -113,11 +126,11 @@ fn listen(host: IpAddr, port: u16, or_any: bool) -> Result<TcpListener, Failure>
 }
 
 /// The rules for requests, according to the options.
-fn guard(cx: &Context, host: IpAddr) -> Result<Guard, Failure> {
+fn guard(cx: &Context, args: &ConsoleArgs) -> Result<Guard, Failure> {
     let guard = Guard {
-        is_open: !host.is_loopback(),
-        proxy_name: cx.optional("proxyName").map(str::to_owned),
-        account: cx.account()?,
+        is_open: !args.host.is_loopback(),
+        proxy_name: args.proxy_name.clone(),
+        account: credentials::find(&cx.common)?,
     };
     if guard.account.is_none() && (guard.is_open || guard.proxy_name.is_some()) {
         return Err(Failure::Usage(
@@ -127,20 +140,14 @@ fn guard(cx: &Context, host: IpAddr) -> Result<Guard, Failure> {
     Ok(guard)
 }
 
-fn interval(cx: &Context) -> Result<Duration, Failure> {
-    cx.number_in("interval", 1..=3_600).map(Duration::from_secs)
-}
-
-async fn run(cx: &Context) -> Outcome {
-    let host = cx.text("host")?;
-    let host: IpAddr = host.parse().map_err(|_| {
-        Failure::Usage(format!(
-            "--host is \"{host}\", but must be an IP address such as 127.0.0.1"
-        ))
-    })?;
-    let (guard, interval) = (guard(cx, host)?, interval(cx)?);
-    let listener = listen(host, cx.number("port")?, !cx.was_given("port"))?;
-    let acceptor = acceptor(&cx.tls()?)?;
+async fn run(cx: &Context, args: &ConsoleArgs) -> Outcome {
+    let (guard, interval) = (guard(cx, args)?, Duration::from_secs(args.interval));
+    let listener = listen(
+        args.host,
+        args.port.unwrap_or(DEFAULT_PORT),
+        args.port.is_none(),
+    )?;
+    let acceptor = acceptor(&TlsKeys::of(&cx.common)?)?;
     let address = address_of(&listener, &acceptor)?;
     let mut line = format!("The console is at {address}");
     if guard.account.is_some() {
@@ -263,14 +270,16 @@ async fn access(
     tls: TlsKeys,
     needs_login: bool,
 ) -> Result<(Guard, Accounts), Failure> {
-    let words = ["console", "--namesrvAddr", name_servers].map(str::to_owned);
-    let (_, matches) = called(&words)?;
-    let cx = connect(Form::Text, matches, &tls).await?;
-    let interval = interval(&cx)?;
+    let common = CommonArgs {
+        name_servers: Some(name_servers.to_owned()),
+        ..CommonArgs::default()
+    };
+    let cx = Context::connect(common, &tls).await?;
+    let interval = Duration::from_secs(DEFAULT_INTERVAL_S);
     let guard = Guard {
         is_open: false,
         proxy_name: None,
-        account: cx.account()?,
+        account: credentials::find(&cx.common)?,
     };
     let accounts = if needs_login && guard.account.is_none() {
         Accounts::OfVisitors(Logins::new(cx, tls, interval))
@@ -278,27 +287,4 @@ async fn access(
         Accounts::Own(SampledSite::start(cx, interval))
     };
     Ok((guard, accounts))
-}
-
-/// Parses a command line.
-fn called(words: &[String]) -> Result<(&'static CommandSpec, ArgMatches), Failure> {
-    let name = words.first().map_or("", String::as_str);
-    let spec = find(name).ok_or_else(|| Failure::NotFound(format!("no command {name}")))?;
-    let matches = spec.to_clap().try_get_matches_from(words);
-    let matches = matches.map_err(|error| Failure::Usage(error.to_string()))?;
-    Ok((spec, matches))
-}
-
-/// Parses a command line, and gives the command this console's cluster and account.
-fn command(cx: &Context, words: &[String]) -> Result<(&'static CommandSpec, Context), Failure> {
-    let mut words = words.to_vec();
-    let mut admin = cx.admin.clone();
-    if cx.dry_run {
-        words.push("--dry-run".to_owned());
-        // Each command collects its own list of requests that it would send.
-        admin = cx.client.admin().dry_run();
-    }
-    let (spec, matches) = called(&words)?;
-    let own = Context::new(cx.client.clone(), admin, Form::Text, matches)?;
-    Ok((spec, own))
 }

@@ -3,11 +3,14 @@
 use maud::{Markup, html};
 use minimq_client::MessageQueue;
 
-use super::actions::button;
-use super::page::{address, count, group_link, number, topic_link};
+use super::forms::{Kind, button};
+use super::page::{Fields, address, count, group_link, number, topic_link};
 use super::site::Site;
+use crate::context::Context;
 use crate::failure::Failure;
-use crate::queries::one_queue::{Position, named};
+use crate::operations::one_queue::{Position, Step};
+use crate::queries::one_queue::named;
+use crate::values::integer;
 
 fn link(path: &str, group: &str, queue: &MessageQueue, (name, offset): (&str, i64)) -> String {
     let (id, offset) = (queue.queue_id.to_string(), offset.to_string());
@@ -37,27 +40,51 @@ pub(super) fn links(group: &str, queue: &MessageQueue, offset: i64, is_behind: b
     }
 }
 
-/// What this command line of `skipMessage` or `setQueueOffset` will do.
-pub(super) async fn consequence(site: &Site, words: &[String]) -> Result<Markup, Failure> {
-    let (spec, cx) = super::command(&site.cx, words)?;
-    let position = Position::of(&cx).await?;
-    let (group, queue) = (position.group, &position.queue);
-    let (to, effect) = if spec.name == "skipMessage" {
-        let (offset, message) = position.skipped(&cx).await?;
-        let effect = html! {
-            "The group will skip " b { bdi { (named(message.as_ref(), offset)) } }
-            @if cx.flag("dead-letter") { ", which becomes a dead letter." } @else {
-                ". To keep that message, " a href=(link("/dead-letter-message", group, queue, ("offset", offset))) { "move it to the dead letters" } " instead."
-            }
-        };
-        (offset + 1, effect)
+/// The position of the group that a form names, and the step that it asks for.
+pub(super) async fn step<'f>(
+    cx: &Context,
+    kind: Kind,
+    fields: &'f Fields,
+) -> Result<(Position<'f>, Step), Failure> {
+    let position = Position::of(
+        cx,
+        fields.must("group")?,
+        fields.must("topic")?,
+        fields.must("broker")?,
+        fields.parse("queue", integer)?,
+    )
+    .await?;
+    let step = if kind == Kind::SetOffset {
+        position.step_to(fields.parse("from", integer)?, fields.parse("to", integer)?)?
     } else {
-        let (from, to) = position.moved(&cx)?;
+        let offset = fields.parse("offset", integer)?;
+        position
+            .step_past(cx, offset, kind == Kind::DeadLetterOne)
+            .await?
+    };
+    Ok((position, step))
+}
+
+pub(super) async fn consequence(
+    site: &Site,
+    kind: Kind,
+    fields: &Fields,
+) -> Result<Markup, Failure> {
+    let (position, step) = step(&site.cx, kind, fields).await?;
+    let Step { from, to, .. } = step;
+    let (group, queue) = (position.group, &position.queue);
+    let effect = if kind != Kind::SetOffset {
+        html! {
+            "The group will skip " b { bdi { (named(step.skipped.as_ref(), from)) } }
+            @if step.makes_dead_letter { ", which becomes a dead letter." } @else {
+                ". To keep that message, " a href=(link("/dead-letter-message", group, queue, ("offset", from))) { "move it to the dead letters" } " instead."
+            }
+        }
+    } else {
         let messages = count((to - from).abs(), "message");
-        let effect = html! {
+        html! {
             @if to < from { "The group will receive " b { (messages) } " again." } @else { "The group will skip " b { (messages) } "." }
-        };
-        (to, effect)
+        }
     };
     Ok(html! {
         p { "Group " (group_link(group)) " will continue at offset " (number(to)) " in queue " (queue.queue_id) " of topic " (topic_link(&queue.topic)) " at " (queue.broker_name) ". No other queue changes." }

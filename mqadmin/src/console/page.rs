@@ -5,9 +5,11 @@ use std::time::Duration;
 use maud::{DOCTYPE, Markup, html};
 
 use super::prose::{advice, plain, sentence, with_code};
-use crate::failure::Failure;
+use crate::failure::{Failure, FailureKind};
+use crate::period::Period;
 use crate::queries::ranking::Order;
 use crate::text;
+use crate::values::WrongValue;
 
 /// Most rows of a list on one page.
 pub(super) const ROWS: usize = 50;
@@ -87,10 +89,10 @@ impl Page {
 
     /// A page with an error.
     pub(super) fn failed(failure: &Failure) -> Self {
-        let (status, title) = match failure.status() {
-            1 => ("400 Bad Request", "This is not possible"),
-            2 => ("502 Bad Gateway", "The cluster does not answer"),
-            5 => ("404 Not Found", "Not found"),
+        let (status, title) = match failure.kind() {
+            FailureKind::Usage => ("400 Bad Request", "This is not possible"),
+            FailureKind::Unreached => ("502 Bad Gateway", "The cluster does not answer"),
+            FailureKind::NotFound => ("404 Not Found", "Not found"),
             _ => ("502 Bad Gateway", "The cluster refused the request"),
         };
         let body = html! {
@@ -169,6 +171,7 @@ fn zone() -> String {
 }
 
 /// The fields of a query or a form.
+#[derive(Clone)]
 pub(super) struct Fields(Vec<(String, String)>);
 
 impl Fields {
@@ -195,6 +198,43 @@ impl Fields {
         Some(self.get(name))
             .filter(|value| !value.is_empty())
             .ok_or_else(missing)
+    }
+
+    /// `None` if the field is missing or empty.
+    pub(super) fn optional(&self, name: &str) -> Option<&str> {
+        self.must(name).ok()
+    }
+
+    /// The value of a required field, read by the parser of an option.
+    pub(super) fn parse<T>(
+        &self,
+        name: &str,
+        parser: impl Fn(&str) -> Result<T, WrongValue>,
+    ) -> Result<T, Failure> {
+        parser(self.must(name)?).map_err(|wrong| wrong.of(name))
+    }
+
+    pub(super) fn parse_optional<T>(
+        &self,
+        name: &str,
+        parser: impl Fn(&str) -> Result<T, WrongValue>,
+    ) -> Result<Option<T>, Failure> {
+        self.optional(name)
+            .map(|_| self.parse(name, parser))
+            .transpose()
+    }
+
+    pub(super) fn period(&self, begin: &str, end: &str) -> Result<Period, Failure> {
+        let time = |name| {
+            self.optional(name)
+                .map(str::parse)
+                .transpose()
+                .map_err(Failure::Usage)
+        };
+        Ok(Period {
+            begin: time(begin)?,
+            end: time(end)?,
+        })
     }
 
     pub(super) fn number(&self, name: &str) -> Option<i64> {
@@ -384,7 +424,7 @@ pub(super) fn sorting(
     path: &str,
     kept: &[&str],
 ) -> Result<(Order, Markup), Failure> {
-    let order = fields.must("sort").map_or(Ok(usual), Order::named)?;
+    let order = fields.must("sort").map_or(Ok(usual), str::parse)?;
     let link = |name| {
         let kept = kept.iter().map(|name| (*name, fields.get(name)));
         address(path, &Vec::from_iter(kept.chain([("sort", name)])))

@@ -2,7 +2,8 @@
 
 use maud::{Markup, html};
 
-use crate::failure::{Failure, GIVE_ACCOUNT};
+use crate::cause::Cause;
+use crate::failure::Failure;
 
 /// A message without the details that only matter in a log.
 pub(super) fn plain(message: &str) -> String {
@@ -60,12 +61,12 @@ pub(super) fn sentence(message: &str) -> Markup {
 
 /// What a visitor can try.
 pub(super) fn advice(failure: &Failure) -> Option<&'static str> {
-    failure.advice().map(|advice| match advice {
-        GIVE_ACCOUNT => {
-            "give an account that has this right, when you sign in or start `mqadmin console`"
+    match failure {
+        Failure::Client(error) if Cause::of(error) == Some(Cause::AccountDenied) => {
+            Some("give an account that has this right, when you sign in or start `mqadmin console`")
         }
-        other => other,
-    })
+        other => other.advice(),
+    }
 }
 
 #[cfg(test)]

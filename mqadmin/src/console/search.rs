@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use maud::{Markup, html};
 
-use super::messages::{Line, Listed, SHOWN, table_of};
+use super::message_list::{Line, Listed, SHOWN, table_of};
 use super::page::{Fields, Page, address, count, empty, number, topic_link};
 use super::site::Site;
-use crate::failure::Failure;
+use crate::failure::{Failure, FailureKind};
 use crate::queries::search::{Found, Search, Stop, readable};
-use crate::queries::selection::{Conditions, Selection};
+use crate::queries::selection::{Content, Selection};
 
 /// Most messages that a search examines, unless its form says otherwise.
 pub(super) const LIMIT: i64 = 1_000_000;
@@ -25,14 +25,13 @@ const TAIL_INTERVAL: u32 = 2;
 /// The query fields that select messages, other than by time.
 const LIVE: [&str; 6] = ["topic", "broker", "queue", "tag", "sql", "text"];
 
-pub(super) fn selection(fields: &Fields) -> Result<Selection<'_>, Failure> {
-    Selection::new(&Conditions {
-        begin: fields.get("since"),
-        end: fields.get("before"),
-        tags: fields.get("tag"),
-        sql: fields.get("sql"),
-        text: fields.verbatim("text"),
-    })
+pub(super) fn selection(fields: &Fields) -> Result<Selection, Failure> {
+    let content = Content {
+        tags: fields.get("tag").to_owned(),
+        sql: fields.optional("sql").map(str::to_owned),
+        text: Some(fields.verbatim("text").into()),
+    };
+    Selection::new(&fields.period("since", "before")?, &content)
 }
 
 /// An address with the selection of this page, other than by time, and more fields.
@@ -131,7 +130,7 @@ pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let (found, notices) = match step(site, fields, TAIL_LIMIT).await {
         Ok(found) => (Some((found.matches, found.stop)), found.missing),
         // The tail outlasts a restart or a failover.
-        Err(failure) if failure.status() != 1 => (None, vec![failure.describe()]),
+        Err(failure) if failure.kind() != FailureKind::Usage => (None, vec![failure.describe()]),
         Err(failure) => return Err(failure),
     };
     let condition = |label: &str, name: &str| -> Markup {

@@ -9,6 +9,7 @@ use minimq_common::http::{HttpAcceptor, Reply, Request, Response};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_local;
 
+use super::forms::is_form;
 use super::guard::{Guard, Refusal, basic_keys};
 use super::logins::Logins;
 use super::page::{Fields, Page};
@@ -111,7 +112,7 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
         Ok(page) => page.notices(site.absent_masters().await),
         Err(failure) => Page::failed(&failure),
     };
-    if is_look && !actions::is_form(&request.path) && request.path != "/tail" {
+    if is_look && !is_form(&request.path) && request.path != "/tail" {
         page = page.refreshing(&request.path, &fields);
     }
     let status = page.status;

@@ -1,4 +1,4 @@
-//! The actions that edit and delete topics and groups. A form sends only the settings that were filled in, and the command patches
+//! The actions that edit and delete topics and groups. A form sends only the settings that were filled in, and the operation patches
 //! them in: all others stay as each broker has them.
 
 use std::collections::BTreeSet;
@@ -7,102 +7,14 @@ use std::ops::RangeInclusive;
 use maud::{Markup, html};
 use minimq_protocol::{name, perm};
 
-use super::actions::{Action, Field, Kind, MAX_QUEUES, button, field};
+use super::forms::{Action, CLUSTER, Change, Field, MAX_QUEUES, OFFSETS, button};
 use super::page::{Column, Fields, address, count, group_link, table, topic_link};
 use super::site::Site;
-use crate::failure::Failure;
+use crate::failure::{Failure, FailureKind};
 use crate::queries::members::all_connections;
 use crate::queries::progress::is_shown;
 use crate::queries::ranking::Total;
 use crate::queries::topics::is_of_brokers;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Change {
-    EditTopic,
-    DeleteTopic,
-    EditGroup,
-    DeleteGroup,
-}
-
-const fn setting(
-    label: &'static str,
-    hint: &'static str,
-    options: &'static [&'static str],
-) -> Field {
-    Field {
-        is_required: false,
-        ..field(options[0], label, hint, options)
-    }
-}
-
-const TOPIC: Field = field("topic", "Topic", "", &["topic"]);
-const GROUP: Field = field("group", "Consumer group", "", &["groupName"]);
-const CLUSTER: Field = field("cluster", "Cluster", "", &["clusterName"]);
-const OFFSETS: Field = setting(
-    "Delete its offsets too",
-    "Without them, a group of this name does not continue where this one has stopped",
-    &["removeOffset"],
-);
-
-pub(super) const ACTIONS: &[Action] = &[
-    Action {
-        path: "/edit-topic",
-        title: "Edit a topic",
-        command: &["updateTopic", "--patch", "--existing"],
-        fields: &[
-            TOPIC,
-            CLUSTER,
-            setting(
-                "Queues to write to",
-                "At each master. With another number, the messages of a key may go to another queue",
-                &["writeQueueNums"],
-            ),
-            setting(
-                "Queues to read from",
-                "Lower it only when the other queues are consumed",
-                &["readQueueNums"],
-            ),
-            setting("Permission", "", &["perm"]),
-        ],
-        kind: Kind::Settings(Change::EditTopic),
-    },
-    Action {
-        path: "/delete-topic",
-        title: "Delete a topic",
-        command: &["deleteTopic"],
-        fields: &[TOPIC, CLUSTER],
-        kind: Kind::Settings(Change::DeleteTopic),
-    },
-    Action {
-        path: "/edit-group",
-        title: "Edit a group",
-        command: &["updateSubGroup", "--patch"],
-        fields: &[
-            GROUP,
-            CLUSTER,
-            setting(
-                "May consume",
-                "Choose no to pause the group",
-                &["consumeEnable"],
-            ),
-            setting("May consume as broadcast", "", &["consumeBroadcastEnable"]),
-            setting(
-                "Retries before a dead letter",
-                "Counts only for consumers that send no limit of their own",
-                &["retryMaxTimes"],
-            ),
-            setting("Queues of the retry topic", "", &["retryQueueNums"]),
-        ],
-        kind: Kind::Settings(Change::EditGroup),
-    },
-    Action {
-        path: "/delete-group",
-        title: "Delete a group",
-        command: &["deleteSubGroup"],
-        fields: &[GROUP, CLUSTER, OFFSETS],
-        kind: Kind::Settings(Change::DeleteGroup),
-    },
-];
 
 /// What a setting may be.
 enum Values {
@@ -169,10 +81,6 @@ pub(super) fn buttons(what: &str, name: &str) -> Markup {
 }
 
 impl Change {
-    pub(super) fn is_edit(self) -> bool {
-        matches!(self, Self::EditTopic | Self::EditGroup)
-    }
-
     /// `topic` or `group`.
     fn what(self) -> &'static str {
         match self {
@@ -355,7 +263,7 @@ impl Change {
                 }
             }
             Self::DeleteGroup => {
-                let members = all_connections(&site.cx, name).await;
+                let members = all_connections(&site.cx, name, None).await;
                 let members = members.map_or(0, |found| found.connection_set.len());
                 let dead = messages(site, &name::dlq_topic(name), &held).await?;
                 html! {
@@ -394,7 +302,7 @@ async fn messages(site: &Site, topic: &str, held: &[Held]) -> Result<i64, Failur
                 .retain(|queue, _| is_here(&queue.broker_name));
             Ok(Total::of(&stats).messages)
         }
-        Err(failure) if failure.status() == 5 => Ok(0),
+        Err(failure) if failure.kind() == FailureKind::NotFound => Ok(0),
         Err(failure) => Err(failure),
     }
 }

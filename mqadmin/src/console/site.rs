@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::diagnosis::Diagnoses;
+use super::diagnoses::Diagnoses;
 use super::reading::{Reading, update_roster};
 use super::roster::Roster;
 use super::samples::{Sample, Samples};

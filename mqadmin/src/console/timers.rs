@@ -2,7 +2,7 @@
 
 use maud::html;
 
-use super::actions::button;
+use super::forms::button;
 use super::page::{Column, Fields, Page, address, empty, number, table, topic_link};
 use super::search_form::{input, search_form};
 use super::site::Site;

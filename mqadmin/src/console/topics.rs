@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use maud::html;
 use minimq_protocol::name;
 
-use super::actions::button;
+use super::forms::button;
 use super::page::{
     Column, Fields, MAX_WAIT, Page, address, count, empty, group_link, is_found, number, part,
     part_below, sorting, table, tile, time, topic_link,

@@ -6,8 +6,9 @@ use minimq_client::admin::MessageTrace;
 use super::page::{Column, Fields, Page, address, badge, group_link, number, part, table};
 use super::search_form::{input, search_form};
 use super::site::Site;
-use crate::failure::Failure;
-use crate::queries::traces::{TRACE_TOPIC, trace_of};
+use crate::failure::{Failure, FailureKind};
+use crate::period::TimeRange;
+use crate::queries::traces::{MAX_TRACES, TRACE_TOPIC, trace_of};
 use crate::text;
 
 fn rows(trace: &MessageTrace) -> Vec<Vec<Markup>> {
@@ -42,10 +43,10 @@ fn rows(trace: &MessageTrace) -> Vec<Vec<Markup>> {
 pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let (topic, id) = (fields.must("topic")?, fields.must("id")?);
     let traces = fields.must("traces").unwrap_or(TRACE_TOPIC);
-    let rows = match trace_of(&site.cx, traces, id).await {
+    let rows = match trace_of(&site.cx, traces, id, TimeRange::default(), MAX_TRACES).await {
         Ok(trace) => rows(&trace),
         // The topic of traces does not exist, or has none of this message.
-        Err(failure) if failure.status() == 5 => Vec::new(),
+        Err(failure) if failure.kind() == FailureKind::NotFound => Vec::new(),
         Err(failure) => return Err(failure),
     };
     let (rows, others) = part(&rows, fields, "/trace", &["topic", "id", "traces"]);

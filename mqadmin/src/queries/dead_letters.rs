@@ -7,95 +7,40 @@ use indicatif::ProgressBar;
 use minimq_client::{Delivery, Error, MessageQueue};
 use minimq_protocol::name;
 use minimq_protocol::properties::name as property;
-use serde_json::json;
 
 use super::answers::is_foreign;
-use crate::command::{Kind, Opt, Outcome, long, optional};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::report::Report;
-use crate::{screen, text};
+use crate::period::TimeRange;
+
+use crate::screen;
 
 /// The most dead letters that are listed.
 pub(crate) const MOST_LISTED: usize = 100_000;
-/// Dead letters in one request.
-const BATCH: usize = 128;
 /// Messages in one pull.
 const PULLED: i32 = 32;
-pub(crate) const BEGIN: Opt = long(
-    "begin",
-    Kind::Optional,
-    "Only those that became dead letters at this time or later, as yesterday, \"2026-12-23 13:00\" or -2h",
-);
-pub(crate) const END: Opt = long("end", Kind::Optional, "Only those before this time");
-pub(crate) const TAG: Opt = long(
-    "tag",
-    Kind::Optional,
-    "Only those with this tag, or with one of \"A || B\"",
-);
-pub(crate) const KEY: Opt = optional('k', "key", "Only those with this key");
-pub(crate) const ID: Opt = optional(
-    'i',
-    "id",
-    "Only those with these ids, the producer's or the broker's, separated by commas",
-);
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Handling {
-    Replay,
-    Discard,
-}
 
 /// Which dead letters are meant. All conditions must hold.
 #[derive(Default, PartialEq, Eq)]
 pub(crate) struct Selection<'s> {
-    begin_ms: Option<i64>,
-    end_ms: Option<i64>,
+    pub(crate) range: TimeRange,
     pub(crate) tag: Option<&'s str>,
-    key: Option<&'s str>,
-    ids: Option<Vec<&'s str>>,
+    pub(crate) key: Option<&'s str>,
+    pub(crate) ids: Option<Vec<String>>,
 }
 
-impl<'s> Selection<'s> {
-    /// The names of its options.
-    pub(crate) const OPTIONS: [&'static str; 5] =
-        [BEGIN.long, END.long, TAG.long, KEY.long, ID.long];
-
-    /// `value` returns the value of an option.
-    pub(crate) fn read(value: impl Fn(&str) -> Option<&'s str>) -> Result<Self, Failure> {
-        let [begin, end, tag, key, ids] = Self::OPTIONS.map(value);
-        let time = |text: Option<&str>| {
-            let time = text.map(crate::when::moment).transpose();
-            time.map_err(Failure::Usage)
-        };
-        Ok(Self {
-            begin_ms: time(begin)?,
-            end_ms: time(end)?,
-            tag,
-            key,
-            ids: ids.map(|ids| ids.split(',').map(str::trim).collect()),
-        })
-    }
-
-    pub(crate) fn of(cx: &'s Context) -> Result<Self, Failure> {
-        // A script's empty variable must not select more than was meant.
-        for option in Self::OPTIONS {
-            if cx.was_given(option) {
-                cx.text(option)?;
-            }
-        }
-        Self::read(|option| cx.optional(option))
-    }
-
+impl Selection<'_> {
     pub(crate) fn is_all(&self) -> bool {
         *self == Self::default()
     }
 
     fn matches(&self, message: &Delivery) -> bool {
         let has_id =
-            |ids: &Vec<&str>| ids.contains(&&*message.id()) || ids.contains(&&*message.offset_id());
-        self.begin_ms.is_none_or(|ms| message.stored_ms() >= ms)
-            && self.end_ms.is_none_or(|ms| message.stored_ms() < ms)
+            |ids: &Vec<String>| ids.contains(&message.id()) || ids.contains(&message.offset_id());
+        self.range
+            .begin_ms
+            .is_none_or(|ms| message.stored_ms() >= ms)
+            && self.range.end_ms.is_none_or(|ms| message.stored_ms() < ms)
             && (self.tag).is_none_or(|tags| {
                 tags.split("||")
                     .any(|tag| message.tag() == Some(tag.trim()))
@@ -118,7 +63,7 @@ impl Pile {
     }
 
     /// Calls `each` with the selected letters, the oldest first, until it returns false. The bar counts the others too.
-    async fn walk(
+    pub(crate) async fn walk(
         &self,
         cx: &Context,
         selection: &Selection<'_>,
@@ -147,48 +92,6 @@ impl Pile {
             next = pulled.next_offset;
         }
         Ok(())
-    }
-
-    /// Adds to `count` as it goes, so that it is right after an error too.
-    async fn handle(
-        &self,
-        cx: &Context,
-        (group, selection, handling): (&str, &Selection<'_>, Handling),
-        bar: &ProgressBar,
-        count: &mut i64,
-    ) -> Result<(), Failure> {
-        let (admin, addr) = (&cx.admin, &self.addr);
-        let mut send = async |offsets: &[Range<i64>]| {
-            *count += match handling {
-                _ if offsets.is_empty() => 0,
-                Handling::Replay => admin.replay_dead_letters(addr, group, offsets).await?,
-                Handling::Discard => admin.discard_dead_letters(addr, group, offsets).await?,
-            };
-            Ok::<(), Failure>(())
-        };
-        // These need not be read, so damaged ones go too.
-        if handling == Handling::Discard && selection.is_all() {
-            for offsets in self.open.chunks(BATCH) {
-                send(offsets).await?;
-            }
-            bar.inc(self.count() as u64);
-            return Ok(());
-        }
-        let (mut batch, mut size) = (Vec::<Range<i64>>::new(), 0);
-        self.walk(cx, selection, bar, async |message| {
-            let offset = message.queue_offset();
-            match batch.last_mut() {
-                Some(last) if last.end == offset => last.end += 1,
-                _ => batch.push(offset..offset + 1),
-            }
-            size += 1;
-            if size % BATCH == 0 {
-                send(&std::mem::take(&mut batch)).await?;
-            }
-            Ok(true)
-        })
-        .await?;
-        send(&batch).await
     }
 }
 
@@ -351,57 +254,4 @@ impl Letter {
             error: message.property(property::LAST_ERROR).map(str::to_owned),
         }
     }
-}
-
-pub(crate) async fn handle(cx: &Context, handling: Handling) -> Outcome {
-    let (group, selection) = (cx.text("group")?, Selection::of(cx)?);
-    if selection.is_all() != cx.flag("all") {
-        return Err(Failure::Usage(
-            "give either --all, or a selection with --begin, --end, --tag, -k or -i".to_owned(),
-        ));
-    }
-    cx.expect_sets_of(&name::dlq_topic(group)).await?;
-    // Letters that fail again meanwhile are not among these, so a replay ends.
-    let all = DeadLetters::of(cx, group).await?;
-    let (bar, mut count, mut failures) = (all.bar(), 0, Vec::new());
-    for pile in &all.piles {
-        let done = pile.handle(cx, (group, &selection, handling), &bar, &mut count);
-        failures.extend(done.await.err().map(|failure| (&pile.addr, failure)));
-    }
-    drop(bar);
-    if let Some((_, failure)) = failures.pop_if(|_| count == 0) {
-        return Err(failure);
-    }
-    let is_planned = !cx.admin.planned().is_empty();
-    if count == 0 && !is_planned && !selection.is_all() && all.missing.is_empty() {
-        return Err(Failure::NotFound(format!(
-            "group {group} has {}, and none matches: `mqadmin deadLetterList -g` shows them",
-            text::count(all.count(), "dead letter")
-        )));
-    }
-    let left = all.count() - count;
-    let line = match handling {
-        Handling::Replay => format!("Dead letters sent to group {group} again: {count}"),
-        Handling::Discard => format!("Dead letters of group {group} discarded: {count}"),
-    };
-    let is_waiting = handling == Handling::Replay
-        && count > 0
-        && cx.admin.consumer_connections(group, None).await.is_err();
-    let waiting = is_waiting.then(|| {
-        let topic = name::retry_topic(group);
-        format!("The group does not run. They wait in {topic}, which push consumers and receivers read, and pull consumers do not.")
-    });
-    let failures = failures.iter().map(|(addr, failure)| {
-        format!(
-            "{}; the same command handles the rest",
-            failure.describe_at(addr)
-        )
-    });
-    Ok(
-        Report::new(json!({ "group": group, "count": count, "left": left }))
-            .line(format!("{line}, left: {left}"))
-            .lines(waiting)
-            .missing(failures)
-            .missing(all.missing.iter().cloned()),
-    )
 }

@@ -19,7 +19,7 @@ use minimq_protocol::perm;
 use super::health::Health;
 use super::pairs;
 use crate::context::{Context, Place, places};
-use crate::failure::{Failure, needs_account};
+use crate::failure::Failure;
 use crate::text;
 
 /// A disk is reported when its usage is this close to the broker's limit.
@@ -91,19 +91,35 @@ fn finding(
     }
 }
 
-/// Examines everything, with the options of `clusterDiagnose`.
-pub(crate) async fn look(cx: &Context) -> Result<Diagnosis, Failure> {
-    let apart = cx.number_in("clock", 1..=86_400i64)?;
-    let stuck = Duration::from_secs(cx.number_in("stuck", 1..=3_600u64)?);
-    let cluster = cx.optional("clusterName");
+/// From when on something counts as a problem.
+pub(crate) struct Limits {
+    /// The difference between clocks. Brokers report their time in whole seconds.
+    pub(crate) clock_apart_s: i64,
+    /// How long a member may hold messages and finish none.
+    pub(crate) stuck: Duration,
+}
+
+impl Limits {
+    pub(crate) const DEFAULT: Self = Self {
+        clock_apart_s: 5,
+        stuck: Duration::from_secs(10),
+    };
+}
+
+/// Examines one cluster, or all.
+pub(crate) async fn look(
+    cx: &Context,
+    cluster: Option<&str>,
+    limits: Limits,
+) -> Result<Diagnosis, Failure> {
     let info = cx.admin.cluster_info_with_absent_sets().await?;
     let places = places(&info, cluster)?;
     let (mut found, of_proxies) = tokio::join!(name_servers(cx), proxies::examine(cx));
     found.extend(of_proxies);
     replicas::without_members(&info, cluster, &mut found);
     replicas::without_master(&places, &mut found);
-    let alive = brokers(cx, &places, apart, &mut found).await;
-    replicas::absent(cx, &places, &mut found).await;
+    let alive = brokers(cx, &places, limits.clock_apart_s, &mut found).await;
+    replicas::absent(cx, cluster, &places, &mut found).await;
     replicas::accounts(cx, &alive, &mut found).await;
     archive::examine(cx, &alive, &mut found).await;
     filter_servers(cx, &places, &mut found).await;
@@ -120,9 +136,9 @@ pub(crate) async fn look(cx: &Context) -> Result<Diagnosis, Failure> {
     let missing = if masters.is_empty() {
         Vec::new()
     } else {
-        match groups::examine(cx, &masters, stuck, &mut found).await {
+        match groups::examine(cx, &masters, limits.stuck, &mut found).await {
             // What was found without an account is still worth showing.
-            Err(failure) if needs_account(&failure.describe()) => vec![failure.describe()],
+            Err(failure) if failure.is_denied() => vec![failure.describe()],
             other => other?,
         }
     };

@@ -7,8 +7,8 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::TROUBLE;
 
+use crate::cause::is_denied;
 use crate::context::Context;
-use crate::failure::needs_account;
 use crate::report::Colour;
 
 /// The state of a server.
@@ -30,7 +30,7 @@ impl Health {
                 .get(TROUBLE)
                 .cloned()
                 .map_or(Self::Well, Self::Trouble),
-            Err(error) if needs_account(&error.to_string()) => Self::NeedsAccount,
+            Err(error) if is_denied(error) => Self::NeedsAccount,
             Err(error) if error.code().is_some() => Self::Trouble(error.to_string()),
             Err(error) => Self::Away(error.to_string()),
         }
@@ -46,7 +46,7 @@ impl Health {
 
     async fn ask(cx: &Context, addr: &str, code: i32) -> Self {
         match cx.admin.raw(addr, Command::request(code)).await {
-            Ok(answer) if needs_account(answer.remark()) => Self::NeedsAccount,
+            Ok(answer) if is_denied(&refusal(addr, &answer)) => Self::NeedsAccount,
             Ok(answer) => answer
                 .ext
                 .get(TROUBLE)
@@ -84,5 +84,13 @@ impl Health {
 
     pub(crate) fn is_away(&self) -> bool {
         matches!(self, Self::Away(_))
+    }
+}
+
+fn refusal(addr: &str, answer: &Command) -> Error {
+    Error::Refused {
+        addr: addr.to_owned(),
+        code: answer.code,
+        remark: answer.remark().to_owned(),
     }
 }

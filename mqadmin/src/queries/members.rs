@@ -11,8 +11,9 @@ use crate::failure::Failure;
 pub(crate) async fn all_connections(
     cx: &Context,
     group: &str,
+    broker: Option<&str>,
 ) -> Result<FullConsumerConnection, Failure> {
-    let brokers: Vec<String> = match cx.optional("brokerAddr") {
+    let brokers: Vec<String> = match broker {
         Some(broker) => vec![cx.broker_addr(broker).await?],
         None => {
             let brokers = cx.admin.brokers_of_group(group).await?;

@@ -40,32 +40,3 @@ pub(crate) fn pairs(properties: &str) -> BTreeMap<String, String> {
         .filter_map(line)
         .collect()
 }
-
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    fn assert_no_file_names(folder: &Path, module: &str) {
-        for entry in std::fs::read_dir(folder).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                assert_no_file_names(&path, module);
-            } else {
-                let text = std::fs::read_to_string(&path).unwrap();
-                assert!(
-                    !text.contains(&format!("crate::{module}::")),
-                    "{} imports {module}",
-                    path.display()
-                );
-            }
-        }
-    }
-
-    #[test]
-    fn the_console_and_the_commands_share_only_queries() {
-        let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-        assert_no_file_names(&sources.join("console"), "commands");
-        assert_no_file_names(&sources.join("queries"), "commands");
-        assert_no_file_names(&sources.join("queries"), "console");
-    }
-}

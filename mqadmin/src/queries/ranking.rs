@@ -1,6 +1,7 @@
 //! Sorts topics and groups by size, rate or lag, and collects these figures of topics.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 use std::time::Duration;
 
 use minimq_client::Error;
@@ -11,6 +12,7 @@ use super::progress::is_shown;
 use super::statistics::incoming_rate;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::values::choice;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
@@ -28,20 +30,6 @@ impl Order {
         ("lag", Self::Lag),
     ];
 
-    pub(crate) fn named(name: &str) -> Result<Self, Failure> {
-        let found = Self::ALL.iter().find(|(known, _)| *known == name);
-        found.map(|(_, order)| *order).ok_or_else(|| {
-            Failure::Usage(format!(
-                "a list cannot be sorted by \"{name}\": choose name, size, rate or lag"
-            ))
-        })
-    }
-
-    /// The order of `--sort`, if it is given.
-    pub(crate) fn of(cx: &Context) -> Result<Option<Self>, Failure> {
-        cx.optional("sort").map(Self::named).transpose()
-    }
-
     /// Puts the largest first in a list that is sorted by name. `figures` returns size, rate and lag.
     pub(crate) fn sort<T>(self, list: &mut [T], figures: impl Fn(&T) -> (i64, f64, i64)) {
         list.sort_by(|a, b| {
@@ -53,6 +41,18 @@ impl Order {
                 Self::Lag => b.2.cmp(&a.2),
             }
         });
+    }
+}
+
+impl FromStr for Order {
+    type Err = Failure;
+
+    fn from_str(text: &str) -> Result<Self, Failure> {
+        choice(text, &Self::ALL).map_err(|_| {
+            Failure::Usage(format!(
+                "a list cannot be sorted by \"{text}\": choose name, size, rate or lag"
+            ))
+        })
     }
 }
 

@@ -3,13 +3,11 @@
 use minimq_client::admin::{Expression, PullRequest, PullStatus};
 use minimq_client::{Delivery, MessageQueue};
 
-use crate::command::{Kind, Opt, long};
 use crate::context::Context;
 use crate::failure::Failure;
 
 /// The number of messages in one pull.
 const BATCH: i32 = 32;
-pub(crate) const MAX: Opt = long("max", Kind::Optional, "Maximum number of messages");
 
 /// A range of a queue, and which of its messages are wanted.
 pub(crate) struct Walk<'w> {

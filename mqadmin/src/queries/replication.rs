@@ -4,9 +4,9 @@ use super::answers::is_foreign;
 use crate::context::Context;
 use crate::failure::Failure;
 
-/// The name server that leads the others.
-pub(crate) async fn leader(cx: &Context) -> Result<String, Failure> {
-    let servers = match cx.optional("controllerAddress") {
+/// The name server that leads the others. `controllers` lists those to ask, if they are not the usual ones.
+pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<String, Failure> {
+    let servers = match controllers {
         Some(list) => minimq_common::names::parse_list(list)
             .map_err(|error| Failure::Usage(format!("--controllerAddress: {error}")))?,
         None => cx.admin.name_servers(),
@@ -43,7 +43,7 @@ pub(crate) async fn absent_members(
     });
     let sets = match answers.into_iter().flatten().next() {
         Some(sets) => sets,
-        None if elects => cx.admin.in_sync_sets(&leader(cx).await?, &[]).await?,
+        None if elects => cx.admin.in_sync_sets(&leader(cx, None).await?, &[]).await?,
         None => return Ok(Vec::new()),
     };
     let places = cx.places(None).await?;

@@ -20,7 +20,7 @@ const UNKNOWN: i64 = i64::MAX;
 pub(crate) struct Search<'s> {
     /// Sorted.
     pub(crate) queues: &'s [MessageQueue],
-    pub(crate) selection: &'s Selection<'s>,
+    pub(crate) selection: &'s Selection,
     /// Most matches.
     pub(crate) max: usize,
     /// Most messages that are examined.

@@ -1,98 +1,72 @@
 //! Selects messages by time, tag, SQL expression and text in the body.
 
+use clap::Args;
 use minimq_client::admin::Expression;
 use minimq_client::{Delivery, MessageQueue};
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use minimq_protocol::subscription::TagExpression;
 
 use super::reading::{Span, Walk};
-use crate::command::{Kind, Opt, default, long};
+
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::when;
+use crate::period::{Period, TimeRange};
+use crate::values::FreeText;
 
-pub(crate) const TAGS: Opt = default('s', "subExpression", "*", "Tags, as TagA || TagB");
-pub(crate) const SQL: Opt = long(
-    "sql",
-    Kind::Optional,
-    "An SQL92 expression over properties; the broker must allow them",
-);
-pub(crate) const TEXT: Opt = long(
-    "text",
-    Kind::Optional,
-    "Text that the body contains, in the same upper and lower case",
-);
-pub(crate) const BEGIN: Opt = long(
-    "begin",
-    Kind::Optional,
-    "Stored not before, as yesterday, \"2026-12-23 13:00\", -2h, or milliseconds",
-);
-pub(crate) const END: Opt = long("end", Kind::Optional, "Stored before");
-
-/// The conditions as they were typed. An empty one holds for all messages.
-#[derive(Default)]
-pub(crate) struct Conditions<'c> {
-    pub(crate) begin: &'c str,
-    pub(crate) end: &'c str,
-    pub(crate) tags: &'c str,
-    pub(crate) sql: &'c str,
-    pub(crate) text: &'c str,
+/// Conditions for what a message contains.
+#[derive(Args)]
+pub(crate) struct Content {
+    /// Tags, as TagA || TagB
+    #[arg(short = 's', long = "subExpression", default_value = "*")]
+    pub(crate) tags: String,
+    /// An SQL92 expression over properties; the broker must allow them
+    #[arg(long)]
+    pub(crate) sql: Option<String>,
+    /// Text that the body contains, in the same upper and lower case
+    #[arg(long)]
+    pub(crate) text: Option<FreeText>,
 }
 
 /// Conditions that must all hold.
-pub(crate) struct Selection<'c> {
+pub(crate) struct Selection {
     since_ms: Option<i64>,
     pub(crate) until_ms: Option<i64>,
     tags: TagExpression,
-    sql: &'c str,
-    text: &'c str,
+    sql: Option<String>,
+    text: String,
 }
 
-impl<'c> Selection<'c> {
-    pub(crate) fn new(given: &Conditions<'c>) -> Result<Self, Failure> {
-        let time = |text: &str| match text {
-            "" => Ok(None),
-            _ => when::moment(text).map(Some).map_err(Failure::Usage),
-        };
-        let (since_ms, until_ms) = (time(given.begin)?, time(given.end)?);
-        if since_ms.zip(until_ms).is_some_and(|(a, b)| a >= b) {
+impl Selection {
+    pub(crate) fn new(period: &Period, content: &Content) -> Result<Self, Failure> {
+        if let (Some(begin), Some(end)) = (&period.begin, &period.end)
+            && begin.ms >= end.ms
+        {
             return Err(Failure::Usage(format!(
                 "the period from \"{}\" to \"{}\" is empty: its beginning must be before its end",
-                given.begin, given.end
+                begin.text, end.text
             )));
         }
-        let tags = TagExpression::parse(Some(given.tags)).map_err(|_| {
+        let tags = TagExpression::parse(Some(&content.tags)).map_err(|_| {
             Failure::Usage(format!(
                 "\"{}\" names no tag: write TagA || TagB, or * for all",
-                given.tags
+                content.tags
             ))
         })?;
+        let TimeRange { begin_ms, end_ms } = period.range();
         Ok(Self {
-            since_ms,
-            until_ms,
+            since_ms: begin_ms,
+            until_ms: end_ms,
             tags,
-            sql: given.sql,
-            text: given.text,
-        })
-    }
-
-    /// The selection of a command, from those of the options above that it has.
-    pub(crate) fn of(cx: &'c Context) -> Result<Self, Failure> {
-        let given = |option: Opt| cx.optional(option.long).unwrap_or_default();
-        Self::new(&Conditions {
-            begin: given(BEGIN),
-            end: given(END),
-            tags: given(TAGS),
-            sql: given(SQL),
-            text: cx.verbatim(TEXT.long).unwrap_or_default(),
+            sql: content.sql.clone(),
+            text: content.text.as_deref().unwrap_or_default().to_owned(),
         })
     }
 
     /// The part that the broker checks. It takes only one expression.
     pub(crate) fn expression(&self) -> Expression<'_> {
-        match self.sql {
-            "" => Expression::Tags(&self.tags.text),
-            sql => Expression::Sql(sql),
+        match &self.sql {
+            None => Expression::Tags(&self.tags.text),
+            Some(sql) => Expression::Sql(sql),
         }
     }
 
@@ -102,7 +76,8 @@ impl<'c> Selection<'c> {
         self.since_ms.is_none_or(|since| stored >= since)
             && self.until_ms.is_none_or(|until| stored < until)
             && self.tags.matches(message.tag())
-            && (self.text.is_empty() || String::from_utf8_lossy(message.body()).contains(self.text))
+            && (self.text.is_empty()
+                || String::from_utf8_lossy(message.body()).contains(&self.text))
     }
 
     /// The offsets of a queue between which the period lies.

@@ -1,15 +1,36 @@
 //! The trace of a message.
 
-use minimq_client::admin::MessageTrace;
+use minimq_client::admin::{MessageLookup, MessageTrace, read_traces};
 
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::period::TimeRange;
 
 pub(crate) const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
+/// Most messages of that topic that are read by default.
+pub(crate) const MAX_TRACES: i32 = 64;
 
 /// The trace of the message with this id of its producer. `topic` holds the traces.
-pub(crate) async fn trace_of(cx: &Context, topic: &str, id: &str) -> Result<MessageTrace, Failure> {
-    let trace = cx.admin.message_trace(topic, id).await?;
+pub(crate) async fn trace_of(
+    cx: &Context,
+    topic: &str,
+    id: &str,
+    range: TimeRange,
+    max: i32,
+) -> Result<MessageTrace, Failure> {
+    let lookup = MessageLookup {
+        topic,
+        key: id,
+        max,
+        begin_ms: range.begin_ms.unwrap_or(0),
+        end_ms: range.end_ms.unwrap_or(i64::MAX),
+    };
+    let found = cx.admin.messages_by_key(lookup).await?;
+    let bodies = found.iter().map(|message| {
+        let body = String::from_utf8_lossy(message.body()).into_owned();
+        (body, message.born_host().ip().to_string())
+    });
+    let trace = read_traces(bodies, id);
     if trace.sends.is_empty() && trace.consumptions.is_empty() {
         return Err(Failure::NotFound(format!(
             "query message by key finished, but no message. (CODE: 208): topic {topic} holds no trace of {id}"

@@ -2,124 +2,23 @@
 //! and the diagnosis come from the past; everything else is read for each request.
 
 mod servers;
+mod snapshot;
 mod totals;
 mod verdict;
 
-use std::cmp::Reverse;
 use std::rc::Rc;
 
-use maud::{Markup, html};
-use tokio::time::timeout;
+use maud::html;
 
-use self::servers::Server;
-use super::page::{Column, Fields, MAX_WAIT, Page, age, banner, empty, group_link, number, table};
-use super::plot::{plot, spark};
-use super::reading::{self, Progress, Reading};
-use super::samples::Samples;
+use self::snapshot::Overview;
+use super::diagnosis;
+use super::page::{Fields, Page, age, banner};
+use super::plot::plot;
 use super::site::Site;
-use super::{diagnosis, groups};
-use crate::context::Context;
 use crate::failure::Failure;
-use crate::queries::dead_letters;
 
 /// The address of the form that forgets missing servers.
 pub(super) const FORGET: &str = "/forget-servers";
-/// Most groups on the page.
-const GROUPS: usize = 5;
-
-/// A group that is behind.
-struct Lagging {
-    group: String,
-    progress: Progress,
-    members: Option<usize>,
-}
-
-/// What the page has read from the cluster.
-struct Overview {
-    reading: Reading,
-    topics: Vec<String>,
-    /// The servers that are not in the table of brokers.
-    servers: Vec<Server>,
-    /// The groups with the largest lag.
-    lagging: Vec<Lagging>,
-    /// The groups that have dead letters, with their number.
-    dead_letters: Vec<(String, i64)>,
-    /// Why some dead letters were not counted.
-    uncounted: Vec<String>,
-}
-
-async fn lagging(cx: &Context, reading: &Reading) -> Vec<Lagging> {
-    let mut groups: Vec<(&String, &Progress)> = reading.groups.iter().collect();
-    groups.retain(|(_, progress)| progress.behind > 0);
-    groups.sort_by_key(|(_, progress)| Reverse(progress.behind));
-    groups.truncate(GROUPS);
-    let masters = reading::reachable_masters(&reading.brokers);
-    cx.all(&groups, async |&(group, progress)| Lagging {
-        group: group.clone(),
-        progress: *progress,
-        members: reading::members(cx, &masters, group).await,
-    })
-    .await
-}
-
-async fn count_dead_letters(cx: &Context) -> (Vec<(String, i64)>, Vec<String>) {
-    let reason = match timeout(MAX_WAIT, dead_letters::counts(cx)).await {
-        Ok(Ok(counted)) => return counted,
-        Ok(Err(failure)) => failure.describe(),
-        Err(_) => format!("counting took more than {} s", MAX_WAIT.as_secs()),
-    };
-    (Vec::new(), vec![reason])
-}
-
-impl Overview {
-    async fn read(site: &Site) -> Result<Self, Failure> {
-        let cx = &site.cx;
-        let (reading, topics, mut servers, (dead_letters, uncounted)) = tokio::join!(
-            Reading::take(cx, &site.roster),
-            cx.admin.topics(),
-            servers::registered(cx),
-            count_dead_letters(cx),
-        );
-        let reading = reading?;
-        servers.extend(servers::missing(&site.roster.borrow()));
-        let lagging = lagging(cx, &reading).await;
-        Ok(Self {
-            reading,
-            topics: topics?,
-            servers,
-            lagging,
-            dead_letters,
-            uncounted,
-        })
-    }
-
-    fn lag_table(&self, samples: &Samples) -> Markup {
-        if self.lagging.is_empty() {
-            return empty(if self.reading.has_all_groups() {
-                "No group is behind."
-            } else {
-                "The lag is unknown, because not every master has reported its groups."
-            });
-        }
-        let columns = [
-            Column::Text("Group"),
-            Column::Number("Members"),
-            Column::Number("Consumed/s"),
-            Column::Number("Lag"),
-            Column::Text("Lag over time"),
-        ];
-        let rows = self.lagging.iter().map(|one| {
-            vec![
-                group_link(&one.group),
-                groups::members_cell(one.members, &one.progress),
-                html! { (format!("{:.1}", one.progress.rate)) },
-                html! { (number(one.progress.behind)) },
-                spark(&samples.times, samples.groups.of(&one.group), number),
-            ]
-        });
-        table(&columns, rows)
-    }
-}
 
 pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
     let overview = Overview::read(site).await?;

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::Overview;
+use super::snapshot::Overview;
 use crate::console::page::{count, number, tile, total};
 use crate::console::reading::Reading;
 use crate::console::topics::is_of_users;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
-use super::Overview;
+use super::snapshot::Overview;
 use crate::console::dead_letters;
-use crate::console::diagnosis::Diagnoses;
+use crate::console::diagnoses::Diagnoses;
 use crate::console::page::{address, age, banner, count, group_link, number};
 use crate::console::prose::{plain, with_code};
 use crate::queries::diagnosis::{Diagnosis, Finding, Severity};

@@ -144,9 +144,14 @@ pub(super) fn without_master(places: &[Place], found: &mut Vec<Finding>) {
 }
 
 /// Members of elected sets that are gone, and sets that have no others.
-pub(super) async fn absent(cx: &Context, places: &[Place], found: &mut Vec<Finding>) {
+pub(super) async fn absent(
+    cx: &Context,
+    cluster: Option<&str>,
+    places: &[Place],
+    found: &mut Vec<Finding>,
+) {
     // Name servers without a leader are a finding of their own.
-    let members = absent_members(cx, cx.optional("clusterName")).await;
+    let members = absent_members(cx, cluster).await;
     let mut without_route = BTreeSet::new();
     for who in members.unwrap_or_default() {
         let set = who

@@ -1,0 +1,256 @@
+//! The list of all commands, and how one is found by what a user has typed.
+
+use minimq_common::similar::most_similar;
+
+use crate::command::{Run, TypedSpec};
+use crate::commands::completion::{CompletionArgs, script};
+use crate::commands::{
+    access, allocation, backup, brokers, configuration, consume, dead_letters, diagnosis, election,
+    exports, filter_deploy, filter_new, filter_test, filters, find, groups, health, housekeeping,
+    import_metadata, internals, listing, members, message_queries, monitoring, name_servers,
+    offline, offsets, one_queue, overview, policies, printing, probes, progress, queues, quotas,
+    receiving, replication, retention, send, sending, statistics, tail, timers, topics, traces,
+    users,
+};
+use crate::console;
+
+/// Declared here because it needs the whole list.
+const COMPLETION: TypedSpec = TypedSpec {
+    name: "completion",
+    about: "Print a script that completes commands and options in a shell",
+    example: "completion bash > /etc/bash_completion.d/mqadmin",
+    danger: None,
+    run: &Run::<CompletionArgs>(|_, args| Box::pin(async { Ok(script(args, all())) })),
+};
+
+/// All commands by family, in the order of the help.
+pub(crate) fn families() -> Vec<(&'static str, Vec<&'static TypedSpec>)> {
+    let family =
+        |name, parts: &[&'static [TypedSpec]]| (name, parts.iter().copied().flatten().collect());
+    vec![
+        family(
+            "The whole cluster",
+            &[
+                overview::COMMANDS,
+                diagnosis::COMMANDS,
+                health::COMMANDS,
+                crate::legacy::typed(configuration::COMMANDS),
+                console::COMMANDS,
+            ],
+        ),
+        family(
+            "Topics",
+            &[crate::legacy::typed(topics::COMMANDS), allocation::COMMANDS],
+        ),
+        family(
+            "Retention and the archive",
+            &[crate::legacy::typed(retention::COMMANDS)],
+        ),
+        family(
+            "Consumer and producer groups",
+            &[
+                crate::legacy::typed(groups::COMMANDS),
+                members::COMMANDS,
+                progress::COMMANDS,
+                offsets::COMMANDS,
+                receiving::COMMANDS,
+                one_queue::COMMANDS,
+                dead_letters::COMMANDS,
+            ],
+        ),
+        family(
+            "Messages",
+            &[
+                find::COMMANDS,
+                message_queries::COMMANDS,
+                traces::COMMANDS,
+                printing::COMMANDS,
+                tail::COMMANDS,
+                send::COMMANDS,
+                consume::COMMANDS,
+                sending::COMMANDS,
+                timers::COMMANDS,
+                queues::COMMANDS,
+            ],
+        ),
+        family(
+            "Clusters and brokers",
+            &[
+                brokers::COMMANDS,
+                replication::COMMANDS,
+                election::COMMANDS,
+                housekeeping::COMMANDS,
+                internals::COMMANDS,
+                listing::COMMANDS,
+            ],
+        ),
+        family(
+            "Figures and probes",
+            &[
+                statistics::COMMANDS,
+                probes::COMMANDS,
+                monitoring::COMMANDS,
+                exports::COMMANDS,
+                crate::legacy::typed(import_metadata::COMMANDS),
+            ],
+        ),
+        family(
+            "Stores on disk",
+            &[crate::legacy::typed(backup::COMMANDS), offline::COMMANDS],
+        ),
+        family(
+            "Filters",
+            &[
+                filter_new::COMMANDS,
+                filter_test::COMMANDS,
+                filter_deploy::COMMANDS,
+                filters::COMMANDS,
+            ],
+        ),
+        family("Name servers", &[name_servers::COMMANDS]),
+        family(
+            "Access control",
+            &[
+                crate::legacy::typed(users::COMMANDS),
+                crate::legacy::typed(policies::COMMANDS),
+                access::COMMANDS,
+            ],
+        ),
+        family("Quotas", &[quotas::COMMANDS]),
+        family("The shell", &[&[COMPLETION]]),
+    ]
+}
+
+/// All commands.
+pub(crate) fn all() -> impl Iterator<Item = &'static TypedSpec> {
+    families().into_iter().flat_map(|(_, specs)| specs)
+}
+
+/// Other names of commands: those of the stock tool, and those that people are likely to try.
+const ALIASES: &[(&str, &str)] = &[
+    ("deleteAccessConfig", "deleteAclConfig"),
+    ("createTopic", "updateTopic"),
+    ("listTopics", "topicList"),
+    ("topics", "topicList"),
+    ("describeTopic", "topicStatus"),
+    ("createGroup", "updateSubGroup"),
+    ("deleteGroup", "deleteSubGroup"),
+    ("listGroups", "groupList"),
+    ("groups", "groupList"),
+    ("describeGroup", "consumerProgress"),
+    ("consumerLag", "consumerProgress"),
+    ("lag", "consumerProgress"),
+    ("listBrokers", "clusterList"),
+    ("brokers", "clusterList"),
+];
+
+/// Finds a command by its name in any case.
+pub(crate) fn find(name: &str) -> Option<&'static TypedSpec> {
+    let name = ALIASES
+        .iter()
+        .find(|(alias, _)| alias.eq_ignore_ascii_case(name))
+        .map_or(name, |(_, name)| name);
+    all().find(|spec| spec.name.eq_ignore_ascii_case(name))
+}
+
+/// Suggests a command for an unknown name.
+pub(crate) fn similar(name: &str) -> Option<&'static str> {
+    let aliases = ALIASES.iter().map(|(alias, _)| *alias);
+    let known = || all().map(|spec| spec.name);
+    let near = most_similar(name, known().chain(aliases)).and_then(find);
+    // Otherwise suggest the shortest name that contains it.
+    let part = |known: &&str| known.to_lowercase().contains(&name.to_lowercase());
+    let whole = || known().filter(part).min_by_key(|known| known.len());
+    near.map(|spec| spec.name)
+        .or_else(|| whole().filter(|_| name.len() > 2))
+}
+
+/// The command at the start of these words, and the remaining words. `create topic` and `topic create` mean
+/// createTopic.
+pub(crate) fn called(words: &[String]) -> Option<(&'static TypedSpec, &[String])> {
+    let (first, rest) = words.split_first()?;
+    if let Some(spec) = find(first) {
+        return Some((spec, rest));
+    }
+    let (second, rest) = rest.split_first()?;
+    let spec = find(&format!("{first}{second}")).or_else(|| find(&format!("{second}{first}")))?;
+    Some((spec, rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::command::takes_value;
+
+    #[test]
+    fn names_and_letters_are_unique_and_every_command_has_an_example() {
+        let mut names: Vec<_> = all().map(|spec| spec.name.to_ascii_lowercase()).collect();
+        let count = names.len();
+        names.sort();
+        names.dedup();
+        assert_eq!(names.len(), count);
+        for spec in all() {
+            assert!(spec.example.starts_with(spec.name), "{}", spec.name);
+            spec.to_clap().debug_assert();
+        }
+    }
+
+    fn golden(file: &str) -> String {
+        let path = format!(
+            "{}/../tests/golden/mqadmin/{file}",
+            env!("CARGO_MANIFEST_DIR")
+        );
+        std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"))
+    }
+
+    #[test]
+    fn every_stock_command_is_here_with_its_letters_names_and_kinds() {
+        let mut commands: BTreeMap<String, usize> = BTreeMap::new();
+        for line in golden("options.tsv").lines().skip(1) {
+            let fields: Vec<&str> = line.split('\t').collect();
+            let [command, _, short, long, has_value] = fields.as_slice() else {
+                panic!("{line}")
+            };
+            let spec = find(command).unwrap_or_else(|| panic!("{command} is missing"));
+            *commands.entry((*command).to_owned()).or_default() += 1;
+            if ["h", "n"].contains(short) {
+                continue;
+            }
+            let parser = spec.to_clap();
+            let option = parser
+                .get_arguments()
+                .find(|option| option.get_short() == short.chars().next())
+                .unwrap_or_else(|| panic!("{command} lacks -{short}"));
+            let readable: String = long.split_whitespace().collect::<Vec<_>>().join(" ");
+            let own = option.get_long().unwrap().to_ascii_lowercase();
+            assert_eq!(
+                own,
+                readable.to_ascii_lowercase().replace(' ', "-"),
+                "{command} -{short}"
+            );
+            assert_eq!(
+                takes_value(option),
+                *has_value == "True",
+                "{command} -{short}"
+            );
+        }
+        assert_eq!(commands.len(), 56, "{commands:?}");
+    }
+
+    #[test]
+    fn the_stock_list_of_commands_has_the_same_names_and_other_descriptions() {
+        let text: serde_json::Value = serde_json::from_str(&golden("no-arguments.json")).unwrap();
+        let list = text[0]["stdout"].as_str().unwrap();
+        let mut count = 0;
+        for line in list.lines().filter(|line| line.starts_with("   ")) {
+            let (name, about) = line.trim().split_once(' ').unwrap();
+            let spec = find(name).unwrap_or_else(|| panic!("{name} is missing"));
+            assert_eq!(spec.name, name);
+            assert_ne!(spec.about, about.trim(), "{name}");
+            count += 1;
+        }
+        assert_eq!(count, 56);
+    }
+}

@@ -1,0 +1,146 @@
+//! Tells errors apart that share a result code. RocketMQ answers most refusals with code 1 or 16, so only the remark says what is wrong.
+//! No other module decides by the text of an error.
+
+use minimq_client::{CallError, Error, ErrorKind, SendError};
+use minimq_common::acl::internal::USER_REMARK;
+use minimq_protocol::code::response::{NO_PERMISSION, SYSTEM_ERROR};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    ConnectionClosed,
+    Certificate,
+    AccessControlOff,
+    /// Access control has refused a user of ACL 2.0.
+    UserDenied,
+    /// Access control has refused another account, or a request without one.
+    AccountDenied,
+    /// A change of users or policies is not possible. The remark names the remedy.
+    UserChange,
+    /// A key can be changed only in the server's file.
+    FixedKey,
+    KeyWithoutEffect,
+    UnknownKey,
+    WrongQueue,
+    Missing(Item),
+    ArchiveUnreadable,
+}
+
+/// What a server does not have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Item {
+    Queue,
+    ConsumerGroup,
+    ProducerGroup,
+    Member,
+    Other,
+}
+
+impl Cause {
+    pub(crate) fn of(error: &Error) -> Option<Self> {
+        match error {
+            Error::SendFailed { source, .. } => Self::of(source),
+            Error::NameServers { source, .. } | Error::Call(source) => Self::of_call(source),
+            Error::Refused {
+                code: NO_PERMISSION,
+                remark,
+                ..
+            } if remark.contains("AclException: User:") => Some(Self::UserDenied),
+            Error::Refused { remark, .. }
+                if is_denied(error) && !remark.starts_with(USER_REMARK) =>
+            {
+                Some(Self::AccountDenied)
+            }
+            Error::Refused { code, remark, .. } => Self::of_remark(*code, remark),
+            _ => None,
+        }
+    }
+
+    fn of_call(error: &CallError) -> Option<Self> {
+        match error {
+            CallError::Send(SendError::Closed { .. }) => Some(Self::ConnectionClosed),
+            CallError::Connect { reason, .. } | CallError::BackingOff { reason, .. } => {
+                reason.contains("certificate").then_some(Self::Certificate)
+            }
+            _ => None,
+        }
+    }
+
+    fn of_remark(code: i32, remark: &str) -> Option<Self> {
+        let has = |part| remark.contains(part);
+        Some(match code {
+            _ if has("access control is off") => Self::AccessControlOff,
+            _ if has("the archive: ") => Self::ArchiveUnreadable,
+            _ if let Some(item) = Item::missing_in(remark) => Self::Missing(item),
+            NO_PERMISSION if has("black list") || has("cannot be changed at run time") => {
+                if has("no effect") {
+                    Self::KeyWithoutEffect
+                } else {
+                    Self::FixedKey
+                }
+            }
+            NO_PERMISSION if remark.starts_with(USER_REMARK) => Self::UserChange,
+            SYSTEM_ERROR if has("there is no key") => Self::UnknownKey,
+            SYSTEM_ERROR if has("queueId") => Self::WrongQueue,
+            _ => return None,
+        })
+    }
+}
+
+impl Item {
+    fn missing_in(remark: &str) -> Option<Self> {
+        let remark = remark.trim_end_matches('!');
+        let is_offline = remark.ends_with("not online");
+        if !is_offline && !remark.ends_with("not exist") {
+            return None;
+        }
+        Some(
+            if remark.contains("queueId") || remark.ends_with("is not exist") {
+                Self::Queue
+            } else if remark.contains("onsumer group") {
+                Self::ConsumerGroup
+            } else if remark.contains("producer group") {
+                Self::ProducerGroup
+            } else if is_offline {
+                Self::Member
+            } else {
+                Self::Other
+            },
+        )
+    }
+}
+
+/// Whether access control has refused the request.
+pub(crate) fn is_denied(error: &Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::Unauthenticated | ErrorKind::PermissionDenied
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_with_one_code_have_different_causes() {
+        for (remark, cause) in [
+            (
+                "AclException: No accessKey is configured",
+                Some(Cause::AccountDenied),
+            ),
+            ("there is no key accessKeys", Some(Cause::UnknownKey)),
+            (
+                "the consumer group[G] not online",
+                Some(Cause::Missing(Item::ConsumerGroup)),
+            ),
+            ("topic accessKey is wrong", None),
+        ] {
+            let error = Error::Refused {
+                addr: String::new(),
+                code: SYSTEM_ERROR,
+                remark: remark.to_owned(),
+            };
+            assert_eq!(Cause::of(&error), cause, "{remark}");
+        }
+    }
+}

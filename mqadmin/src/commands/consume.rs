@@ -1,0 +1,271 @@
+//! `consume`: copies the messages of a topic to a file or a pipe.
+
+use std::io::{IsTerminal, Write};
+use std::str::FromStr;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use minimq_client::admin::Expression;
+use minimq_client::{Delivery, Filter, PullConsumer, StartFrom};
+use minimq_common::internal::escape_line;
+use serde_json::json;
+
+use super::shape::{message_json, message_line};
+use crate::command::{Outcome, Run, TypedSpec};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::period::Period;
+use crate::queries::selection::{Content, Selection};
+use crate::report::{Form, Report, print};
+use crate::text;
+use crate::values::{WrongValue, choice, integer, refuse_without, seconds};
+
+const DEFAULT_IDLE: Duration = Duration::from_secs(2);
+
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+    name: "consume",
+    about: "Read messages of a topic to standard output or a file",
+    example: "consume Orders --each json --file orders.jsonl",
+    danger: None,
+    run: &Run::<ConsumeArgs>(|cx, args| Box::pin(consume(cx, args))),
+}];
+
+#[derive(Args)]
+struct ConsumeArgs {
+    /// The topic
+    topic: String,
+    /// Consumes as this group and stores its offsets; without it nothing is stored
+    #[arg(short, long)]
+    group: Option<String>,
+    #[command(flatten)]
+    period: Period,
+    #[command(flatten)]
+    content: Content,
+    /// To this file instead of standard output
+    #[arg(short, long)]
+    file: Option<String>,
+    /// How a message is written: text, body (and a line end), or json [default: text]
+    #[arg(long)]
+    each: Option<Layout>,
+    /// Maximum number of messages; 0: no limit
+    #[arg(short = 'c', long, default_value = "0", value_parser = integer::<u64>)]
+    max: u64,
+    /// With -g: stops after this many seconds without a message; 0: never [default: 2]
+    #[arg(long, value_parser = seconds)]
+    idle: Option<Duration>,
+}
+
+/// How a message is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    Text,
+    Body,
+    Json,
+}
+
+impl FromStr for Layout {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        choice(
+            text,
+            &[
+                ("text", Self::Text),
+                ("body", Self::Body),
+                ("json", Self::Json),
+            ],
+        )
+    }
+}
+
+/// Writes consumed messages.
+struct Output<'g> {
+    path: Option<&'g str>,
+    /// Opened for the first message, so that a command that fails at once leaves the old file.
+    file: Option<std::io::BufWriter<std::fs::File>>,
+    each: Layout,
+    written: u64,
+    most: u64,
+}
+
+impl<'g> Output<'g> {
+    fn of(args: &'g ConsumeArgs, form: Form) -> Result<Self, Failure> {
+        let path = args.file.as_deref().filter(|path| *path != "-");
+        let each = match (args.each, form) {
+            (Some(Layout::Text | Layout::Body), Form::Json) if path.is_none() => {
+                return Err(Failure::Usage(
+                    "--each and --output json ask for different forms: give only one of them"
+                        .to_owned(),
+                ));
+            }
+            (Some(each), _) => each,
+            (None, Form::Json) => Layout::Json,
+            (None, Form::Text) => Layout::Text,
+        };
+        Ok(Self {
+            path,
+            file: None,
+            each,
+            written: 0,
+            most: match args.max {
+                0 => u64::MAX,
+                most => most,
+            },
+        })
+    }
+
+    fn open(&mut self) -> Result<(), Failure> {
+        if let Some(path) = self.path.filter(|_| self.file.is_none()) {
+            let file = std::fs::File::create(path)
+                .map_err(|error| Failure::io(format!("cannot write {path}"), error))?;
+            self.file = Some(std::io::BufWriter::new(file));
+        }
+        Ok(())
+    }
+
+    fn is_full(&self) -> bool {
+        self.written >= self.most
+    }
+
+    fn write(&mut self, message: &Delivery) -> Result<(), Failure> {
+        let is_on_terminal = || self.path.is_none() && std::io::stdout().is_terminal();
+        let escaped = |line: &str| escape_line(line).into_owned().into_bytes();
+        let mut bytes = match self.each {
+            Layout::Body if is_on_terminal() => escaped(&String::from_utf8_lossy(message.body())),
+            Layout::Body => message.body().to_vec(),
+            Layout::Json => escaped(&message_json(message).to_string()),
+            Layout::Text => escaped(&message_line(message, true)),
+        };
+        bytes.push(b'\n');
+        self.written += 1;
+        self.open()?;
+        match &mut self.file {
+            Some(file) => file
+                .write_all(&bytes)
+                .map_err(|error| Failure::io("cannot write the message", error)),
+            None if self.each == Layout::Body => std::io::stdout()
+                .lock()
+                .write_all(&bytes)
+                .map_err(|_| Failure::ReaderGone),
+            None => print(&String::from_utf8_lossy(&bytes)),
+        }
+    }
+
+    fn finish(mut self) -> Outcome {
+        self.open()?;
+        let (Some(path), Some(file)) = (self.path, &mut self.file) else {
+            return Ok(Report::shown());
+        };
+        file.flush()
+            .map_err(|error| Failure::io("cannot write the last messages", error))?;
+
+        Ok(
+            Report::new(json!({ "file": path, "messages": self.written })).line(format!(
+                "{} written to {path}",
+                text::count(self.written, "message")
+            )),
+        )
+    }
+}
+
+async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
+    let topic = &args.topic;
+    refuse_without(
+        args.idle.is_some() && args.group.is_none(),
+        "--idle",
+        "--group",
+    )?;
+    let selection = Selection::new(&args.period, &args.content)?;
+    for (option, is_given) in [
+        ("--begin", args.period.begin.is_some()),
+        ("--end", args.period.end.is_some()),
+        ("--text", args.content.text.is_some()),
+    ] {
+        if is_given && args.group.is_some() {
+            return Err(Failure::Usage(format!(
+                "with -g, the group would lose the messages that {option} passes over: leave out -g"
+            )));
+        }
+    }
+    let mut output = Output::of(args, cx.form)?;
+    cx.expect_sets_of(topic).await?;
+    let route = cx.admin.topic_route(topic).await?;
+    if let Some(path) = args
+        .file
+        .as_deref()
+        .filter(|path| cx.dry_run && *path != "-")
+    {
+        return Ok(Report::done(format!(
+            "would write messages of {topic} to {path}"
+        )));
+    }
+    let Some(group) = args.group.as_deref() else {
+        for queue in route.readable.iter() {
+            if output.is_full() {
+                break;
+            }
+            let offsets = selection.offsets(cx, queue).await?;
+            let write = |message| {
+                output.write(&message)?;
+                Ok(!output.is_full())
+            };
+            selection.walk(cx, queue, offsets, write).await?;
+        }
+        return output.finish();
+    };
+    if cx.dry_run {
+        return Ok(Report::done(format!(
+            "would consume {topic} as group {group}"
+        )));
+    }
+    let filter = match selection.expression() {
+        Expression::Tags(tags) => Filter::tags(tags),
+        Expression::Sql(sql) => Filter::sql(sql),
+    };
+    let consumer = cx
+        .client
+        .pull_consumer(group)
+        .start_from(StartFrom::Beginning)
+        .subscribe(topic, filter)
+        .auto_commit(false)
+        .max_polled(1)
+        .start()
+        .await?;
+    let idle = match args.idle.unwrap_or(DEFAULT_IDLE) {
+        Duration::ZERO => Duration::MAX,
+        idle => idle,
+    };
+    // Also after a failure the consumer must shut down, or its queue locks would block the next run.
+    let copied = copy_until_idle(&consumer, &selection, &mut output, idle).await;
+    let failing = consumer.failing().into_iter().filter(|_| !output.is_full());
+    let failing = Vec::from_iter(failing.map(|(queue, error)| {
+        format!("queue {} of {}: {error}", queue.queue_id, queue.broker_name)
+    }));
+    consumer.shutdown().await;
+    copied?;
+    Ok(output.finish()?.missing(failing))
+}
+
+async fn copy_until_idle(
+    consumer: &PullConsumer,
+    selection: &Selection,
+    output: &mut Output<'_>,
+    idle: Duration,
+) -> Result<(), Failure> {
+    let mut last = Instant::now();
+    while !output.is_full() && last.elapsed() < idle {
+        for message in consumer.poll(Duration::from_millis(200)).await? {
+            if selection.keeps(&message) {
+                output.write(&message)?;
+            }
+            last = Instant::now();
+        }
+        // Commit only what was written.
+        if let Some(file) = &mut output.file {
+            file.flush()
+                .map_err(|error| Failure::io("cannot write the messages", error))?;
+        }
+        consumer.commit().await?;
+    }
+    Ok(())
+}

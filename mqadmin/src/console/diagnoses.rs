@@ -1,0 +1,63 @@
+//! Keeps the last diagnosis for the pages that show it.
+
+use std::cell::{Cell, Ref, RefCell};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use crate::failure::Failure;
+use crate::queries::diagnosis::Diagnosis;
+use crate::text;
+
+/// How long the page waits for a diagnosis that is running.
+const MAX_WAIT: Duration = Duration::from_secs(1);
+/// A result older than this is replaced by a new diagnosis.
+const MAX_AGE_MS: i64 = 60_000;
+/// A diagnosis that has failed is repeated after this time.
+const RETRY_MS: i64 = 10_000;
+
+/// The end of a diagnosis, ms since 1970, and its result.
+pub(super) type Ended = (i64, Result<Diagnosis, Failure>);
+
+/// The last diagnosis, and whether one is running.
+#[derive(Default)]
+pub(super) struct Diagnoses {
+    pub(super) is_running: Cell<bool>,
+    /// Whether the cluster is known to have changed since the last diagnosis began.
+    pub(super) is_outdated: Cell<bool>,
+    pub(super) last: RefCell<Option<Ended>>,
+    pub(super) ended: Notify,
+}
+
+impl Diagnoses {
+    pub(super) fn outdate(&self) {
+        self.is_outdated.set(true);
+    }
+
+    pub(super) fn is_old(&self) -> bool {
+        match &*self.last.borrow() {
+            Some((ended_ms, Ok(_))) => {
+                self.is_outdated.get() || text::now_ms() - ended_ms > MAX_AGE_MS
+            }
+            Some((ended_ms, Err(_))) => text::now_ms() - ended_ms > RETRY_MS,
+            None => true,
+        }
+    }
+
+    /// The last result, unless it is too old to judge the cluster by. It may be older than `MAX_AGE_MS`, so that a page that
+    /// refreshes itself keeps its findings while the next diagnosis runs.
+    pub(super) fn recent(&self) -> Option<Ref<'_, Ended>> {
+        let oldest_ms = text::now_ms() - 2 * MAX_AGE_MS;
+        Ref::filter_map(self.last.borrow(), |last| {
+            last.as_ref().filter(|(ended_ms, _)| *ended_ms >= oldest_ms)
+        })
+        .ok()
+    }
+
+    /// Gives a running diagnosis a moment to end.
+    pub(super) async fn wait(&self) {
+        if self.is_running.get() {
+            let _ = tokio::time::timeout(MAX_WAIT, self.ended.notified()).await;
+        }
+    }
+}

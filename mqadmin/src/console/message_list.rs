@@ -1,0 +1,114 @@
+//! The table of messages that the searches and the live tail show.
+
+use std::cmp::Reverse;
+
+use maud::{Markup, html};
+use minimq_client::Delivery;
+
+use super::page::{Column, address, number, table};
+use crate::queries::shape::body_text;
+use crate::text;
+
+/// Most messages on one page.
+pub(super) const SHOWN: usize = 30;
+/// Most characters of a body in the list.
+const PREVIEW: usize = 120;
+
+/// Position of a message in the list: newest first, within one millisecond by queue. The next page begins after the last position of
+/// this one.
+pub(super) type Place = (Reverse<i64>, String, i32, Reverse<i64>);
+
+/// One message in the list.
+pub(super) struct Line {
+    pub(super) place: Place,
+    link: String,
+    tag: String,
+    keys: String,
+    body: String,
+}
+
+/// The address of the message's page: by queue and offset; by the broker's id if the queue is unknown.
+fn link(message: &Delivery) -> String {
+    let (queue, record) = (message.queue(), message.record());
+    if queue.broker_name.is_empty() {
+        let id = message.offset_id();
+        return address("/message", &[("topic", record.topic()), ("id", &id)]);
+    }
+    let (id, offset) = (
+        record.queue_id().to_string(),
+        message.queue_offset().to_string(),
+    );
+    address(
+        "/message",
+        &[
+            ("topic", record.topic()),
+            ("broker", &queue.broker_name),
+            ("queue", &id),
+            ("offset", &offset),
+        ],
+    )
+}
+
+fn preview(body: &str) -> String {
+    let mut letters = body.chars();
+    let mut preview: String = letters.by_ref().take(PREVIEW).collect();
+    if letters.next().is_some() {
+        preview.push('…');
+    }
+    preview
+}
+
+impl Line {
+    pub(super) fn of(message: &Delivery) -> Self {
+        let body = body_text(message.body());
+        Self {
+            place: (
+                Reverse(message.stored_ms()),
+                message.queue().broker_name.clone(),
+                message.record().queue_id(),
+                Reverse(message.queue_offset()),
+            ),
+            link: link(message),
+            tag: message.tag().unwrap_or_default().to_owned(),
+            keys: message.keys().collect::<Vec<_>>().join(" "),
+            body: preview(&body),
+        }
+    }
+
+    fn row(&self) -> Vec<Markup> {
+        let (Reverse(stored_ms), broker, queue, Reverse(offset)) = &self.place;
+        vec![
+            html! { a href=(self.link) { (text::time(*stored_ms)) } },
+            html! { @if !broker.is_empty() { (broker) " / " } (queue) },
+            html! { (number(*offset)) },
+            html! { (self.tag) },
+            html! { (self.keys) },
+            html! { code { (self.body) } },
+        ]
+    }
+}
+
+pub(super) fn table_of(lines: &[Line]) -> Markup {
+    let columns = [
+        Column::Whole("Stored"),
+        Column::Text("Queue"),
+        Column::Number("Offset"),
+        Column::Text("Tag"),
+        Column::Text("Keys"),
+        Column::Text("Body"),
+    ];
+    table(&columns, lines.iter().map(Line::row))
+}
+
+/// The result of a search.
+#[derive(Default)]
+pub(super) struct Listed {
+    pub(super) lines: Vec<Line>,
+    /// How far the search has come.
+    pub(super) state: Markup,
+    /// Text and address of a link to older messages.
+    pub(super) older: Option<(&'static str, String)>,
+    /// The address at which a search that is still running goes on.
+    pub(super) next_step: Option<String>,
+    pub(super) notices: Vec<String>,
+}

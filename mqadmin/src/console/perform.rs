@@ -1,0 +1,222 @@
+//! Performs the action of a confirmed form, and says in sentences what it has done.
+
+use maud::html;
+use minimq_protocol::name;
+
+use super::dead_letters::required_selection;
+use super::forms::{Change, Kind, MAX_QUEUES};
+use super::one_queue;
+use super::page::{Fields, address, count, group_link, number, topic_link};
+use super::results::Done;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::operations::dead_letters::{self, Handling};
+use crate::operations::groups::{self, GroupUpdate};
+use crate::operations::offsets::{Moved, Reset};
+use crate::operations::sending::{Sent, TextMessage};
+use crate::operations::topics::{self, TopicUpdate};
+use crate::target::Target;
+use crate::values::{WrongValue, boolean, choice, integer, within};
+use crate::{text, when};
+
+pub(super) async fn perform(cx: &Context, kind: Kind, fields: &Fields) -> Result<Done, Failure> {
+    match kind {
+        Kind::CreateTopic => create_topic(cx, fields).await,
+        Kind::Send => send(cx, fields).await,
+        Kind::Reset => reset(cx, fields, Some(fields.must("time")?)).await,
+        Kind::Skip => reset(cx, fields, None).await,
+        Kind::SendAgain => send_again(cx, fields).await,
+        Kind::Replay => handle_dead_letters(cx, fields, Handling::Replay).await,
+        Kind::Discard => handle_dead_letters(cx, fields, Handling::Discard).await,
+        Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
+            move_in_queue(cx, fields, kind).await
+        }
+        Kind::Recall => recall(cx, fields).await,
+        Kind::Settings(Change::EditTopic) => edit_topic(cx, fields).await,
+        Kind::Settings(Change::DeleteTopic) => delete_topic(cx, fields).await,
+        Kind::Settings(Change::EditGroup) => edit_group(cx, fields).await,
+        Kind::Settings(Change::DeleteGroup) => delete_group(cx, fields).await,
+    }
+}
+
+fn cluster(fields: &Fields) -> Result<Target, Failure> {
+    Ok(Target::of_cluster(Some(fields.must("cluster")?)))
+}
+
+fn queue_count(text: &str) -> Result<i32, WrongValue> {
+    within(1..=MAX_QUEUES as i32)(text)
+}
+
+async fn create_topic(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
+    let name = fields.must("topic")?;
+    let queues = Some(fields.parse("queues", queue_count)?);
+    let update = TopicUpdate {
+        name,
+        read_queues: queues,
+        write_queues: queues,
+        ..TopicUpdate::default()
+    };
+    let done = update.run(cx, &cluster(fields)?).await?;
+    let brokers = text::count(done.stored.len(), "broker");
+    let sentence = html! { "Topic " (topic_link(name)) " was created on " (brokers) "." };
+    Ok(Done::new(sentence).missing(done.missing))
+}
+
+async fn edit_topic(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
+    let name = fields.must("topic")?;
+    let update = TopicUpdate {
+        name,
+        read_queues: fields.parse_optional("readQueueNums", queue_count)?,
+        write_queues: fields.parse_optional("writeQueueNums", queue_count)?,
+        perm: fields
+            .parse_optional("perm", |text| choice(text, &[("2", 2), ("4", 4), ("6", 6)]))?,
+        patch: true,
+        only_existing: true,
+        ..TopicUpdate::default()
+    };
+    let done = update.run(cx, &cluster(fields)?).await?;
+    let brokers = text::count(done.stored.len(), "broker");
+    let sentence = html! { "Topic " (topic_link(name)) " was changed on " (brokers) "." };
+    Ok(Done::new(sentence).missing(done.missing))
+}
+
+async fn delete_topic(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
+    let done = topics::delete_topic(cx, fields.must("topic")?, fields.must("cluster")?).await?;
+    let brokers = text::count(done.brokers.len(), "broker");
+    let sentence = html! { "Topic " b { (done.topic) } " was deleted from " (brokers) "." };
+    Ok(Done::new(sentence)
+        .with_warnings(done.warning)
+        .missing(done.missing))
+}
+
+async fn edit_group(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
+    let name = fields.must("group")?;
+    let update = GroupUpdate {
+        name,
+        consume_enable: fields.parse_optional("consumeEnable", boolean)?,
+        consume_broadcast_enable: fields.parse_optional("consumeBroadcastEnable", boolean)?,
+        retry_max_times: fields.parse_optional("retryMaxTimes", integer)?,
+        retry_queue_nums: fields.parse_optional("retryQueueNums", queue_count)?,
+        patch: true,
+        ..GroupUpdate::default()
+    };
+    let done = update.run(cx, &cluster(fields)?).await?;
+    let brokers = text::count(done.brokers.len(), "broker");
+    let sentence = html! { "Group " (group_link(name)) " was changed on " (brokers) "." };
+    Ok(Done::new(sentence).missing(done.missing))
+}
+
+async fn delete_group(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
+    let name = fields.must("group")?;
+    let with_offsets = fields.parse_optional("removeOffset", boolean)? == Some(true);
+    let done = groups::delete_group(cx, &cluster(fields)?, name, with_offsets).await?;
+    let brokers = text::count(done.brokers.len(), "broker");
+    let sentence = html! { "Group " b { (name) } " was deleted from " (brokers) "." };
+    Ok(Done::new(sentence)
+        .with_warnings(done.warning)
+        .missing(done.missing))
+}
+
+async fn send(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
+    let topic = fields.must("topic")?;
+    let message = TextMessage {
+        topic,
+        body: fields.verbatim("body"),
+        keys: fields.get("key"),
+        tag: fields.get("tag"),
+        queue: None,
+        is_traced: false,
+    };
+    let Some(Sent { receipt, .. }) = message.send(cx).await? else {
+        return Ok(Done::default());
+    };
+    let broker = &receipt.queue.broker_name;
+    let queue = receipt.queue.queue_id.to_string();
+    let offset = receipt.queue_offset.to_string();
+    let place = [
+        ("topic", topic),
+        ("broker", broker),
+        ("queue", &queue),
+        ("offset", &offset),
+    ];
+    let sentences = html! {
+        a href=(address("/message", &place)) { "The message" } " was sent to topic " (topic_link(topic)) ". "
+        "Broker " (broker) " stored it in queue " (queue) " at offset " (offset) "."
+    };
+    Ok(Done::new(sentences).with_status(receipt.status))
+}
+
+/// Without a time, the group skips all messages.
+async fn reset(cx: &Context, fields: &Fields, time: Option<&str>) -> Result<Done, Failure> {
+    let (group, topic) = (fields.must("group")?, fields.must("topic")?);
+    let timestamp = time
+        .map_or(Ok(when::LATEST), when::reset_target)
+        .map_err(Failure::Usage)?;
+    let done = Reset::to(timestamp, group, topic)
+        .run(cx, &Target::default())
+        .await?;
+    let (queues, is_online) = match &done.queues {
+        Moved::Online(queues) => (queues.len(), true),
+        Moved::Offline(queues) => (queues.len(), false),
+    };
+    let sentence = html! {
+        "Group " (group_link(group))
+        @if let Some(time) = time { " was reset to " b { (time) } } @else { " now continues after the last message" }
+        " in " (count(queues as i64, "queue")) " of topic " (topic_link(topic)) "."
+    };
+    Ok(Done::new(sentence).online(is_online).missing(done.missing))
+}
+
+async fn move_in_queue(cx: &Context, fields: &Fields, kind: Kind) -> Result<Done, Failure> {
+    let (position, step) = one_queue::step(cx, kind, fields).await?;
+    position.take(cx, &step).await?;
+    let queue = &position.queue;
+    let sentences = html! {
+        @if kind != Kind::SetOffset {
+            "The message at offset " (number(step.from))
+            @if step.makes_dead_letter { " was moved to the dead letters. " } @else { " was skipped. " }
+        }
+        "Group " (group_link(position.group)) " now continues at offset " (number(step.to)) " in queue " (queue.queue_id)
+        " of topic " (topic_link(&queue.topic)) " on " (queue.broker_name) "."
+    };
+    Ok(Done::new(sentences).online(position.is_running))
+}
+
+async fn send_again(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
+    let letter = super::message::find(cx, fields).await?;
+    let topic = letter.record().topic();
+    let group = name::group_of_dlq_topic(topic)
+        .ok_or_else(|| Failure::Usage(format!("{topic} is not a topic of dead letters")))?;
+    dead_letters::send_again(cx, group, &letter).await?;
+    Ok(Done::new(
+        html! { "The dead letter was sent to group " (group_link(group)) " again." },
+    ))
+}
+
+async fn handle_dead_letters(
+    cx: &Context,
+    fields: &Fields,
+    handling: Handling,
+) -> Result<Done, Failure> {
+    let group = fields.must("group")?;
+    let done = dead_letters::handle(cx, group, &required_selection(fields)?, handling).await?;
+    let letters = count(done.count, "dead letter");
+    let left = count(done.left, "dead letter");
+    let sentences = match handling {
+        Handling::Replay => html! {
+            "You sent " (letters) " to group " (group_link(group)) " again. The group has " (left) " left. "
+            "Replayed messages wait in the group's retry topic until a member reads them. Pull consumers do not read that topic."
+        },
+        Handling::Discard => html! {
+            "You discarded " (letters) " of group " (group_link(group)) ". The group has " (left) " left."
+        },
+    };
+    Ok(Done::new(sentences).missing(done.missing))
+}
+
+async fn recall(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
+    let id = cx.admin.recall(fields.must("handle")?).await?;
+    Ok(Done::new(
+        html! { "Message " (id) " was recalled, and will not be delivered." },
+    ))
+}

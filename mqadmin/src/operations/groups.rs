@@ -1,0 +1,153 @@
+//! Creates, changes and deletes consumer groups.
+
+use std::sync::Arc;
+
+use minimq_client::Error;
+use minimq_protocol::body::{Attributes, FullGroup, RetryPolicy, SubscriptionGroupConfig};
+use minimq_protocol::name;
+
+use super::topics::{TopicDeleted, delete_in_cluster};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::target::Target;
+
+#[derive(Default)]
+pub(crate) struct GroupUpdate<'u> {
+    pub(crate) name: &'u str,
+    pub(crate) consume_enable: Option<bool>,
+    pub(crate) consume_from_min_enable: Option<bool>,
+    pub(crate) consume_broadcast_enable: Option<bool>,
+    pub(crate) retry_queue_nums: Option<i32>,
+    pub(crate) retry_max_times: Option<i32>,
+    pub(crate) broker_id: Option<i64>,
+    pub(crate) which_broker_when_consume_slowly: Option<i64>,
+    pub(crate) notify_consumer_ids_changed: Option<bool>,
+    pub(crate) consume_message_orderly: Option<bool>,
+    pub(crate) retry_policy: Option<RetryPolicy>,
+    /// Changes, whose keys have signs.
+    pub(crate) attributes: Option<Attributes>,
+    /// Settings that are `None` stay as each broker has them, instead of getting their defaults.
+    pub(crate) patch: bool,
+}
+
+pub(crate) struct GroupUpdated {
+    pub(crate) brokers: Vec<String>,
+    /// What the last of them was sent.
+    pub(crate) last: Option<FullGroup>,
+    pub(crate) missing: Vec<String>,
+}
+
+fn set<T>(setting: &mut T, value: Option<T>) {
+    if let Some(value) = value {
+        *setting = value;
+    }
+}
+
+impl GroupUpdate<'_> {
+    fn applied_to(&self, mut full: FullGroup) -> FullGroup {
+        let (group, extras) = (Arc::make_mut(&mut full.base), &mut full.extras);
+        set(&mut group.consume_enable, self.consume_enable);
+        set(
+            &mut group.consume_from_min_enable,
+            self.consume_from_min_enable,
+        );
+        set(
+            &mut group.consume_broadcast_enable,
+            self.consume_broadcast_enable,
+        );
+        set(&mut group.retry_queue_nums, self.retry_queue_nums);
+        set(&mut group.retry_max_times, self.retry_max_times);
+        set(&mut group.broker_id, self.broker_id);
+        set(
+            &mut group.which_broker_when_consume_slowly,
+            self.which_broker_when_consume_slowly,
+        );
+        set(
+            &mut group.notify_consumer_ids_changed_enable,
+            self.notify_consumer_ids_changed,
+        );
+        set(
+            &mut extras.consume_message_orderly,
+            self.consume_message_orderly.map(Some),
+        );
+        set(
+            &mut extras.group_retry_policy,
+            self.retry_policy.clone().map(Some),
+        );
+        // A request has the changes of attributes, not those that the group has.
+        extras.attributes.clone_from(&self.attributes);
+        full
+    }
+
+    pub(crate) async fn run(&self, cx: &Context, target: &Target) -> Result<GroupUpdated, Failure> {
+        let Self { name, patch, .. } = *self;
+        let whole = self.applied_to(SubscriptionGroupConfig::new(name).into());
+        let brokers = target.masters(cx).await?;
+        let (done, missing) = cx
+            .each(&brokers, |addr| {
+                let whole = &whole;
+                async move {
+                    let group = match cx.admin.full_group(addr, name).await {
+                        Ok(Some(old)) if patch => self.applied_to(old),
+                        Err(error) if patch => return Err(error),
+                        _ => whole.clone(),
+                    };
+                    cx.admin.create_full_group(addr, &group).await?;
+                    Ok::<_, Error>(group)
+                }
+            })
+            .await?;
+        Ok(GroupUpdated {
+            brokers: done.iter().map(|(addr, _)| (*addr).to_owned()).collect(),
+            last: done.last().map(|(_, group)| group.clone()),
+            missing,
+        })
+    }
+}
+
+pub(crate) struct GroupDeleted {
+    pub(crate) brokers: Vec<String>,
+    /// Its retry and dead-letter topics.
+    pub(crate) topics: Vec<TopicDeleted>,
+    pub(crate) warning: Option<String>,
+    pub(crate) missing: Vec<String>,
+}
+
+pub(crate) async fn delete_group(
+    cx: &Context,
+    target: &Target,
+    group: &str,
+    with_offsets: bool,
+) -> Result<GroupDeleted, Failure> {
+    let brokers = target.masters(cx).await?;
+    let known = cx
+        .all(&brokers, |addr| cx.admin.group_config(addr, group))
+        .await;
+    let is_unknown = known.iter().all(|answer| matches!(answer, Ok(None)));
+    let warning = is_unknown
+        .then(|| format!("no broker listed a group {group}; `mqadmin groupList` shows the groups"));
+    let (done, mut missing) = cx
+        .each(&brokers, |addr| {
+            cx.admin.delete_group(addr, group, with_offsets)
+        })
+        .await?;
+    let mut topics = Vec::new();
+    // If a group is deleted in a whole cluster, its topics are deleted too.
+    if let Some(cluster) = &target.cluster {
+        for topic in [name::retry_topic(group), name::dlq_topic(group)] {
+            match delete_in_cluster(cx, &topic, cluster, &brokers).await {
+                Ok(mut deleted) => {
+                    missing.append(&mut deleted.missing);
+                    topics.push(deleted);
+                }
+                Err(failure) => missing.push(format!("topic {topic}: {}", failure.describe())),
+            }
+        }
+    }
+    Ok(GroupDeleted {
+        brokers: done.iter().map(|(addr, _)| (*addr).to_owned()).collect(),
+        topics,
+        warning,
+        missing,
+    })
+}

@@ -1,0 +1,104 @@
+//! Moves a group to a point in time.
+
+use minimq_client::MessageQueue;
+use minimq_client::admin::QueueReset;
+use minimq_protocol::code::response;
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::target::Target;
+
+pub(crate) struct Reset<'r> {
+    pub(crate) group: &'r str,
+    pub(crate) topic: &'r str,
+    /// Milliseconds since 1970, or [`LATEST`](crate::when::LATEST).
+    pub(crate) timestamp: i64,
+    /// Whether offsets may move forward too.
+    pub(crate) force: bool,
+    pub(crate) for_cpp: bool,
+}
+
+pub(crate) struct ResetDone {
+    pub(crate) queues: Moved,
+    pub(crate) missing: Vec<String>,
+}
+
+pub(crate) enum Moved {
+    /// The members were told these offsets.
+    Online(Vec<(MessageQueue, i64)>),
+    /// No member is connected.
+    Offline(Vec<QueueReset>),
+}
+
+impl<'r> Reset<'r> {
+    pub(crate) fn to(timestamp: i64, group: &'r str, topic: &'r str) -> Self {
+        Self {
+            group,
+            topic,
+            timestamp,
+            force: true,
+            for_cpp: false,
+        }
+    }
+
+    /// No target means all brokers of the topic.
+    pub(crate) async fn run(self, cx: &Context, target: &Target) -> Result<ResetDone, Failure> {
+        let Self {
+            group,
+            topic,
+            timestamp,
+            force,
+            for_cpp,
+        } = self;
+        let addrs = target.serving(cx, topic).await?;
+        let (done, mut missing) = cx
+            .each(&addrs, |addr| async move {
+                let answer = if for_cpp {
+                    cx.admin
+                        .reset_cpp_offsets_at(addr, topic, group, timestamp, force)
+                        .await
+                } else {
+                    cx.admin
+                        .reset_offsets_at(addr, topic, group, timestamp, force)
+                        .await
+                };
+                match answer {
+                    Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => Ok(None),
+                    answer => answer.map(Some),
+                }
+            })
+            .await?;
+
+        if done.iter().all(|(_, table)| table.is_some()) {
+            let tables = done.into_iter().filter_map(|(_, table)| table);
+            return Ok(ResetDone {
+                queues: Moved::Online(tables.flatten().collect()),
+                missing,
+            });
+        }
+        // No member is connected, so change the offsets at the brokers.
+        let addrs: Vec<String> = done.iter().map(|(addr, _)| (*addr).to_owned()).collect();
+        let route = cx.admin.topic_route(topic).await?;
+        let (done, failed) = cx
+            .each(&addrs, |addr| {
+                let is_there = |queue: &&MessageQueue| {
+                    route
+                        .each_broker()
+                        .any(|broker| broker == (&*queue.broker_name, addr))
+                };
+                let queues: Vec<_> = route.readable.iter().filter(is_there).cloned().collect();
+                async move {
+                    cx.admin
+                        .reset_queues_offline(&queues, group, timestamp, force)
+                        .await
+                }
+            })
+            .await?;
+        let resets = done.into_iter().flat_map(|(_, resets)| resets).collect();
+        missing.extend(failed);
+        Ok(ResetDone {
+            queues: Moved::Offline(resets),
+            missing,
+        })
+    }
+}

@@ -1,0 +1,87 @@
+//! Sends one message.
+
+use std::time::Instant;
+
+use minimq_client::admin::SendTrace;
+use minimq_client::{Error, Message, MessageQueue, SendReceipt};
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::queries::traces::TRACE_TOPIC;
+use crate::text;
+
+/// Group of the producer.
+pub(crate) const PRODUCER_GROUP: &str = "MQADMIN_PRODUCER";
+
+pub(crate) struct TextMessage<'m> {
+    pub(crate) topic: &'m str,
+    pub(crate) body: &'m str,
+    /// Separated by blanks.
+    pub(crate) keys: &'m str,
+    /// May be empty.
+    pub(crate) tag: &'m str,
+    pub(crate) queue: Option<MessageQueue>,
+    pub(crate) is_traced: bool,
+}
+
+pub(crate) struct Sent {
+    pub(crate) receipt: SendReceipt,
+    pub(crate) trace_error: Option<Error>,
+}
+
+/// Adds keys that are separated by blanks, and a tag unless it is empty.
+pub(crate) fn labelled(message: Message, keys: &str, tag: &str) -> Message {
+    let message = keys.split_whitespace().fold(message, Message::key);
+    if tag.is_empty() {
+        message
+    } else {
+        message.tag(tag)
+    }
+}
+
+impl TextMessage<'_> {
+    /// Returns `None` in a dry run.
+    pub(crate) async fn send(&self, cx: &Context) -> Result<Option<Sent>, Failure> {
+        if cx.dry_run {
+            return Ok(None);
+        }
+        let Self {
+            topic,
+            body,
+            keys,
+            tag,
+            ..
+        } = *self;
+        let message = labelled(Message::new(topic, body.to_owned()), keys, tag);
+        let producer = cx.client.producer(PRODUCER_GROUP).build().await?;
+        let (started, begin) = (text::now_ms(), Instant::now());
+        let receipt = match &self.queue {
+            Some(queue) => producer.send_to(queue, message).await?,
+            None => producer.send(message).await?,
+        };
+        let mut trace_error = None;
+        if self.is_traced {
+            let trace = SendTrace {
+                group: PRODUCER_GROUP.to_owned(),
+                topic: topic.to_owned(),
+                tags: tag.to_owned(),
+                keys: keys.to_owned(),
+                client_host: String::new(),
+                store_host: receipt.queue.broker_name.clone(),
+                time: started,
+                cost_ms: i64::try_from(begin.elapsed().as_millis()).unwrap_or(i64::MAX),
+                success: true,
+            };
+            let record = trace.record(&receipt.id, &receipt.offset_id, body.len());
+            let written = producer
+                .send(Message::new(TRACE_TOPIC, record).key(&receipt.id))
+                .await;
+            trace_error = written.err();
+        }
+        producer.shutdown().await;
+        Ok(Some(Sent {
+            receipt,
+            trace_error,
+        }))
+    }
+}

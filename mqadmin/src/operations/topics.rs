@@ -1,0 +1,291 @@
+//! Creates, changes and deletes topics.
+
+use minimq_client::Error;
+use minimq_protocol::body::{Attributes, TopicConfig, attribute_changes};
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::queries::topics::reserve_hours;
+use crate::target::Target;
+
+const DEFAULT_QUEUES: i32 = 8;
+/// Bits of `topicSysFlag`.
+const UNIT: i32 = 1;
+const HAS_UNIT_SUB: i32 = 2;
+
+#[derive(Default)]
+pub(crate) struct TopicUpdate<'u> {
+    pub(crate) name: &'u str,
+    pub(crate) read_queues: Option<i32>,
+    pub(crate) write_queues: Option<i32>,
+    pub(crate) perm: Option<i32>,
+    pub(crate) order: Option<bool>,
+    pub(crate) unit: Option<bool>,
+    pub(crate) has_unit_sub: Option<bool>,
+    /// Changes such as `+reserve.time=30d,-message.type`.
+    pub(crate) attributes: Option<&'u str>,
+    /// Settings that are `None` stay as each broker has them, instead of getting their defaults.
+    pub(crate) patch: bool,
+    /// Leaves out the brokers that do not have the topic.
+    pub(crate) only_existing: bool,
+}
+
+pub(crate) struct TopicUpdated {
+    pub(crate) stored: Vec<StoredTopic>,
+    pub(crate) order: Option<OrderChange>,
+    pub(crate) missing: Vec<String>,
+}
+
+/// A topic as one broker has it now.
+pub(crate) struct StoredTopic {
+    pub(crate) addr: String,
+    pub(crate) topic: TopicConfig,
+    /// Known only if they were changed.
+    pub(crate) attributes: Option<Attributes>,
+}
+
+pub(crate) struct OrderChange {
+    pub(crate) value: String,
+    /// Otherwise the brokers that the value does not name keep their parts.
+    pub(crate) replaces: bool,
+}
+
+impl TopicUpdate<'_> {
+    fn applied_to(&self, mut topic: TopicConfig) -> TopicConfig {
+        topic.read_queue_nums = self.read_queues.unwrap_or(topic.read_queue_nums);
+        topic.write_queue_nums = self.write_queues.unwrap_or(topic.write_queue_nums);
+        topic.perm = self.perm.unwrap_or(topic.perm);
+        topic.order = self.order.unwrap_or(topic.order);
+        for (wanted, bit) in [(self.unit, UNIT), (self.has_unit_sub, HAS_UNIT_SUB)] {
+            match wanted {
+                Some(true) => topic.topic_sys_flag |= bit,
+                Some(false) => topic.topic_sys_flag &= !bit,
+                None => {}
+            }
+        }
+        topic
+    }
+
+    pub(crate) async fn run(&self, cx: &Context, target: &Target) -> Result<TopicUpdated, Failure> {
+        let Self { name, patch, .. } = *self;
+        let whole = self.applied_to(TopicConfig {
+            read_queue_nums: DEFAULT_QUEUES,
+            write_queue_nums: DEFAULT_QUEUES,
+            ..TopicConfig::new(name)
+        });
+        let changes = self.attributes.map(with_hours).transpose()?;
+        let changes = changes.as_deref();
+        let mut brokers = target.masters(cx).await?;
+        if self.only_existing {
+            let route = cx.admin.topic_route(name).await?.data;
+            let holders = || route.broker_datas.iter();
+            brokers
+                .retain(|addr| holders().any(|one| one.broker_addrs.values().any(|a| a == addr)));
+            if brokers.is_empty() {
+                return Err(Failure::NotFound(format!(
+                    "none of these brokers has topic {name}: `mqadmin topicRoute -t {name} -l` shows those that do"
+                )));
+            }
+        }
+        refuse_unlimited_time(cx, name, changes, &brokers).await?;
+        if !patch || self.read_queues.is_some() {
+            keep_unread_queues(cx, &whole, &brokers).await?;
+        }
+        let (done, mut missing) = cx
+            .each(&brokers, |addr| {
+                let whole = &whole;
+                async move {
+                    let topic = match cx.admin.topic_config(addr, name).await {
+                        Ok(Some(old)) if patch => self.applied_to(old),
+                        Err(error) if patch => return Err(error),
+                        _ => whole.clone(),
+                    };
+                    let attributes = match changes {
+                        Some(changes) => {
+                            Some(cx.admin.create_topic_with(addr, &topic, changes).await?)
+                        }
+                        None => cx.admin.create_topic(addr, &topic).await.map(|()| None)?,
+                    };
+                    Ok(StoredTopic {
+                        addr: addr.to_owned(),
+                        topic,
+                        attributes,
+                    })
+                }
+            })
+            .await?;
+        let stored = Vec::from_iter(done.into_iter().map(|(_, stored)| stored));
+        let mut order = None;
+        // If the topic remains ordered, its order configuration must be changed to the new queues.
+        let changes_queues = patch && self.order.is_none() && self.write_queues.is_some();
+        if whole.order || changes_queues && cx.admin.order_config(name).await?.is_some() {
+            // The configuration is replaced only if the whole cluster was reached. Otherwise the other brokers keep their parts.
+            let replaces =
+                target.broker.is_none() && missing.is_empty() && cx.reach.unreached_count() == 0;
+            order = Some(set_order(cx, name, &stored, replaces).await?);
+        }
+        if self.order == Some(false) && cx.admin.order_config(name).await?.is_some() {
+            missing.insert(0, format!("the topic keeps its order configuration: `mqadmin updateOrderConf -t {name} -m delete` removes it"));
+        }
+        Ok(TopicUpdated {
+            stored,
+            order,
+            missing,
+        })
+    }
+}
+
+async fn set_order(
+    cx: &Context,
+    name: &str,
+    stored: &[StoredTopic],
+    replaces: bool,
+) -> Result<OrderChange, Failure> {
+    let info = cx.admin.cluster_info().await?;
+    let parts = info.broker_addr_table.values().filter_map(|set| {
+        let is_member = |addr: &str| set.broker_addrs.values().any(|own| own == addr);
+        let stored = stored.iter().find(|stored| is_member(&stored.addr))?;
+        Some(format!(
+            "{}:{}",
+            set.broker_name, stored.topic.write_queue_nums
+        ))
+    });
+    let value = Vec::from_iter(parts).join(";");
+    cx.admin.set_order_config(name, &value, replaces).await?;
+    Ok(OrderChange { value, replaces })
+}
+
+/// Checks changes of attributes, and turns a `reserve.time` such as `30d` into the hours that brokers take.
+fn with_hours(changes: &str) -> Result<String, Failure> {
+    const KEY: &str = "+reserve.time";
+    let parsed = attribute_changes(changes).map_err(Failure::Usage)?;
+    let Some(time) = parsed.get(KEY).filter(|time| time.parse::<i64>().is_err()) else {
+        return Ok(changes.to_owned());
+    };
+    let hours = crate::when::whole_hours(time).ok_or_else(|| {
+        Failure::Usage(format!(
+            "the attribute reserve.time is {time}, it must be one or more whole hours: use 36, 36h, 30d or 52w"
+        ))
+    })?;
+    Ok(changes.replace(&format!("{KEY}={time}"), &format!("{KEY}={hours}")))
+}
+
+/// Refuses to take queues with messages from a topic that no group has read yet. Brokers protect only the groups that they know.
+async fn keep_unread_queues(
+    cx: &Context,
+    topic: &TopicConfig,
+    addrs: &[String],
+) -> Result<(), Failure> {
+    let name = &topic.topic_name;
+    let Ok(route) = cx.admin.topic_route(name).await else {
+        return Ok(());
+    };
+    let is_chosen = |broker: &str| {
+        route.data.broker_datas.iter().any(|set| {
+            set.broker_name == broker && set.broker_addrs.values().any(|addr| addrs.contains(addr))
+        })
+    };
+    let dropped: Vec<_> = route
+        .readable
+        .iter()
+        .filter(|queue| queue.queue_id >= topic.read_queue_nums && is_chosen(&queue.broker_name))
+        .collect();
+    if dropped.is_empty() || !cx.admin.groups_of_topic(name).await?.is_empty() {
+        return Ok(());
+    }
+    for queue in dropped {
+        if cx.admin.min_offset(queue).await? < cx.admin.max_offset(queue).await? {
+            return Err(Failure::Refused(format!(
+                "queue {} of {name} at {} holds messages that no group has read: lower --writeQueueNums first, and --readQueueNums when \
+                 they are consumed. `mqadmin purgeTopic` gives them up",
+                queue.queue_id, queue.broker_name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// In Kafka a retention of -1 keeps messages for ever, and in NATS one of 0 does. Here both would delete the topic's archive.
+async fn refuse_unlimited_time(
+    cx: &Context,
+    topic: &str,
+    changes: Option<&str>,
+    addrs: &[String],
+) -> Result<(), Failure> {
+    let changes = changes.and_then(|text| attribute_changes(text).ok());
+    let hours = changes.and_then(|changes| changes.get("+reserve.time")?.parse::<i64>().ok());
+    let Some(hours @ (-1 | 0)) = hours else {
+        return Ok(());
+    };
+    let tables = cx.all(addrs, |addr| cx.admin.full_topics(addr)).await;
+    let mut known = tables
+        .iter()
+        .flatten()
+        .filter_map(|table| table.topic_config_table.get(topic));
+    if known.any(|known| reserve_hours(known) > Some(0)) {
+        return Err(Failure::Usage(format!(
+            "reserve.time={hours} does not keep messages for ever, but only for fileReservedTime: give a long time such as 36500d, or \
+             remove the topic's own time with -a -reserve.time"
+        )));
+    }
+    Ok(())
+}
+
+/// Where a topic was deleted, and where not.
+pub(crate) struct TopicDeleted {
+    pub(crate) topic: String,
+    pub(crate) brokers: Vec<String>,
+    /// The cluster, if all its sets have deleted the topic.
+    pub(crate) whole_cluster: Option<String>,
+    pub(crate) at_name_servers: bool,
+    pub(crate) warning: Option<String>,
+    pub(crate) missing: Vec<String>,
+}
+
+pub(crate) async fn delete_topic(
+    cx: &Context,
+    topic: &str,
+    cluster: &str,
+) -> Result<TopicDeleted, Failure> {
+    let masters = Target::of_cluster(Some(cluster)).masters(cx).await?;
+    let is_unknown = matches!(
+        cx.admin.topic_route(topic).await,
+        Err(Error::TopicNotFound { .. })
+    );
+    let warning = is_unknown.then(|| {
+        format!("no name server knew a topic {topic}; `mqadmin topicList` shows the topics")
+    });
+    let deleted = delete_in_cluster(cx, topic, cluster, &masters).await?;
+    Ok(TopicDeleted { warning, ..deleted })
+}
+
+pub(super) async fn delete_in_cluster(
+    cx: &Context,
+    topic: &str,
+    cluster: &str,
+    masters: &[String],
+) -> Result<TopicDeleted, Failure> {
+    let (done, mut missing) = cx
+        .each(masters, |addr| cx.admin.delete_topic_at_broker(addr, topic))
+        .await?;
+    let is_complete = missing.is_empty() && cx.reach.unreached_count() == 0;
+    // A master that still has the topic would register it again.
+    let at_name_servers = missing.is_empty();
+    if at_name_servers {
+        let servers = cx.admin.name_servers();
+        (_, missing) = cx
+            .each(&servers, |server| {
+                cx.admin
+                    .delete_topic_at_name_server(server, topic, Some(cluster))
+            })
+            .await?;
+    }
+    Ok(TopicDeleted {
+        topic: topic.to_owned(),
+        brokers: done.iter().map(|(addr, ())| (*addr).to_owned()).collect(),
+        whole_cluster: is_complete.then(|| cluster.to_owned()),
+        at_name_servers,
+        warning: None,
+        missing,
+    })
+}

@@ -1,0 +1,119 @@
+//! The brokers that a command or an operation is meant for.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::reach::Needs;
+
+/// One broker, or those of a cluster.
+#[derive(Args, Clone, Default)]
+pub(crate) struct Target {
+    /// The broker, name or host:port
+    #[arg(short, long = "brokerAddr")]
+    pub(crate) broker: Option<String>,
+    /// All masters of this cluster
+    #[arg(short, long = "clusterName", conflicts_with = "broker")]
+    pub(crate) cluster: Option<String>,
+}
+
+impl Target {
+    /// The help of `-b` where the target may be left out.
+    pub(crate) const BROKER_OR_ALL: &str = "The broker, name or host:port; without -b and -c: all";
+    /// The help of `-c` where slaves are meant too.
+    pub(crate) const WITH_SLAVES: &str = "All brokers of this cluster, with slaves";
+
+    /// A cluster, or no target.
+    pub(crate) fn of_cluster(cluster: Option<&str>) -> Self {
+        Self {
+            broker: None,
+            cluster: cluster.map(str::to_owned),
+        }
+    }
+
+    pub(crate) fn is_given(&self) -> bool {
+        self.broker.is_some() || self.cluster.is_some()
+    }
+
+    /// The address of the broker, or those of the cluster's masters.
+    pub(crate) async fn masters(&self, cx: &Context) -> Result<Vec<String>, Failure> {
+        self.addrs(cx, Needs::Master).await
+    }
+
+    /// As [`masters`](Self::masters), with the cluster's slaves.
+    pub(crate) async fn members(&self, cx: &Context) -> Result<Vec<String>, Failure> {
+        self.addrs(cx, Needs::AnyMember).await
+    }
+
+    /// As [`masters`](Self::masters). No target means all clusters.
+    pub(crate) async fn masters_or_all(&self, cx: &Context) -> Result<Vec<String>, Failure> {
+        if self.is_given() {
+            return self.masters(cx).await;
+        }
+        let places = cx.masters(None).await?.into_iter();
+        Ok(places.map(|place| place.addr).collect())
+    }
+
+    async fn addrs(&self, cx: &Context, needs: Needs) -> Result<Vec<String>, Failure> {
+        if let Some(broker) = &self.broker {
+            return Ok(vec![cx.broker_addr(broker).await?]);
+        }
+        let Some(cluster) = &self.cluster else {
+            return Err(Failure::Usage("give a broker with -b host:port, or a cluster with -c NAME (a broker's name will do too; mqadmin clusterList shows them)".to_owned()));
+        };
+        let places = cx.reachable(Some(cluster), needs).await?;
+        if places.is_empty() {
+            return Err(Failure::Unreached(format!(
+                "cluster {cluster} has no master"
+            )));
+        }
+        Ok(places.into_iter().map(|place| place.addr).collect())
+    }
+
+    /// One address for each broker set that has the topic, within the target if there is one.
+    pub(crate) async fn serving(&self, cx: &Context, topic: &str) -> Result<Vec<String>, Failure> {
+        if !self.is_given() {
+            cx.expect_sets_of(topic).await?;
+        }
+        let sets = Sets::of_cluster(cx, self.cluster.as_deref()).await?;
+        let mut brokers = cx.admin.brokers_of(topic).await?;
+        brokers.retain(|(name, addr)| {
+            sets.contains(name)
+                && self
+                    .broker
+                    .as_ref()
+                    .is_none_or(|broker| broker == name || broker == addr)
+        });
+        if brokers.is_empty() && self.is_given() {
+            return Err(Failure::NotFound(format!(
+                "none of these brokers has topic {topic}: `mqadmin topicRoute -t {topic} -l` shows those that do"
+            )));
+        }
+        Ok(brokers.into_iter().map(|(_, addr)| addr).collect())
+    }
+}
+
+/// The broker sets to which an answer is narrowed.
+pub(crate) enum Sets {
+    All,
+    Named(BTreeSet<String>),
+}
+
+impl Sets {
+    pub(crate) async fn of_cluster(cx: &Context, cluster: Option<&str>) -> Result<Self, Failure> {
+        if cluster.is_none() {
+            return Ok(Self::All);
+        }
+        let places = cx.members(cluster).await?.into_iter();
+        Ok(Self::Named(places.map(|place| place.broker).collect()))
+    }
+
+    pub(crate) fn contains(&self, set: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Named(names) => names.contains(set),
+        }
+    }
+}
