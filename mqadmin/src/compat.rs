@@ -1,6 +1,6 @@
 //! Released functions that newer ones have replaced. They stay so that programs written against a release compile.
 
-use crate::Console;
+use crate::console::Console;
 
 impl Console {
     /// As [`Console::start_with`], without TLS.

@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::shapes::{Seen, Shapes};
 use super::support::{Lab, WAIT, bare, runtime};
 
-fn lab(builder: ClusterBuilder) -> Lab {
+pub(super) fn lab(builder: ClusterBuilder) -> Lab {
     let cluster = runtime().block_on(builder.start()).unwrap();
     Lab { cluster }
 }
@@ -217,4 +217,16 @@ fn a_dry_run_of_an_election_waits_for_no_new_master() {
         lab.ok("electMaster -b broker-a --dry-run")
             .contains("ELECT_MASTER")
     );
+    let sets = lab.json("getSyncStateSet");
+    let id = &sets["broker-a"]["masterBrokerId"];
+    let as_five = format!(
+        "electMaster -a {} -bn broker-a --dry-run",
+        lab.name_server()
+    );
+    assert!(
+        lab.ok(&format!("{as_five} -c DefaultCluster -b {id}"))
+            .contains(&format!("brokerId={id}"))
+    );
+    lab.fails(&format!("{as_five} -c Other -b {id}"), 5);
+    lab.fails(&format!("{as_five} -b 99"), 5);
 }

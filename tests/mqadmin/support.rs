@@ -191,13 +191,17 @@ pub(crate) fn rows(text: &str) -> Vec<Vec<&str>> {
 
 /// Registers a broker that does not run.
 pub(crate) fn register_ghost(lab: &Lab, name: &str, addr: &str) {
+    register_ghost_in(lab, "DefaultCluster", name, addr);
+}
+
+pub(crate) fn register_ghost_in(lab: &Lab, cluster: &str, name: &str, addr: &str) {
     use minimq_protocol::body::RegisterBrokerBody;
     use minimq_protocol::code::{request, response};
     use minimq_protocol::header::RegisterBrokerRequest;
     let header = RegisterBrokerRequest {
         broker_name: name,
         broker_addr: addr,
-        cluster_name: "DefaultCluster",
+        cluster_name: cluster,
         ..RegisterBrokerRequest::default()
     };
     let request = minimq_protocol::Command::request_with(request::REGISTER_BROKER, &header)

@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::support::{Lab, Run, WAIT, finish, rows, tool};
@@ -331,4 +332,26 @@ fn an_import_keeps_queues_order_ids_and_born_times() {
             );
         }
     }
+}
+
+#[test]
+fn lines_of_an_open_pipe_are_sent_at_once_and_counted_after_a_signal() {
+    let lab = Lab::shared();
+    lab.topic("OpenPipe", 1);
+    let mut child = tool()
+        .args(["send", "OpenPipe", "-n", lab.name_server()])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut pipe = child.stdin.take().unwrap();
+    for count in 1..=2 {
+        pipe.write_all(b"line\n").unwrap();
+        lab.stored("OpenPipe", count);
+    }
+    kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+    let output = child.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(4), "{output:?}");
+    assert!(output.stdout.starts_with(b"2 messages sent"), "{output:?}");
 }

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use minimq_client::{Client, Credentials, ErrorKind};
 
 use super::guard::{Keys, Refusal};
@@ -97,8 +98,9 @@ async fn verify(cx: &Context) -> Result<(), Refusal> {
         _ => Refusal::Unverified,
     })?;
     let mut refusal = Refusal::Unverified;
-    for place in places {
-        let answer = cx.admin.quotas(&place.addr).await;
+    let mut answers =
+        FuturesUnordered::from_iter(places.iter().map(|place| cx.admin.quotas(&place.addr)));
+    while let Some(answer) = answers.next().await {
         match answer.map_err(|error| error.kind()) {
             Ok(_) => return Ok(()),
             Err(ErrorKind::Unauthenticated | ErrorKind::PermissionDenied) => {

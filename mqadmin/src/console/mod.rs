@@ -282,7 +282,7 @@ async fn access(
         account: credentials::find(&cx.common)?,
     };
     let accounts = if needs_login && guard.account.is_none() {
-        Accounts::OfVisitors(Logins::new(cx, tls, interval))
+        Accounts::OfVisitors(Box::new(Logins::new(cx, tls, interval)))
     } else {
         Accounts::Own(SampledSite::start(cx, interval))
     };

@@ -34,7 +34,7 @@ pub(super) enum Accounts {
     /// The console's own, if it has one.
     Own(SampledSite),
     /// The one with which a browser has signed in.
-    OfVisitors(Logins),
+    OfVisitors(Box<Logins>),
 }
 
 /// Answers requests; does not return.
