@@ -5,12 +5,12 @@ use minimq_common::similar::most_similar;
 use crate::command::{Run, TypedSpec};
 use crate::commands::completion::{CompletionArgs, script};
 use crate::commands::{
-    access, allocation, backup, brokers, configuration, consume, dead_letters, diagnosis, election,
-    exports, filter_deploy, filter_new, filter_test, filters, find, groups, health, housekeeping,
-    import_metadata, internals, listing, members, message_queries, monitoring, name_servers,
-    offline, offsets, one_queue, overview, policies, printing, probes, progress, queues, quotas,
-    receiving, replication, retention, send, sending, statistics, tail, timers, topics, traces,
-    users,
+    access, allocation, archive_files, backup, brokers, configuration, consume, dead_letters,
+    diagnosis, election, exports, filter_deploy, filter_new, filter_test, filters, find, groups,
+    health, housekeeping, import_metadata, internals, listing, members, message_queries,
+    monitoring, name_servers, offline, offsets, one_queue, overview, policies, printing, probes,
+    progress, queues, quotas, receiving, replication, retention, send, sending, statistics, tail,
+    timers, topics, traces, users,
 };
 use crate::console;
 
@@ -34,14 +34,11 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static TypedSpec>)> {
                 overview::COMMANDS,
                 diagnosis::COMMANDS,
                 health::COMMANDS,
-                crate::legacy::typed(configuration::COMMANDS),
+                configuration::COMMANDS,
                 console::COMMANDS,
             ],
         ),
-        family(
-            "Topics",
-            &[crate::legacy::typed(topics::COMMANDS), allocation::COMMANDS],
-        ),
+        family("Topics", &[topics::COMMANDS, allocation::COMMANDS]),
         family(
             "Retention and the archive",
             &[crate::legacy::typed(retention::COMMANDS)],
@@ -49,7 +46,7 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static TypedSpec>)> {
         family(
             "Consumer and producer groups",
             &[
-                crate::legacy::typed(groups::COMMANDS),
+                groups::COMMANDS,
                 members::COMMANDS,
                 progress::COMMANDS,
                 offsets::COMMANDS,
@@ -91,12 +88,12 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static TypedSpec>)> {
                 probes::COMMANDS,
                 monitoring::COMMANDS,
                 exports::COMMANDS,
-                crate::legacy::typed(import_metadata::COMMANDS),
+                import_metadata::COMMANDS,
             ],
         ),
         family(
             "Stores on disk",
-            &[crate::legacy::typed(backup::COMMANDS), offline::COMMANDS],
+            &[backup::COMMANDS, offline::COMMANDS, archive_files::COMMANDS],
         ),
         family(
             "Filters",

@@ -29,6 +29,7 @@ mod parse;
 mod period;
 mod plan;
 mod queries;
+mod question;
 mod reach;
 mod report;
 mod run;

@@ -1,6 +1,5 @@
 //! Runs the program, from its arguments to its exit status.
 
-use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, FromArgMatches};
@@ -12,9 +11,9 @@ use crate::common_args::CommonArgs;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::parse::parse;
-use crate::plan;
 use crate::report::{print, warn};
 use crate::tls::TlsKeys;
+use crate::{plan, question};
 
 /// Exit status if something could not be done.
 const PARTLY: u8 = 4;
@@ -80,7 +79,7 @@ fn perform(spec: &TypedSpec, words: &[String]) -> Outcome {
     let line = normalise(&parser, words);
     let matches = parse(parser, &line)?;
     let common = CommonArgs::from_arg_matches(&matches)?;
-    if !common.yes && !common.dry_run {
+    if question::is_wanted(&common) {
         confirm(spec, &matches)?;
     }
     let form = common.form();
@@ -170,18 +169,12 @@ async fn outcome_of(spec: &TypedSpec, cx: &Context, matches: &ArgMatches) -> Out
     })
 }
 
-/// On a terminal, asks before something is destroyed.
-#[expect(
-    clippy::print_stderr,
-    reason = "the question repeats only what was typed"
-)]
+/// Asks before something is destroyed.
 fn confirm(spec: &TypedSpec, matches: &ArgMatches) -> Result<(), Failure> {
     let Some(danger) = spec.danger else {
         return Ok(());
     };
-    if !std::io::stdin().is_terminal() {
-        return Ok(());
-    }
+
     let options: Vec<String> = spec
         .to_clap()
         .get_arguments()
@@ -191,18 +184,7 @@ fn confirm(spec: &TypedSpec, matches: &ArgMatches) -> Result<(), Failure> {
             Some(format!("{}={}", name_of(option), value.display()))
         })
         .collect();
-    eprint!("This {danger} ({}). Go on? [y/N] ", options.join(", "));
-    let mut answer = String::new();
-    std::io::stdin()
-        .read_line(&mut answer)
-        .map_err(|error| Failure::io("cannot read the answer", error))?;
-    if ["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
-        Ok(())
-    } else {
-        Err(Failure::Declined(
-            "the answer was not y (--yes answers, --dry-run only shows)".to_owned(),
-        ))
-    }
+    question::ask(&format!("This {danger} ({})", options.join(", ")))
 }
 
 #[cfg(test)]

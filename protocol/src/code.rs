@@ -165,6 +165,7 @@ codes! {
         DESCRIBE_FOR_SDK = 31040, "B, our own: a proxy asks about a topic or group for its client, and has it created.";
         BEGIN_BACKUP = 31041, "B, our own: the range of its log, and what a restore needs beside it.";
         READ_LOG = 31042, "B, our own: bytes of its log.";
+        BACK_UP_USERS = 31043, "B, our own: its file of users and policies, with the passwords.";
         CHECK_ACCESS = 31050, "B, our own: whether a user may do something, and by which rule.";
         REPORT_PROXY = 31060, "N, our own: a proxy is there.";
         GET_PROXIES = 31061, "N, our own: the proxies that have reported.";
@@ -173,6 +174,7 @@ codes! {
         VERIFY_ARCHIVE = 31072, "B, our own: reads and checks some segments of its archive.";
         ADOPT_ARCHIVE = 31073, "B, our own: becomes the owner of its archive.";
         FIND_ARCHIVE_ORPHANS = 31074, "B, our own: lists or removes objects of its archive that it does not use.";
+        PREVIEW_EXPIRY = 31080, "B, our own: what a change of a topic or a setting would let expire.";
         UPDATE_ACCOUNT_QUOTA = 31085, "B, our own: changes the quotas of an account.";
         GET_QUOTAS = 31086, "B, our own: all quotas, and how they are used.";
         POP_MESSAGE = 200050, "B: receives messages, which are then invisible for the group, as in 5.x.";

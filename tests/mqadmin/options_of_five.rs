@@ -107,7 +107,7 @@ fn queries_take_a_period_a_limit_and_a_character_set() {
 fn a_setting_is_changed_at_slaves_too() {
     let builder = Cluster::builder().replicas(2).filter_servers(0);
     let lab = super::replicas::lab(builder);
-    let update = "updateBrokerConfig -c DefaultCluster -k fileReservedTime -v 96";
+    let update = "updateBrokerConfig -c DefaultCluster -k maxMessageSize -v 1048576";
     assert_eq!(length(&lab.json(update)["brokers"]), 1);
     assert_eq!(
         length(&lab.json(&format!("{update} -a true"))["brokers"]),

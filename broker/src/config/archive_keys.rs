@@ -1,5 +1,6 @@
 //! The keys of the archive, which keeps topics for longer than the commit log does.
 
+use minimq_archive::Location;
 use minimq_common::config::ByteSize;
 
 use super::BrokerConfig;
@@ -30,7 +31,7 @@ minimq_common::config! {
         /// log files, with the messages that the archive lacks.
         when_disk_full: WhenDiskFull = WhenDiskFull::Hold, "archiveWhenDiskFull", mutable;
         /// Dead letters are kept for at least this many hours, unless their topic has a `reserve.time`. More than `fileReservedTime`
-        /// needs `archiveLocation`. With 0, those topics that are archived already keep their time.
+        /// needs `archiveLocation`. Only `updateBrokerConfig` with a value above 0 shortens the time of archived dead letters.
         dead_letter_hours: i64 = 0, "deadLetterReserveTime", mutable, range(0..=1_000_000);
     }
 }
@@ -45,7 +46,8 @@ impl ArchiveKeys {
 
 impl BrokerConfig {
     pub(crate) fn check_archive_keys(&self) -> Result<(), String> {
-        if self.archive.given_location().is_some() {
+        if let Some(location) = self.archive.given_location() {
+            Location::parse(location).map_err(|error| format!("archiveLocation: {error}"))?;
             return Ok(());
         }
         self.check_time_without_archive("deadLetterReserveTime", self.archive.dead_letter_hours)

@@ -186,7 +186,8 @@ impl Registrar {
                 () = self.settings_changed.notified() => servers.set(name_servers_of(&self.config.get())),
                 () = tokio::time::sleep_until(next_period) => {
                     last_period = Instant::now();
-                    if self.config.get().broker.force_register {
+                    // Only the answer to a registration has the time of a name server.
+                    if self.config.get().broker.force_register || self.log.expiry_clock.trouble().is_some() {
                         self.registration.changed();
                     } else {
                         self.tasks.spawn(self.clone().tell_if_versions_differ());
@@ -296,6 +297,11 @@ impl Registrar {
             return (server, End::PartRefused);
         }
         let refusal = answer.refusal.as_ref().map(|(_, remark)| remark.clone());
+        if refusal.is_none() {
+            self.log
+                .expiry_clock
+                .note_name_server(&server, answer.time_ms);
+        }
         self.registration.note(&server, refusal);
         let registrar = self.clone();
         let replaced = answer.replaced_master.clone();

@@ -237,8 +237,8 @@ pub const TABLE: &[Row] = {
             ],
         },
         Row {
-            what: "the state of the archive",
-            codes: &[GET_ARCHIVE_STATUS],
+            what: "the state of the archive; what a shorter time would remove",
+            codes: &[GET_ARCHIVE_STATUS, PREVIEW_EXPIRY],
             asks: &[Topic("topic", See), Entries(See)],
         },
         Row {
@@ -364,6 +364,7 @@ pub const TABLE: &[Row] = {
                 ATTACH_FILTER,
                 DETACH_FILTER,
                 BEGIN_BACKUP,
+                BACK_UP_USERS,
             ],
             asks: &[Cluster(Admin)],
         },
@@ -486,6 +487,7 @@ pub const BROKER_ADMIN_CODES: &[i32] = &[
     request::DETACH_FILTER,
     request::BEGIN_BACKUP,
     request::READ_LOG,
+    request::BACK_UP_USERS,
     request::PURGE_TOPIC,
     request::VERIFY_ARCHIVE,
     request::ADOPT_ARCHIVE,

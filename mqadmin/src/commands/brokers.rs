@@ -14,8 +14,10 @@ use crate::columns::{Cell, Column, same, shown};
 use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
+use crate::operations::shorter_time;
 use crate::queries::brokers::{first_rate, number, version};
 use crate::queries::pairs;
+use crate::queries::topics::TIME_KEYS;
 use crate::report::{Colour, Report};
 use crate::target::Target;
 use crate::text;
@@ -281,22 +283,40 @@ fn title(addr: &str, places: &[Place]) -> String {
 async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -> Outcome {
     let (key, value) = (&args.key, &args.value);
     let settings = BTreeMap::from([(key.to_owned(), value.to_owned())]);
+
     refuse_without(
         args.update_all_broker && args.target.cluster.is_none(),
         "--updateAllBroker",
         "--clusterName",
     )?;
-    let brokers = if args.update_all_broker {
-        args.target.members(cx).await?
-    } else {
-        args.target.masters(cx).await?
-    };
-    let (done, missing) = cx
-        .each(&brokers, |addr| {
-            cx.admin.update_broker_config(addr, &settings)
+    let brokers = args.target.masters(cx).await?;
+    let is_time = TIME_KEYS.contains(&key.as_str());
+    if is_time {
+        shorter_time::confirm(cx, &brokers, |addr| {
+            cx.admin.preview_settings(addr, &settings)
         })
         .await?;
-    let addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
+    }
+    let is_one_member = args
+        .target
+        .broker
+        .as_ref()
+        .is_some_and(|broker| broker.contains(':'));
+    // A failover would undo a time that only the master has.
+    let members = if args.update_all_broker || is_time && !is_one_member {
+        cx.places(None).await?
+    } else {
+        Vec::new()
+    };
+    let update = |addr| cx.admin.update_broker_config(addr, &settings);
+    let (done, mut missing) = cx.each(&brokers, update).await?;
+    let mut addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
+    for slave in slaves_of(&addrs, &members) {
+        match update(slave).await {
+            Ok(()) => addrs.push(slave),
+            Err(error) => missing.push(cx.reach.describe(slave, &error.into())),
+        }
+    }
     let lines = addrs
         .iter()
         .map(|addr| format!("update broker config success, {addr}"));
@@ -310,6 +330,20 @@ async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -> Outcome {
             )
             .missing(missing),
     )
+}
+
+fn slaves_of<'m>(masters: &[&str], members: &'m [Place]) -> Vec<&'m str> {
+    let is_master = |member: &&Place| masters.contains(&member.addr.as_str());
+    let sets = Vec::from_iter(
+        members
+            .iter()
+            .filter(is_master)
+            .map(|master| &master.broker),
+    );
+    let slaves = members
+        .iter()
+        .filter(|member| !is_master(member) && sets.contains(&&member.broker));
+    slaves.map(|slave| slave.addr.as_str()).collect()
 }
 
 /// What follows if a change gives the broker at `addr` another address in routes.

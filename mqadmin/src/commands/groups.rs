@@ -1,108 +1,109 @@
 //! Settings of consumer groups.
 
-use std::sync::Arc;
-
-use minimq_client::Error;
-use minimq_protocol::body::{FullGroup, RetryPolicy, SubscriptionGroupConfig, attribute_changes};
+use clap::ArgAction::Set;
+use clap::Args;
+use minimq_protocol::body::{Attributes, FullGroup, RetryPolicy, attribute_changes};
 use minimq_protocol::json::Flavour;
-use minimq_protocol::name;
+
 use serde_json::json;
 
 use super::shape::value_of;
-use super::topics::delete_in_cluster;
-use crate::command::{CommandSpec, Kind, Outcome, default, long, optional, required};
+use super::topics::deletion_lines;
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::groups::{GroupUpdate, delete_group};
 use crate::report::Report;
+use crate::target::Target;
+use crate::values::integer;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "updateSubGroup",
         about: "Create a consumer group, or change its retry limit and other settings",
         example: "updateSubGroup -c DefaultCluster -g billing -r 3",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional('c', "clusterName", "All masters of this cluster"),
-            required('g', "groupName", "The consumer group"),
-            default('s', "consumeEnable", "true", "May consume at all"),
-            default(
-                'm',
-                "consumeFromMinEnable",
-                "true",
-                "May begin at the smallest offset",
-            ),
-            default(
-                'd',
-                "consumeBroadcastEnable",
-                "true",
-                "May consume as broadcast",
-            ),
-            default('q', "retryQueueNums", "1", "Queues of the retry topic"),
-            default(
-                'r',
-                "retryMaxTimes",
-                "16",
-                "Deliveries before a message is a dead letter",
-            ),
-            default('i', "brokerId", "0", "Broker id to read from"),
-            default(
-                'w',
-                "whichBrokerWhenConsumeSlowly",
-                "1",
-                "Broker id suggested when far behind",
-            ),
-            default(
-                'a',
-                "notifyConsumerIdsChanged",
-                "true",
-                "Tell members of changes",
-            ),
-            optional(
-                'o',
-                "consumeMessageOrderly",
-                "Consumers of the 5.x SDKs get messages in order. -o json means --output json",
-            ),
-            optional(
-                'p',
-                "groupRetryPolicy",
-                "Their pauses between attempts, as JSON",
-            ),
-            long(
-                "attributes",
-                Kind::Optional,
-                "Changes: +key=value or -key, several with ,",
-            ),
-            long(
-                "patch",
-                Kind::Flag,
-                "Changes the settings given and leaves the others as they are",
-            ),
-        ],
         danger: None,
-        run: |cx| Box::pin(update(cx)),
+        run: &Run::<UpdateSubGroupArgs>(|cx, args| Box::pin(update(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "deleteSubGroup",
         about: "Remove a consumer group; with -c also its retry and dead-letter topics",
         example: "deleteSubGroup -c DefaultCluster -g billing",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional('c', "clusterName", "All masters of this cluster"),
-            required('g', "groupName", "The consumer group"),
-            default('r', "removeOffset", "false", "Delete its offsets too"),
-        ],
         danger: Some("deletes the consumer group"),
-        run: |cx| Box::pin(delete(cx)),
+        run: &Run::<DeleteSubGroupArgs>(|cx, args| Box::pin(delete(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "getConsumerConfig",
         about: "Show the settings of a consumer group on each master",
         example: "getConsumerConfig -g billing",
-        options: &[required('g', "groupName", "The consumer group")],
         danger: None,
-        run: |cx| Box::pin(config(cx)),
+        run: &Run::<GetConsumerConfigArgs>(|cx, args| Box::pin(config(cx, args))),
     },
 ];
+
+#[derive(Args)]
+struct UpdateSubGroupArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The consumer group
+    #[arg(short, long = "groupName")]
+    group: String,
+    /// May consume at all [default: true]
+    #[arg(short = 's', long = "consumeEnable")]
+    consume_enable: Option<bool>,
+    /// May begin at the smallest offset [default: true]
+    #[arg(short = 'm', long = "consumeFromMinEnable")]
+    consume_from_min_enable: Option<bool>,
+    /// May consume as broadcast [default: true]
+    #[arg(short = 'd', long = "consumeBroadcastEnable")]
+    consume_broadcast_enable: Option<bool>,
+    /// Queues of the retry topic [default: 1]
+    #[arg(short = 'q', long = "retryQueueNums", value_parser = integer::<i32>)]
+    retry_queue_nums: Option<i32>,
+    /// Deliveries before a message is a dead letter [default: 16]
+    #[arg(short, long = "retryMaxTimes", value_parser = integer::<i32>)]
+    retry_max_times: Option<i32>,
+    /// Broker id to read from [default: 0]
+    #[arg(short = 'i', long = "brokerId", value_parser = integer::<i64>)]
+    broker_id: Option<i64>,
+    /// Broker id suggested when far behind [default: 1]
+    #[arg(short, long = "whichBrokerWhenConsumeSlowly", value_parser = integer::<i64>)]
+    which_broker_when_consume_slowly: Option<i64>,
+    /// Tell members of changes [default: true]
+    #[arg(short = 'a', long = "notifyConsumerIdsChanged")]
+    notify_consumer_ids_changed: Option<bool>,
+    /// Consumers of the 5.x SDKs get messages in order. -o json means --output json
+    #[arg(short = 'o', long = "consumeMessageOrderly")]
+    consume_message_orderly: Option<bool>,
+    /// Their pauses between attempts, as JSON
+    #[arg(short = 'p', long = "groupRetryPolicy", value_parser = retry_policy)]
+    group_retry_policy: Option<RetryPolicy>,
+    /// Changes: +key=value or -key, several with ,
+    #[arg(long, value_parser = |text: &str| attribute_changes(text.trim()))]
+    attributes: Option<Attributes>,
+    /// Changes the settings given and leaves the others as they are
+    #[arg(long)]
+    patch: bool,
+}
+
+#[derive(Args)]
+struct DeleteSubGroupArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The consumer group
+    #[arg(short, long = "groupName")]
+    group: String,
+    /// Delete its offsets too
+    #[arg(short, long = "removeOffset", default_value = "false", action = Set)]
+    remove_offset: bool,
+}
+
+#[derive(Args)]
+struct GetConsumerConfigArgs {
+    /// The consumer group
+    #[arg(short, long = "groupName")]
+    group: String,
+}
 
 fn describe(group: &FullGroup) -> String {
     let extras = value_of(&group.extras.to_json(Flavour::Standard));
@@ -140,122 +141,59 @@ fn retry_policy(text: &str) -> Result<RetryPolicy, Failure> {
     Ok(policy)
 }
 
-/// `full` with the values of the options, of all or only of those on the command line.
-fn changed(cx: &Context, mut full: FullGroup, all: bool) -> Result<FullGroup, Failure> {
-    let (group, extras) = (Arc::make_mut(&mut full.base), &mut full.extras);
-    if cx.was_given("consumeMessageOrderly") {
-        extras.consume_message_orderly = Some(cx.boolean("consumeMessageOrderly")?);
-    }
-    if let Some(policy) = cx.optional("groupRetryPolicy") {
-        extras.group_retry_policy = Some(retry_policy(policy)?);
-    }
-    // A request has the changes of attributes, not those that the group has.
-    let changes = cx.optional("attributes").map(attribute_changes);
-    extras.attributes = changes.transpose().map_err(Failure::Usage)?;
-    let wanted = |long: &str| all || cx.was_given(long);
-    if wanted("consumeEnable") {
-        group.consume_enable = cx.boolean("consumeEnable")?;
-    }
-    if wanted("consumeFromMinEnable") {
-        group.consume_from_min_enable = cx.boolean("consumeFromMinEnable")?;
-    }
-    if wanted("consumeBroadcastEnable") {
-        group.consume_broadcast_enable = cx.boolean("consumeBroadcastEnable")?;
-    }
-    if wanted("retryQueueNums") {
-        group.retry_queue_nums = cx.number("retryQueueNums")?;
-    }
-    if wanted("retryMaxTimes") {
-        group.retry_max_times = cx.number("retryMaxTimes")?;
-    }
-    if wanted("brokerId") {
-        group.broker_id = cx.number("brokerId")?;
-    }
-    if wanted("whichBrokerWhenConsumeSlowly") {
-        group.which_broker_when_consume_slowly = cx.number("whichBrokerWhenConsumeSlowly")?;
-    }
-    if wanted("notifyConsumerIdsChanged") {
-        group.notify_consumer_ids_changed_enable = cx.boolean("notifyConsumerIdsChanged")?;
-    }
-    Ok(full)
-}
-
-async fn update(cx: &Context) -> Outcome {
-    let name = cx.text("groupName")?;
-    let patch = cx.flag("patch");
-    let whole = changed(cx, SubscriptionGroupConfig::new(name).into(), true)?;
-    let brokers = cx.brokers().await?;
-    let (done, missing) = cx
-        .each(&brokers, |addr| {
-            let whole = &whole;
-            async move {
-                let group = match cx.admin.full_group(addr, name).await {
-                    Ok(Some(old)) if patch => {
-                        changed(cx, old, false).unwrap_or_else(|_| whole.clone())
-                    }
-                    Err(error) if patch => return Err(error),
-                    _ => whole.clone(),
-                };
-                cx.admin.create_full_group(addr, &group).await?;
-                Ok::<_, Error>(group)
-            }
-        })
-        .await?;
-    let addrs: Vec<&str> = done.iter().map(|(addr, _)| *addr).collect();
-    let mut report = Report::new(json!({ "group": name, "brokers": addrs }));
-    for addr in &addrs {
-        report = report.line(format!("create subscription group to {addr} success."));
-    }
-    let last = done.last().map(|(_, group)| describe(group));
-    Ok(report.lines(last).missing(missing))
-}
-
-async fn delete(cx: &Context) -> Outcome {
-    let (group, offsets) = (cx.text("groupName")?, cx.boolean("removeOffset")?);
-    let cluster = cx.optional("clusterName");
-    let brokers = cx.brokers().await?;
-    let known = cx
-        .all(&brokers, |addr| cx.admin.group_config(addr, group))
-        .await;
-    let is_unknown = known.iter().all(|answer| matches!(answer, Ok(None)));
-    let unknown = is_unknown
-        .then(|| format!("no broker listed a group {group}; `mqadmin groupList` shows the groups"));
-    let (done, mut missing) = cx
-        .each(&brokers, |addr| cx.admin.delete_group(addr, group, offsets))
-        .await?;
-    let place = cluster.map(|cluster| format!(" in cluster [{cluster}]"));
-    let place = place.unwrap_or_default();
-    let mut topics = Vec::new();
-    let mut lines: Vec<String> = done
+async fn update(cx: &Context, args: &UpdateSubGroupArgs) -> Outcome {
+    let update = GroupUpdate {
+        name: &args.group,
+        consume_enable: args.consume_enable,
+        consume_from_min_enable: args.consume_from_min_enable,
+        consume_broadcast_enable: args.consume_broadcast_enable,
+        retry_queue_nums: args.retry_queue_nums,
+        retry_max_times: args.retry_max_times,
+        broker_id: args.broker_id,
+        which_broker_when_consume_slowly: args.which_broker_when_consume_slowly,
+        notify_consumer_ids_changed: args.notify_consumer_ids_changed,
+        consume_message_orderly: args.consume_message_orderly,
+        retry_policy: args.group_retry_policy.clone(),
+        attributes: args.attributes.clone(),
+        patch: args.patch,
+    };
+    let done = update.run(cx, &args.target).await?;
+    let lines = done
+        .brokers
         .iter()
-        .map(|(addr, ())| {
-            format!("delete subscription group [{group}] from broker [{addr}]{place} success.")
-        })
-        .collect();
-    // If a group is deleted in a whole cluster, its topics are deleted too.
-    if let Some(cluster) = cluster {
-        for topic in [name::retry_topic(group), name::dlq_topic(group)] {
-            match delete_in_cluster(cx, &topic, cluster, &brokers).await {
-                Ok(deletion) => {
-                    lines.extend(deletion.lines);
-                    missing.extend(deletion.missing);
-                    topics.push(topic);
-                }
-                Err(failure) => missing.push(format!("topic {topic}: {}", failure.describe())),
-            }
-        }
-    }
-    let addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
+        .map(|addr| format!("create subscription group to {addr} success."));
     Ok(
-        Report::new(json!({ "group": group, "brokers": addrs, "topics": topics }))
+        Report::new(json!({ "group": args.group, "brokers": done.brokers }))
             .lines(lines)
-            .with_warnings(unknown)
-            .missing(missing),
+            .lines(done.last.as_ref().map(describe))
+            .missing(done.missing),
     )
 }
 
-async fn config(cx: &Context) -> Outcome {
-    let group = cx.text("groupName")?;
+async fn delete(cx: &Context, args: &DeleteSubGroupArgs) -> Outcome {
+    let group = &args.group;
+    let done = delete_group(cx, &args.target, group, args.remove_offset).await?;
+    let place = args
+        .target
+        .cluster
+        .as_ref()
+        .map(|cluster| format!(" in cluster [{cluster}]"))
+        .unwrap_or_default();
+    let lines = done.brokers.iter().map(|addr| {
+        format!("delete subscription group [{group}] from broker [{addr}]{place} success.")
+    });
+    let topics = Vec::from_iter(done.topics.iter().map(|deleted| &deleted.topic));
+    Ok(
+        Report::new(json!({ "group": group, "brokers": done.brokers, "topics": topics }))
+            .lines(lines)
+            .lines(done.topics.iter().flat_map(deletion_lines))
+            .with_warnings(done.warning)
+            .missing(done.missing),
+    )
+}
+
+async fn config(cx: &Context, args: &GetConsumerConfigArgs) -> Outcome {
+    let group = &args.group;
     let places = cx.masters(None).await?;
     let answers = cx
         .all(&places, |place| cx.admin.full_group(&place.addr, group))

@@ -2,40 +2,40 @@
 
 use std::sync::Arc;
 
+use clap::Args;
 use minimq_protocol::body::{FullGroup, FullGroupTable, FullTopic, FullTopicTable};
+use minimq_protocol::code::response;
 use minimq_protocol::name;
 use serde_json::json;
 
 use super::metadata_check::check_entries;
-use crate::command::{CommandSpec, Outcome, optional, word};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::topics::reserve_hours;
 use crate::report::Report;
+use crate::target::Target;
 use crate::text;
 
 /// So many failures are named.
 const TOLD: usize = 20;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
     name: "importMetadata",
     about: "Create or change the topics and groups of a file that exportMetadata wrote",
     example: "importMetadata ./export/metadata.json -c DefaultCluster",
-    options: &[
-        word(
-            "FILE",
-            "metadata.json, topic.json or subscriptionGroup.json",
-        ),
-        optional(
-            'c',
-            "clusterName",
-            "All masters of this cluster; they share the queues of the file",
-        ),
-        optional('b', "brokerAddr", "The broker, name or host:port"),
-    ],
     danger: None,
-    run: |cx| Box::pin(import(cx)),
+    run: &Run::<ImportMetadataArgs>(|cx, args| Box::pin(import(cx, args))),
 }];
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster; they share the queues of the file")))]
+struct ImportMetadataArgs {
+    /// metadata.json, topic.json or subscriptionGroup.json
+    file: String,
+    #[command(flatten)]
+    target: Target,
+}
 
 /// The topics and groups of users, and what else the file has that is not imported.
 struct Metadata {
@@ -114,24 +114,49 @@ async fn set_topic(
             topic.read_queue_nums
         ));
     }
-    if let Some((before, hours)) = present.and_then(reserve_hours).zip(reserve_hours(topic))
-        && hours.max(0) < before
-    {
-        return Err(format!(
-            "its reserve.time is {before} hours at {addr}, and would become {hours}: if you mean that, use updateTopic"
-        ));
+    if let Some((present, hours)) = present.zip(reserve_hours(topic)) {
+        refuse_shorter_time(cx, addr, present, hours).await?;
     }
     let set = cx.admin.create_full_topic(addr, topic).await;
     set.map_err(|error| Failure::describe_error_at(addr, &error))
 }
 
-async fn import(cx: &Context) -> Outcome {
+async fn refuse_shorter_time(
+    cx: &Context,
+    addr: &str,
+    present: &FullTopic,
+    hours: i64,
+) -> Result<(), String> {
+    let refusal = |before: i64| {
+        Err(format!(
+            "it keeps messages for {before} hours at {addr}, and its reserve.time would become {hours}: if you mean that, use updateTopic"
+        ))
+    };
+    if let Some(before) = reserve_hours(present).filter(|before| hours.max(0) < *before) {
+        return refusal(before);
+    }
+    // Only the broker knows a time that comes from its keys or from the archive.
+    let change = format!("+reserve.time={hours}");
+    match cx
+        .admin
+        .preview_attributes(addr, &present.topic_name, &change)
+        .await
+    {
+        Ok(preview) if preview.topics > 0 => refusal(preview.old_hours),
+        Err(error) if error.code() != Some(response::REQUEST_CODE_NOT_SUPPORTED) => {
+            Err(Failure::describe_error_at(addr, &error))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     let Metadata {
         mut topics,
         mut groups,
         warnings,
-    } = read(cx.text("FILE")?)?;
-    let masters = cx.brokers().await?;
+    } = read(&args.file)?;
+    let masters = args.target.masters(cx).await?;
     // A set that is away gets its share when the command is repeated.
     let sets = masters.len() + cx.reach.unreached_count();
     for topic in topics

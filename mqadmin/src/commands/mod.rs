@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod allocation;
+pub(crate) mod archive_files;
 pub(crate) mod backup;
 pub(crate) mod brokers;
 pub(crate) mod completion;

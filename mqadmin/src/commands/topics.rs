@@ -1,146 +1,200 @@
 //! Creates, changes, deletes and shows topics.
 
 use std::io::IsTerminal;
+use std::str::FromStr;
 
+use clap::Args;
 use minimq_client::Error;
-use minimq_protocol::body::{Attributes, TopicConfig, attribute_changes};
+use minimq_protocol::body::{Attributes, TopicConfig};
 use minimq_protocol::{name, perm};
 use serde_json::json;
 
 use super::ranking::list_topics;
 use super::shape::value_of;
+use crate::operations::topics::{OrderChange, TopicDeleted, TopicUpdate, delete_topic};
+use crate::target::{Sets, Target};
+use crate::values::{WrongValue, choice, integer, refuse_without, within};
+
 use crate::columns::{same, shown};
-use crate::command::{CommandSpec, Kind, Outcome, default, flag, long, optional, required};
+use crate::command::{Outcome, Run, TypedSpec};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::ranking::Order;
-use crate::queries::topics::{is_of_brokers, reserve_hours};
+use crate::queries::topics::is_of_brokers;
 use crate::report::{Form, Report, warn};
 use crate::text;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+const MAX_QUEUES: i32 = 65_536;
+
+pub(crate) const COMMANDS: &[TypedSpec] = &[
+    TypedSpec {
         name: "updateTopic",
         about: "Create a topic, or change its queue counts and other settings",
         example: "updateTopic -c DefaultCluster -t Orders -r 8 -w 8",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional('c', "clusterName", "All masters of this cluster"),
-            required('t', "topic", "The topic"),
-            default('r', "readQueueNums", "8", "Queues to read from"),
-            default('w', "writeQueueNums", "8", "Queues to write to"),
-            default('p', "perm", "6", "2 write, 4 read, 6 both"),
-            default(
-                'o',
-                "order",
-                "false",
-                "Keep the order configuration of an ordered topic",
-            ),
-            default('u', "unit", "false", "Unit topic"),
-            default('s', "hasUnitSub", "false", "Has unit subscriptions"),
-            optional(
-                'a',
-                "attributes",
-                "Changes such as +reserve.time=30d or -message.type, several with ,",
-            ),
-            long(
-                "patch",
-                Kind::Flag,
-                "Changes the settings given and leaves the others as they are",
-            ),
-            long(
-                "existing",
-                Kind::Flag,
-                "Leaves out the brokers that do not have the topic",
-            ),
-        ],
         danger: None,
-        run: |cx| Box::pin(update(cx)),
+        run: &Run::<UpdateTopicArgs>(|cx, args| Box::pin(update(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "deleteTopic",
         about: "Remove a topic from a cluster's masters and from the name servers",
         example: "deleteTopic -c DefaultCluster -t Orders",
-        options: &[
-            required('c', "clusterName", "The cluster"),
-            required('t', "topic", "The topic"),
-        ],
         danger: Some("deletes the topic and all its queues"),
-        run: |cx| Box::pin(delete(cx)),
+        run: &Run::<DeleteTopicArgs>(|cx, args| Box::pin(delete(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "updateTopicPerm",
         about: "Make a topic read-only, write-only, or readable and writable",
         example: "updateTopicPerm -c DefaultCluster -t Orders -p 4",
-        options: &[
-            optional('b', "brokerAddr", "The broker, name or host:port"),
-            optional('c', "clusterName", "All masters of this cluster"),
-            required('t', "topic", "The topic"),
-            required('p', "perm", "2 write, 4 read, 6 both"),
-        ],
         danger: None,
-        run: |cx| Box::pin(update_permission(cx)),
+        run: &Run::<UpdateTopicPermArgs>(|cx, args| Box::pin(update_permission(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "topicRoute",
         about: "Show which brokers serve a topic, and with how many queues",
         example: "topicRoute -t Orders -l",
-        options: &[
-            required('t', "topic", "The topic"),
-            flag('l', "list", "A table instead of JSON"),
-        ],
         danger: None,
-        run: |cx| Box::pin(route(cx)),
+        run: &Run::<TopicRouteArgs>(|cx, args| Box::pin(route(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "topicStatus",
         about: "Show the minimum and maximum offset of each queue of a topic",
         example: "topicStatus -t Orders",
-        options: &[required('t', "topic", "The topic")],
         danger: None,
-        run: |cx| Box::pin(status(cx)),
+        run: &Run::<TopicStatusArgs>(|cx, args| Box::pin(status(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "topicClusterList",
         about: "List the clusters that have a topic",
         example: "topicClusterList -t Orders",
-        options: &[required('t', "topic", "The topic")],
         danger: None,
-        run: |cx| Box::pin(clusters(cx)),
+        run: &Run::<TopicClusterListArgs>(|cx, args| Box::pin(clusters(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "topicList",
         about: "List the topics that the name servers know",
         example: "topicList -c",
-        options: &[
-            flag('c', "clusterModel", "With clusters and consumer groups"),
-            long(
-                "all",
-                Kind::Flag,
-                "Includes system topics on a terminal; pipes, files and JSON always get them",
-            ),
-            long(
-                "sort",
-                Kind::Optional,
-                "Adds figures, and sorts by name, size (messages), rate or lag",
-            ),
-        ],
         danger: None,
-        run: |cx| Box::pin(list(cx)),
+        run: &Run::<TopicListArgs>(|cx, args| Box::pin(list(cx, args))),
     },
-    CommandSpec {
+    TypedSpec {
         name: "updateOrderConf",
         about: "Set, show or delete the fixed list of queues of an ordered topic",
         example: "updateOrderConf -t Orders -m put -v broker-a:4",
-        options: &[
-            required('t', "topic", "The topic"),
-            required('m', "method", "put, get or delete"),
-            optional('v', "orderConf", "For put: broker:queues, several with ;"),
-        ],
         danger: None,
-        run: |cx| Box::pin(order(cx)),
+        run: &Run::<UpdateOrderConfArgs>(|cx, args| Box::pin(order(cx, args))),
     },
 ];
+
+#[derive(Args)]
+struct UpdateTopicArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// Queues to read from [default: 8]
+    #[arg(short, long = "readQueueNums", value_parser = within(0..=MAX_QUEUES))]
+    read_queues: Option<i32>,
+    /// Queues to write to [default: 8]
+    #[arg(short, long = "writeQueueNums", value_parser = within(0..=MAX_QUEUES))]
+    write_queues: Option<i32>,
+    /// 2 write, 4 read, 6 both [default: 6]
+    #[arg(short, long, value_parser = permission)]
+    perm: Option<i32>,
+    /// Keep the order configuration of an ordered topic [default: false]
+    #[arg(short, long)]
+    order: Option<bool>,
+    /// Unit topic [default: false]
+    #[arg(short, long)]
+    unit: Option<bool>,
+    /// Has unit subscriptions [default: false]
+    #[arg(short = 's', long = "hasUnitSub")]
+    has_unit_sub: Option<bool>,
+    /// Changes such as +reserve.time=30d or -message.type, several with ,
+    #[arg(short, long)]
+    attributes: Option<String>,
+    /// Changes the settings given and leaves the others as they are
+    #[arg(long)]
+    patch: bool,
+    /// Leaves out the brokers that do not have the topic
+    #[arg(long)]
+    existing: bool,
+}
+
+#[derive(Args)]
+struct DeleteTopicArgs {
+    /// The cluster
+    #[arg(short, long = "clusterName")]
+    cluster: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+}
+
+#[derive(Args)]
+struct UpdateTopicPermArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// 2 write, 4 read, 6 both
+    #[arg(short, long, value_parser = permission)]
+    perm: i32,
+}
+
+#[derive(Args)]
+struct TopicRouteArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// A table instead of JSON
+    #[arg(short, long)]
+    list: bool,
+}
+
+#[derive(Args)]
+struct TopicStatusArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// Only this cluster's queues
+    #[arg(short, long)]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+struct TopicClusterListArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+}
+
+#[derive(Args)]
+struct TopicListArgs {
+    /// With clusters and consumer groups
+    #[arg(short, long = "clusterModel")]
+    cluster_model: bool,
+    /// Includes system topics on a terminal; pipes, files and JSON always get them
+    #[arg(long)]
+    all: bool,
+    /// Adds figures, and sorts by name, size (messages), rate or lag
+    #[arg(long)]
+    sort: Option<Order>,
+}
+
+#[derive(Args)]
+struct UpdateOrderConfArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// put, get or delete
+    #[arg(short, long)]
+    method: Method,
+    /// For put: broker:queues, several with ;
+    #[arg(short = 'v', long = "orderConf")]
+    order_conf: Option<String>,
+}
 
 fn describe(topic: &TopicConfig, attributes: Option<&Attributes>) -> String {
     let attributes = attributes.map(|all| {
@@ -160,264 +214,80 @@ fn describe(topic: &TopicConfig, attributes: Option<&Attributes>) -> String {
     )
 }
 
-fn permission(cx: &Context) -> Result<i32, Failure> {
-    match cx.number("perm")? {
+fn permission(text: &str) -> Result<i32, WrongValue> {
+    match integer(text)? {
         allowed @ (2 | 4 | 6) => Ok(allowed),
-        other => Err(Failure::Usage(format!(
-            "--perm is {other}, it must be 2 (write), 4 (read) or 6 (both)"
+        other => Err(WrongValue(format!(
+            "is {other}, it must be 2 (write), 4 (read) or 6 (both)"
         ))),
     }
 }
 
-fn queues(cx: &Context, long: &str) -> Result<i32, Failure> {
-    match cx.number(long)? {
-        count @ 0..=65_536 => Ok(count),
-        other => Err(Failure::Usage(format!(
-            "--{long} is {other}, it must be from 0 to 65536"
-        ))),
-    }
-}
-
-/// `base` with the values of the options, of all or only of those on the command line.
-fn changed(cx: &Context, base: TopicConfig, all: bool) -> Result<TopicConfig, Failure> {
-    let mut topic = base;
-    let wanted = |long: &str| all || cx.was_given(long);
-    if wanted("readQueueNums") {
-        topic.read_queue_nums = queues(cx, "readQueueNums")?;
-    }
-    if wanted("writeQueueNums") {
-        topic.write_queue_nums = queues(cx, "writeQueueNums")?;
-    }
-    if wanted("perm") {
-        topic.perm = permission(cx)?;
-    }
-    if wanted("order") {
-        topic.order = cx.boolean("order")?;
-    }
-    for (long, bit) in [("unit", 1), ("hasUnitSub", 2)] {
-        if wanted(long) {
-            topic.topic_sys_flag &= !bit;
-            if cx.boolean(long)? {
-                topic.topic_sys_flag |= bit;
-            }
-        }
-    }
-    Ok(topic)
-}
-
-/// Checks changes of attributes, and turns a `reserve.time` such as `30d` into the hours that brokers take.
-fn with_hours(changes: &str) -> Result<String, Failure> {
-    const KEY: &str = "+reserve.time";
-    let parsed = attribute_changes(changes).map_err(Failure::Usage)?;
-    let Some(time) = parsed.get(KEY).filter(|time| time.parse::<i64>().is_err()) else {
-        return Ok(changes.to_owned());
+async fn update(cx: &Context, args: &UpdateTopicArgs) -> Outcome {
+    let update = TopicUpdate {
+        name: &args.topic,
+        read_queues: args.read_queues,
+        write_queues: args.write_queues,
+        perm: args.perm,
+        order: args.order,
+        unit: args.unit,
+        has_unit_sub: args.has_unit_sub,
+        attributes: args.attributes.as_deref(),
+        patch: args.patch,
+        only_existing: args.existing,
     };
-    let hours = crate::when::whole_hours(time).ok_or_else(|| {
-        Failure::Usage(format!(
-            "the attribute reserve.time is {time}, it must be one or more whole hours: use 36, 36h, 30d or 52w"
-        ))
-    })?;
-    Ok(changes.replace(&format!("{KEY}={time}"), &format!("{KEY}={hours}")))
-}
-
-/// Refuses to take queues with messages from a topic that no group has read yet. Brokers protect only the groups that they know.
-async fn keep_unread_queues(
-    cx: &Context,
-    topic: &TopicConfig,
-    addrs: &[String],
-) -> Result<(), Failure> {
-    let name = &topic.topic_name;
-    let Ok(route) = cx.admin.topic_route(name).await else {
-        return Ok(());
-    };
-    let is_chosen = |broker: &str| {
-        route.data.broker_datas.iter().any(|set| {
-            set.broker_name == broker && set.broker_addrs.values().any(|addr| addrs.contains(addr))
-        })
-    };
-    let dropped: Vec<_> = route
-        .readable
-        .iter()
-        .filter(|queue| queue.queue_id >= topic.read_queue_nums && is_chosen(&queue.broker_name))
-        .collect();
-    if dropped.is_empty() || !cx.admin.groups_of_topic(name).await?.is_empty() {
-        return Ok(());
-    }
-    for queue in dropped {
-        if cx.admin.min_offset(queue).await? < cx.admin.max_offset(queue).await? {
-            return Err(Failure::Refused(format!(
-                "queue {} of {name} at {} holds messages that no group has read: lower --writeQueueNums first, and --readQueueNums when \
-                 they are consumed. `mqadmin purgeTopic` gives them up",
-                queue.queue_id, queue.broker_name
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// In Kafka a retention of -1 keeps messages for ever, and in NATS one of 0 does. Here both would delete the topic's archive.
-async fn refuse_unlimited_time(cx: &Context, topic: &str, addrs: &[String]) -> Result<(), Failure> {
-    let changes = cx
-        .optional("attributes")
-        .and_then(|text| attribute_changes(text).ok());
-    let hours = changes.and_then(|changes| changes.get("+reserve.time")?.parse::<i64>().ok());
-    let Some(hours @ (-1 | 0)) = hours else {
-        return Ok(());
-    };
-    let tables = cx.all(addrs, |addr| cx.admin.full_topics(addr)).await;
-    let mut known = tables
-        .iter()
-        .flatten()
-        .filter_map(|table| table.topic_config_table.get(topic));
-    if known.any(|known| reserve_hours(known) > Some(0)) {
-        return Err(Failure::Usage(format!(
-            "reserve.time={hours} does not keep messages for ever, but only for fileReservedTime: give a long time such as 36500d, or \
-             remove the topic's own time with -a -reserve.time"
-        )));
-    }
-    Ok(())
-}
-
-async fn update(cx: &Context) -> Outcome {
-    let name = cx.text("topic")?;
-    let patch = cx.flag("patch");
-    let whole = changed(cx, TopicConfig::new(name), true)?;
-    let changes = cx.optional("attributes").map(with_hours).transpose()?;
-    let changes = changes.as_deref();
-    let mut brokers = cx.brokers().await?;
-    if cx.flag("existing") {
-        let route = cx.admin.topic_route(name).await?.data;
-        let holders = || route.broker_datas.iter();
-        brokers.retain(|addr| holders().any(|one| one.broker_addrs.values().any(|a| a == addr)));
-        if brokers.is_empty() {
-            return Err(Failure::NotFound(format!(
-                "none of these brokers has topic {name}: `mqadmin topicRoute -t {name} -l` shows those that do"
-            )));
-        }
-    }
-    refuse_unlimited_time(cx, name, &brokers).await?;
-    if !patch || cx.was_given("readQueueNums") {
-        keep_unread_queues(cx, &whole, &brokers).await?;
-    }
-    let (done, missing) = cx
-        .each(&brokers, |addr| {
-            let whole = &whole;
-            async move {
-                let topic = match cx.admin.topic_config(addr, name).await {
-                    Ok(Some(old)) if patch => {
-                        changed(cx, old, false).unwrap_or_else(|_| whole.clone())
-                    }
-                    Err(error) if patch => return Err(error),
-                    _ => whole.clone(),
-                };
-                let attributes = match changes {
-                    Some(changes) => Some(cx.admin.create_topic_with(addr, &topic, changes).await?),
-                    None => cx.admin.create_topic(addr, &topic).await.map(|()| None)?,
-                };
-                Ok::<_, Error>((topic, attributes))
-            }
-        })
-        .await?;
-    let addrs: Vec<&str> = done.iter().map(|(addr, _)| *addr).collect();
-    let mut report = Report::new(json!({ "topic": name, "brokers": addrs }));
-    for addr in &addrs {
-        report = report.line(format!("create topic to {addr} success."));
-    }
-    // If the topic remains ordered, its order configuration must be changed to the new queues.
-    let changes_queues = patch && !cx.was_given("order") && cx.was_given("writeQueueNums");
-    if whole.order || changes_queues && cx.admin.order_config(name).await?.is_some() {
-        let names = cx.admin.cluster_info().await?;
-        let own = names.broker_addr_table.values().filter_map(|broker| {
-            let here = |addr: &str| broker.broker_addrs.values().any(|own| own == addr);
-            let (_, (topic, _)) = done.iter().find(|(addr, _)| here(addr))?;
-            Some(format!("{}:{}", broker.broker_name, topic.write_queue_nums))
-        });
-        let value = own.collect::<Vec<_>>().join(";");
-        // The configuration is replaced only if the whole cluster was reached. Otherwise the other brokers keep their parts.
-        let replaces = cx.optional("brokerAddr").is_none()
-            && missing.is_empty()
-            && cx.reach.unreached_count() == 0;
-        cx.admin.set_order_config(name, &value, replaces).await?;
+    let done = update.run(cx, &args.target).await?;
+    let addrs = Vec::from_iter(done.stored.iter().map(|stored| &stored.addr));
+    let order = done.order.map(|OrderChange { value, replaces }| {
         let scope = if replaces { "cluster" } else { "broker" };
-        report = report.line(format!(
-            "set {scope} orderConf. isOrder=true, orderConf=[{value}]"
-        ));
-    }
-    if cx.was_given("order") && !whole.order && cx.admin.order_config(name).await?.is_some() {
-        report = report.partly(format!("the topic keeps its order configuration: `mqadmin updateOrderConf -t {name} -m delete` removes it"));
-    }
-    let last = done
-        .last()
-        .map(|(_, (topic, attributes))| describe(topic, attributes.as_ref()));
-    Ok(report.lines(last).missing(missing))
-}
-
-async fn delete(cx: &Context) -> Outcome {
-    let (cluster, topic) = (cx.text("clusterName")?, cx.text("topic")?);
-    let masters = cx.brokers().await?;
-    let is_unknown = matches!(
-        cx.admin.topic_route(topic).await,
-        Err(Error::TopicNotFound { .. })
-    );
-    let unknown = is_unknown.then(|| {
-        format!("no name server knew a topic {topic}; `mqadmin topicList` shows the topics")
+        format!("set {scope} orderConf. isOrder=true, orderConf=[{value}]")
     });
-    let deletion = delete_in_cluster(cx, topic, cluster, &masters).await?;
-    let json = json!({ "topic": topic, "cluster": cluster, "brokers": deletion.brokers });
+    let last = done
+        .stored
+        .last()
+        .map(|stored| describe(&stored.topic, stored.attributes.as_ref()));
+    Ok(
+        Report::new(json!({ "topic": args.topic, "brokers": addrs }))
+            .lines(
+                addrs
+                    .iter()
+                    .map(|addr| format!("create topic to {addr} success.")),
+            )
+            .lines(order)
+            .lines(last)
+            .missing(done.missing),
+    )
+}
+
+async fn delete(cx: &Context, args: &DeleteTopicArgs) -> Outcome {
+    let done = delete_topic(cx, &args.topic, &args.cluster).await?;
+    let json = json!({ "topic": args.topic, "cluster": args.cluster, "brokers": done.brokers });
     Ok(Report::new(json)
-        .lines(deletion.lines)
-        .with_warnings(unknown)
-        .missing(deletion.missing))
+        .lines(deletion_lines(&done))
+        .with_warnings(done.warning)
+        .missing(done.missing))
 }
 
-/// Where a topic was deleted, and where not.
-pub(super) struct Deletion<'m> {
-    brokers: Vec<&'m str>,
-    pub(super) lines: Vec<String>,
-    pub(super) missing: Vec<String>,
-}
-
-pub(super) async fn delete_in_cluster<'m>(
-    cx: &Context,
-    topic: &str,
-    cluster: &str,
-    masters: &'m [String],
-) -> Result<Deletion<'m>, Failure> {
-    let (done, mut missing) = cx
-        .each(masters, |addr| cx.admin.delete_topic_at_broker(addr, topic))
-        .await?;
-    let brokers: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
-    let line = |place: &str| format!("delete topic [{topic}] from {place} success.");
-    let mut lines = if missing.is_empty() && cx.reach.unreached_count() == 0 {
-        vec![line(&format!("cluster [{cluster}]"))]
-    } else {
-        brokers
+pub(super) fn deletion_lines(done: &TopicDeleted) -> Vec<String> {
+    let mut places = match &done.whole_cluster {
+        Some(cluster) => vec![format!("cluster [{cluster}]")],
+        None => done
+            .brokers
             .iter()
-            .map(|addr| line(&format!("broker [{addr}]")))
-            .collect()
+            .map(|addr| format!("broker [{addr}]"))
+            .collect(),
     };
-    // A master that still has the topic would register it again.
-    if missing.is_empty() {
-        let servers = cx.admin.name_servers();
-        (_, missing) = cx
-            .each(&servers, |server| {
-                cx.admin
-                    .delete_topic_at_name_server(server, topic, Some(cluster))
-            })
-            .await?;
-        lines.push(line("NameServer"));
-    }
-    Ok(Deletion {
-        brokers,
-        lines,
-        missing,
-    })
+    places.extend(done.at_name_servers.then(|| "NameServer".to_owned()));
+    places
+        .iter()
+        .map(|place| format!("delete topic [{}] from {place} success.", done.topic))
+        .collect()
 }
 
-async fn update_permission(cx: &Context) -> Outcome {
-    let (name, wanted) = (cx.text("topic")?, permission(cx)?);
+async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome {
+    let (name, wanted) = (&args.topic, args.perm);
     cx.admin.topic_route(name).await?;
-    let brokers = cx.brokers().await?;
+    let brokers = args.target.masters(cx).await?;
     let (done, mut missing) = cx
         .each(&brokers, |addr| async move {
             let Some(topic) = cx.admin.topic_config(addr, name).await? else {
@@ -454,7 +324,7 @@ async fn update_permission(cx: &Context) -> Outcome {
             brokers.join(", ")
         )));
     }
-    if cx.optional("brokerAddr").is_some() {
+    if args.target.broker.is_some() {
         lines.extend(last);
     }
     Ok(Report::new(json!({ "topic": name, "changed": changed }))
@@ -462,11 +332,11 @@ async fn update_permission(cx: &Context) -> Outcome {
         .missing(missing))
 }
 
-async fn route(cx: &Context) -> Outcome {
-    let route = cx.admin.topic_route(cx.text("topic")?).await?.data;
+async fn route(cx: &Context, args: &TopicRouteArgs) -> Outcome {
+    let route = cx.admin.topic_route(&args.topic).await?.data;
     let bytes = route.to_json(minimq_protocol::json::Flavour::Standard);
     let json = value_of(&bytes);
-    if !cx.flag("list") {
+    if !args.list {
         let text = serde_json::to_string_pretty(&json).unwrap_or_default();
         return Ok(Report::new(json).paragraph(&text));
     }
@@ -524,10 +394,15 @@ struct RouteRow {
     perm: Option<i32>,
 }
 
-async fn status(cx: &Context) -> Outcome {
-    cx.expect_sets_of(cx.text("topic")?).await?;
-    let stats = cx.admin.topic_stats(cx.text("topic")?).await?;
-    let queues: Vec<_> = stats.offset_table.into_iter().collect();
+async fn status(cx: &Context, args: &TopicStatusArgs) -> Outcome {
+    cx.expect_sets_of(&args.topic).await?;
+    let stats = cx.admin.topic_stats(&args.topic).await?;
+    let sets = Sets::of_cluster(cx, args.cluster.as_deref()).await?;
+    let queues: Vec<_> = stats
+        .offset_table
+        .into_iter()
+        .filter(|(queue, _)| sets.contains(&queue.broker_name))
+        .collect();
     Ok(Report::default().columns(
         &queues,
         &[
@@ -543,32 +418,32 @@ async fn status(cx: &Context) -> Outcome {
     ))
 }
 
-async fn clusters(cx: &Context) -> Outcome {
-    let clusters = cx.admin.clusters_of_topic(cx.text("topic")?).await?;
+async fn clusters(cx: &Context, args: &TopicClusterListArgs) -> Outcome {
+    let clusters = cx.admin.clusters_of_topic(&args.topic).await?;
     let report = Report::new(json!(clusters));
     Ok(clusters
         .iter()
         .fold(report, |report, cluster| report.line(cluster)))
 }
 
-async fn list(cx: &Context) -> Outcome {
+async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     let mut topics = cx.admin.topics().await?;
     topics.sort();
-    let all = cx.flag("all") || cx.form == Form::Json || !std::io::stdout().is_terminal();
+    let all = args.all || cx.form == Form::Json || !std::io::stdout().is_terminal();
     let places = if all {
         Vec::new()
     } else {
         cx.places(None).await?
     };
     let shown = |topic: &String| all || !is_of_brokers(topic, &places);
-    if let Some(order) = Order::of(cx)? {
-        if cx.flag("clusterModel") {
+    if let Some(order) = args.sort {
+        if args.cluster_model {
             return Err(Failure::Usage("give either --sort or -c".to_owned()));
         }
         topics.retain(shown);
         return list_topics(cx, &topics, order).await;
     }
-    if !cx.flag("clusterModel") {
+    if !args.cluster_model {
         let lines: Vec<String> = topics
             .iter()
             .filter(|topic| shown(topic))
@@ -634,13 +509,37 @@ async fn list(cx: &Context) -> Outcome {
         .missing(missing))
 }
 
-async fn order(cx: &Context) -> Outcome {
-    let topic = cx.text("topic")?;
-    match cx.text("method")? {
-        "get" | "delete" if cx.was_given("orderConf") => Err(Failure::Usage(
-            "--orderConf has no effect without --method put".to_owned(),
-        )),
-        "get" => {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Method {
+    Put,
+    Get,
+    Delete,
+}
+
+impl FromStr for Method {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        choice(
+            text,
+            &[
+                ("put", Self::Put),
+                ("get", Self::Get),
+                ("delete", Self::Delete),
+            ],
+        )
+    }
+}
+
+async fn order(cx: &Context, args: &UpdateOrderConfArgs) -> Outcome {
+    let topic = &args.topic;
+    refuse_without(
+        args.order_conf.is_some() && args.method != Method::Put,
+        "--orderConf",
+        "--method put",
+    )?;
+    match args.method {
+        Method::Get => {
             let conf = cx.admin.order_config(topic).await?.ok_or_else(|| {
                 Failure::NotFound(format!("topic {topic} has no order configuration"))
             })?;
@@ -650,23 +549,21 @@ async fn order(cx: &Context) -> Outcome {
                 )),
             )
         }
-        "put" => {
-            let conf = cx
-                .optional("orderConf")
+        Method::Put => {
+            let conf = args
+                .order_conf
+                .as_deref()
                 .ok_or_else(|| Failure::Usage("please set orderConf with option -v.".to_owned()))?;
             cx.admin.set_order_config(topic, conf, true).await?;
             Ok(Report::done(format!(
                 "update orderConf success. topic=[{topic}], orderConf=[{conf}]"
             )))
         }
-        "delete" => {
+        Method::Delete => {
             cx.admin.delete_order_config(topic).await?;
             Ok(Report::done(format!(
                 "delete orderConf success. topic=[{topic}]"
             )))
         }
-        other => Err(Failure::Usage(format!(
-            "--method is \"{other}\", it must be put, get or delete"
-        ))),
     }
 }

@@ -126,6 +126,9 @@ pub(crate) async fn delete_group(
     let is_unknown = known.iter().all(|answer| matches!(answer, Ok(None)));
     let warning = is_unknown
         .then(|| format!("no broker listed a group {group}; `mqadmin groupList` shows the groups"));
+    if target.cluster.is_some() {
+        cx.admin.check_name_server_access().await?;
+    }
     let (done, mut missing) = cx
         .each(&brokers, |addr| {
             cx.admin.delete_group(addr, group, with_offsets)

@@ -6,4 +6,5 @@ pub(crate) mod groups;
 pub(crate) mod offsets;
 pub(crate) mod one_queue;
 pub(crate) mod sending;
+pub(crate) mod shorter_time;
 pub(crate) mod topics;

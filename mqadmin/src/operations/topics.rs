@@ -1,5 +1,7 @@
 //! Creates, changes and deletes topics.
 
+use super::shorter_time;
+
 use minimq_client::Error;
 use minimq_protocol::body::{Attributes, TopicConfig, attribute_changes};
 
@@ -91,6 +93,19 @@ impl TopicUpdate<'_> {
         if !patch || self.read_queues.is_some() {
             keep_unread_queues(cx, &whole, &brokers).await?;
         }
+        // If the topic remains ordered, its order configuration must be changed to the new queues.
+        let changes_queues = patch && self.order.is_none() && self.write_queues.is_some();
+        let sets_order =
+            whole.order || changes_queues && cx.admin.order_config(name).await?.is_some();
+        if sets_order {
+            cx.admin.check_name_server_access().await?;
+        }
+        if let Some(changes) = changes.filter(|changes| changes.contains("reserve.time")) {
+            shorter_time::confirm(cx, &brokers, |addr| {
+                cx.admin.preview_attributes(addr, name, changes)
+            })
+            .await?;
+        }
         let (done, mut missing) = cx
             .each(&brokers, |addr| {
                 let whole = &whole;
@@ -116,13 +131,16 @@ impl TopicUpdate<'_> {
             .await?;
         let stored = Vec::from_iter(done.into_iter().map(|(_, stored)| stored));
         let mut order = None;
-        // If the topic remains ordered, its order configuration must be changed to the new queues.
-        let changes_queues = patch && self.order.is_none() && self.write_queues.is_some();
-        if whole.order || changes_queues && cx.admin.order_config(name).await?.is_some() {
+        if sets_order {
             // The configuration is replaced only if the whole cluster was reached. Otherwise the other brokers keep their parts.
             let replaces =
                 target.broker.is_none() && missing.is_empty() && cx.reach.unreached_count() == 0;
-            order = Some(set_order(cx, name, &stored, replaces).await?);
+            match set_order(cx, name, &stored, replaces).await {
+                Ok(change) => order = Some(change),
+                Err(error) => {
+                    missing.insert(0, format!("the order configuration is not set: {error}"))
+                }
+            }
         }
         if self.order == Some(false) && cx.admin.order_config(name).await?.is_some() {
             missing.insert(0, format!("the topic keeps its order configuration: `mqadmin updateOrderConf -t {name} -m delete` removes it"));
@@ -255,6 +273,7 @@ pub(crate) async fn delete_topic(
     let warning = is_unknown.then(|| {
         format!("no name server knew a topic {topic}; `mqadmin topicList` shows the topics")
     });
+    cx.admin.check_name_server_access().await?;
     let deleted = delete_in_cluster(cx, topic, cluster, &masters).await?;
     Ok(TopicDeleted { warning, ..deleted })
 }
@@ -269,16 +288,24 @@ pub(super) async fn delete_in_cluster(
         .each(masters, |addr| cx.admin.delete_topic_at_broker(addr, topic))
         .await?;
     let is_complete = missing.is_empty() && cx.reach.unreached_count() == 0;
+    let mut at_name_servers = false;
     // A master that still has the topic would register it again.
-    let at_name_servers = missing.is_empty();
-    if at_name_servers {
+    if missing.is_empty() {
         let servers = cx.admin.name_servers();
-        (_, missing) = cx
+        let deleted = cx
             .each(&servers, |server| {
                 cx.admin
                     .delete_topic_at_name_server(server, topic, Some(cluster))
             })
-            .await?;
+            .await;
+        at_name_servers = deleted.is_ok();
+        missing = match deleted {
+            Ok((_, failures)) => failures,
+            Err(failure) => vec![format!(
+                "the route of topic {topic} stays: {}",
+                failure.describe()
+            )],
+        };
     }
     Ok(TopicDeleted {
         topic: topic.to_owned(),
