@@ -98,6 +98,7 @@ impl Broker {
     ) -> Result<Running, StartError> {
         config.get().check().map_err(StartError::Setting)?;
         start_check::refuse_dledger(&config.get())?;
+        archiver::refuse_unfinished_restore(&config.get())?;
         let archive_place = archiver::open_place(&config.get(), &environment)?;
         let slaves_tls = Acceptor::new(config.get().server_tls())?;
         let role_files = RoleFiles::open(&config.to_arc())
@@ -184,6 +185,9 @@ impl Broker {
             Err(reason) => broker.replication.report_no_slave_port(reason),
         }
         broker.registrar.registered_at_start().await;
+        // Until the other sets have answered, a new group would start at the first message.
+        let told = *broker.registration.told.borrow();
+        broker.positions.new_sets.soon_covered(told).await;
         if let (Some(monitoring), Some(latencies)) = (&monitoring, latencies) {
             monitoring.show(Served::new(&broker, latencies));
         }

@@ -167,6 +167,9 @@ codes! {
         READ_LOG = 31042, "B, our own: bytes of its log.";
         BACK_UP_USERS = 31043, "B, our own: its file of users and policies, with the passwords.";
         CHECK_ACCESS = 31050, "B, our own: whether a user may do something, and by which rule.";
+        FORWARD_USER_CHANGE = 31051, "B, our own: a slave passes a client's change of users or policies to its master.";
+        COPY_USERS = 31052, "B, our own: creates or updates many users in one change.";
+        COPY_ACLS = 31053, "B, our own: adds entries to the policies of many users in one change.";
         REPORT_PROXY = 31060, "N, our own: a proxy is there.";
         GET_PROXIES = 31061, "N, our own: the proxies that have reported.";
         PURGE_TOPIC = 31070, "B, our own: removes a topic's messages, or those before a time.";
@@ -174,6 +177,7 @@ codes! {
         VERIFY_ARCHIVE = 31072, "B, our own: reads and checks some segments of its archive.";
         ADOPT_ARCHIVE = 31073, "B, our own: becomes the owner of its archive.";
         FIND_ARCHIVE_ORPHANS = 31074, "B, our own: lists or removes objects of its archive that it does not use.";
+        RECOVER_EXPIRED_MESSAGES = 31075, "B, our own: brings back expired messages that its archive still has.";
         PREVIEW_EXPIRY = 31080, "B, our own: what a change of a topic or a setting would let expire.";
         UPDATE_ACCOUNT_QUOTA = 31085, "B, our own: changes the quotas of an account.";
         GET_QUOTAS = 31086, "B, our own: all quotas, and how they are used.";

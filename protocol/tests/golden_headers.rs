@@ -124,6 +124,7 @@ typed! {
         31071 => GetArchiveStatusRequest,
         31072 => VerifyArchiveRequest,
         31074 => ArchiveOrphansRequest,
+        31075 => RecoverExpiredRequest,
         3001 => UserRequest,
         3002 => UserRequest,
         3003 => UserRequest,
@@ -135,6 +136,7 @@ typed! {
         3009 => AclRequest,
         3010 => ListAclsRequest,
         31050 => CheckAccessRequest,
+        31051 => ForwardUserChangeRequest,
     }
     responses {
         10: 0 | 10 | 11 | 12 => SendMessageResponse,
@@ -166,7 +168,7 @@ typed! {
 const WITHOUT_FIELDS: &[i32] = &[
     18, 21, 25, 26, 28, 34, 41, 42, 43, 45, 46, 52, 54, 106, 200, 201, 206, 225, 304, 305, 306,
     311, 312, 313, 316, 318, 319, 328, 329, 907, 1005, 1006, 31000, 31001, 31002, 31003, 31010,
-    31032, 31034, 31041, 31043, 31060, 31061, 400, 401, 200151, 31086, 31073,
+    31032, 31034, 31041, 31043, 31060, 31061, 400, 401, 200151, 31086, 31073, 31052, 31053,
 ];
 
 /// Requests that nobody serves.

@@ -35,6 +35,8 @@ mod one_queue;
 mod options_of_five;
 mod overview;
 mod receiving;
+#[cfg(feature = "s3")]
+mod recovery;
 mod replicas;
 pub(crate) mod retention;
 mod servers;

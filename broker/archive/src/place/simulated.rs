@@ -41,6 +41,8 @@ struct State {
     condition: Condition,
     object_conditions: BTreeMap<String, Condition>,
     reads: u64,
+    /// Deletions and reads fail for the names that contain this.
+    forbidden: Option<String>,
 }
 
 impl fmt::Debug for Simulated {
@@ -65,6 +67,18 @@ impl Simulated {
             .object_conditions
             .insert(name.to_owned(), condition);
         self.changed.notify_waiters();
+    }
+
+    /// Refuses to read or delete the objects whose names contain a text.
+    pub fn forbid(&self, part: Option<&str>) {
+        self.state.lock().forbidden = part.map(str::to_owned);
+    }
+
+    fn check_right(&self, name: &str) -> io::Result<()> {
+        match &self.state.lock().forbidden {
+            Some(part) if name.contains(part) => Err(io::ErrorKind::PermissionDenied.into()),
+            _ => Ok(()),
+        }
     }
 
     /// The present condition.
@@ -148,6 +162,7 @@ impl Objects for Simulated {
         self.state.lock().reads += 1;
         Box::pin(async move {
             self.request(&name).await?;
+            self.check_right(&name)?;
             let bytes = self.object(&name).ok_or(io::ErrorKind::NotFound)?;
             let length = bytes.len() as u64;
             Ok(bytes.slice(range.start.min(length) as usize..range.end.min(length) as usize))
@@ -183,7 +198,10 @@ impl Objects for Simulated {
     }
 
     fn delete(&self, name: String) -> Answer<'_, ()> {
-        Box::pin(self.change(name, None, Existing::Replace))
+        Box::pin(async move {
+            self.check_right(&name)?;
+            self.change(name, None, Existing::Replace).await
+        })
     }
 
     fn list(&self, request: PageRequest) -> Answer<'_, Page> {
