@@ -2,7 +2,7 @@
 
 use minimq_common::similar::most_similar;
 
-use crate::command::{Run, TypedSpec};
+use crate::command::{CommandSpec, Run};
 use crate::commands::completion::{CompletionArgs, script};
 use crate::commands::{
     access, allocation, archive_files, backup, brokers, configuration, consume, dead_letters,
@@ -15,7 +15,7 @@ use crate::commands::{
 use crate::console;
 
 /// Declared here because it needs the whole list.
-const COMPLETION: TypedSpec = TypedSpec {
+const COMPLETION: CommandSpec = CommandSpec {
     name: "completion",
     about: "Print a script that completes commands and options in a shell",
     example: "completion bash > /etc/bash_completion.d/mqadmin",
@@ -24,9 +24,9 @@ const COMPLETION: TypedSpec = TypedSpec {
 };
 
 /// All commands by family, in the order of the help.
-pub(crate) fn families() -> Vec<(&'static str, Vec<&'static TypedSpec>)> {
+pub(crate) fn families() -> Vec<(&'static str, Vec<&'static CommandSpec>)> {
     let family =
-        |name, parts: &[&'static [TypedSpec]]| (name, parts.iter().copied().flatten().collect());
+        |name, parts: &[&'static [CommandSpec]]| (name, parts.iter().copied().flatten().collect());
     vec![
         family(
             "The whole cluster",
@@ -39,10 +39,7 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static TypedSpec>)> {
             ],
         ),
         family("Topics", &[topics::COMMANDS, allocation::COMMANDS]),
-        family(
-            "Retention and the archive",
-            &[crate::legacy::typed(retention::COMMANDS)],
-        ),
+        family("Retention and the archive", &[retention::COMMANDS]),
         family(
             "Consumer and producer groups",
             &[
@@ -107,11 +104,7 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static TypedSpec>)> {
         family("Name servers", &[name_servers::COMMANDS]),
         family(
             "Access control",
-            &[
-                crate::legacy::typed(users::COMMANDS),
-                crate::legacy::typed(policies::COMMANDS),
-                access::COMMANDS,
-            ],
+            &[users::COMMANDS, policies::COMMANDS, access::COMMANDS],
         ),
         family("Quotas", &[quotas::COMMANDS]),
         family("The shell", &[&[COMPLETION]]),
@@ -119,7 +112,7 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static TypedSpec>)> {
 }
 
 /// All commands.
-pub(crate) fn all() -> impl Iterator<Item = &'static TypedSpec> {
+pub(crate) fn all() -> impl Iterator<Item = &'static CommandSpec> {
     families().into_iter().flat_map(|(_, specs)| specs)
 }
 
@@ -142,7 +135,7 @@ const ALIASES: &[(&str, &str)] = &[
 ];
 
 /// Finds a command by its name in any case.
-pub(crate) fn find(name: &str) -> Option<&'static TypedSpec> {
+pub(crate) fn find(name: &str) -> Option<&'static CommandSpec> {
     let name = ALIASES
         .iter()
         .find(|(alias, _)| alias.eq_ignore_ascii_case(name))
@@ -164,7 +157,7 @@ pub(crate) fn similar(name: &str) -> Option<&'static str> {
 
 /// The command at the start of these words, and the remaining words. `create topic` and `topic create` mean
 /// createTopic.
-pub(crate) fn called(words: &[String]) -> Option<(&'static TypedSpec, &[String])> {
+pub(crate) fn called(words: &[String]) -> Option<(&'static CommandSpec, &[String])> {
     let (first, rest) = words.split_first()?;
     if let Some(spec) = find(first) {
         return Some((spec, rest));

@@ -9,7 +9,6 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command};
 use crate::common_args::CommonArgs;
 use crate::context::Context;
 use crate::failure::Failure;
-pub(crate) use crate::legacy::*;
 use crate::report::Report;
 use crate::values::boolean;
 
@@ -20,7 +19,7 @@ pub(crate) type Outcome = Result<Report, Failure>;
 pub(crate) type Running<'c> = Pin<Box<dyn Future<Output = Outcome> + 'c>>;
 
 /// A command.
-pub(crate) struct TypedSpec {
+pub(crate) struct CommandSpec {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
     pub(crate) example: &'static str,
@@ -49,7 +48,7 @@ impl<A: Args> Handler for Run<A> {
     }
 }
 
-impl TypedSpec {
+impl CommandSpec {
     pub(crate) fn to_clap(&self) -> Command {
         let own = self
             .run

@@ -30,7 +30,6 @@ pub(crate) struct Context {
     pub(crate) dry_run: bool,
     pub(crate) reach: Rc<Reach>,
     pub(crate) common: Rc<CommonArgs>,
-    pub(crate) matches: clap::ArgMatches,
 }
 
 /// A broker and its place in a cluster.
@@ -77,7 +76,6 @@ impl Context {
             dry_run: common.dry_run,
             reach: Rc::default(),
             common,
-            matches: Default::default(),
         }
     }
 

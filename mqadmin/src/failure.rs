@@ -204,8 +204,6 @@ fn kind(error: &Error) -> FailureKind {
     }
 }
 
-pub(crate) use crate::legacy::needs_account;
-
 fn advice(error: &Error) -> Option<&'static str> {
     Some(match error {
         Error::NameServers { .. } | Error::Call(_) if let Some(cause) = Cause::of(error) => {

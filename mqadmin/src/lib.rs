@@ -23,7 +23,6 @@ mod console;
 mod context;
 mod credentials;
 mod failure;
-mod legacy;
 mod operations;
 mod parse;
 mod period;

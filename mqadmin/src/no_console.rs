@@ -1,11 +1,11 @@
 //! `mqadmin console` in a program that was built without the feature `console`: an error that says so.
 
-use crate::command::{Run, TypedSpec};
+use crate::command::{CommandSpec, Run};
 use crate::failure::Failure;
 
 const MISSING: &str = "this program was built without the feature `console`";
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "console",
     about: "Show the cluster in a browser (not in this build)",
     example: "console",

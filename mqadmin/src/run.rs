@@ -6,7 +6,7 @@ use clap::{ArgMatches, FromArgMatches};
 
 use crate::arguments::normalise;
 use crate::catalog::{called, families, similar};
-use crate::command::{Outcome, TypedSpec, is_own, name_of, takes_value};
+use crate::command::{CommandSpec, Outcome, is_own, name_of, takes_value};
 use crate::common_args::CommonArgs;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -74,7 +74,7 @@ fn help_for(words: &[String]) -> u8 {
     }
 }
 
-fn perform(spec: &TypedSpec, words: &[String]) -> Outcome {
+fn perform(spec: &CommandSpec, words: &[String]) -> Outcome {
     let parser = spec.to_clap();
     let line = normalise(&parser, words);
     let matches = parse(parser, &line)?;
@@ -89,7 +89,7 @@ fn perform(spec: &TypedSpec, words: &[String]) -> Outcome {
 }
 
 /// Prints warnings and errors, and returns the exit status.
-fn finish(spec: &TypedSpec, outcome: Outcome) -> u8 {
+fn finish(spec: &CommandSpec, outcome: Outcome) -> u8 {
     match outcome {
         Ok(report) => {
             for warning in report.warnings() {
@@ -131,7 +131,7 @@ fn finish(spec: &TypedSpec, outcome: Outcome) -> u8 {
     }
 }
 
-fn execute(spec: &TypedSpec, common: CommonArgs, matches: &ArgMatches) -> Outcome {
+fn execute(spec: &CommandSpec, common: CommonArgs, matches: &ArgMatches) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -156,7 +156,7 @@ fn execute(spec: &TypedSpec, common: CommonArgs, matches: &ArgMatches) -> Outcom
 }
 
 /// Runs a command. For a dry run, returns the requests that would have been sent.
-async fn outcome_of(spec: &TypedSpec, cx: &Context, matches: &ArgMatches) -> Outcome {
+async fn outcome_of(spec: &CommandSpec, cx: &Context, matches: &ArgMatches) -> Outcome {
     let report = spec
         .run
         .run(cx, matches)
@@ -170,7 +170,7 @@ async fn outcome_of(spec: &TypedSpec, cx: &Context, matches: &ArgMatches) -> Out
 }
 
 /// Asks before something is destroyed.
-fn confirm(spec: &TypedSpec, matches: &ArgMatches) -> Result<(), Failure> {
+fn confirm(spec: &CommandSpec, matches: &ArgMatches) -> Result<(), Failure> {
     let Some(danger) = spec.danger else {
         return Ok(());
     };

@@ -8,7 +8,7 @@ use minimq_protocol::body::PlainAccessConfig;
 use serde_json::json;
 
 use crate::columns::{same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::replication::absent_members;
@@ -16,29 +16,29 @@ use crate::report::Report;
 use crate::target::Target;
 use crate::values::{List, OrEmpty};
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "updateAclConfig",
         about: "Create an account on brokers, or change its secret and permissions",
         example: "updateAclConfig -c DefaultCluster -a billing -s secret123 -t Orders=SUB",
         danger: None,
         run: &Run::<UpdateAclConfigArgs>(|cx, args| Box::pin(update(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "deleteAclConfig",
         about: "Remove an account from brokers",
         example: "deleteAclConfig -c DefaultCluster -a billing",
         danger: Some("deletes the account"),
         run: &Run::<DeleteAclConfigArgs>(|cx, args| Box::pin(delete(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "clusterAclConfigVersion",
         about: "Show which version of the access rules each broker has",
         example: "clusterAclConfigVersion -c DefaultCluster",
         danger: None,
         run: &Run::<ClusterAclConfigVersionArgs>(|cx, args| Box::pin(versions(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "updateGlobalWhiteAddr",
         about: "Set the addresses whose requests brokers accept without a signature",
         example: "updateGlobalWhiteAddr -c DefaultCluster -g 10.0.0.*,127.0.0.1",
@@ -108,7 +108,7 @@ struct UpdateGlobalWhiteAddrArgs {
 }
 
 /// Reads the secret. `-` means standard input, so that the secret is not visible in the list of processes.
-pub(crate) fn read_secret(text: &str) -> Result<String, Failure> {
+pub(super) fn read_secret(text: &str) -> Result<String, Failure> {
     if text != "-" {
         return Ok(text.to_owned());
     }
@@ -142,10 +142,7 @@ fn describe(account: &PlainAccessConfig) -> String {
 
 /// The brokers that get a change, and a line for each that misses it. Accounts are not copied between brokers, so a
 /// member that misses a change brings the old rules back when it is elected.
-pub(crate) async fn recipients(
-    cx: &Context,
-    target: &Target,
-) -> Result<(Vec<String>, Vec<String>), Failure> {
+async fn recipients(cx: &Context, target: &Target) -> Result<(Vec<String>, Vec<String>), Failure> {
     let brokers = target.members(cx).await?;
     if target.broker.is_some() {
         return Ok((brokers, Vec::new()));
@@ -262,11 +259,11 @@ async fn versions(cx: &Context, args: &ClusterAclConfigVersionArgs) -> Outcome {
 
 async fn white_addresses(cx: &Context, args: &UpdateGlobalWhiteAddrArgs) -> Outcome {
     let addresses = &args.addresses;
-    let file = args.file.as_deref();
     let (brokers, absent) = recipients(cx, &args.target).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| {
-            cx.admin.set_global_white_addrs(addr, addresses, file)
+            cx.admin
+                .set_global_white_addrs(addr, addresses, args.file.as_deref())
         })
         .await?;
     let addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
@@ -280,5 +277,3 @@ async fn white_addresses(cx: &Context, args: &UpdateGlobalWhiteAddrArgs) -> Outc
             .missing(absent),
     )
 }
-
-pub(super) use crate::legacy::{list, secret, targets};

@@ -6,7 +6,7 @@ use clap::Args;
 use minimq_client::rebalance::Allocation;
 use serde_json::{Value, json};
 
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
@@ -15,7 +15,7 @@ use crate::values::List;
 /// Limit of the number of consumers.
 const MAX_CONSUMERS: usize = 100_000;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "allocateMQ",
     about: "Preview how given consumers would share the queues of a topic",
     example: "allocateMQ -t Orders -i 10.0.0.1,10.0.0.2",

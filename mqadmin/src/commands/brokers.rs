@@ -11,7 +11,7 @@ use serde_json::json;
 use super::repeat::repeat;
 use super::shape::key_lines;
 use crate::columns::{Cell, Column, same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::operations::shorter_time;
@@ -23,43 +23,43 @@ use crate::target::Target;
 use crate::text;
 use crate::values::{refuse_without, rounds, seconds};
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "clusterList",
         about: "List the brokers of all clusters with their rates and disk use",
         example: "clusterList",
         danger: None,
         run: &Run::<ClusterListArgs>(|cx, args| Box::pin(clusters(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "brokerStatus",
         about: "Show the runtime statistics of a broker, or of each one in a cluster",
         example: "brokerStatus -b 127.0.0.1:10911",
         danger: None,
         run: &Run::<MembersArgs>(|cx, args| Box::pin(status(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "getBrokerConfig",
         about: "Show the settings of a broker, or of each one in a cluster",
         example: "getBrokerConfig -b 127.0.0.1:10911",
         danger: None,
         run: &Run::<MembersArgs>(|cx, args| Box::pin(get_config(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "updateBrokerConfig",
         about: "Change a setting of a running broker, or of a cluster's masters",
         example: "updateBrokerConfig -b 127.0.0.1:10911 -k maxMessageSize -v 1048576",
         danger: None,
         run: &Run::<UpdateBrokerConfigArgs>(|cx, args| Box::pin(update_config(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "wipeWritePerm",
         about: "Keep producers away from a broker by making its routes read-only",
         example: "wipeWritePerm -b broker-a",
         danger: Some("keeps producers away from the broker"),
         run: &Run::<WritePermArgs>(|cx, args| Box::pin(permission(cx, args, false))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "addWritePerm",
         about: "Let producers use a broker again by making its routes writable",
         example: "addWritePerm -b broker-a",

@@ -9,7 +9,7 @@ use clap::Args;
 use minimq_common::properties_file::PropertiesFile;
 use serde_json::json;
 
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::pairs;
@@ -17,7 +17,7 @@ use crate::report::{Colour, Report};
 use crate::text;
 use crate::values::{WrongValue, choice, refuse_without};
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "configCheck",
     about: "Check a configuration file, or compare the settings of a running cluster",
     example: "configCheck conf/broker.conf",

@@ -11,7 +11,7 @@ use minimq_common::internal::escape_line;
 use serde_json::json;
 
 use super::shape::{message_json, message_line};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::period::Period;
@@ -22,7 +22,7 @@ use crate::values::{WrongValue, choice, integer, refuse_without, seconds};
 
 const DEFAULT_IDLE: Duration = Duration::from_secs(2);
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "consume",
     about: "Read messages of a topic to standard output or a file",
     example: "consume Orders --each json --file orders.jsonl",

@@ -6,7 +6,7 @@ use minimq_protocol::name;
 use serde_json::json;
 
 use crate::columns::{Column, same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::operations::dead_letters::{self, Handled, Handling};
@@ -21,22 +21,22 @@ use crate::values::{List, within};
 const ERROR_WIDTH: usize = 120;
 const DEFAULT_MAX: usize = 100;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "deadLetterList",
         about: "List the dead letters that are not handled, with error and attempts",
         example: "deadLetterList -g billing --begin -2h",
         danger: None,
         run: &Run::<DeadLetterListArgs>(|cx, args| Box::pin(list(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "deadLetterReplay",
         about: "Send dead letters to their group again",
         example: "deadLetterReplay -g billing --all",
         danger: Some("delivers dead letters to the group again"),
         run: &Run::<HandleArgs>(|cx, args| Box::pin(handle(cx, args, Handling::Replay))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "deadLetterDiscard",
         about: "Give up on dead letters, so that they no longer count",
         example: "deadLetterDiscard -g billing -k order-17",

@@ -6,14 +6,14 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::queries::diagnosis::{Blocker, Diagnosis, Limits, Severity, look};
 use crate::report::{Colour, Report};
 use crate::text;
 use crate::values::within;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "clusterDiagnose",
     about: "Find the problems of a cluster, each with its effect and remedy",
     example: "clusterDiagnose",

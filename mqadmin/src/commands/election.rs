@@ -10,7 +10,7 @@ use minimq_protocol::body::ReplicasInfo;
 use serde_json::json;
 
 use super::user_gaps::UsersOfSet;
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::brokers::number;
@@ -18,15 +18,15 @@ use crate::queries::replication::leader;
 use crate::report::Report;
 use crate::values::refuse_without;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "electMaster",
         about: "Promote a slave to master",
         example: "electMaster -b broker-a",
         danger: Some("changes which broker takes the messages"),
         run: &Run::<ElectMasterArgs>(|cx, args| Box::pin(elect(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "cleanBrokerMetadata",
         about: "Remove a broker that is gone from a set whose master is elected",
         example: "cleanBrokerMetadata --brokerName broker-a -b 2",

@@ -11,7 +11,7 @@ use minimq_protocol::{name, version};
 use serde_json::{Map, Value, json};
 
 use super::shape::value_of;
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::brokers::{first_rate, number};
@@ -42,22 +42,22 @@ const KEPT: &[&str] = &[
     "autoCreateSubscriptionGroup",
 ];
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "exportMetadata",
         about: "Write the settings of topics and consumer groups to a JSON file",
         example: "exportMetadata -c DefaultCluster -f ./export",
         danger: None,
         run: &Run::<ExportMetadataArgs>(|cx, args| Box::pin(metadata(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "exportConfigs",
         about: "Write the main settings of a cluster's masters to a JSON file",
         example: "exportConfigs -c DefaultCluster -f ./export",
         danger: None,
         run: &Run::<ExportClusterArgs>(|cx, args| Box::pin(configs(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "exportMetrics",
         about: "Write a cluster's rates, disk use and versions to a JSON file",
         example: "exportMetrics -c DefaultCluster -f ./export",
@@ -147,13 +147,12 @@ async fn groups_at(
 
 async fn metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
     let (only_topics, only_groups) = (args.topic, args.subscription_group);
-    let special = args.special_topic;
     let brokers = args.target.masters(cx).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| async move {
             let topics = match only_groups {
                 true => BTreeMap::new(),
-                false => topics_at(cx, addr, special).await?,
+                false => topics_at(cx, addr, args.special_topic).await?,
             };
             let groups = match only_topics {
                 true => BTreeMap::new(),

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::wasm::{LocalFilter, read_module};
 use crate::columns::{Column, same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::filter_deploy::{
@@ -22,43 +22,43 @@ use crate::report::{Colour, Report};
 use crate::text;
 use crate::values::WrongValue;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "filterDeploy",
         about: "Check a filter module, and store it as the next version of a name",
         example: "filterDeploy affordable affordable.wasm",
         danger: None,
         run: &Run::<FilterDeployArgs>(|cx, args| Box::pin(deploy(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "filterAttach",
         about: "Let a group get only the messages that a deployed filter keeps",
         example: "filterAttach affordable -g bargain-hunters -t Orders --param limit=100 --on-error dead-letter",
         danger: None,
         run: &Run::<FilterAttachArgs>(|cx, args| Box::pin(attach(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "filterDetach",
         about: "Let a group get all messages of a topic again",
         example: "filterDetach -g bargain-hunters -t Orders",
         danger: Some("lets the group get all messages of the topic"),
         run: &Run::<FilterDetachArgs>(|cx, args| Box::pin(detach(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "filterDelete",
         about: "Delete versions of a deployed filter that are not in use",
         example: "filterDelete affordable@1",
         danger: Some("deletes the module"),
         run: &Run::<FilterDeleteArgs>(|cx, args| Box::pin(delete(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "filterVersions",
         about: "List the versions of deployed filters",
         example: "filterVersions",
         danger: None,
         run: &Run::<()>(|cx, ()| Box::pin(list_versions(cx))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "filterAttachments",
         about: "List the groups that have a deployed filter, with its figures",
         example: "filterAttachments -g bargain-hunters",

@@ -6,14 +6,14 @@ use std::str::FromStr;
 use clap::Args;
 use serde_json::json;
 
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
 use crate::text;
 use crate::values::{WrongValue, choice};
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "filterNew",
     about: "Create a small project with a filter",
     example: "filterNew big-orders",

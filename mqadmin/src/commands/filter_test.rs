@@ -14,7 +14,7 @@ use super::message_files::{Described, Lines};
 use super::printing::span;
 use super::shape::{message_json, message_line, value_of};
 use super::wasm::{LocalFilter, LogLine, read_module};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::period::StockPeriod;
@@ -26,7 +26,7 @@ use crate::values::within;
 /// How many failures and differences are listed.
 const TOLD: usize = 20;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "filterTest",
     about: "Run a filter module locally on a file or on the messages of a topic",
     example: "filterTest big-orders.wasm -t Orders --max 1000",

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::shape::value_of;
 use super::wasm::{LocalFilter, read_module};
 use crate::columns::{Column, same};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::overview::size;
@@ -19,15 +19,15 @@ use crate::report::{Colour, Report};
 const UNAFFECTED: &str = "This does not affect consumers that upload a filter, which keep their own, or those that subscribe without one. \
                           To filter for all members of the group, use filterDeploy and filterAttach.";
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "filterList",
         about: "List the filters that filter servers run, with their statistics",
         example: "filterList",
         danger: None,
         run: &Run::<FilterListArgs>(|cx, args| Box::pin(list(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "filterPush",
         about: "Upload a filter module to the filter servers of a topic",
         example: "filterPush big-orders.wasm -t Orders -g billing",

@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::shape::{message_json, message_line};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::period::Period;
 use crate::queries::search::{Search, Stop, readable};
@@ -13,7 +13,7 @@ use crate::report::{Form, Report};
 use crate::screen;
 use crate::values::within;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "findMessages",
     about: "Find the newest messages by time, tag, SQL expression or text in the body",
     example: "findMessages Orders --begin -2h --text \"order 17\"",

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::shape::value_of;
 use super::topics::deletion_lines;
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::operations::groups::{GroupUpdate, delete_group};
@@ -17,22 +17,22 @@ use crate::report::Report;
 use crate::target::Target;
 use crate::values::integer;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "updateSubGroup",
         about: "Create a consumer group, or change its retry limit and other settings",
         example: "updateSubGroup -c DefaultCluster -g billing -r 3",
         danger: None,
         run: &Run::<UpdateSubGroupArgs>(|cx, args| Box::pin(update(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "deleteSubGroup",
         about: "Remove a consumer group; with -c also its retry and dead-letter topics",
         example: "deleteSubGroup -c DefaultCluster -g billing",
         danger: Some("deletes the consumer group"),
         run: &Run::<DeleteSubGroupArgs>(|cx, args| Box::pin(delete(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "getConsumerConfig",
         about: "Show the settings of a consumer group on each master",
         example: "getConsumerConfig -g billing",

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::health::Health;
@@ -14,7 +14,7 @@ use crate::values::within;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "clusterWait",
     about: "Wait until brokers have started and can do their jobs",
     example: "clusterWait --brokers 2",
@@ -36,11 +36,10 @@ struct ClusterWaitArgs {
 }
 
 async fn wait(cx: &Context, args: &ClusterWaitArgs) -> Outcome {
-    let wanted = args.brokers;
     let seconds = args.seconds;
     let until = Instant::now() + Duration::from_secs(seconds);
     loop {
-        match why_not_ready(cx, args, wanted).await {
+        match why_not_ready(cx, args, args.brokers).await {
             None => return Ok(Report::done("the brokers are ready")),
             Some(why) if Instant::now() >= until => {
                 return Err(Failure::Refused(format!(

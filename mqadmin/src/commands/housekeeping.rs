@@ -3,28 +3,28 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
 use crate::target::Target;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "cleanExpiredCQ",
         about: "Delete the files of queues whose messages have all expired; their offsets go on",
         example: "cleanExpiredCQ -b 127.0.0.1:10911",
         danger: None,
         run: &Run::<CleanArgs>(|cx, args| Box::pin(clean(cx, args, Clean::ExpiredQueues))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "cleanUnusedTopic",
         about: "Delete the consume queues of topics that a broker no longer has",
         example: "cleanUnusedTopic -b 127.0.0.1:10911",
         danger: Some("deletes the queues of topics that no broker has any more"),
         run: &Run::<CleanArgs>(|cx, args| Box::pin(clean(cx, args, Clean::UnusedTopics))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "deleteExpiredCommitLog",
         about: "Delete commit log files older than fileReservedTime now",
         example: "deleteExpiredCommitLog -b 127.0.0.1:10911",

@@ -9,7 +9,7 @@ use minimq_protocol::name;
 use serde_json::json;
 
 use super::metadata_check::check_entries;
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::topics::reserve_hours;
@@ -20,7 +20,7 @@ use crate::text;
 /// So many failures are named.
 const TOLD: usize = 20;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "importMetadata",
     about: "Create or change the topics and groups of a file that exportMetadata wrote",
     example: "importMetadata ./export/metadata.json -c DefaultCluster",

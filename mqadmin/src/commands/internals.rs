@@ -6,36 +6,36 @@ use minimq_protocol::body::MessageQueue;
 use serde_json::{Value, json};
 
 use crate::columns::{same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::target::Target;
 
 use crate::report::Report;
 use crate::text;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "damagedRecords",
         about: "List the damaged parts of the commit log, which are never delivered",
         example: "damagedRecords -b broker-a",
         danger: None,
         run: &Run::<MastersArgs>(|cx, args| Box::pin(damaged(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "mixedSubscriptions",
         about: "List the consumers whose subscriptions differ from their group's",
         example: "mixedSubscriptions",
         danger: None,
         run: &Run::<MastersArgs>(|cx, args| Box::pin(mixed(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "heldPulls",
         about: "List the pulls that wait for new messages, by queue",
         example: "heldPulls -b broker-a",
         danger: None,
         run: &Run::<MastersArgs>(|cx, args| Box::pin(held(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "queueLocks",
         about: "List the queues that are locked for ordered consumption, and by whom",
         example: "queueLocks -c DefaultCluster",
@@ -167,5 +167,3 @@ async fn locks(cx: &Context, args: &MastersArgs) -> Outcome {
     );
     Ok(report.missing(missing))
 }
-
-pub(super) use crate::legacy::chosen;

@@ -8,29 +8,29 @@ use serde_json::json;
 use super::internals::parts;
 use super::shape::value_of;
 use crate::columns::{Cell, Column, json_rows, same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::report::Report;
 use crate::target::Target;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "kvList",
         about: "List the keys and values of a namespace on the name servers",
         example: "kvList -s ORDER_TOPIC_CONFIG",
         danger: None,
         run: &Run::<KvListArgs>(|cx, args| Box::pin(keys(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "groupList",
         about: "List the consumer groups of brokers with their settings",
         example: "groupList -c DefaultCluster",
         danger: None,
         run: &Run::<MastersArgs>(|cx, args| Box::pin(groups(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "aclList",
         about: "List the accounts of brokers with their permissions, without secrets",
         example: "aclList -b broker-a",

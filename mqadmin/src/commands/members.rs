@@ -11,36 +11,36 @@ use serde_json::json;
 
 use super::shape::{key_lines, value_of};
 use crate::columns::{Cell, same};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::members::all_connections;
 use crate::report::{Colour, Report};
 use crate::text;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "consumerConnection",
         about: "List the connected members of a consumer group and its subscriptions",
         example: "consumerConnection -g billing",
         danger: None,
         run: &Run::<ConsumerConnectionArgs>(|cx, args| Box::pin(connections(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "producerConnection",
         about: "List the connected members of a producer group",
         example: "producerConnection -g shop -t Orders",
         danger: None,
         run: &Run::<ProducerConnectionArgs>(|cx, args| Box::pin(producer_connections(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "producer",
         about: "List all producers that are connected to a broker",
         example: "producer -b 127.0.0.1:10911",
         danger: None,
         run: &Run::<ProducerArgs>(|cx, args| Box::pin(producers(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "consumerStatus",
         about: "Ask a group's consumers for their state, and report inconsistencies",
         example: "consumerStatus -g billing -i 127.0.0.1@4711",

@@ -19,7 +19,7 @@ use super::sending::{receipt_json, status_name};
 use super::shape::{Charset, describe, message_json, value_of};
 use crate::cause::Cause;
 use crate::columns::same;
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::operations::dead_letters;
@@ -36,29 +36,29 @@ use crate::text;
 /// Most topics in which a producer's id is looked for.
 const MOST_SEARCHED: usize = 1000;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "queryMsgById",
         about: "Find a message by the id that the broker or its producer gave it",
         example: "queryMsgById -i 7F00000100002A9F0000000000000000",
         danger: None,
         run: &Run::<QueryMsgByIdArgs>(|cx, args| Box::pin(by_id(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "queryMsgByKey",
         about: "Find the messages of a topic that have a given key",
         example: "queryMsgByKey -t Orders -k order-17",
         danger: None,
         run: &Run::<QueryMsgByKeyArgs>(|cx, args| Box::pin(by_key(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "queryMsgByUniqueKey",
         about: "Find a message by the id that its producer gave it",
         example: "queryMsgByUniqueKey -t Orders -i 0A0000090DEF18B4AAC27E0F3A5C0001",
         danger: None,
         run: &Run::<QueryMsgByUniqueKeyArgs>(|cx, args| Box::pin(by_unique_key(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "queryMsgByOffset",
         about: "Show the message at a given offset of a queue",
         example: "queryMsgByOffset -t Orders -b broker-a -i 0 -o 17",
@@ -453,14 +453,13 @@ async fn by_id(cx: &Context, args: &QueryMsgByIdArgs) -> Outcome {
             "--sendMessage has no effect with --consumerGroup: give only one of them".to_owned(),
         ));
     }
-    let again = args.send_message;
     let mut found = Vec::new();
     for id in &ids {
         let message = with_any_id(cx, args, id).await?;
         check_cluster(cx, args, &message).await?;
         found.push(message);
     }
-    if !again && member.is_none() {
+    if !args.send_message && member.is_none() {
         return with_tracks(cx, &args.display, &found).await;
     }
     shows_no_body(&args.display)?;

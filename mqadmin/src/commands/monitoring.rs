@@ -8,7 +8,7 @@ use minimq_client::Error;
 use serde_json::json;
 
 use super::repeat::after_rounds;
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::progress::{GroupProgress, all_groups};
@@ -19,7 +19,7 @@ use crate::values::{rounds, within};
 /// Longest pause between two rounds, s.
 const MAX_INTERVAL_S: u64 = 86_400;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "startMonitoring",
     about: "Watch all consumer groups, and report those that lag or stall",
     example: "startMonitoring --interval 60 --behind 10000",

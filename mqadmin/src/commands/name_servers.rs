@@ -5,35 +5,35 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde_json::json;
 
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::pairs;
 use crate::report::Report;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "updateKvConfig",
         about: "Set a key in a namespace on the name servers",
         example: "updateKvConfig -s ORDER_TOPIC_CONFIG -k Orders -v broker-a:4",
         danger: None,
         run: &Run::<UpdateKvConfigArgs>(|cx, args| Box::pin(put(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "deleteKvConfig",
         about: "Remove a key from a namespace on the name servers",
         example: "deleteKvConfig -s ORDER_TOPIC_CONFIG -k Orders",
         danger: None,
         run: &Run::<DeleteKvConfigArgs>(|cx, args| Box::pin(delete(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "getNamesrvConfig",
         about: "Show the settings of each name server",
         example: "getNamesrvConfig -n 127.0.0.1:9876",
         danger: None,
         run: &Run::<()>(|cx, ()| Box::pin(get_config(cx))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "updateNamesrvConfig",
         about: "Change a setting of the running name servers",
         example: "updateNamesrvConfig -k orderMessageEnable -v true",

@@ -13,7 +13,7 @@ use minimq_store::verify::{ReaderOptions, StoreReader};
 use minimq_store::{RecoveryProgress, StoreError};
 use serde_json::{Value, json};
 
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::{Colour, Form, Report, print_line};
@@ -23,15 +23,15 @@ use crate::values::integer;
 /// How many findings are listed.
 const TOLD: usize = 1000;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "storeVerify",
         about: "Check the records, journal, queues and index of a store without changing it",
         example: "storeVerify /var/lib/minimq/store",
         danger: None,
         run: &Run::<StoreVerifyArgs>(|_, args| Box::pin(async move { verify(args) })),
     },
-    TypedSpec {
+    CommandSpec {
         name: "storeDump",
         about: "Show the records of a store on disk in log order",
         example: "storeDump /var/lib/minimq/store -t Orders --max 100",

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::one_queue::step_report;
 use crate::columns::same;
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::operations::offsets::{Moved, Reset, ResetDone};
@@ -19,22 +19,22 @@ use crate::target::Target;
 use crate::values::{check_range, integer, refuse_without};
 use crate::when::{self, Moment};
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "resetOffsetByTime",
         about: "Move a group's offsets to a point in time, to replay or skip messages",
         example: "resetOffsetByTime -g billing -t Orders -s 2026-01-05#09:30:00:000",
         danger: Some("moves the group: messages are consumed again or skipped"),
         run: &Run::<ResetOffsetByTimeArgs>(|cx, args| Box::pin(reset(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "skipAccumulatedMessage",
         about: "Move a group's offsets to the end of a topic, past its backlog",
         example: "skipAccumulatedMessage -g billing -t Orders",
         danger: Some("skips every message the group has not consumed"),
         run: &Run::<SkipAccumulatedMessageArgs>(|cx, args| Box::pin(skip(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "cloneGroupOffset",
         about: "Copy a group's offsets for one topic to another group",
         example: "cloneGroupOffset -s billing -d billing-new -t Orders",

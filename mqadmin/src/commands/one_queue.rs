@@ -4,7 +4,7 @@ use clap::Args;
 use minimq_client::Delivery;
 use serde_json::json;
 
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::operations::one_queue::{Position, Step};
@@ -12,15 +12,15 @@ use crate::queries::one_queue::named;
 use crate::report::Report;
 use crate::values::integer;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "skipMessage",
         about: "Move a group past the one message that blocks a queue",
         example: "skipMessage -g billing -t Orders -b broker-a -i 0 --offset 17 --dead-letter",
         danger: Some("moves the group past a message that it has not consumed"),
         run: &Run::<SkipMessageArgs>(|cx, args| Box::pin(skip(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "setQueueOffset",
         about: "Set a group's offset in one queue",
         example: "setQueueOffset -g billing -t Orders -b broker-a -i 0 --from 17 --to 20",

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::repeat::repeat;
 use crate::columns::{Cell, Column, json_rows, same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::brokers::{first_rate, number, version};
@@ -23,15 +23,15 @@ use crate::report::{Colour, Form, Report};
 use crate::text;
 use crate::values::{rounds, seconds, within};
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "status",
         about: "Show the roles, health, throughput, lag and disks on one screen",
         example: "status",
         danger: None,
         run: &Run::<StatusArgs>(|cx, args| Box::pin(status(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "top",
         about: "Watch the busiest brokers and groups",
         example: "top --interval 2",

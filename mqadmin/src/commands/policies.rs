@@ -2,152 +2,179 @@
 
 use std::collections::BTreeSet;
 
+use clap::Args;
 use minimq_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo};
 
-use super::access::list;
-use super::internals::{chosen, parts};
+use super::internals::parts;
 use super::replaced_entries::replaced_entries;
-use super::user_copies::copy_acls;
-use super::users::{BROKER, FROM, MASTERS, MEMBERS, TO, change_everywhere, check_exists};
+use super::user_copies::{Direction, copy_acls};
+use super::users::{change_everywhere, check_exists};
 use crate::columns::{Cell, same, shown};
-use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional, required, word};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
-
-const SUBJECT: Opt = required('s', "subject", "The user, as User:NAME");
-const POLICY: Opt = long(
-    "policyType",
-    Kind::Default("Custom"),
-    "Custom, or Default, whose entries count only if no Custom one fits",
-);
-const ENTRY: &[Opt] = &[
-    BROKER,
-    MEMBERS,
-    SUBJECT,
-    required(
-        'r',
-        "resources",
-        "Such as Topic:Orders, Group:billing-*, Cluster:NAME or *, separated by ,",
-    ),
-    required(
-        'a',
-        "actions",
-        "Pub, Sub, Create, Update, Delete, Get, List or All, separated by ,",
-    ),
-    required('d', "decision", "Allow or Deny"),
-    optional(
-        'i',
-        "sourceIp",
-        "Only for clients at these addresses or CIDR blocks, separated by ,",
-    ),
-    POLICY,
-];
+use crate::target::Target;
+use crate::values::List;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "createAcl",
         about: "Allow or deny actions of a user on topics, groups or the cluster",
         example: "createAcl -c DefaultCluster -s User:billing -r Topic:Orders,Group:billing -a Sub -d Allow",
-        options: ENTRY,
         danger: None,
-        run: |cx| Box::pin(merge(cx, "create acl")),
+        run: &Run::<EntryArgs>(|cx, args| Box::pin(merge(cx, args, "create acl"))),
     },
     CommandSpec {
         name: "updateAcl",
         about: "Replace a user's entries for some resources, as createAcl does",
         example: "updateAcl -c DefaultCluster -s User:billing -r Topic:Orders -a Pub,Sub -d Allow",
-        options: ENTRY,
         danger: None,
-        run: |cx| Box::pin(merge(cx, "update acl")),
+        run: &Run::<EntryArgs>(|cx, args| Box::pin(merge(cx, args, "update acl"))),
     },
     CommandSpec {
         name: "deleteAcl",
         about: "Remove a user's entry for one resource, or all its entries",
         example: "deleteAcl -c DefaultCluster -s User:billing -r Topic:Orders",
-        options: &[
-            BROKER,
-            MEMBERS,
-            SUBJECT,
-            optional(
-                'r',
-                "resources",
-                "The resource of the entry [default: all entries]",
-            ),
-            POLICY,
-        ],
         danger: Some("deletes entries of the user's policies"),
-        run: |cx| Box::pin(delete(cx)),
+        run: &Run::<DeleteAclArgs>(|cx, args| Box::pin(delete(cx, args))),
     },
     CommandSpec {
         name: "getAcl",
         about: "Show the policies of a user",
         example: "getAcl -c DefaultCluster -s User:billing",
-        options: &[BROKER, MASTERS, SUBJECT],
         danger: None,
-        run: |cx| Box::pin(get(cx)),
+        run: &Run::<GetAclArgs>(|cx, args| Box::pin(get(cx, args))),
     },
     CommandSpec {
         name: "listAcl",
         about: "List the policies of all users",
         example: "listAcl -c DefaultCluster -r Orders",
-        options: &[
-            BROKER,
-            MASTERS,
-            optional('s', "subject", "Only subjects that contain this"),
-            optional('r', "resource", "Only resources that contain this"),
-        ],
         danger: None,
-        run: |cx| Box::pin(list_acls(cx)),
+        run: &Run::<ListAclArgs>(|cx, args| Box::pin(list_acls(cx, args))),
     },
     CommandSpec {
         name: "copyAcl",
         about: "Add the policies of one broker to those of another",
         example: "copyAcl -f broker-a -t broker-b",
-        options: &[
-            FROM,
-            TO,
-            optional('s', "subjects", "Only these subjects, separated by ,"),
-        ],
         danger: None,
-        run: |cx| Box::pin(copy_acls(cx)),
+        run: &Run::<CopyAclArgs>(|cx, args| {
+            Box::pin(copy_acls(cx, &args.direction, args.subjects.as_ref()))
+        }),
     },
     CommandSpec {
         name: "aclCheck",
         about: "Say whether a user may do something, and by which rule",
         example: "aclCheck billing Sub Topic:Orders",
-        options: &[
-            word("USER", "A user, or an account of plain_acl.yml"),
-            word("ACTION", "Pub, Sub, Create, Update, Delete, Get or List"),
-            word("RESOURCE", "Topic:NAME, Group:NAME or Cluster:NAME"),
-            BROKER,
-            MASTERS,
-            optional(
-                'i',
-                "sourceIp",
-                "The client's address; without it, rules with addresses do not count",
-            ),
-        ],
         danger: None,
-        run: |cx| Box::pin(check(cx)),
+        run: &Run::<AclCheckArgs>(|cx, args| Box::pin(check(cx, args))),
     },
 ];
 
-async fn merge(cx: &Context, what: &str) -> Outcome {
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+struct EntryArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The user, as User:NAME
+    #[arg(short, long)]
+    subject: String,
+    /// Such as Topic:Orders, Group:billing-*, Cluster:NAME or *, separated by ,
+    #[arg(short, long)]
+    resources: List,
+    /// Pub, Sub, Create, Update, Delete, Get, List or All, separated by ,
+    #[arg(short, long)]
+    actions: List,
+    /// Allow or Deny
+    #[arg(short, long)]
+    decision: String,
+    /// Only for clients at these addresses or CIDR blocks, separated by ,
+    #[arg(short = 'i', long = "sourceIp")]
+    source_ip: Option<List>,
+    /// Custom, or Default, whose entries count only if no Custom one fits
+    #[arg(long = "policyType", default_value = "Custom")]
+    policy_type: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+struct DeleteAclArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The user, as User:NAME
+    #[arg(short, long)]
+    subject: String,
+    /// The resource of the entry [default: all entries]
+    #[arg(short, long)]
+    resources: Option<String>,
+    /// Custom, or Default, whose entries count only if no Custom one fits [default: Custom]
+    #[arg(long = "policyType")]
+    policy_type: Option<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster [default: of all clusters]")))]
+struct GetAclArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The user, as User:NAME
+    #[arg(short, long)]
+    subject: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster [default: of all clusters]")))]
+struct ListAclArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Only subjects that contain this
+    #[arg(short, long)]
+    subject: Option<String>,
+    /// Only resources that contain this
+    #[arg(short, long)]
+    resource: Option<String>,
+}
+
+#[derive(Args)]
+struct CopyAclArgs {
+    #[command(flatten)]
+    direction: Direction,
+    /// Only these subjects, separated by ,
+    #[arg(short, long)]
+    subjects: Option<List>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster [default: of all clusters]")))]
+struct AclCheckArgs {
+    /// A user, or an account of plain_acl.yml
+    user: String,
+    /// Pub, Sub, Create, Update, Delete, Get or List
+    action: String,
+    /// Topic:NAME, Group:NAME or Cluster:NAME
+    resource: String,
+    #[command(flatten)]
+    target: Target,
+    /// The client's address; without it, rules with addresses do not count
+    #[arg(short = 'i', long = "sourceIp")]
+    source_ip: Option<String>,
+}
+
+async fn merge(cx: &Context, args: &EntryArgs, what: &str) -> Outcome {
     let mut entry = PolicyEntryInfo::default();
-    entry.actions = list(cx, "actions").unwrap_or_default();
-    entry.source_ips = list(cx, "sourceIp").unwrap_or_default();
-    entry.decision = cx.text("decision")?.to_owned();
+    entry.actions = args.actions.0.clone();
+    entry.source_ips = args.source_ip.clone().unwrap_or_default().0;
+    entry.decision = args.decision.clone();
     let mut policy = PolicyInfo::default();
-    policy.policy_type = Some(cx.text("policyType")?.to_owned());
-    for resource in list(cx, "resources").unwrap_or_default() {
+    policy.policy_type = Some(args.policy_type.clone());
+    for resource in args.resources.0.iter().cloned() {
         entry.resource = resource;
         policy.entries.push(entry.clone());
     }
     let mut acl = AclInfo::default();
-    acl.subject = cx.text("subject")?.to_owned();
+    acl.subject = args.subject.clone();
     acl.policies.push(policy);
-    let brokers = cx.brokers_and_slaves().await?;
+    let brokers = args.target.members(cx).await?;
     let mut warnings = BTreeSet::new();
     for before in cx
         .all(&brokers, |addr| cx.admin.acl(addr, &acl.subject))
@@ -156,16 +183,18 @@ async fn merge(cx: &Context, what: &str) -> Outcome {
         let before = before.map(Vec::from_iter);
         warnings.extend(replaced_entries(before, std::slice::from_ref(&acl)));
     }
-    let report =
-        change_everywhere(cx, what, async |addr| cx.admin.update_acl(addr, &acl).await).await?;
+    let report = change_everywhere(cx, &args.target, what, async |addr| {
+        cx.admin.update_acl(addr, &acl).await
+    })
+    .await?;
     Ok(report.with_warnings(warnings))
 }
 
-async fn delete(cx: &Context) -> Outcome {
-    let subject = cx.text("subject")?;
-    let policy = cx.text("policyType")?;
-    let resource = cx.optional("resources");
-    if resource.is_none() && cx.was_given("policyType") {
+async fn delete(cx: &Context, args: &DeleteAclArgs) -> Outcome {
+    let subject = &args.subject;
+    let policy = args.policy_type.as_deref().unwrap_or("Custom");
+    let resource = args.resources.as_deref();
+    if resource.is_none() && args.policy_type.is_some() {
         return Err(Failure::Usage(
             "--policyType needs -r: without it, the entries of both policies are deleted"
                 .to_owned(),
@@ -173,39 +202,43 @@ async fn delete(cx: &Context) -> Outcome {
     }
     if let Some(resource) = resource {
         let what = format!("an entry of {subject} for {resource} (see getAcl)");
-        check_exists(cx, &what, async |addr| {
+        check_exists(cx, &args.target, &what, async |addr| {
             let acl = cx.admin.acl(addr, subject).await?.unwrap_or_default();
             let mut entries = acl.policies.iter().flat_map(|policy| &policy.entries);
             Ok(entries.any(|entry| entry.resource == resource))
         })
         .await?;
     }
-    change_everywhere(cx, "delete acl", async |addr| match resource {
-        Some(resource) => {
-            cx.admin
-                .delete_acl_entry(addr, subject, policy, resource)
-                .await
-        }
-        None => cx.admin.delete_acl(addr, subject).await,
-    })
+    change_everywhere(
+        cx,
+        &args.target,
+        "delete acl",
+        async |addr| match resource {
+            Some(resource) => {
+                cx.admin
+                    .delete_acl_entry(addr, subject, policy, resource)
+                    .await
+            }
+            None => cx.admin.delete_acl(addr, subject).await,
+        },
+    )
     .await
 }
 
-async fn get(cx: &Context) -> Outcome {
-    let subject = cx.text("subject")?;
-    let brokers = chosen(cx).await?;
+async fn get(cx: &Context, args: &GetAclArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx
-        .each(&brokers, |addr| cx.admin.acl(addr, subject))
+        .each(&brokers, |addr| cx.admin.acl(addr, &args.subject))
         .await?;
     Ok(table(&parts(done, Option::into_iter)).missing(missing))
 }
 
-async fn list_acls(cx: &Context) -> Outcome {
-    let brokers = chosen(cx).await?;
+async fn list_acls(cx: &Context, args: &ListAclArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| {
             cx.admin
-                .acls(addr, cx.optional("subject"), cx.optional("resource"))
+                .acls(addr, args.subject.as_deref(), args.resource.as_deref())
         })
         .await?;
     Ok(table(&parts(done, Vec::into_iter)).missing(missing))
@@ -251,15 +284,17 @@ fn in_brackets(items: &[String]) -> Cell {
     shown(items, format!("[{}]", items.join(",")))
 }
 
-async fn check(cx: &Context) -> Outcome {
-    let user = cx.text("USER")?;
-    let action = cx.text("ACTION")?;
-    let resource = cx.text("RESOURCE")?;
-    let brokers = chosen(cx).await?;
+async fn check(cx: &Context, args: &AclCheckArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
     let (verdicts, missing) = cx
         .each(&brokers, |addr| {
-            cx.admin
-                .check_access(addr, user, action, resource, cx.optional("sourceIp"))
+            cx.admin.check_access(
+                addr,
+                &args.user,
+                &args.action,
+                &args.resource,
+                args.source_ip.as_deref(),
+            )
         })
         .await?;
     let report = Report::default().columns(

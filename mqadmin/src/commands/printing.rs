@@ -10,7 +10,7 @@ use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use serde_json::json;
 
 use super::shape::{Charset, message_json, message_line};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::period::{StockPeriod, TimeRange};
@@ -19,22 +19,22 @@ use crate::report::Report;
 use crate::text;
 use crate::values::{integer, refuse_without};
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "printMsg",
         about: "Print the messages of a topic, selected by tag and time",
         example: "printMsg -t Orders -s TagA",
         danger: None,
         run: &Run::<PrintMsgArgs>(|cx, args| Box::pin(print(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "printMsgByQueue",
         about: "Print the messages of one queue (-p true), or count them by tag (-f true)",
         example: "printMsgByQueue -t Orders -a broker-a -i 0 -p true -d true",
         danger: None,
         run: &Run::<PrintMsgByQueueArgs>(|cx, args| Box::pin(print_queue(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "consumeMessage",
         about: "Print messages from a topic, queue or offset without committing offsets",
         example: "consumeMessage -t Orders -b broker-a -i 0 -c 10",

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::repeat::repeat;
 use super::sending::status_name;
 use crate::columns::{same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
@@ -21,22 +21,22 @@ const MAX_SIZE: usize = 4 << 20;
 /// Most messages of one probe.
 const MAX_COUNT: usize = 1_000_000;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "sendMsgStatus",
         about: "Send test messages to one broker, and show the latency of each",
         example: "sendMsgStatus -b broker-a -c 10",
         danger: None,
         run: &Run::<SendMsgStatusArgs>(|cx, args| Box::pin(send_status(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "checkMsgSendRT",
         about: "Send test messages to a topic's queues, and show their latency",
         example: "checkMsgSendRT -t Orders -a 10",
         danger: None,
         run: &Run::<CheckMsgSendRtArgs>(|cx, args| Box::pin(check_times(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "clusterRT",
         about: "Measure the average send latency of each master, round after round",
         example: "clusterRT -c DefaultCluster -a 10 --times 1",
@@ -129,7 +129,6 @@ async fn own_queues(producer: &Producer, broker: &str) -> Result<Vec<MessageQueu
 async fn send_status(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
     let broker = args.broker.as_str();
     let size = args.message_size;
-    let count = args.count;
     let known = cx.places(None).await?;
     if !known.iter().any(|place| place.broker == broker) {
         let mut names: Vec<&str> = known.iter().map(|place| place.broker.as_str()).collect();
@@ -149,7 +148,7 @@ async fn send_status(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
         .send_to(queue, Message::new(broker, body(size)))
         .await?;
     let (mut json, mut report) = (Vec::new(), Report::default());
-    for _ in 0..count {
+    for _ in 0..args.count {
         let begin = Instant::now();
         match producer
             .send_to(queue, Message::new(broker, body(size)))
@@ -183,16 +182,14 @@ fn describe(receipt: &SendReceipt) -> String {
 
 async fn check_times(cx: &Context, args: &CheckMsgSendRtArgs) -> Outcome {
     let topic = &args.topic;
-    let size = args.size;
-    let amount = args.amount;
     let producer = producer(cx).await?;
     let queues = producer.queues(topic).await?;
     let (mut sends, mut missing) = (Vec::new(), Vec::new());
     let (mut sum, mut counted) = (0.0, 0u32);
-    for (at, queue) in queues.iter().cycle().take(amount).enumerate() {
+    for (at, queue) in queues.iter().cycle().take(args.amount).enumerate() {
         let begin = Instant::now();
         let sent = producer
-            .send_to(queue, Message::new(topic, body(size)))
+            .send_to(queue, Message::new(topic, body(args.size)))
             .await;
         let rt = ms(begin.elapsed());
         let done = sent.is_ok();
@@ -235,9 +232,7 @@ async fn measure_cluster(cx: &Context, args: &ClusterRtArgs) -> Outcome {
 
 /// Measures all brokers once.
 async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
-    let size = args.size;
     let amount = args.amount;
-    let as_log = args.print_log;
     let room = args.machine_room.as_deref().unwrap_or("noname");
     let places = cx.masters(args.cluster.as_deref()).await?;
     let producer = producer(cx).await?;
@@ -250,7 +245,7 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
                 for (at, queue) in queues.iter().cycle().take(amount).enumerate() {
                     let begin = Instant::now();
                     match producer
-                        .send_to(queue, Message::new(&queue.topic, body(size)))
+                        .send_to(queue, Message::new(&queue.topic, body(args.size)))
                         .await
                     {
                         Ok(_) => done += 1,
@@ -284,7 +279,7 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
             ("#failCount", "failed", |(.., failed, _)| same(*failed)),
         ],
     );
-    let report = if as_log {
+    let report = if args.print_log {
         report
             .without_text()
             .lines(rows.iter().map(|(place, rt, .., now)| {

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::receiving;
 use crate::columns::{Column, json_rows, same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::progress::{all_groups, owners};
@@ -21,7 +21,7 @@ use crate::target::Sets;
 use crate::text;
 use crate::values::refuse_without;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "consumerProgress",
     about: "Show the lag of all consumer groups, or of one group queue by queue",
     example: "consumerProgress -g billing",

@@ -4,13 +4,13 @@ use clap::Args;
 use minimq_protocol::json::Flavour;
 
 use super::shape::value_of;
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
 use crate::values::{integer, within};
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "queryCq",
     about: "Show a consume queue's entries, which point into the commit log",
     example: "queryCq -t Orders -q 0 -i 0 -b broker-a",
@@ -42,7 +42,6 @@ struct QueryCqArgs {
 
 async fn entries(cx: &Context, args: &QueryCqArgs) -> Outcome {
     let topic = &args.topic;
-    let queue_id = args.queue;
     let (index, count) = (args.index, args.count);
     let addr = match args.broker.as_deref() {
         Some(broker) => cx.broker_addr(broker).await?,
@@ -55,7 +54,7 @@ async fn entries(cx: &Context, args: &QueryCqArgs) -> Outcome {
     let group = args.consumer.as_deref();
     let found = cx
         .admin
-        .consume_queue(&addr, (topic, queue_id), index, count, group)
+        .consume_queue(&addr, (topic, args.queue), index, count, group)
         .await?;
     let rule = "=".repeat(38);
     let mut report = Report::new(value_of(&found.to_json(Flavour::Standard)));

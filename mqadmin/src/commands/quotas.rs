@@ -5,22 +5,22 @@ use minimq_protocol::body::attribute_changes;
 use serde_json::json;
 
 use crate::columns::{Column, same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::quotas::{Quota, quotas_at};
 use crate::report::Report;
 use crate::target::Target;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "quotaStatus",
         about: "List the quotas of topics, groups and accounts, and who is being limited",
         example: "quotaStatus -c DefaultCluster",
         danger: None,
         run: &Run::<QuotaStatusArgs>(|cx, args| Box::pin(status(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "updateAccountQuota",
         about: "Limit how fast an account may send and consume at each broker",
         example: "updateAccountQuota -c DefaultCluster -u orders-app -a +send.rate=1000",

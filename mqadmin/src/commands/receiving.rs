@@ -7,7 +7,7 @@ use minimq_protocol::body::ReceivedQueue;
 use serde_json::json;
 
 use crate::columns::{Column, same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::target::Target;
 use crate::values::{WrongValue, refuse_without, within};
@@ -15,7 +15,7 @@ use crate::values::{WrongValue, refuse_without, within};
 use crate::report::Report;
 use crate::text;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "setConsumeMode",
     about: "Let the stock Java consumers of a group pull, or receive single messages (POP)",
     example: "setConsumeMode -c DefaultCluster -t Orders -g billing -m POP",

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use super::repeat::repeat;
 use super::shape::value_of;
 use crate::columns::same;
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
@@ -19,8 +19,8 @@ use crate::target::Target;
 use crate::text;
 use crate::values::{rounds, seconds};
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "haStatus",
         about: "Show how far slaves are behind their masters",
         example: "haStatus -b broker-a",
@@ -29,7 +29,7 @@ pub(crate) const COMMANDS: &[TypedSpec] = &[
             Box::pin(repeat(cx, args.interval, args.times, || status(cx, args)))
         }),
     },
-    TypedSpec {
+    CommandSpec {
         name: "getSyncStateSet",
         about: "Show the masters and in-sync sets that the name servers have agreed on",
         example: "getSyncStateSet -b broker-a",

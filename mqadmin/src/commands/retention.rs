@@ -1,114 +1,130 @@
 //! Purges topics, and shows and tends the archives of brokers.
 
+use clap::Args;
 use minimq_protocol::body::{ArchiveOrphans, ArchiveStatus, TopicRetention};
 use serde_json::json;
 
-use super::internals::chosen;
 use crate::columns::{Cell, Column, json_rows, same, shown};
-use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional, required};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::{Colour, Report};
+use crate::target::Target;
+use crate::values::WrongValue;
+use crate::when::Moment;
 use crate::{text, when};
-
-const BROKER: Opt = optional(
-    'b',
-    "brokerAddr",
-    "The broker, name or host:port; without -b and -c: all",
-);
-const CLUSTER: Opt = optional('c', "clusterName", "All masters of this cluster");
-const MASTER: Opt = required('b', "brokerAddr", "The master, name or host:port");
-const TOPIC: Opt = optional('t', "topic", "Only this topic");
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "purgeTopic",
         about: "Remove a topic's messages, and keep its groups and offsets",
         example: "purgeTopic -t Orders --before -7d",
-        options: &[
-            required('t', "topic", "The topic"),
-            long(
-                "before",
-                Kind::Optional,
-                "Only the messages that were stored before this time",
-            ),
-            BROKER,
-            CLUSTER,
-        ],
         danger: Some("removes the messages for all groups, also from the archive"),
-        run: |cx| Box::pin(purge(cx)),
+        run: &Run::<PurgeTopicArgs>(|cx, args| Box::pin(purge(cx, args))),
     },
     CommandSpec {
         name: "archiveStatus",
         about: "Show how far back topics reach, and whether the archive works",
         example: "archiveStatus -t Orders",
-        options: &[TOPIC, BROKER, CLUSTER],
         danger: None,
-        run: |cx| Box::pin(status(cx)),
+        run: &Run::<ArchivesArgs>(|cx, args| Box::pin(status(cx, args))),
     },
     CommandSpec {
         name: "archiveVerify",
         about: "Read the archive, and list the segments that are missing or damaged",
         example: "archiveVerify -b broker-a",
-        options: &[TOPIC, BROKER, CLUSTER],
         danger: None,
-        run: |cx| Box::pin(verify(cx)),
+        run: &Run::<ArchivesArgs>(|cx, args| Box::pin(verify(cx, args))),
     },
     CommandSpec {
         name: "archiveAdopt",
         about: "Make a restored broker the owner of its archive",
         example: "archiveAdopt -b broker-a",
-        options: &[MASTER],
         danger: Some(
             "takes the archive from its present owner, lets this broker delete from it, and gives up missing segments",
         ),
-        run: |cx| Box::pin(adopt(cx)),
+        run: &Run::<MasterArgs>(|cx, args| Box::pin(adopt(cx, args))),
     },
     CommandSpec {
         name: "archiveRecover",
         about: "Bring back a topic's expired messages that the archive still has",
         example: "archiveRecover -t Orders --keep 400d",
-        options: &[
-            required('t', "topic", "The topic"),
-            long(
-                "keep",
-                Kind::Optional,
-                "First raise reserve.time to this: 36h, 30d or 52w",
-            ),
-            BROKER,
-            CLUSTER,
-        ],
         danger: None,
-        run: |cx| Box::pin(recover(cx)),
+        run: &Run::<ArchiveRecoverArgs>(|cx, args| Box::pin(recover(cx, args))),
     },
     CommandSpec {
         name: "archiveOrphans",
         about: "List the objects in the archive that a broker does not use",
         example: "archiveOrphans -b broker-a",
-        options: &[MASTER],
         danger: None,
-        run: |cx| Box::pin(list_orphans(cx)),
+        run: &Run::<MasterArgs>(|cx, args| Box::pin(list_orphans(cx, args))),
     },
     CommandSpec {
         name: "archiveClean",
         about: "Delete the objects that archiveOrphans lists",
         example: "archiveClean -b broker-a",
-        options: &[MASTER],
         danger: Some("deletes the objects in the archive that this broker does not use"),
-        run: |cx| Box::pin(remove_orphans(cx)),
+        run: &Run::<MasterArgs>(|cx, args| Box::pin(remove_orphans(cx, args))),
     },
 ];
 
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
+struct PurgeTopicArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// Only the messages that were stored before this time
+    #[arg(long)]
+    before: Option<Moment>,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
+struct ArchivesArgs {
+    /// Only this topic
+    #[arg(short, long)]
+    topic: Option<String>,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+struct MasterArgs {
+    /// The master, name or host:port
+    #[arg(short, long = "brokerAddr")]
+    broker: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
+struct ArchiveRecoverArgs {
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    /// First raise reserve.time to this: 36h, 30d or 52w
+    #[arg(long, value_parser = hours)]
+    keep: Option<i64>,
+    #[command(flatten)]
+    target: Target,
+}
+
 /// The brokers that the options select. With `-t`, only those that have the topic.
-async fn brokers(cx: &Context) -> Result<Vec<String>, Failure> {
-    let (Some(topic), None) = (cx.optional("topic"), cx.optional("brokerAddr")) else {
-        let brokers = chosen(cx).await?;
+async fn brokers(
+    cx: &Context,
+    target: &Target,
+    topic: Option<&str>,
+) -> Result<Vec<String>, Failure> {
+    let (Some(topic), None) = (topic, target.broker.as_deref()) else {
+        let brokers = target.masters_or_all(cx).await?;
         if brokers.is_empty() {
             return Err(Failure::Unreached("no master is registered".to_owned()));
         }
         return Ok(brokers);
     };
-    let mut masters = cx.masters(cx.optional("clusterName")).await?;
+    let mut masters = cx.masters(target.cluster.as_deref()).await?;
     let route = cx.admin.topic_route(topic).await?;
     masters.retain(|master| route.each_broker().any(|(name, _)| name == master.broker));
     if masters.is_empty() {
@@ -124,15 +140,15 @@ async fn brokers(cx: &Context) -> Result<Vec<String>, Failure> {
     Ok(masters.into_iter().map(|master| master.addr).collect())
 }
 
-async fn purge(cx: &Context) -> Outcome {
-    let topic = cx.text("topic")?;
-    let before = cx.time("before")?;
+async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
+    let topic = &args.topic;
+    let before = args.before.as_ref().map(|time| time.ms);
     if before.is_some_and(|before| before < 0) {
         return Err(Failure::Usage(
             "--before is earlier than 1970: give a time such as -1h or -1d".to_owned(),
         ));
     }
-    let brokers = brokers(cx).await?;
+    let brokers = brokers(cx, &args.target, Some(topic)).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| cx.admin.purge_topic(addr, topic, before))
         .await?;
@@ -183,11 +199,11 @@ const COLUMNS: &[Column<TopicRetention>] = &[
     }),
 ];
 
-async fn status(cx: &Context) -> Outcome {
-    let brokers = brokers(cx).await?;
+async fn status(cx: &Context, args: &ArchivesArgs) -> Outcome {
+    let brokers = brokers(cx, &args.target, args.topic.as_deref()).await?;
     let (told, missing) = cx
         .each(&brokers, |addr| {
-            cx.admin.archive_status(addr, cx.optional("topic"))
+            cx.admin.archive_status(addr, args.topic.as_deref())
         })
         .await?;
     let mut report = Report::default();
@@ -246,11 +262,11 @@ fn add_status(report: Report, addr: &str, status: &ArchiveStatus) -> Report {
         }))
 }
 
-async fn verify(cx: &Context) -> Outcome {
-    let brokers = brokers(cx).await?;
+async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
+    let brokers = brokers(cx, &args.target, args.topic.as_deref()).await?;
     let (told, missing) = cx
         .each(&brokers, |addr| {
-            cx.admin.verify_archive(addr, cx.optional("topic"))
+            cx.admin.verify_archive(addr, args.topic.as_deref())
         })
         .await?;
     let mut report = Report::default();
@@ -286,8 +302,8 @@ async fn verify(cx: &Context) -> Outcome {
     Ok(report.with_json(json.into()).missing(missing))
 }
 
-async fn adopt(cx: &Context) -> Outcome {
-    let addr = cx.broker_addr(cx.text("brokerAddr")?).await?;
+async fn adopt(cx: &Context, args: &MasterArgs) -> Outcome {
+    let addr = cx.broker_addr(&args.broker).await?;
     let adopted = cx.admin.adopt_archive(&addr).await?;
     let json = json!({
         "addr": addr,
@@ -319,22 +335,22 @@ async fn adopt(cx: &Context) -> Outcome {
         .with_warnings(skipped.chain(lost).chain(abandoned)))
 }
 
-async fn recover(cx: &Context) -> Outcome {
-    let hours = cx.optional("keep").map(|time| {
-        let hours = when::whole_hours(time).and_then(|hours| i64::try_from(hours).ok());
-        hours.ok_or_else(|| {
-            Failure::Usage(format!(
-                "--keep is {time}, it must be whole hours with a unit: use 36h, 30d or 52w"
-            ))
-        })
-    });
-    let hours = hours.transpose()?;
-    recover_at(cx, &brokers(cx).await?, cx.text("topic")?, hours).await
+fn hours(time: &str) -> Result<i64, WrongValue> {
+    let hours = when::whole_hours(time).and_then(|hours| i64::try_from(hours).ok());
+    hours.ok_or_else(|| {
+        WrongValue(format!(
+            "is {time}, it must be whole hours with a unit: use 36h, 30d or 52w"
+        ))
+    })
 }
 
-async fn recover_at(cx: &Context, brokers: &[String], topic: &str, hours: Option<i64>) -> Outcome {
+async fn recover(cx: &Context, args: &ArchiveRecoverArgs) -> Outcome {
+    let topic = &args.topic;
+    let brokers = brokers(cx, &args.target, Some(topic)).await?;
     let (done, missing) = cx
-        .each(brokers, |addr| cx.admin.recover_expired(addr, topic, hours))
+        .each(&brokers, |addr| {
+            cx.admin.recover_expired(addr, topic, args.keep)
+        })
         .await?;
     let mut report = Report::default();
     let mut json = Vec::new();
@@ -359,8 +375,8 @@ async fn recover_at(cx: &Context, brokers: &[String], topic: &str, hours: Option
     Ok(report.with_json(json.into()).missing(missing))
 }
 
-async fn list_orphans(cx: &Context) -> Outcome {
-    let addr = cx.broker_addr(cx.text("brokerAddr")?).await?;
+async fn list_orphans(cx: &Context, args: &MasterArgs) -> Outcome {
+    let addr = cx.broker_addr(&args.broker).await?;
     Ok(orphans_report(
         &addr,
         "found",
@@ -368,8 +384,8 @@ async fn list_orphans(cx: &Context) -> Outcome {
     ))
 }
 
-async fn remove_orphans(cx: &Context) -> Outcome {
-    let addr = cx.broker_addr(cx.text("brokerAddr")?).await?;
+async fn remove_orphans(cx: &Context, args: &MasterArgs) -> Outcome {
+    let addr = cx.broker_addr(&args.broker).await?;
     Ok(orphans_report(
         &addr,
         "deleted",

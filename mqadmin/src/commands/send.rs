@@ -12,7 +12,7 @@ use serde_json::json;
 use super::import::Import;
 use super::send_input::{CHUNK, Envelope, Framing, Input, Messages, Source, Wait};
 use super::sending::chosen_queue;
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::operations::sending::PRODUCER_GROUP;
@@ -28,7 +28,7 @@ const MAX_IDS: usize = 1000;
 const USUAL_LEVELS: i32 = 18;
 const INTERRUPTED: &str = "a signal came before the end of the input";
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "send",
     about: "Send messages from arguments, files or standard input",
     example: "send Orders first second\n  mqadmin send Orders --file orders.jsonl --each json",

@@ -7,7 +7,7 @@ use minimq_protocol::body::MessageQueue;
 use serde_json::{Value, json};
 
 use crate::columns::same;
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::operations::sending::{Sent, TextMessage};
@@ -15,7 +15,7 @@ use crate::report::Report;
 use crate::text;
 use crate::values::{FreeText, OrEmpty, integer};
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "sendMessage",
     about: "Send one message to a topic, and show where it was stored",
     example: "sendMessage -t Orders -p hello -c TagA -k order-17",

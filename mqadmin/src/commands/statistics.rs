@@ -10,7 +10,7 @@ use minimq_protocol::name;
 use serde_json::{Value, json};
 
 use crate::columns::{same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::queries::ranking::Order;
 use crate::queries::statistics::{Rate, masters_of, rate};
@@ -19,15 +19,15 @@ use crate::report::Report;
 use crate::text;
 use crate::values::integer;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "brokerConsumeStats",
         about: "Show the lag of every group on one broker, queue by queue",
         example: "brokerConsumeStats -b 127.0.0.1:10911 -l 100",
         danger: None,
         run: &Run::<BrokerConsumeStatsArgs>(|cx, args| Box::pin(consume_stats(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "statsAll",
         about: "Show how fast each topic is written, and how fast each group reads it",
         example: "statsAll -t Orders",
@@ -66,13 +66,11 @@ struct StatsAllArgs {
 }
 
 async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
-    let level = args.level;
-    let ordered = args.order;
     let addr = cx.broker_addr(&args.broker).await?;
     let timeout = args.timeout_millis.unwrap_or(50_000);
     // This request gets three times the time limit of others.
     let admin = cx.admin.clone().timeout(Duration::from_millis(timeout) / 3);
-    let stats = admin.broker_consume_stats(&addr, ordered).await?;
+    let stats = admin.broker_consume_stats(&addr, args.order).await?;
     let groups = stats.consume_stats_list.iter().flatten();
     let queues = groups.flat_map(|(group, tables)| {
         let tables = tables.iter().flat_map(|table| &table.offset_table);
@@ -80,7 +78,7 @@ async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
     });
     // Skip queues that were never consumed, because they have no time.
     let queues: Vec<_> = queues
-        .filter(|(_, _, offsets)| behind(offsets) >= level && offsets.last_timestamp > 0)
+        .filter(|(_, _, offsets)| behind(offsets) >= args.level && offsets.last_timestamp > 0)
         .collect();
     Ok(Report::default()
         .columns(

@@ -11,7 +11,7 @@ use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 
 use super::shape::{message_json, message_line};
 use super::wasm::{LocalFilter, read_module};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::period::Period;
@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Limit of the number of queues.
 const MAX_QUEUES: usize = 4096;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "tail",
     about: "Print a topic's messages as they arrive, without committing offsets",
     example: "tail Orders --sql \"price > 10\"",
@@ -88,7 +88,6 @@ async fn pull(
 
 async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let topic = &args.topic;
-    let last = args.last;
     let most = args.max;
     let selection = Selection::new(&Period::default(), &args.content)?;
     let expression = selection.expression();
@@ -118,7 +117,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
         .await;
     let mut pulls = FuturesUnordered::new();
     for (queue, end) in route.readable.iter().zip(ends) {
-        let from = (end? - last).max(0);
+        let from = (end? - args.last).max(0);
         pulls.push(pull(cx, queue.clone(), from, expression));
     }
     let mut shown = 0;

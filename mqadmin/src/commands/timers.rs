@@ -5,7 +5,7 @@ use minimq_protocol::body::WaitingMessage;
 use serde_json::json;
 
 use crate::columns::{Column, same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::timers::waiting;
@@ -18,15 +18,15 @@ const MOST_LISTED: usize = 100_000;
 /// The most messages that one recall by key takes. A broker finds little more by one key.
 const MOST_RECALLED: usize = 1000;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "timerList",
         about: "List the timed messages that wait for a topic, the next one first",
         example: "timerList -t Orders -k order-17",
         danger: None,
         run: &Run::<TimerListArgs>(|cx, args| Box::pin(list(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "timerRecall",
         about: "Take back timed messages, so that they are never delivered",
         example: "timerRecall -t Orders -k order-17",

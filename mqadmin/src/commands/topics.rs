@@ -16,7 +16,7 @@ use crate::target::{Sets, Target};
 use crate::values::{WrongValue, choice, integer, refuse_without, within};
 
 use crate::columns::{same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::ranking::Order;
@@ -26,57 +26,57 @@ use crate::text;
 
 const MAX_QUEUES: i32 = 65_536;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "updateTopic",
         about: "Create a topic, or change its queue counts and other settings",
         example: "updateTopic -c DefaultCluster -t Orders -r 8 -w 8",
         danger: None,
         run: &Run::<UpdateTopicArgs>(|cx, args| Box::pin(update(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "deleteTopic",
         about: "Remove a topic from a cluster's masters and from the name servers",
         example: "deleteTopic -c DefaultCluster -t Orders",
         danger: Some("deletes the topic and all its queues"),
         run: &Run::<DeleteTopicArgs>(|cx, args| Box::pin(delete(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "updateTopicPerm",
         about: "Make a topic read-only, write-only, or readable and writable",
         example: "updateTopicPerm -c DefaultCluster -t Orders -p 4",
         danger: None,
         run: &Run::<UpdateTopicPermArgs>(|cx, args| Box::pin(update_permission(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "topicRoute",
         about: "Show which brokers serve a topic, and with how many queues",
         example: "topicRoute -t Orders -l",
         danger: None,
         run: &Run::<TopicRouteArgs>(|cx, args| Box::pin(route(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "topicStatus",
         about: "Show the minimum and maximum offset of each queue of a topic",
         example: "topicStatus -t Orders",
         danger: None,
         run: &Run::<TopicStatusArgs>(|cx, args| Box::pin(status(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "topicClusterList",
         about: "List the clusters that have a topic",
         example: "topicClusterList -t Orders",
         danger: None,
         run: &Run::<TopicClusterListArgs>(|cx, args| Box::pin(clusters(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "topicList",
         about: "List the topics that the name servers know",
         example: "topicList -c",
         danger: None,
         run: &Run::<TopicListArgs>(|cx, args| Box::pin(list(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "updateOrderConf",
         about: "Set, show or delete the fixed list of queues of an ordered topic",
         example: "updateOrderConf -t Orders -m put -v broker-a:4",

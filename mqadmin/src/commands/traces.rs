@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::columns::same;
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::period::StockPeriod;
 use crate::queries::traces::{MAX_TRACES, TRACE_TOPIC, trace_of};
@@ -12,7 +12,7 @@ use crate::report::Report;
 use crate::text;
 use crate::values::within;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "queryMsgTraceById",
     about: "Show who sent and who consumed a traced message, and when",
     example: "queryMsgTraceById -i 0A0000090DEF18B4AAC27E0F3A5C0001",

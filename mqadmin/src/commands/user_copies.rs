@@ -3,18 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use clap::Args;
 use minimq_client::Error;
 use minimq_protocol::Command;
 use minimq_protocol::body::KvTable;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::json::{self, Flavour, ToJson};
 
-use super::access::list;
 use super::replaced_entries::replaced_entries;
 use crate::command::Outcome;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
+use crate::values::List;
 
 /// The master and then its slaves write all users before the answer comes.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,14 +23,29 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The reasons, by the name of the user or subject.
 type Refusals = BTreeMap<String, String>;
 
-pub(super) async fn copy_users(cx: &Context) -> Outcome {
-    let (from, to) = source_and_target(cx).await?;
+/// The two brokers of a copy.
+#[derive(Args)]
+pub(super) struct Direction {
+    /// The broker to read, name or host:port
+    #[arg(short, long = "fromBroker")]
+    from: String,
+    /// The broker to change, name or host:port
+    #[arg(short, long = "toBroker")]
+    to: String,
+}
+
+pub(super) async fn copy_users(
+    cx: &Context,
+    direction: &Direction,
+    only: Option<&List>,
+) -> Outcome {
+    let (from, to) = source_and_target(cx, direction).await?;
     let mut copy = Batch {
         code: request::COPY_USERS,
         items: cx.admin.users_with_passwords(&from).await?,
         name_of: |user| &user.username,
     };
-    copy.keep_listed(cx, "usernames")?;
+    copy.keep_listed(only, &direction.from)?;
     let existing = cx.admin.users(&to, None).await?.into_iter();
     let existing: BTreeSet<String> = existing.map(|user| user.username).collect();
     let refusals = copy.send(cx, &to, async |user| {
@@ -42,14 +58,14 @@ pub(super) async fn copy_users(cx: &Context) -> Outcome {
     Ok(copy.report("user", &from, &to, &refusals.await?))
 }
 
-pub(super) async fn copy_acls(cx: &Context) -> Outcome {
-    let (from, to) = source_and_target(cx).await?;
+pub(super) async fn copy_acls(cx: &Context, direction: &Direction, only: Option<&List>) -> Outcome {
+    let (from, to) = source_and_target(cx, direction).await?;
     let mut copy = Batch {
         code: request::COPY_ACLS,
         items: cx.admin.acls(&from, None, None).await?,
         name_of: |acl| &acl.subject,
     };
-    copy.keep_listed(cx, "subjects")?;
+    copy.keep_listed(only, &direction.from)?;
     let before = cx.admin.acls(&to, None, None).await;
     let refusals = copy
         .send(cx, &to, async |acl| cx.admin.update_acl(&to, acl).await)
@@ -62,9 +78,12 @@ pub(super) async fn copy_acls(cx: &Context) -> Outcome {
 }
 
 /// The addresses of the two brokers of a copy.
-async fn source_and_target(cx: &Context) -> Result<(String, String), Failure> {
-    let from = cx.broker_addr(cx.text("fromBroker")?).await?;
-    let to = cx.broker_addr(cx.text("toBroker")?).await?;
+async fn source_and_target(
+    cx: &Context,
+    direction: &Direction,
+) -> Result<(String, String), Failure> {
+    let from = cx.broker_addr(&direction.from).await?;
+    let to = cx.broker_addr(&direction.to).await?;
     if from == to {
         return Err(Failure::Usage(format!(
             "-f and -t are both {from}, so a copy has no effect: name a broker of another set"
@@ -82,8 +101,8 @@ struct Batch<T> {
 
 impl<T: ToJson> Batch<T> {
     /// Keeps the items that an option lists, if it is given.
-    fn keep_listed(&mut self, cx: &Context, option: &str) -> Result<(), Failure> {
-        let Some(names) = list(cx, option) else {
+    fn keep_listed(&mut self, only: Option<&List>, from: &str) -> Result<(), Failure> {
+        let Some(List(names)) = only else {
             return Ok(());
         };
         let mut unseen = BTreeSet::from_iter(names);
@@ -91,8 +110,7 @@ impl<T: ToJson> Batch<T> {
             .retain(|item| unseen.remove((self.name_of)(item)));
         match unseen.first() {
             Some(name) => Err(Failure::NotFound(format!(
-                "{} has nothing to copy for {name}",
-                cx.text("fromBroker")?
+                "{from} has nothing to copy for {name}"
             ))),
             None => Ok(()),
         }
@@ -124,7 +142,7 @@ impl<T: ToJson> Batch<T> {
 
     async fn send_whole(&self, cx: &Context, to: &str) -> Result<Option<Refusals>, Failure> {
         let mut admin = cx.admin.clone();
-        if !cx.was_given("timeout") {
+        if cx.common.timeout.is_none() {
             admin = admin.timeout(COPY_TIMEOUT);
         }
         let body = json::encode(&self.items, Flavour::Fastjson);

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::cause::is_denied;
 use crate::context::{Context, Place};
-use crate::failure::needs_account;
 use crate::text;
 
 /// The old master may be dead, and must not hold the election up for longer.
@@ -40,7 +40,7 @@ impl UsersOfSet {
                     let names = users.into_iter().map(|user| user.username);
                     set.members.push((addr, names.collect()));
                 }
-                Err(error) if needs_account(&error.to_string()) => set.refusing.push(addr),
+                Err(error) if is_denied(&error) => set.refusing.push(addr),
                 Err(_) => {}
             }
         }

@@ -1,120 +1,152 @@
 //! The users of ACL 2.0, with the commands and options of the stock tool of 5.5.
 
+use clap::Args;
 use minimq_client::Error;
 use minimq_protocol::body::UserInfo;
 use serde_json::json;
 
-use super::access::secret;
-use super::internals::{chosen, parts};
-use super::user_copies::copy_users;
+use super::access::read_secret;
+use super::internals::parts;
+use super::user_copies::{Direction, copy_users};
 use crate::columns::same;
-use crate::command::{CommandSpec, Opt, Outcome, optional, required};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::replication::absent_members;
 use crate::report::Report;
-
-pub(super) const BROKER: Opt = optional('b', "brokerAddr", "The broker, name or host:port");
-pub(super) const MEMBERS: Opt = optional(
-    'c',
-    "clusterName",
-    "All brokers of this cluster, with slaves",
-);
-pub(super) const MASTERS: Opt = optional(
-    'c',
-    "clusterName",
-    "All masters of this cluster [default: of all clusters]",
-);
-pub(super) const FROM: Opt = required('f', "fromBroker", "The broker to read, name or host:port");
-pub(super) const TO: Opt = required('t', "toBroker", "The broker to change, name or host:port");
-const USER: Opt = required(
-    'u',
-    "username",
-    "The user, which clients give as their access key",
-);
-const TYPE: Opt = optional('t', "userType", "Normal, or Super, which may do everything");
-const PASSWORD_HELP: &str = "The secret key of its clients; - reads it from standard input";
+use crate::target::Target;
+use crate::values::List;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "createUser",
         about: "Create a user on brokers",
         example: "createUser -c DefaultCluster -u billing -p secret123",
-        options: &[
-            BROKER,
-            MEMBERS,
-            USER,
-            required('p', "password", PASSWORD_HELP),
-            TYPE,
-        ],
         danger: None,
-        run: |cx| Box::pin(create(cx)),
+        run: &Run::<CreateUserArgs>(|cx, args| Box::pin(create(cx, args))),
     },
     CommandSpec {
         name: "updateUser",
         about: "Change the password, type or status of a user",
         example: "updateUser -c DefaultCluster -u billing -s disable",
-        options: &[
-            BROKER,
-            MEMBERS,
-            USER,
-            optional('p', "password", PASSWORD_HELP),
-            TYPE,
-            optional('s', "userStatus", "enable or disable"),
-        ],
         danger: None,
-        run: |cx| Box::pin(update(cx)),
+        run: &Run::<UpdateUserArgs>(|cx, args| Box::pin(update(cx, args))),
     },
     CommandSpec {
         name: "deleteUser",
         about: "Remove a user and its policies from brokers",
         example: "deleteUser -c DefaultCluster -u billing",
-        options: &[BROKER, MEMBERS, USER],
         danger: Some("deletes the user and its policies"),
-        run: |cx| Box::pin(delete(cx)),
+        run: &Run::<DeleteUserArgs>(|cx, args| Box::pin(delete(cx, args))),
     },
     CommandSpec {
         name: "getUser",
         about: "Show the type and status of a user",
         example: "getUser -c DefaultCluster -u billing",
-        options: &[BROKER, MASTERS, USER],
         danger: None,
-        run: |cx| Box::pin(get(cx)),
+        run: &Run::<GetUserArgs>(|cx, args| Box::pin(get(cx, args))),
     },
     CommandSpec {
         name: "listUser",
         about: "List the users of brokers, without passwords",
         example: "listUser -c DefaultCluster",
-        options: &[
-            BROKER,
-            MASTERS,
-            optional('f', "filter", "Only names that contain this"),
-        ],
         danger: None,
-        run: |cx| Box::pin(list_users(cx)),
+        run: &Run::<ListUserArgs>(|cx, args| Box::pin(list_users(cx, args))),
     },
     CommandSpec {
         name: "copyUser",
         about: "Copy users with their passwords from one broker to another",
         example: "copyUser -f broker-a -t broker-b",
-        options: &[
-            FROM,
-            TO,
-            optional('u', "usernames", "Only these users, separated by ,"),
-        ],
         danger: None,
-        run: |cx| Box::pin(copy_users(cx)),
+        run: &Run::<CopyUserArgs>(|cx, args| {
+            Box::pin(copy_users(cx, &args.direction, args.usernames.as_ref()))
+        }),
     },
 ];
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+struct CreateUserArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The user, which clients give as their access key
+    #[arg(short, long)]
+    username: String,
+    /// The secret key of its clients; - reads it from standard input
+    #[arg(short, long)]
+    password: String,
+    /// Normal, or Super, which may do everything
+    #[arg(short = 't', long = "userType")]
+    user_type: Option<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+struct UpdateUserArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The user, which clients give as their access key
+    #[arg(short, long)]
+    username: String,
+    /// The secret key of its clients; - reads it from standard input
+    #[arg(short, long)]
+    password: Option<String>,
+    /// Normal, or Super, which may do everything
+    #[arg(short = 't', long = "userType")]
+    user_type: Option<String>,
+    /// enable or disable
+    #[arg(short = 's', long = "userStatus")]
+    user_status: Option<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
+struct DeleteUserArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The user, which clients give as their access key
+    #[arg(short, long)]
+    username: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster [default: of all clusters]")))]
+struct GetUserArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The user, which clients give as their access key
+    #[arg(short, long)]
+    username: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster [default: of all clusters]")))]
+struct ListUserArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Only names that contain this
+    #[arg(short, long)]
+    filter: Option<String>,
+}
+
+#[derive(Args)]
+struct CopyUserArgs {
+    #[command(flatten)]
+    direction: Direction,
+    /// Only these users, separated by ,
+    #[arg(short, long)]
+    usernames: Option<List>,
+}
 
 /// Makes a change at the chosen masters and slaves, and names those that miss it. Slaves of earlier releases and of RocketMQ do
 /// not get it from their master.
 pub(super) async fn change_everywhere(
     cx: &Context,
+    target: &Target,
     what: &str,
     change: impl AsyncFn(&str) -> Result<(), Error>,
 ) -> Outcome {
-    let brokers = cx.brokers_and_slaves().await?;
+    let brokers = target.members(cx).await?;
     let (done, missing) = cx.each(&brokers, |addr| change(addr)).await?;
     let addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
     let lines = addrs
@@ -123,14 +155,14 @@ pub(super) async fn change_everywhere(
     Ok(Report::new(json!({ "brokers": addrs }))
         .lines(lines)
         .missing(missing)
-        .with_warnings(absent_warnings(cx).await))
+        .with_warnings(absent_warnings(cx, target).await))
 }
 
-async fn absent_warnings(cx: &Context) -> Vec<String> {
-    if cx.optional("brokerAddr").is_some() {
+async fn absent_warnings(cx: &Context, target: &Target) -> Vec<String> {
+    if target.broker.is_some() {
         return Vec::new();
     }
-    let absent = absent_members(cx, cx.optional("clusterName")).await;
+    let absent = absent_members(cx, target.cluster.as_deref()).await;
     let warning = |member| {
         format!(
             "{member} was not reached, and takes its master's users when it is back. If it runs 0.1.3, repeat the command then"
@@ -143,10 +175,11 @@ async fn absent_warnings(cx: &Context) -> Vec<String> {
 /// so a misspelt name would seem to withdraw a right.
 pub(super) async fn check_exists(
     cx: &Context,
+    target: &Target,
     what: &str,
     exists: impl AsyncFn(&str) -> Result<bool, Error>,
 ) -> Result<(), Failure> {
-    let brokers = cx.brokers_and_slaves().await?;
+    let brokers = target.members(cx).await?;
     for addr in &brokers {
         // An account may have the right to delete without the right to look.
         if exists(addr).await.unwrap_or(true) {
@@ -158,54 +191,52 @@ pub(super) async fn check_exists(
     )))
 }
 
-fn user_of_options(cx: &Context) -> Result<UserInfo, Failure> {
+async fn create(cx: &Context, args: &CreateUserArgs) -> Outcome {
     let mut user = UserInfo::default();
-    user.username = cx.text("username")?.to_owned();
-    user.password = cx
-        .verbatim("password")
-        .map(|_| secret(cx, "password"))
-        .transpose()?;
-    user.user_type = cx.optional("userType").map(str::to_owned);
-    user.user_status = cx.optional("userStatus").map(str::to_owned);
-    Ok(user)
-}
-
-async fn create(cx: &Context) -> Outcome {
-    let user = user_of_options(cx)?;
-    change_everywhere(cx, "create user", async |addr| {
+    user.username.clone_from(&args.username);
+    user.user_type.clone_from(&args.user_type);
+    user.password = Some(read_secret(&args.password)?);
+    change_everywhere(cx, &args.target, "create user", async |addr| {
         cx.admin.create_user(addr, &user).await
     })
     .await
 }
 
-async fn update(cx: &Context) -> Outcome {
-    let user = user_of_options(cx)?;
+async fn update(cx: &Context, args: &UpdateUserArgs) -> Outcome {
+    let mut user = UserInfo::default();
+    user.username.clone_from(&args.username);
+    user.user_type.clone_from(&args.user_type);
+    user.user_status.clone_from(&args.user_status);
+    user.password = args.password.as_deref().map(read_secret).transpose()?;
     if user.password.is_none() && user.user_type.is_none() && user.user_status.is_none() {
         return Err(Failure::Usage(
             "say what to change: --password, --userType or --userStatus".to_owned(),
         ));
     }
-    change_everywhere(cx, "update user", async |addr| {
+    change_everywhere(cx, &args.target, "update user", async |addr| {
         cx.admin.update_user(addr, &user).await
     })
     .await
 }
 
-async fn delete(cx: &Context) -> Outcome {
-    let name = cx.text("username")?;
-    check_exists(cx, &format!("the user {name}"), async |addr| {
-        Ok(cx.admin.user(addr, name).await?.is_some())
-    })
+async fn delete(cx: &Context, args: &DeleteUserArgs) -> Outcome {
+    let name = &args.username;
+    check_exists(
+        cx,
+        &args.target,
+        &format!("the user {name}"),
+        async |addr| Ok(cx.admin.user(addr, name).await?.is_some()),
+    )
     .await?;
-    change_everywhere(cx, "delete user", async |addr| {
+    change_everywhere(cx, &args.target, "delete user", async |addr| {
         cx.admin.delete_user(addr, name).await
     })
     .await
 }
 
-async fn get(cx: &Context) -> Outcome {
-    let name = cx.text("username")?;
-    let brokers = chosen(cx).await?;
+async fn get(cx: &Context, args: &GetUserArgs) -> Outcome {
+    let name = &args.username;
+    let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx.each(&brokers, |addr| cx.admin.user(addr, name)).await?;
     let users = parts(done, Option::into_iter);
     if users.is_empty() && missing.is_empty() {
@@ -216,10 +247,12 @@ async fn get(cx: &Context) -> Outcome {
     Ok(table(&users).missing(missing))
 }
 
-async fn list_users(cx: &Context) -> Outcome {
-    let brokers = chosen(cx).await?;
+async fn list_users(cx: &Context, args: &ListUserArgs) -> Outcome {
+    let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx
-        .each(&brokers, |addr| cx.admin.users(addr, cx.optional("filter")))
+        .each(&brokers, |addr| {
+            cx.admin.users(addr, args.filter.as_deref())
+        })
         .await?;
     Ok(table(&parts(done, Vec::into_iter)).missing(missing))
 }

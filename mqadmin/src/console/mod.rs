@@ -53,7 +53,7 @@ use self::guard::Guard;
 use self::logins::Logins;
 use self::server::Accounts;
 use self::site::SampledSite;
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::common_args::CommonArgs;
 use crate::context::Context;
 use crate::credentials;
@@ -65,7 +65,7 @@ use crate::values::{WrongValue, integer, within};
 const DEFAULT_PORT: u16 = 9877;
 const DEFAULT_INTERVAL_S: u64 = 30;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "console",
     about: "Show the cluster in a browser",
     example: "console --port 9877",

@@ -10,22 +10,22 @@ use serde_json::json;
 use self::export::{Destination, Export};
 use self::reading::{Archive, BrokerSet};
 use crate::columns::{Cell, same, shown};
-use crate::command::{Outcome, Run, TypedSpec};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::period::Period;
 
 use crate::report::Report;
 use crate::text;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "archiveList",
         about: "List what an archive holds of each topic, without a broker",
         example: "archiveList s3://my-bucket/archive",
         danger: None,
         run: &Run::<ArchiveListArgs>(|_, args| Box::pin(list(args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "archiveExport",
         about: "Write archived messages as JSON lines for send, without a broker",
         example: "archiveExport s3://my-bucket/archive -t Orders --file orders.jsonl",

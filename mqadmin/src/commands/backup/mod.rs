@@ -13,8 +13,7 @@ use indicatif::ProgressBar;
 
 use self::encryption::Passphrase;
 use super::message_files::read_whole;
-use crate::command::{Outcome, Run, TypedSpec};
-use crate::context::Context;
+use crate::command::{CommandSpec, Run};
 use crate::failure::Failure;
 use crate::values::refuse_without;
 use crate::when::Moment;
@@ -24,15 +23,15 @@ const AT_ONCE: usize = 4;
 const PASSPHRASE_VARIABLE: &str = "MINIMQ_BACKUP_PASSPHRASE";
 const MAX_PASSPHRASE_BYTES: u64 = 4096;
 
-pub(crate) const COMMANDS: &[TypedSpec] = &[
-    TypedSpec {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "backup",
         about: "Copy a running broker's messages and settings to a folder or to S3",
         example: "backup /backups/broker-a -b broker-a",
         danger: None,
         run: &Run::<BackupArgs>(|cx, args| Box::pin(take::backup(cx, args))),
     },
-    TypedSpec {
+    CommandSpec {
         name: "restore",
         about: "Make a broker's store of a backup",
         example: "restore /backups/broker-a /var/lib/minimq/store",
