@@ -1,6 +1,6 @@
 //! `mqadmin console` in a program that was built without the feature `console`: an error that says so.
 
-use crate::command::CommandSpec;
+use crate::command::{CommandSpec, Run};
 use crate::failure::Failure;
 
 const MISSING: &str = "this program was built without the feature `console`";
@@ -9,9 +9,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "console",
     about: "Show the cluster in a browser (not in this build)",
     example: "console",
-    options: &[],
+
     danger: None,
-    run: |_| Box::pin(async { Err(Failure::Refused(MISSING.to_owned())) }),
+    run: &Run::<()>(|_, ()| Box::pin(async { Err(Failure::Refused(MISSING.to_owned())) })),
 }];
 
 /// A running console. This build cannot start one.
@@ -29,6 +29,19 @@ impl Console {
         _tls: Vec<(String, String)>,
     ) -> Result<Self, String> {
         Err(MISSING.to_owned())
+    }
+
+    /// As [`start_with`](Self::start_with), for a cluster with access control. Unless the console finds an account of its own, visitors
+    /// sign in with any account of the cluster, and have its rights.
+    ///
+    /// # Errors
+    /// The reason why it did not start, in one sentence.
+    pub fn start_with_login(
+        name_servers: &str,
+        port: u16,
+        tls: Vec<(String, String)>,
+    ) -> Result<Self, String> {
+        Self::start_with(name_servers, port, tls)
     }
 
     /// The address for browsers.

@@ -4,11 +4,12 @@ use std::io::IsTerminal;
 
 use minimq_common::internal::escape_line;
 
+use crate::common_args::CommonArgs;
 use crate::failure::Failure;
 
-/// Whether a command asks. `has_flag` tells its options.
-pub(crate) fn is_wanted(has_flag: impl Fn(&str) -> bool) -> bool {
-    !has_flag("yes") && !has_flag("dry-run") && std::io::stdin().is_terminal()
+/// Whether a command asks.
+pub(crate) fn is_wanted(args: &CommonArgs) -> bool {
+    !args.yes && !args.dry_run && std::io::stdin().is_terminal()
 }
 
 #[expect(clippy::print_stderr, reason = "the answer follows on the same line")]

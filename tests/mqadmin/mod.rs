@@ -24,6 +24,7 @@ mod frictions;
 mod golden;
 mod groups;
 mod health;
+mod layers;
 mod masks;
 mod messages;
 mod name_servers;
@@ -31,6 +32,7 @@ mod offline;
 mod offsets;
 mod on_call;
 mod one_queue;
+mod options_of_five;
 mod overview;
 mod receiving;
 #[cfg(feature = "s3")]

@@ -3,80 +3,99 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::str::FromStr;
 
+use clap::Args;
 use minimq_common::properties_file::PropertiesFile;
 use serde_json::json;
 
-use crate::command::{CommandSpec, Kind, Opt, Outcome, long, optional};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::pairs;
 use crate::report::{Colour, Report};
 use crate::text;
-
-const FILE: Opt = Opt {
-    short: '\0',
-    long: "FILE",
-    kind: Kind::OptionalWord,
-    help: "A properties file; without one the running cluster's settings are compared",
-};
+use crate::values::{WrongValue, choice, refuse_without};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "configCheck",
     about: "Check a configuration file, or compare the settings of a running cluster",
     example: "configCheck conf/broker.conf",
-    options: &[
-        FILE,
-        long(
-            "role",
-            Kind::Optional,
-            "broker, namesrv, filtersrv or proxy; without it told from the file's keys",
-        ),
-        optional('c', "clusterName", "Without a file: only this cluster"),
-    ],
     danger: None,
-    run: |cx| Box::pin(check(cx)),
+    run: &Run::<ConfigCheckArgs>(|cx, args| Box::pin(check(cx, args))),
 }];
 
-async fn check(cx: &Context) -> Outcome {
-    match cx.optional("FILE") {
-        Some(path) => check_file(cx, path),
-        None => compare(cx).await,
+#[derive(Args)]
+struct ConfigCheckArgs {
+    /// A properties file; without one the running cluster's settings are compared
+    file: Option<String>,
+    /// broker, namesrv, filtersrv or proxy; without it told from the file's keys
+    #[arg(long)]
+    role: Option<Role>,
+    /// Without a file: only this cluster
+    #[arg(short, long = "clusterName", conflicts_with = "file")]
+    cluster: Option<String>,
+}
+
+async fn check(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
+    refuse_without(args.role.is_some() && args.file.is_none(), "--role", "FILE")?;
+    match args.file.as_deref() {
+        Some(path) => check_file(args, path),
+        None => compare(cx, args).await,
     }
 }
 
-/// The role to which the file belongs.
-fn role(cx: &Context, file: &PropertiesFile) -> Result<&'static str, Failure> {
-    let by_keys = || {
-        let has = |key| file.get(key).is_some();
-        if has("connectWhichBroker") {
-            "filtersrv"
-        } else if has("kvConfigPath") || has("orderMessageEnable") {
-            "namesrv"
-        } else {
-            "broker"
-        }
-    };
-    Ok(match cx.optional("role") {
-        None => by_keys(),
-        Some("broker") => "broker",
-        Some("namesrv") => "namesrv",
-        Some("filtersrv") => "filtersrv",
-        Some("proxy") => "proxy",
-        Some(other) => {
-            return Err(Failure::Usage(format!(
-                "--role is \"{other}\", it must be broker, namesrv, filtersrv or proxy"
-            )));
-        }
-    })
+/// The kind of server that a file is for.
+#[derive(Clone, Copy)]
+enum Role {
+    Broker,
+    NameServer,
+    FilterServer,
+    Proxy,
 }
 
-fn check_file(cx: &Context, path: &str) -> Outcome {
+impl Role {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Broker => "broker",
+            Self::NameServer => "namesrv",
+            Self::FilterServer => "filtersrv",
+            Self::Proxy => "proxy",
+        }
+    }
+
+    fn by_keys(file: &PropertiesFile) -> Self {
+        let has = |key| file.get(key).is_some();
+        if has("connectWhichBroker") {
+            Self::FilterServer
+        } else if has("kvConfigPath") || has("orderMessageEnable") {
+            Self::NameServer
+        } else {
+            Self::Broker
+        }
+    }
+}
+
+impl FromStr for Role {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        let all = [
+            Self::Broker,
+            Self::NameServer,
+            Self::FilterServer,
+            Self::Proxy,
+        ];
+        choice(text, &all.map(|role| (role.name(), role)))
+    }
+}
+
+fn check_file(args: &ConfigCheckArgs, path: &str) -> Outcome {
     let bytes =
         std::fs::read(path).map_err(|error| Failure::io(format!("cannot read {path}"), error))?;
     let file = PropertiesFile::parse(&bytes)
         .map_err(|error| Failure::Refused(format!("{path}: {error}")))?;
-    let role = role(cx, &file)?;
+    let role = args.role.unwrap_or_else(|| Role::by_keys(&file)).name();
     let program = beside(&format!("mq{role}"))?;
     let output = Command::new(&program)
         .args(["-c", path, "-t"])
@@ -166,8 +185,8 @@ struct Finding {
     why: &'static str,
 }
 
-async fn compare(cx: &Context) -> Outcome {
-    let places = cx.members(cx.optional("clusterName")).await?;
+async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
+    let places = cx.members(args.cluster.as_deref()).await?;
     let answers = cx
         .all(&places, |place| cx.admin.broker_config(&place.addr))
         .await;

@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 
+use clap::Args;
 use minimq_protocol::body::{FullGroup, FullGroupTable, FullTopic, FullTopicTable};
 use minimq_protocol::code::response;
 use minimq_protocol::name;
 use serde_json::json;
 
 use super::metadata_check::check_entries;
-use crate::command::{CommandSpec, Outcome, optional, word};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::topics::reserve_hours;
 use crate::report::Report;
+use crate::target::Target;
 use crate::text;
 
 /// So many failures are named.
@@ -22,21 +24,18 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "importMetadata",
     about: "Create or change the topics and groups of a file that exportMetadata wrote",
     example: "importMetadata ./export/metadata.json -c DefaultCluster",
-    options: &[
-        word(
-            "FILE",
-            "metadata.json, topic.json or subscriptionGroup.json",
-        ),
-        optional(
-            'c',
-            "clusterName",
-            "All masters of this cluster; they share the queues of the file",
-        ),
-        optional('b', "brokerAddr", "The broker, name or host:port"),
-    ],
     danger: None,
-    run: |cx| Box::pin(import(cx)),
+    run: &Run::<ImportMetadataArgs>(|cx, args| Box::pin(import(cx, args))),
 }];
+
+#[derive(Args)]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster; they share the queues of the file")))]
+struct ImportMetadataArgs {
+    /// metadata.json, topic.json or subscriptionGroup.json
+    file: String,
+    #[command(flatten)]
+    target: Target,
+}
 
 /// The topics and groups of users, and what else the file has that is not imported.
 struct Metadata {
@@ -151,13 +150,13 @@ async fn refuse_shorter_time(
     }
 }
 
-async fn import(cx: &Context) -> Outcome {
+async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     let Metadata {
         mut topics,
         mut groups,
         warnings,
-    } = read(cx.text("FILE")?)?;
-    let masters = cx.brokers().await?;
+    } = read(&args.file)?;
+    let masters = args.target.masters(cx).await?;
     // A set that is away gets its share when the command is repeated.
     let sets = masters.len() + cx.reach.unreached_count();
     for topic in topics

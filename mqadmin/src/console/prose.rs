@@ -2,6 +2,9 @@
 
 use maud::{Markup, html};
 
+use crate::cause::Cause;
+use crate::failure::Failure;
+
 /// A message without the details that only matter in a log.
 pub(super) fn plain(message: &str) -> String {
     // The name server's remark only repeats that it does not know the topic.
@@ -11,6 +14,8 @@ pub(super) fn plain(message: &str) -> String {
         (", next attempt in ", " ms"),
         (" (os error ", ")"),
         (" (CODE: ", ")"),
+        // The console of `minimq` has no such option.
+        (": give one with --access-key", "MINIMQ_SECRET_KEY"),
     ] {
         let mut pieces = text.split(start);
         let mut shorter = pieces.next().unwrap_or_default().to_owned();
@@ -52,6 +57,16 @@ pub(super) fn sentence(message: &str) -> Markup {
         text.push('.');
     }
     with_code(&text)
+}
+
+/// What a visitor can try.
+pub(super) fn advice(failure: &Failure) -> Option<&'static str> {
+    match failure {
+        Failure::Client(error) if Cause::of(error) == Some(Cause::AccountDenied) => {
+            Some("give an account that has this right, when you sign in or start `mqadmin console`")
+        }
+        other => other.advice(),
+    }
 }
 
 #[cfg(test)]

@@ -5,14 +5,14 @@ use std::cmp::Reverse;
 use maud::html;
 use minimq_protocol::name;
 
-use super::actions::button;
+use super::forms::button;
 use super::page::{
     Column, Fields, MAX_WAIT, Page, address, count, empty, group_link, is_found, number, part,
     part_below, sorting, table, tile, time, topic_link,
 };
 use super::reading;
 use super::search_form::name_search;
-use super::server::Site;
+use super::site::Site;
 use crate::context::Place;
 use crate::failure::Failure;
 use crate::queries::ranking;

@@ -15,7 +15,7 @@ use crate::failure::Failure;
 const MAX_PLAIN_BODY: usize = 64 << 20;
 
 #[derive(Clone, Copy)]
-pub(super) enum Target<'a> {
+pub(super) enum Destination<'a> {
     Nowhere,
     StandardOutput,
     File(&'a str),
@@ -35,11 +35,11 @@ pub(super) struct Export {
 }
 
 impl Export {
-    pub(super) fn begin(target: Target<'_>, period: Range<i64>) -> Result<Self, Failure> {
-        let out: Box<dyn Write> = match target {
-            Target::Nowhere => Box::new(io::sink()),
-            Target::StandardOutput => Box::new(io::stdout()),
-            Target::File(path) => Box::new(
+    pub(super) fn begin(destination: Destination<'_>, period: Range<i64>) -> Result<Self, Failure> {
+        let out: Box<dyn Write> = match destination {
+            Destination::Nowhere => Box::new(io::sink()),
+            Destination::StandardOutput => Box::new(io::stdout()),
+            Destination::File(path) => Box::new(
                 File::create(path)
                     .map_err(|error| Failure::io(format!("cannot write {path}"), error))?,
             ),

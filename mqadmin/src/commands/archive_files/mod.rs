@@ -3,47 +3,59 @@
 mod export;
 mod reading;
 
+use clap::Args;
 use minimq_archive::scan::Summary;
 use serde_json::json;
 
-use self::export::{Export, Target};
+use self::export::{Destination, Export};
 use self::reading::{Archive, BrokerSet};
 use crate::columns::{Cell, same, shown};
-use crate::command::{CommandSpec, Opt, Outcome, optional, required, word};
+use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
-use crate::queries::selection::{BEGIN, END};
+use crate::period::Period;
+
 use crate::report::Report;
 use crate::text;
-
-const ARCHIVE: Opt = word(
-    "ARCHIVE",
-    "The archiveLocation: a folder, or s3://BUCKET/PATH. Add /CLUSTER or /CLUSTER/BROKER for a part of it",
-);
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "archiveList",
         about: "List what an archive holds of each topic, without a broker",
         example: "archiveList s3://my-bucket/archive",
-        options: &[ARCHIVE, optional('t', "topic", "Only this topic")],
         danger: None,
-        run: |cx| Box::pin(list(cx)),
+        run: &Run::<ArchiveListArgs>(|_, args| Box::pin(list(args))),
     },
     CommandSpec {
         name: "archiveExport",
         about: "Write archived messages as JSON lines for send, without a broker",
         example: "archiveExport s3://my-bucket/archive -t Orders --file orders.jsonl",
-        options: &[
-            ARCHIVE,
-            required('t', "topic", "The topic"),
-            BEGIN,
-            END,
-            optional('f', "file", "To this file instead of standard output"),
-        ],
         danger: None,
-        run: |cx| Box::pin(export(cx)),
+        run: &Run::<ArchiveExportArgs>(|cx, args| Box::pin(export(cx, args))),
     },
 ];
+
+#[derive(Args)]
+struct ArchiveListArgs {
+    /// The archiveLocation: a folder, or s3://BUCKET/PATH. Add /CLUSTER or /CLUSTER/BROKER for a part of it
+    archive: String,
+    /// Only this topic
+    #[arg(short, long)]
+    topic: Option<String>,
+}
+
+#[derive(Args)]
+struct ArchiveExportArgs {
+    /// The archiveLocation: a folder, or s3://BUCKET/PATH. Add /CLUSTER or /CLUSTER/BROKER for a part of it
+    archive: String,
+    /// The topic
+    #[arg(short, long)]
+    topic: String,
+    #[command(flatten)]
+    period: Period,
+    /// To this file instead of standard output
+    #[arg(short, long)]
+    file: Option<String>,
+}
 
 /// One topic of one broker set.
 struct Row {
@@ -51,8 +63,8 @@ struct Row {
     summary: Summary,
 }
 
-async fn list(cx: &Context) -> Outcome {
-    let archive = Archive::open(cx.text("ARCHIVE")?, cx.optional("topic")).await?;
+async fn list(args: &ArchiveListArgs) -> Outcome {
+    let archive = Archive::open(&args.archive, args.topic.as_deref()).await?;
     let summaries = archive.read(None).await?;
     let report = archive.with_faults(Report::default(), &summaries);
     let rows = Vec::from_iter(summaries.into_iter().map(|summary| {
@@ -82,24 +94,25 @@ fn time(ms: Option<i64>) -> Cell {
     shown(ms, text::time_or_na(ms.unwrap_or(0)))
 }
 
-async fn export(cx: &Context) -> Outcome {
-    let (begin, end) = cx.period("begin", "end")?;
-    let period = begin.unwrap_or(i64::MIN)..end.filter(|end| *end >= 0).unwrap_or(i64::MAX);
-    let target = match cx.optional("file") {
-        _ if cx.dry_run => Target::Nowhere,
-        None | Some("-") => Target::StandardOutput,
-        Some(path) => Target::File(path),
+async fn export(cx: &Context, args: &ArchiveExportArgs) -> Outcome {
+    let range = args.period.checked()?;
+    let period = range.begin_ms.unwrap_or(i64::MIN)
+        ..range.end_ms.filter(|end| *end >= 0).unwrap_or(i64::MAX);
+    let destination = match args.file.as_deref() {
+        _ if cx.dry_run => Destination::Nowhere,
+        None | Some("-") => Destination::StandardOutput,
+        Some(path) => Destination::File(path),
     };
-    let archive = Archive::open(cx.text("ARCHIVE")?, Some(cx.text("topic")?)).await?;
+    let archive = Archive::open(&args.archive, Some(&args.topic)).await?;
     archive.check_single_cluster()?;
-    let mut export = Export::begin(target, period)?;
+    let mut export = Export::begin(destination, period)?;
     let summaries = archive.read(Some(&mut export)).await?;
     export.finish()?;
     let count = text::count(export.written, "message");
-    let report = match target {
-        Target::Nowhere => Report::done(format!("would write {count}")),
-        Target::StandardOutput => Report::shown(),
-        Target::File(path) => Report::new(json!({ "file": path, "messages": export.written }))
+    let report = match destination {
+        Destination::Nowhere => Report::done(format!("would write {count}")),
+        Destination::StandardOutput => Report::shown(),
+        Destination::File(path) => Report::new(json!({ "file": path, "messages": export.written }))
             .line(format!("{count} written to {path}")),
     };
     let left_out = (export.left_out > 0)

@@ -15,7 +15,7 @@ use super::files::Files;
 use super::folder::other_entry;
 use super::manifest::{self, Manifest, Part, Run};
 use super::users::{self, STORE_FOLDER, Users};
-use super::{AT_ONCE, bar, passphrase};
+use super::{AT_ONCE, RestoreArgs, bar, passphrase};
 use crate::command::Outcome;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -52,12 +52,12 @@ fn runs_for(runs: &[Run], until: Option<i64>) -> (Run, Run) {
     (*before.unwrap_or(&runs[at]), runs[at])
 }
 
-pub(super) async fn restore(cx: &Context) -> Outcome {
-    let passphrase = passphrase(cx)?;
+pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
+    let passphrase = passphrase(&args.users)?;
     let (place, root, until) = (
-        Files::open(cx.text("BACKUP")?).await?,
-        Path::new(cx.text("DIR")?),
-        cx.time("until")?,
+        Files::open(&args.backup).await?,
+        Path::new(&args.dir),
+        args.until.as_ref().map(|time| time.ms),
     );
     let was_begun = root.join(UNFINISHED_LOG).is_dir();
     if let Some(name) = other_entry(root, if was_begun { &UNFINISHED } else { &[] })? {

@@ -16,7 +16,7 @@ use serde_json::json;
 use super::files::Files;
 use super::manifest::{self, Manifest, Part, Run};
 use super::users::Users;
-use super::{AT_ONCE, bar, passphrase};
+use super::{AT_ONCE, BackupArgs, bar, passphrase};
 use crate::command::Outcome;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -253,10 +253,10 @@ struct Progress {
     is_noted: bool,
 }
 
-pub(super) async fn backup(cx: &Context) -> Outcome {
-    let passphrase = passphrase(cx)?;
-    let place = Files::open(cx.text("BACKUP")?).await?;
-    let addr = cx.broker_addr(cx.text("brokerAddr")?).await?;
+pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
+    let passphrase = passphrase(&args.users)?;
+    let place = Files::open(&args.backup).await?;
+    let addr = cx.broker_addr(&args.broker).await?;
     let known = Manifest::read(&place).await?;
     if known.is_none() {
         place.check_unused()?;

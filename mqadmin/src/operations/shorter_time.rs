@@ -9,7 +9,7 @@ use crate::report::warn;
 use crate::{question, text};
 
 /// Asks unless the `preview` of every broker shows that no time gets shorter.
-pub(super) async fn confirm<'a, F>(
+pub(crate) async fn confirm<'a, F>(
     cx: &Context,
     brokers: &'a [String],
     preview: impl Fn(&'a String) -> F,
@@ -17,7 +17,7 @@ pub(super) async fn confirm<'a, F>(
 where
     F: Future<Output = Result<PreviewExpiryResponse, Error>>,
 {
-    if !question::is_wanted(|flag| cx.flag(flag)) {
+    if !question::is_wanted(&cx.common) {
         return Ok(());
     }
     let mut is_shorter = false;
