@@ -247,7 +247,8 @@ mod tests {
                 panic!("{row}")
             };
             for name in [short, long].into_iter().filter(|name| !name.is_empty()) {
-                let line = normal(&[command, &format!("-{name}"), "1"]);
+                let next = if has_value == "True" { "1" } else { "--yes" };
+                let line = normal(&[command, &format!("-{name}"), next]);
                 let parser = called(&line).unwrap().0.to_clap();
                 let name = line[1].trim_start_matches('-');
                 let option = parser.get_arguments().find(|arg| {
