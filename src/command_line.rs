@@ -159,7 +159,7 @@ fn run_as_called() -> Option<ExitCode> {
         "mqfiltersrv" => minimq_filtersrv::run(std::env::args_os()),
         "mqnamesrv" => minimq_namesrv::run(std::env::args_os()),
         #[cfg(feature = "proxy")]
-        "mqproxy" => minimq_proxy::internal::run_with_broker(std::env::args_os(), broker),
+        "mqproxy" => proxy(),
         _ => return None,
     })
 }
@@ -167,6 +167,13 @@ fn run_as_called() -> Option<ExitCode> {
 /// Runs `mqbroker`, and returns its exit status. The first argument is the name of the program.
 pub fn broker(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     minimq_broker::run_with_proxy(arguments, proxy::INSIDE_BROKER)
+}
+
+/// Runs `mqproxy` with the arguments of the process.
+#[cfg(feature = "proxy")]
+#[doc(hidden)]
+pub fn proxy() -> ExitCode {
+    minimq_proxy::internal::run_with_broker(std::env::args_os(), &proxy::host(), broker)
 }
 
 /// The single servers read their keys from the environment, and this program does not. It must not seem to be closed.

@@ -1,5 +1,7 @@
 //! A proxy that runs beside a broker, with that broker's keys. It needs the feature `proxy`.
 
+#[cfg(feature = "proxy")]
+pub(crate) use role::host;
 pub(crate) use role::{INSIDE_BROKER, Running, start};
 
 #[cfg(feature = "proxy")]
@@ -10,8 +12,8 @@ mod role {
     use minimq_broker::{BrokerConfig, StartProxy};
     use minimq_common::config::{Config, Origin, Section, Sources, find_key};
     use minimq_common::ready;
-    use minimq_proxy::internal::{JsonFile, check};
-    use minimq_proxy::{Proxy, ProxyConfig, StartError};
+    use minimq_proxy::internal::{Host, JsonFile, check, start_in};
+    use minimq_proxy::{ProxyConfig, StartError};
 
     pub(crate) use minimq_proxy::Running;
 
@@ -22,7 +24,8 @@ mod role {
             check(&load_with_file(broker, json_file)?.get()).map_err(not_started)
         },
         start: |broker, json_file| {
-            let running = Proxy::start(&load_with_file(broker, json_file)?).map_err(not_started)?;
+            let running =
+                start_in(&host(), &load_with_file(broker, json_file)?).map_err(not_started)?;
             ready::announce(format_args!(
                 "The proxy listens on {}",
                 running.local_addr()
@@ -30,6 +33,12 @@ mod role {
             Ok((running.monitored(), Box::pin(running.drain_and_stop())))
         },
     });
+
+    pub(crate) fn host() -> Host {
+        Host {
+            release_free_memory: Some(minimq_store::internal::release_free_memory),
+        }
+    }
 
     fn not_started(error: impl std::fmt::Display) -> String {
         format!("the proxy does not start: {error}")
@@ -99,10 +108,10 @@ mod role {
         }
         let load =
             |sources: &Sources| ProxyConfig::load(sources).map_err(|error| error.to_string());
-        let started = match Proxy::start(&load(&sources)?) {
+        let started = match start_in(&host(), &load(&sources)?) {
             Err(StartError::Io(error)) if may_move && error.kind() == ErrorKind::AddrInUse => {
                 sources.set_key("grpcServerPort", "0");
-                Proxy::start(&load(&sources)?)
+                start_in(&host(), &load(&sources)?)
             }
             started => started,
         };

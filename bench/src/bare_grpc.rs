@@ -2,7 +2,6 @@
 //! It decodes no request and stores nothing.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 
 use bytes::{BufMut, Bytes};
 use http::header::CONTENT_TYPE;
@@ -17,16 +16,9 @@ use minimq_proxy::{code, wire};
 use prost::Message;
 use tokio::net::TcpListener;
 
+use crate::options::BareGrpcOptions;
+use crate::output::tell;
 use crate::proxy::{AT_ONCE, BODY};
-use crate::tell;
-
-/// Options of `bare-grpc`.
-#[derive(Debug, clap::Args)]
-pub struct BareGrpcOptions {
-    /// The address to listen on. Port 0 means a free port.
-    #[arg(long, default_value = "127.0.0.1:0")]
-    listen: SocketAddr,
-}
 
 fn framed(message: &impl Message) -> Vec<u8> {
     let mut frame = vec![0];

@@ -1,39 +1,16 @@
 //! What `dedup.window` costs the topic that has it, and the other topics of the broker.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-use clap::Args;
+use std::path::Path;
 
 use crate::measure::Report;
-use crate::options::seconds;
+use crate::options::DedupOptions;
+use crate::output::tell;
 use crate::suite::{Folder, Server, cells, run_line, spread};
-use crate::tell;
 use crate::topic::create_topic;
 
 /// The topic with a window.
 pub(crate) const ONCE: &str = "BenchOnce";
-
-/// Options of `dedup`.
-#[derive(Debug, Args)]
-pub struct DedupOptions {
-    /// The program mqbroker.
-    #[arg(long)]
-    broker: PathBuf,
-    /// Another mqbroker for the first row, such as that of a release without deduplication.
-    #[arg(long)]
-    baseline: Option<PathBuf>,
-    /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
-    folder: PathBuf,
-    /// How often each row is measured.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
-    rounds: u16,
-    /// Length of each measured part.
-    #[arg(long, default_value = "2", value_parser = seconds)]
-    seconds: Duration,
-}
 
 /// Its name, whether the broker has a topic with a window, and the topic that is sent to.
 const ROWS: [(&str, bool, &str); 3] = [

@@ -25,9 +25,9 @@ use minimq_protocol::{Command, SerializeType};
 use crate::frames::{Requests, count_records};
 use crate::measure::{Memory, cpu_seconds};
 use crate::options::FilterOptions;
+use crate::output::tell;
 use crate::peer::{Caller, Peer, Poller, call_once};
 use crate::suite::{Folder, Server};
-use crate::tell;
 
 /// Messages of a batch that fills the queues.
 const BATCH: u64 = 64;

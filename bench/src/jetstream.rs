@@ -8,8 +8,8 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use crate::measure::{Meter, Report};
+use crate::member::Member;
 use crate::options::JetstreamOptions;
-use crate::receive::Member;
 
 /// Sends messages, 256 at a time, and consumes them in pulls of 256 without acknowledgements. Returns both reports.
 pub fn run(load: &JetstreamOptions) -> anyhow::Result<[Report; 2]> {

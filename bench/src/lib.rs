@@ -30,13 +30,17 @@ pub mod frames;
 mod grpc;
 #[doc(hidden)]
 pub mod jetstream;
+#[cfg(test)]
+mod layers;
 #[doc(hidden)]
 pub mod measure;
+mod member;
 mod noise;
 #[doc(hidden)]
 pub mod numbered;
 #[doc(hidden)]
 pub mod options;
+mod output;
 #[doc(hidden)]
 pub mod pairs;
 #[doc(hidden)]
@@ -61,29 +65,5 @@ mod tests;
 pub mod timers;
 mod topic;
 
-use std::io::{self, Write};
-
-/// The output was closed by its reader.
-#[derive(Debug, Clone, Copy)]
 #[doc(hidden)]
-pub struct ReaderGone;
-
-impl std::fmt::Display for ReaderGone {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("whoever read the output has closed it")
-    }
-}
-
-impl std::error::Error for ReaderGone {}
-
-/// Prints a line of figures.
-///
-/// # Errors
-/// [`ReaderGone`], or what else is wrong with the output.
-#[doc(hidden)]
-pub fn tell(line: std::fmt::Arguments<'_>) -> anyhow::Result<()> {
-    match writeln!(io::stdout().lock(), "{line}") {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(ReaderGone.into()),
-        result => Ok(result?),
-    }
-}
+pub use output::{ReaderGone, tell};

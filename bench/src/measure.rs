@@ -196,7 +196,7 @@ impl Report {
         } else {
             self.to_string()
         };
-        let printed = crate::tell(format_args!("{text}"));
+        let printed = crate::output::tell(format_args!("{text}"));
         anyhow::ensure!(
             self.without_failures()?.messages > 0,
             "no message was answered in the measured time: check the server, or raise --seconds"

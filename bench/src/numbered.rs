@@ -6,28 +6,11 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use clap::Args;
 use minimq_client::{Client, Message, SendStatus};
 use tokio::task::JoinSet;
 
-use crate::tell;
-
-/// Options of `numbered`.
-#[derive(Debug, Args)]
-pub struct NumberedOptions {
-    /// The name servers.
-    namesrv: String,
-    /// The topic that gets every message.
-    topic: String,
-    /// The topic that gets some of them too.
-    control_topic: String,
-    /// It gets one in so many.
-    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
-    control_every: u64,
-    /// Messages that wait for their answers at one time.
-    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
-    in_flight: u16,
-}
+use crate::options::NumberedOptions;
+use crate::output::tell;
 
 /// Runs until the input ends.
 pub fn run(options: &NumberedOptions) -> anyhow::Result<()> {

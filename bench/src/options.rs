@@ -27,7 +27,7 @@ pub enum Mode {
     /// Serves as the yardstick: appends the bodies of all requests to a file and answers each with a small frame.
     AppendEcho(EchoOptions),
     /// Serves as the yardstick of the proxy: answers each gRPC call with a fixed reply.
-    BareGrpc(crate::bare_grpc::BareGrpcOptions),
+    BareGrpc(BareGrpcOptions),
     /// Sends messages, as many as are answered or at a fixed rate.
     Send(SendOptions),
     /// Fills queues and then pulls them empty.
@@ -45,15 +45,15 @@ pub enum Mode {
     /// Sends at a fixed rate while a consumer reads old messages.
     Cold(ColdOptions),
     /// Measures sends to a topic with dedup.window and to one beside it, in turn with plain sends.
-    Dedup(crate::dedup::DedupOptions),
+    Dedup(DedupOptions),
     /// Sends numbered messages with the client crate, up to each number in the input, for tests/interop/dedup.sh.
-    Numbered(crate::numbered::NumberedOptions),
+    Numbered(NumberedOptions),
     /// Measures a filter server with a broker.
     Filter(FilterOptions),
     /// Measures a master with and without a slave, and how fast a new slave has all.
     Replication(ReplicationOptions),
     /// Measures the archive: sends, reading from a folder and from S3, and memory and start as it grows.
-    Archive(crate::archive::ArchiveOptions),
+    Archive(ArchiveOptions),
     /// Measures timed messages: lateness, sends, a burst, and very many that wait.
     Timers(TimersOptions),
     /// Measures receiving and acknowledging single messages, also beside RocketMQ 5 and NATS JetStream.
@@ -79,6 +79,89 @@ pub struct EchoOptions {
     /// Body length of the 32 messages every pull is answered with.
     #[arg(long, default_value_t = 1024)]
     pub record: usize,
+}
+
+/// Options of `bare-grpc`.
+#[derive(Debug, Args)]
+pub struct BareGrpcOptions {
+    /// The address to listen on. Port 0 means a free port.
+    #[arg(long, default_value = "127.0.0.1:0")]
+    pub(crate) listen: SocketAddr,
+}
+
+/// Options of `dedup`.
+#[derive(Debug, Args)]
+pub struct DedupOptions {
+    /// The program mqbroker.
+    #[arg(long)]
+    pub(crate) broker: PathBuf,
+    /// Another mqbroker for the first row, such as that of a release without deduplication.
+    #[arg(long)]
+    pub(crate) baseline: Option<PathBuf>,
+    /// Where stores are made and removed again.
+    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    pub(crate) folder: PathBuf,
+    /// How often each row is measured.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) rounds: u16,
+    /// Length of each measured part.
+    #[arg(long, default_value = "2", value_parser = seconds)]
+    pub(crate) seconds: Duration,
+}
+
+/// Options of `numbered`.
+#[derive(Debug, Args)]
+pub struct NumberedOptions {
+    /// The name servers.
+    pub(crate) namesrv: String,
+    /// The topic that gets every message.
+    pub(crate) topic: String,
+    /// The topic that gets some of them too.
+    pub(crate) control_topic: String,
+    /// It gets one in so many.
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) control_every: u64,
+    /// Messages that wait for their answers at one time.
+    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) in_flight: u16,
+}
+
+/// Options of `archive`.
+#[derive(Debug, Args)]
+pub struct ArchiveOptions {
+    /// The program mqbroker.
+    #[arg(long)]
+    pub(crate) broker: PathBuf,
+    /// Where stores and archives are made and removed again.
+    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    pub(crate) folder: PathBuf,
+    /// How often each pair is measured.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) rounds: u32,
+    /// Length of each measured part, except drains.
+    #[arg(long, default_value = "2", value_parser = seconds)]
+    pub(crate) seconds: Duration,
+    /// Archived messages of 1 KiB. They should not fit into the broker's cache.
+    #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(u64).range(1000..))]
+    pub(crate) messages: u64,
+    /// An S3 server without TLS, with a bucket `bench`. Needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The objects stay there.
+    #[arg(long, required_if_eq("only", "s3"))]
+    pub(crate) s3: Option<SocketAddr>,
+    /// A RocketMQ 5 broker with an empty tiered store and tieredStorageLevel=FORCE.
+    #[arg(long, required_if_eq("only", "tiered"))]
+    pub(crate) tiered: Option<SocketAddr>,
+    /// Measures only this part.
+    #[arg(long)]
+    pub(crate) only: Option<ArchivePart>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ArchivePart {
+    Sends,
+    Folder,
+    S3,
+    Growth,
+    Tiered,
 }
 
 /// How headers are written.

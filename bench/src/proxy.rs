@@ -16,10 +16,10 @@ use prost::Message;
 use crate::grpc::Channel;
 use crate::measure::{Memory, cpu_seconds};
 use crate::options::ProxyOptions;
+use crate::output::tell;
 use crate::peer::call_once;
 use crate::ratios::{systems_in_turn, tell_systems};
 use crate::suite::{Folder, Server};
-use crate::tell;
 
 const CLIENTS: u64 = 8;
 /// The open sends of a client, and the messages of one receive.

@@ -11,13 +11,14 @@ use minimq_remoting::{Credentials, RequestSigner};
 
 use crate::measure::{Meter, Report};
 use crate::options::{PullOptions, QuotasOptions, SendOptions};
+use crate::output::tell;
 use crate::peer::call_once;
 use crate::ratios::in_turn;
 use crate::send::{Schedule, Senders};
 use crate::suite::{Folder, Server, spread};
 use crate::timers::sends;
 use crate::topic::create_topic;
-use crate::{pull, send, tell};
+use crate::{pull, send};
 
 const ACCOUNTS: &str = "accounts:
 - {accessKey: flooding, secretKey: bench-secret, admin: true}

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::measure::cpu_seconds;
+use crate::output::tell;
 use crate::suite::spread;
-use crate::tell;
 
 /// A line of the table: what is measured, what it is compared with, and their figures in each round.
 pub(crate) type Line = (&'static str, &'static str, Vec<[f64; 2]>);

@@ -14,26 +14,19 @@ use minimq_protocol::header::{
 
 use crate::jetstream::Nats;
 use crate::measure::{Memory, cpu_seconds};
+use crate::member::Member;
 use crate::options::ReceiveOptions;
+use crate::output::tell;
 use crate::peer::{Caller, call_once};
 use crate::ratios::{systems_in_turn, tell_systems};
+use crate::send;
 use crate::suite::{Folder, Server};
 use crate::timers::sends;
-use crate::{send, tell};
 
 const MEMBERS: usize = 8;
 const AN_HOUR: Duration = Duration::from_secs(3600);
 /// Messages that come again, the pause between them, and their invisible time.
 const LATE: (u64, Duration, Duration) = (200, Duration::from_millis(10), Duration::from_secs(5));
-
-/// A member of a group.
-pub(crate) trait Member: Send {
-    /// Returns how many messages have come. It does not wait for the answers to its acknowledgements.
-    fn receive(&mut self, most: i32, wait: Duration, acknowledges: bool) -> anyhow::Result<u64>;
-
-    /// Waits for these answers.
-    fn finish(&mut self) -> anyhow::Result<()>;
-}
 
 /// A member that speaks RocketMQ's protocol.
 struct Popper {

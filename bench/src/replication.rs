@@ -14,9 +14,10 @@ use minimq_protocol::code::request;
 
 use crate::measure::Report;
 use crate::options::{Mode, Options, ReplicationOptions, SendOptions};
+use crate::output::tell;
 use crate::peer::call_once;
+use crate::send;
 use crate::suite::{Folder, Server, cells, spread};
-use crate::{send, tell};
 
 /// Name, `brokerRole`, and the number of slaves.
 const SETUPS: [(&str, &str, usize); 4] = [

@@ -13,7 +13,8 @@ use clap::Parser;
 
 use crate::measure::{Memory, Report};
 use crate::options::{Mode, Options, SuiteOptions};
-use crate::{cold, e2e, pull, send, tell};
+use crate::output::tell;
+use crate::{cold, e2e, pull, send};
 
 /// One line of the table.
 struct Row {

@@ -10,9 +10,10 @@ use minimq_protocol::code::request;
 
 use crate::measure::{Memory, Report};
 use crate::options::{Mode, Options, SendOptions, TimersOptions};
+use crate::output::tell;
 use crate::peer::call_once;
 use crate::suite::{Folder, Server, spread};
-use crate::{e2e, send, tell};
+use crate::{e2e, send};
 
 const QUEUES: i32 = 8;
 const AN_HOUR: &str = "--delay-ms 3600000";

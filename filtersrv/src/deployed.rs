@@ -1,9 +1,7 @@
 //! Deployed filters: the broker loads one (31011), and asks which messages it keeps (31012). These requests come only over the
 //! connection that this server has made to its broker. The broker loads a filter again whenever this server does not know it.
 
-use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, Instant};
 
 use minimq_filter_engine::{Deployment, Failure, InstanceError};
 use minimq_protocol::Command;
@@ -12,75 +10,14 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
 use minimq_protocol::internal::verdicts::{IGNORES_BODIES, MOST_KEPT};
 use minimq_remoting::{Answers, ServerRequests};
-use parking_lot::Mutex;
 
 use crate::active_filter::{ActiveFilter, Key};
 use crate::batch::End;
 use crate::handler::not_supported;
-use crate::server::State;
+use crate::state::State;
 use crate::upload::hash_of;
 
-/// The broker does not say when a filter is detached. So one counts as in use for this long after it has judged.
-const IN_USE: Duration = Duration::from_secs(60);
-
 const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stands for a missing one, -3 for one that is no number)";
-
-struct Entry {
-    filter: Arc<ActiveFilter>,
-    loaded: Instant,
-    judged: Option<Instant>,
-}
-
-/// The loaded filters, by the id of their attachment.
-#[derive(Default)]
-pub(crate) struct Loaded(Mutex<HashMap<i64, Entry>>);
-
-impl Loaded {
-    /// The broker loads an attachment before it switches to it, so the one that has judged last stays too.
-    fn insert(&self, id: i64, filter: Arc<ActiveFilter>) {
-        let mut entries = self.0.lock();
-        let earlier = entries.values().filter(|one| one.filter.key == filter.key);
-        let last = earlier.filter_map(|one| one.judged).max();
-        entries
-            .retain(|_, one| one.filter.key != filter.key || last.is_some() && one.judged == last);
-        let (loaded, judged) = (Instant::now(), None);
-        entries.insert(
-            id,
-            Entry {
-                filter,
-                loaded,
-                judged,
-            },
-        );
-    }
-
-    fn judge_with(&self, id: i64) -> Option<Arc<ActiveFilter>> {
-        let mut entries = self.0.lock();
-        let entry = entries.get_mut(&id)?;
-        entry.judged = Some(Instant::now());
-        Some(entry.filter.clone())
-    }
-
-    pub(crate) fn expire(&self, expiry: Duration) {
-        let is_used = |one: &Entry| one.judged.unwrap_or(one.loaded).elapsed() < expiry;
-        self.0.lock().retain(|_, one| is_used(one));
-    }
-
-    /// For each topic and group, the newest filter if it is in use.
-    pub(crate) fn in_use(&self) -> Vec<Arc<ActiveFilter>> {
-        let entries = self.0.lock();
-        let mut all = Vec::from_iter(entries.values());
-        all.sort_by_key(|one| {
-            (
-                &one.filter.key,
-                std::cmp::Reverse(one.judged.unwrap_or(one.loaded)),
-            )
-        });
-        all.dedup_by_key(|one| &one.filter.key);
-        all.retain(|one| one.judged.is_some_and(|at| at.elapsed() < IN_USE));
-        all.iter().map(|one| one.filter.clone()).collect()
-    }
-}
 
 /// Receives the requests of the broker.
 #[derive(Default)]

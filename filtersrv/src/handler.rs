@@ -11,7 +11,7 @@ use minimq_protocol::header::TROUBLE;
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::State;
+use crate::state::State;
 use crate::{pull, upload};
 
 /// The codes whose rights [`check_access`] checks. With access control, no other code is served.

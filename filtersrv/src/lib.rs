@@ -20,12 +20,14 @@ mod deployed;
 mod filter_registry;
 mod flow;
 mod handler;
+mod loaded;
 mod metrics;
 mod pull;
 mod registration;
 mod repository;
 #[doc(hidden)]
 pub mod server;
+mod state;
 mod statistics;
 mod upload;
 

@@ -5,7 +5,7 @@ use std::fmt;
 use minimq_common::monitoring::{Monitored, Quantile, Series};
 use minimq_protocol::body::FilterStats;
 
-use crate::server::State;
+use crate::state::State;
 
 fn labels(of: &FilterStats) -> [(&str, &str); 3] {
     [

@@ -23,7 +23,7 @@ use crate::active_filter::{ActiveFilter, Key};
 use crate::batch::End;
 use crate::filter_registry::Choice;
 use crate::flow::Permit;
-use crate::server::State;
+use crate::state::State;
 
 /// The longest time for which the broker may hold a pull.
 const LONGEST_SUSPEND: Duration = Duration::from_secs(19);

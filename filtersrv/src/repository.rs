@@ -10,13 +10,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use minimq_filter_engine::FilterHash;
-use tokio::sync::Notify;
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
 
 use crate::active_filter::Key;
 use crate::config::FiltersrvConfig;
 use crate::filter_registry::UploadHead;
-use crate::server::State;
+use crate::state::State;
 
 /// Time limit to connect, and for each pause within an answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,8 +29,6 @@ pub(crate) struct Repository {
     interval: Duration,
     most: u64,
     agent: ureq::Agent,
-    /// Wakes the fetching task when a new name was registered.
-    pub(crate) wanted: Notify,
 }
 
 /// Result of the last fetch of a module.
@@ -74,7 +71,6 @@ impl Repository {
             // Text and base64 are longer than the binary form.
             most: config.max_filter_module_size.0.saturating_mul(2),
             agent,
-            wanted: Notify::new(),
         })
     }
 
@@ -110,7 +106,7 @@ impl Repository {
             tokio::select! {
                 () = state.stop.cancelled() => return,
                 () = tokio::time::sleep(self.interval) => {}
-                () = self.wanted.notified() => {}
+                () = state.class_wanted.notified() => {}
             }
         }
     }
@@ -257,8 +253,25 @@ fn certificates(path: &Path) -> io::Result<Vec<Certificate<'static>>> {
     Ok(all)
 }
 
+/// Registers the class name that a group uses. The error is the remark.
+pub(crate) fn want_class(state: &State, key: &Key, name: &str) -> Result<(), String> {
+    if !is_class_name(name) {
+        return Err(format!(
+            "className {name:?} is not a valid name for the repository: letters, digits, . _ - $"
+        ));
+    }
+    let registered = state
+        .registry
+        .lock()
+        .register_class(key, name, Instant::now());
+    if registered.map_err(|error| error.to_string())? {
+        state.class_wanted.notify_one();
+    }
+    Ok(())
+}
+
 /// Whether a name is safe in the path of a URL.
-pub(crate) fn is_class_name(name: &str) -> bool {
+fn is_class_name(name: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '$');
     name.chars().all(plain) && !name.split('.').any(str::is_empty)
 }

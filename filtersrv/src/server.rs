@@ -16,16 +16,17 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use crate::active_filter::Key;
 use crate::batch::BatchRunner;
 use crate::compiler::Compiler;
 use crate::config::FiltersrvConfig;
-use crate::deployed::{BrokerRequests, Loaded};
+use crate::deployed::BrokerRequests;
 use crate::filter_registry::FilterRegistry;
 use crate::flow::{Flow, FlowLimits};
 use crate::handler::Handler;
+use crate::loaded::Loaded;
 use crate::registration::{Registration, signer};
-use crate::repository::{Repository, is_class_name};
+use crate::repository::Repository;
+use crate::state::State;
 use crate::upload;
 
 /// How often the statistics of filters are logged.
@@ -66,28 +67,6 @@ pub struct Running {
     unlist: CancellationToken,
     registering: tokio::task::JoinHandle<()>,
     monitoring: Option<Monitoring>,
-}
-
-/// The state of a filter server.
-pub(crate) struct State {
-    pub(crate) config: Arc<FiltersrvConfig>,
-    pub(crate) access: Option<Arc<AccessControl>>,
-    engine: Engine,
-    pub(crate) compiler: Compiler,
-    pub(crate) registry: Mutex<FilterRegistry>,
-    pub(crate) deployed: Loaded,
-    /// Wakes pulls that wait for an upload.
-    pub(crate) uploaded: Notify,
-    /// Limits the bytes of all unfinished uploads.
-    pub(crate) uploads: Arc<Semaphore>,
-    pub(crate) batches: BatchRunner,
-    pub(crate) flow: Arc<Flow>,
-    /// Sends pulls to the broker.
-    pub(crate) client: Client,
-    pub(crate) registration: Arc<Registration>,
-    repository: Option<Arc<Repository>>,
-    /// Cancelled when open pulls must end.
-    pub(crate) stop: CancellationToken,
 }
 
 impl FilterServer {
@@ -141,7 +120,7 @@ impl FilterServer {
             uploads: Arc::new(Semaphore::new(upload::PERMITS)),
             flow: Flow::new(limits),
             client: Client::new(client())?,
-            repository,
+            class_wanted: Notify::new(),
             stop: CancellationToken::new(),
             access,
             engine,
@@ -167,7 +146,7 @@ impl FilterServer {
             Monitoring::of_server(&server, &state, &keys.monitoring, keys.metrics_port, node)
                 .map_err(io::Error::other)?;
         let server = server.spawn();
-        state.spawn_tasks();
+        state.spawn_tasks(repository);
         let unlist = CancellationToken::new();
         let registering = tokio::spawn(state.registration.clone().keep(unlist.clone()));
         let running = Running {
@@ -183,12 +162,12 @@ impl FilterServer {
 }
 
 impl State {
-    fn spawn_tasks(self: &Arc<Self>) {
+    fn spawn_tasks(self: &Arc<Self>, repository: Option<Arc<Repository>>) {
         if let Some(access) = &self.access {
             tokio::spawn(access.clone().watch(ACCOUNTS, self.stop.clone()));
         }
-        if let Some(repository) = &self.repository {
-            tokio::spawn(repository.clone().keep(self.clone()));
+        if let Some(repository) = repository {
+            tokio::spawn(repository.keep(self.clone()));
         }
         let state = self.clone();
         tokio::spawn(async move { state.stop.run_until_cancelled(state.keep_house()).await });
@@ -216,49 +195,6 @@ impl State {
             for (filter, users) in list {
                 filter.log_news(users, Instant::now());
             }
-        }
-    }
-
-    /// In repository mode: registers the class name that a group uses. The error is the remark.
-    pub(crate) fn want_class(&self, key: &Key, name: &str) -> Result<(), String> {
-        if !is_class_name(name) {
-            return Err(format!(
-                "className {name:?} is not a valid name for the repository: letters, digits, . _ - $"
-            ));
-        }
-        let registered = self
-            .registry
-            .lock()
-            .register_class(key, name, Instant::now());
-        if registered.map_err(|error| error.to_string())?
-            && let Some(repository) = &self.repository
-        {
-            repository.wanted.notify_one();
-        }
-        Ok(())
-    }
-
-    /// In repository mode: whether a group waits for its filter.
-    pub(crate) fn lacks_filter(&self, key: &Key) -> bool {
-        self.registry.lock().lacks_filter(key)
-    }
-
-    /// The statistics of all filters.
-    pub(crate) fn statistics(&self) -> FilterServerStats {
-        let mut list = self.registry.lock().list();
-        list.extend(self.deployed.in_use().into_iter().map(|filter| (filter, 0)));
-        let now = Instant::now();
-        let number = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
-        FilterServerStats {
-            broker_addr: self.config.connect_which_broker.clone(),
-            broker_name: self.registration.broker().map(|broker| broker.name),
-            filters: list
-                .iter()
-                .map(|(filter, users)| filter.figures(*users, now))
-                .collect(),
-            instance_memory: number(self.engine.instance_memory()),
-            instances: number(self.engine.instances()),
-            pulls: number(self.flow.pulls()),
         }
     }
 }

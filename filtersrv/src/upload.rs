@@ -15,7 +15,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::active_filter::Key;
 use crate::compiler::Flight;
 use crate::filter_registry::UploadHead;
-use crate::server::State;
+use crate::repository::want_class;
+use crate::state::State;
 
 /// Limit of a remark in characters.
 const REMARK: usize = 500;
@@ -61,7 +62,7 @@ pub(crate) fn upload(state: &Arc<State>, command: &Command, answers: &mut Answer
         group: header.consumer_group.into(),
     };
     if !state.config.client_upload_filter_class_enable {
-        return match state.want_class(&key, header.class_name) {
+        return match want_class(state, &key, header.class_name) {
             Ok(()) => answers.answer(id, Command::response(id, response::SUCCESS)),
             Err(remark) => answers.refuse(id, response::SYSTEM_ERROR, &remark),
         };

@@ -13,8 +13,10 @@ use minimq_common::shutdown::Shutdown;
 use minimq_common::{logging, program, ready};
 use minimq_remoting::cannot_listen;
 
+use crate::config::ProxyConfig;
 use crate::json_file::JsonFile;
-use crate::{Proxy, ProxyConfig};
+use crate::server::{Host, Proxy};
+use crate::timings::Timings;
 
 /// The mini-MQ proxy: serves the gRPC SDKs of RocketMQ 5.x.
 #[derive(Debug, Parser)]
@@ -48,7 +50,7 @@ type Outcome = Result<(), Box<dyn Error>>;
 
 /// Runs the program. Returns its exit status.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    run_with_broker(arguments, |_| {
+    run_with_broker(arguments, &Host::default(), |_| {
         eprintln!(
             "mqproxy: this program has no broker for -pm local: use `mqbroker --enable-proxy`"
         );
@@ -59,6 +61,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 /// Runs the program. In local mode it calls `broker` with the arguments for `mqbroker`.
 pub fn run_with_broker(
     arguments: impl IntoIterator<Item = OsString>,
+    host: &Host,
     broker: fn(Vec<OsString>) -> ExitCode,
 ) -> ExitCode {
     let mut words = with_long_options(arguments);
@@ -66,7 +69,7 @@ pub fn run_with_broker(
     let own = program::run(words.clone(), |arguments: Arguments| {
         let file = JsonFile::read(arguments.proxy.json_file.as_deref())?;
         if arguments.proxy.mode.or(file.mode) != Some(ProxyMode::Local) {
-            return as_text(start(&arguments, file));
+            return as_text(start(&arguments, file, host));
         }
         words.push("--enable-proxy".into());
         of_broker = Some(broker(words));
@@ -79,7 +82,7 @@ fn as_text(outcome: Outcome) -> Result<(), String> {
     outcome.map_err(|error| error.to_string())
 }
 
-fn start(arguments: &Arguments, file: JsonFile) -> Outcome {
+fn start(arguments: &Arguments, file: JsonFile, host: &Host) -> Outcome {
     let Arguments { options, test, .. } = arguments;
     if arguments.broker_file.is_some() {
         return Err("-bc needs -pm local: in cluster mode no broker is started".into());
@@ -101,7 +104,7 @@ fn start(arguments: &Arguments, file: JsonFile) -> Outcome {
     let _logging = logging::init(&config.get().logging, "mqproxy")?;
     program::warn_and_raise_limits(&config);
     Ok(program::block_on("proxy", 8, async {
-        as_text(serve(&config, begin).await)
+        as_text(serve(&config, host, begin).await)
     })?)
 }
 
@@ -121,10 +124,10 @@ pub fn check(keys: &ProxyConfig) -> Outcome {
     Ok(program::check_address(addr).map_err(|error| cannot_listen(&addr, &error))?)
 }
 
-async fn serve(config: &Config<ProxyConfig>, begin: Instant) -> Outcome {
+async fn serve(config: &Config<ProxyConfig>, host: &Host, begin: Instant) -> Outcome {
     let shutdown = Shutdown::new();
     shutdown.on_signals()?;
-    let running = Proxy::start(config)?;
+    let running = Proxy::start_with(config, Timings::default(), host)?;
     ready::announce(format_args!(
         "The proxy boot success, {} (ready in {} ms)",
         running.local_addr(),

@@ -2,17 +2,27 @@
 
 use minimq_common::config::Config;
 
+pub use crate::calls::dispatch::METHODS;
 pub use crate::command_line::{check, run_with_broker};
-pub use crate::executor::{CallExecutor, run_with_calls};
-pub use crate::grpc::METHODS;
+use crate::config::ProxyConfig;
 pub use crate::json_file::JsonFile;
+pub use crate::server::Host;
+use crate::server::{Proxy, Running, StartError};
 pub use crate::timings::Timings;
-use crate::{Proxy, ProxyConfig, Running, StartError};
+pub use crate::transport::executor::{CallExecutor, run_with_calls};
 
 /// As [`Proxy::start`], with other timings.
 ///
 /// # Errors
 /// [`StartError`].
 pub fn start(config: &Config<ProxyConfig>, timings: Timings) -> Result<Running, StartError> {
-    Proxy::start_with_timings(config, timings)
+    Proxy::start_with(config, timings, &Host::default())
+}
+
+/// As [`Proxy::start`], in one of our programs.
+///
+/// # Errors
+/// [`StartError`].
+pub fn start_in(host: &Host, config: &Config<ProxyConfig>) -> Result<Running, StartError> {
+    Proxy::start_with(config, Timings::default(), host)
 }

@@ -2,65 +2,32 @@
 //! nothing and has no account: receipt handles and transaction ids say where a message is, and brokers check each client's own
 //! signature. So any proxy serves any call.
 //!
-//! | module | what |
+//! Each layer imports only those before it. `tests/proxy/layers.rs` in the repository has the order of all files.
+//!
+//! | layer | what |
 //! |---|---|
-//! | `server`, `link`, `executor` | the port, one connection at it, and the task of its calls |
-//! | `proxy_protocol`, `authority` | what a connection passes before HTTP/2 reads it |
-//! | `grpc` | from an HTTP/2 request to its handler, and back |
-//! | `requests`, `compression`, `responses`, `memory` | the messages of a call as bytes, and the limit on them |
-//! | `wire`, `status` | the protocol's messages and codes |
-//! | `call` | what every handler works with: the caller, its deadline, requests to brokers |
-//! | `routes`, `body_limit` | the brokers of each topic, and the largest body that brokers take |
-//! | `names` | the names that a client's topics and groups have at brokers |
-//! | `refused_starts` | how the reason of a refused start reaches a Java application |
-//! | `session`, `membership` | one producer or consumer, and how brokers learn of it |
-//! | `presence` | what brokers are told about a client whose calls go to several proxies |
-//! | `place` | how long a client keeps its place, and the watch on its rights |
-//! | `discovery`, `send`, `receive`, `settle`, `telemetry` | the handlers |
-//! | `ack_batches` | acknowledgements that go to a broker together |
-//! | `message` | between a message of the protocol and a stored record |
-//! | `timings` | the periods and time limits that no key sets |
-//! | `health`, `metrics`, `reports` | its state, for balancers, Prometheus and name servers |
-//! | `config`, `json_file`, `command_line` | the program `mqproxy` |
+//! | `config`, `timings` | the keys, and the time limits that no key sets |
+//! | `wire` | the protocol's messages and codes, their bytes, and the limit on those |
+//! | `upstream` | the brokers of each topic, and the connections to them |
+//! | `sessions` | each producer and consumer, and its place on a connection |
+//! | `calls` | the handlers, which make requests to brokers in a client's name |
+//! | `transport` | the port: PROXY protocol, TLS, HTTP/2, gRPC and its health service |
+//! | `server` | start and stop, metrics, and reports to the name servers |
+//! | `json_file`, `command_line` | the program `mqproxy` |
 #![forbid(unsafe_code)]
 #![warn(clippy::match_bool, clippy::from_iter_instead_of_collect)]
 
-mod ack_batches;
-mod authority;
-mod body_limit;
-mod call;
+mod calls;
 mod command_line;
-mod compression;
 mod config;
-mod discovery;
-mod executor;
-mod grpc;
-mod health;
 #[doc(hidden)]
 pub mod internal;
 mod json_file;
-mod link;
-mod membership;
-mod memory;
-mod message;
-mod metrics;
-mod names;
-mod place;
-mod presence;
-mod proxy_protocol;
-mod receive;
-mod refused_starts;
-mod reports;
-mod requests;
-mod responses;
-mod routes;
-mod send;
 mod server;
-mod session;
-mod settle;
-mod status;
-mod telemetry;
+mod sessions;
 mod timings;
+mod transport;
+mod upstream;
 #[doc(hidden)]
 pub mod wire;
 
@@ -69,4 +36,4 @@ pub use command_line::run;
 pub use config::ProxyConfig;
 pub use server::{Proxy, Running, StartError};
 #[doc(hidden)]
-pub use status::code;
+pub use wire::status::code;

@@ -7,6 +7,7 @@ mod attempts;
 mod changes;
 mod dedup;
 mod failures;
+mod layers;
 mod limits;
 mod memory;
 mod missing_groups;

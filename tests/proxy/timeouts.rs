@@ -1,12 +1,12 @@
 //! The time limits that no key sets. These tests shorten them.
 
 use std::net::TcpListener;
-use std::path::Path;
 use std::time::Duration;
 
 use minimq_proxy::code::BAD_REQUEST;
 use minimq_proxy::internal::{self, Timings};
 use minimq_proxy::wire::Outcome;
+use minimq_testkit::layers::SourceTree;
 use minimq_testkit::{Keys, wait};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -43,14 +43,13 @@ async fn a_connection_that_sends_nothing_is_closed() {
 
 #[test]
 fn no_constant_duration_is_out_of_the_reach_of_tests() {
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("proxy/src");
-    for file in std::fs::read_dir(sources).unwrap() {
-        let path = file.unwrap().path();
-        let text = std::fs::read_to_string(&path).unwrap();
-        let constant = text
+    let tree = SourceTree::of_crate(concat!(env!("CARGO_MANIFEST_DIR"), "/proxy"));
+    for source in tree.sources() {
+        let constant = source
+            .code
             .lines()
             .find(|line| line.contains("const ") && line.contains("Duration"));
-        assert_eq!(constant, None, "move it from {} to Timings", path.display());
+        assert_eq!(constant, None, "move it from {} to Timings", source.module);
     }
 }
 

@@ -6,14 +6,13 @@ mod prepare;
 mod relay;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::ensure;
-use clap::{Args, ValueEnum};
+use clap::ValueEnum;
 
 use crate::measure::{Memory, Report};
-use crate::options::seconds;
+use crate::options::{ArchiveOptions, ArchivePart};
 use crate::ratios::{Line, figures, in_turn, tell_header, tell_line};
 use crate::suite::{Folder, Server, run_line};
 
@@ -22,44 +21,6 @@ use prepare::{KEPT, SMALL_FILES, create_kept_topic, fill, fill_archive, status, 
 const S3_DELAY: Duration = Duration::from_millis(30);
 const WARMUP_S: f64 = 0.5;
 const BODY_BYTES: f64 = 1024.0;
-
-/// Options of `archive`.
-#[derive(Debug, Args)]
-pub struct ArchiveOptions {
-    /// The program mqbroker.
-    #[arg(long)]
-    broker: PathBuf,
-    /// Where stores and archives are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
-    folder: PathBuf,
-    /// How often each pair is measured.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
-    rounds: u32,
-    /// Length of each measured part, except drains.
-    #[arg(long, default_value = "2", value_parser = seconds)]
-    seconds: Duration,
-    /// Archived messages of 1 KiB. They should not fit into the broker's cache.
-    #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(u64).range(1000..))]
-    messages: u64,
-    /// An S3 server without TLS, with a bucket `bench`. Needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The objects stay there.
-    #[arg(long, required_if_eq("only", "s3"))]
-    s3: Option<SocketAddr>,
-    /// A RocketMQ 5 broker with an empty tiered store and tieredStorageLevel=FORCE.
-    #[arg(long, required_if_eq("only", "tiered"))]
-    tiered: Option<SocketAddr>,
-    /// Measures only this part.
-    #[arg(long)]
-    only: Option<Part>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Part {
-    Sends,
-    Folder,
-    S3,
-    Growth,
-    Tiered,
-}
 
 impl ArchiveOptions {
     fn plain_broker(&self, keys: &[&str]) -> anyhow::Result<Server> {
@@ -268,15 +229,15 @@ fn tiered(options: &ArchiveOptions, rocketmq: SocketAddr) -> anyhow::Result<Vec<
 /// Runs the parts for which it has servers, and prints a table.
 pub fn run(options: &ArchiveOptions) -> anyhow::Result<()> {
     tell_header()?;
-    let parts = Part::value_variants().iter();
+    let parts = ArchivePart::value_variants().iter();
     for part in parts.filter(|part| options.only.is_none_or(|only| only == **part)) {
         let lines = match (part, options.s3, options.tiered) {
-            (Part::Sends, ..) => sends(options)?,
-            (Part::Folder, ..) => folder(options)?,
-            (Part::Growth, ..) => growth(options)?,
-            (Part::S3, Some(server), _) => s3(options, server)?,
-            (Part::Tiered, _, Some(rocketmq)) => tiered(options, rocketmq)?,
-            (Part::S3 | Part::Tiered, ..) => continue,
+            (ArchivePart::Sends, ..) => sends(options)?,
+            (ArchivePart::Folder, ..) => folder(options)?,
+            (ArchivePart::Growth, ..) => growth(options)?,
+            (ArchivePart::S3, Some(server), _) => s3(options, server)?,
+            (ArchivePart::Tiered, _, Some(rocketmq)) => tiered(options, rocketmq)?,
+            (ArchivePart::S3 | ArchivePart::Tiered, ..) => continue,
         };
         lines.into_iter().try_for_each(tell_line)?;
     }

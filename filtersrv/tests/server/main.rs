@@ -3,6 +3,7 @@
 
 mod access;
 mod hostile;
+mod layers;
 mod limits;
 mod pulls;
 mod repository;

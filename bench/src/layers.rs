@@ -1,0 +1,47 @@
+//! The files of this crate import each other in one direction only.
+
+use minimq_testkit::layers::{Order, SourceTree};
+
+/// The files from the bottom up. Each may import only those before it.
+const ORDER: Order = Order(&[
+    "output",
+    "options",
+    "measure",
+    "noise",
+    "frames",
+    "peer",
+    "grpc",
+    "topic",
+    "member",
+    "echo",
+    "send",
+    "pull",
+    "e2e",
+    "cold",
+    "consume",
+    "numbered",
+    "jetstream",
+    "suite",
+    "ratios",
+    "dedup",
+    "filter",
+    "replication",
+    "timers",
+    "pairs",
+    "quotas",
+    "receive",
+    "proxy",
+    "bare_grpc",
+    "archive/relay",
+    "archive/prepare",
+    "archive",
+    "tests",
+    "layers",
+]);
+
+#[test]
+fn no_file_imports_one_above_it() {
+    let tree = SourceTree::of_crate(env!("CARGO_MANIFEST_DIR"));
+    tree.assert_each_file_is_in(ORDER);
+    tree.assert_follows(ORDER);
+}

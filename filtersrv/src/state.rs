@@ -1,0 +1,70 @@
+//! What the requests and tasks of a filter server share.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use minimq_common::acl::AccessControl;
+use minimq_filter_engine::Engine;
+use minimq_protocol::body::FilterServerStats;
+use minimq_remoting::Client;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+use tokio_util::sync::CancellationToken;
+
+use crate::active_filter::Key;
+use crate::batch::BatchRunner;
+use crate::compiler::Compiler;
+use crate::config::FiltersrvConfig;
+use crate::filter_registry::FilterRegistry;
+use crate::flow::Flow;
+use crate::loaded::Loaded;
+use crate::registration::Registration;
+
+/// The state of a filter server.
+pub(crate) struct State {
+    pub(crate) config: Arc<FiltersrvConfig>,
+    pub(crate) access: Option<Arc<AccessControl>>,
+    pub(crate) engine: Engine,
+    pub(crate) compiler: Compiler,
+    pub(crate) registry: Mutex<FilterRegistry>,
+    pub(crate) deployed: Loaded,
+    /// Wakes pulls that wait for an upload.
+    pub(crate) uploaded: Notify,
+    /// Limits the bytes of all unfinished uploads.
+    pub(crate) uploads: Arc<Semaphore>,
+    pub(crate) batches: BatchRunner,
+    pub(crate) flow: Arc<Flow>,
+    /// Sends pulls to the broker.
+    pub(crate) client: Client,
+    pub(crate) registration: Arc<Registration>,
+    /// In repository mode: wakes the fetching task when a new name was registered.
+    pub(crate) class_wanted: Notify,
+    /// Cancelled when open pulls must end.
+    pub(crate) stop: CancellationToken,
+}
+
+impl State {
+    /// In repository mode: whether a group waits for its filter.
+    pub(crate) fn lacks_filter(&self, key: &Key) -> bool {
+        self.registry.lock().lacks_filter(key)
+    }
+
+    /// The statistics of all filters.
+    pub(crate) fn statistics(&self) -> FilterServerStats {
+        let mut list = self.registry.lock().list();
+        list.extend(self.deployed.in_use().into_iter().map(|filter| (filter, 0)));
+        let now = Instant::now();
+        let number = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
+        FilterServerStats {
+            broker_addr: self.config.connect_which_broker.clone(),
+            broker_name: self.registration.broker().map(|broker| broker.name),
+            filters: list
+                .iter()
+                .map(|(filter, users)| filter.figures(*users, now))
+                .collect(),
+            instance_memory: number(self.engine.instance_memory()),
+            instances: number(self.engine.instances()),
+            pulls: number(self.flow.pulls()),
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! What all calls of a proxy share.
+
+use std::sync::Arc;
+
+use minimq_common::config::Config;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use crate::config::ProxyConfig;
+use crate::sessions::refused_starts::RefusedStarts;
+use crate::sessions::session::Sessions;
+use crate::timings::Timings;
+use crate::upstream::body_limit::BodyLimit;
+use crate::upstream::connector::Connector;
+use crate::upstream::routes::Routes;
+use crate::wire::memory::Memory;
+
+pub(crate) struct Context {
+    pub(crate) config: Arc<ProxyConfig>,
+    pub(crate) timings: Timings,
+    pub(crate) memory: Memory,
+    pub(crate) routes: Arc<Routes>,
+    pub(super) connector: Arc<Connector>,
+    pub(super) body_limit: BodyLimit,
+    pub(crate) sessions: Arc<Sessions>,
+    pub(super) refused_starts: RefusedStarts,
+    /// The permits of `grpcMaxWaitingReceives`.
+    pub(crate) receives: Arc<Semaphore>,
+    /// The second stage of a stop: the port is closed, and calls that wait end.
+    pub(crate) stopping: CancellationToken,
+}
+
+impl Context {
+    pub(crate) fn new(
+        config: &Config<ProxyConfig>,
+        timings: Timings,
+        routes: Arc<Routes>,
+        connector: Arc<Connector>,
+    ) -> Arc<Self> {
+        let keys = config.to_arc();
+        let stopping = CancellationToken::new();
+        let sessions = Sessions::new(
+            connector.clone(),
+            keys.grpc.max_connections,
+            stopping.clone(),
+        );
+        Arc::new(Self {
+            timings,
+            memory: Memory::new(keys.grpc.max_pending_bytes.0),
+            routes,
+            connector,
+            body_limit: BodyLimit::new(config),
+            sessions: Arc::new(sessions),
+            refused_starts: RefusedStarts::new(timings.start_refusal),
+            receives: Arc::new(Semaphore::new(keys.grpc.max_waiting)),
+            stopping,
+            config: keys,
+        })
+    }
+}

@@ -1,0 +1,495 @@
+//! How brokers learn what a client sends and receives. A client may begin with any call, because the proxy may have restarted.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use minimq_common::clock::Clock;
+use minimq_common::internal::Charge;
+use minimq_protocol::body::{
+    ClientVersions, ConsumeFromWhere, ConsumerData, HeartbeatData, MessageModel, ProducerData,
+    SubscriptionData,
+};
+use minimq_protocol::code::request;
+use minimq_protocol::header::{
+    DescribeForSdkRequest, DescribeForSdkResponse, EXISTING_GROUP, LARGEST_BODY,
+    UnregisterClientRequest,
+};
+use minimq_protocol::internal::dedup::WINDOW_FIELD;
+use minimq_protocol::subscription::{ALL, TYPE_SQL92, TYPE_TAG};
+use minimq_protocol::{Command, name};
+use tokio::time::timeout;
+
+use crate::calls::call::Call;
+use crate::sessions::member::{Activity, Published, SendRules, Subscribed};
+use crate::upstream::routes::Route;
+use crate::wire::status::{Refusal, Result, code, success};
+use crate::wire::{FILTER_SQL, FilterExpression, HeartbeatRequest, Outcome, message_type};
+
+/// A filter as brokers name it: its type and its text.
+pub(crate) type Filter<'a> = (&'static str, &'a str);
+
+pub(crate) fn filter_of(filter: &Option<FilterExpression>) -> Filter<'_> {
+    match filter {
+        Some(filter) if filter.kind == FILTER_SQL => (TYPE_SQL92, &filter.expression),
+        Some(filter) if !filter.expression.trim().is_empty() => (TYPE_TAG, &filter.expression),
+        _ => (TYPE_TAG, ALL),
+    }
+}
+
+/// What a broker says about a topic and a group.
+pub(crate) struct Description {
+    pub(crate) rules: SendRules,
+    pub(crate) in_order: bool,
+    pub(crate) attempts: i32,
+    pub(crate) pauses_ms: Vec<i64>,
+}
+
+impl Description {
+    fn of(answer: &Command) -> Self {
+        let header: DescribeForSdkResponse<'_> = answer.header().unwrap_or_default();
+        let named = message_type::ALL
+            .into_iter()
+            .find(|(_, name)| Some(*name) == header.message_type);
+        Self {
+            rules: SendRules {
+                only_type: named.map(|(number, _)| number),
+                has_dedup_window: answer.ext.contains(WINDOW_FIELD),
+            },
+            in_order: header.in_order,
+            attempts: header.attempts,
+            pauses_ms: header
+                .pauses
+                .unwrap_or_default()
+                .split(',')
+                .filter_map(|ms| ms.parse().ok())
+                .collect(),
+        }
+    }
+}
+
+impl Call {
+    fn with_short_timeout(&self) -> Self {
+        self.with_timeout(self.time_left().min(self.context.timings.short_request))
+    }
+
+    /// Asks the first of these masters that answers. Its access control decides whether the client may know.
+    pub(crate) async fn describe_at(
+        &self,
+        mut masters: Vec<Arc<str>>,
+        about: &DescribeForSdkRequest<'_>,
+    ) -> Result<Description> {
+        let mut refusal = Refusal::transient("no broker has a master now");
+        masters.sort_by_cached_key(|address| self.context.routes.is_suspect(address));
+        for (at, address) in masters.iter().enumerate() {
+            let call = if at + 1 < masters.len() {
+                self.with_short_timeout()
+            } else {
+                self.clone()
+            };
+            match call
+                .ask(
+                    address,
+                    Command::request_with(request::DESCRIBE_FOR_SDK, about),
+                )
+                .await
+            {
+                Err(failed) if failed.is_transient() => refusal = failed,
+                // Brokers copy a group only within their cluster, so a later one may have it.
+                Err(failed) if failed.code == code::CONSUMER_GROUP_NOT_FOUND => refusal = failed,
+                Err(failed) => return Err(failed),
+                Ok(answer) => {
+                    if let Some(Ok(limit)) = answer.ext.get(LARGEST_BODY).map(str::parse) {
+                        self.context.body_limit.note(address, limit);
+                    }
+                    return Ok(Description::of(&answer));
+                }
+            }
+        }
+        Err(refusal)
+    }
+
+    /// Asks all masters for the largest body that they take now.
+    pub(crate) async fn refresh_body_limit(&self) {
+        if !self.context.body_limit.can_grow() {
+            return;
+        }
+        let call = self.with_timeout(self.time_left().min(self.context.timings.route_refresh) / 2);
+        if let Ok(Ok(masters)) = timeout(call.time_left(), self.context.routes.all_masters()).await
+        {
+            let about = DescribeForSdkRequest::default();
+            join_all(
+                masters
+                    .into_iter()
+                    .map(|address| call.describe_at(vec![address], &about)),
+            )
+            .await;
+        }
+    }
+
+    /// For a heartbeat or a receive, which would create a missing group with the default settings. A broker that lacks the group is
+    /// asked to describe it first, for which it copies the settings from the other brokers.
+    pub(crate) async fn ask_with_group(
+        &self,
+        address: &Arc<str>,
+        group: &str,
+        request: Command,
+    ) -> Result<Command> {
+        match self
+            .ask(address, request.clone().with_ext(EXISTING_GROUP, "true"))
+            .await
+        {
+            Err(refusal) if refusal.code == code::CONSUMER_GROUP_NOT_FOUND => {}
+            other => return other,
+        }
+        let about = DescribeForSdkRequest {
+            consumer_group: Some(group),
+            ..Default::default()
+        };
+        Box::pin(self.describe_at(vec![address.clone()], &about)).await?;
+        self.ask(address, request).await
+    }
+
+    /// The route and description of a topic, which is created if necessary.
+    pub(crate) async fn describe(
+        &self,
+        topic: &str,
+        consumer: Option<(&str, Filter<'_>)>,
+    ) -> Result<(Arc<Route>, Description)> {
+        let about = DescribeForSdkRequest {
+            topic: Some(topic),
+            creates: false,
+            consumer_group: consumer.map(|(group, _)| group),
+            exp_type: consumer.map(|(_, (kind, _))| kind),
+            exp: consumer.map(|(_, (_, text))| text),
+        };
+        let mut route = self.route(topic).await?;
+        loop {
+            if route.brokers.is_empty() {
+                route = self.create(topic).await?;
+            }
+            match self
+                .describe_at(route.masters().cloned().collect(), &about)
+                .await
+            {
+                Ok(description) => return Ok((route, description)),
+                Err(refusal) => route = self.retry_route(topic, refusal).await?,
+            }
+        }
+    }
+
+    /// Creates a topic at all brokers of one cluster that allow it. Adding brokers later would move its message groups to other queues.
+    async fn create(&self, topic: &str) -> Result<Arc<Route>> {
+        let mut about = DescribeForSdkRequest {
+            topic: Some(topic),
+            ..Default::default()
+        };
+        let template = self.fresh_route(name::AUTO_CREATE_TOPIC).await?;
+        let masters = self.context.routes.masters_for_new_topic(&template);
+        let is_of_group = name::group_of_dlq_topic(topic)
+            .or(name::group_of_retry_topic(topic))
+            .is_some();
+        let mut why = if is_of_group {
+            "a broker creates it when its group needs it".to_owned()
+        } else {
+            let cluster = self.context.config.cluster_name.as_ref();
+            let of_cluster = cluster
+                .map(|name| format!(" of cluster {name} (rocketMQClusterName)"))
+                .unwrap_or_default();
+            format!(
+                "create it with `mqadmin updateTopic -t {topic}`, or set autoCreateTopicEnable=true at the brokers{of_cluster}"
+            )
+        };
+        if is_of_group || masters.is_empty() {
+            // Only a client with the permission learns that the topic is missing.
+            self.describe_at(self.context.routes.home_masters().await?, &about)
+                .await?;
+        } else {
+            about.creates = true;
+            let request = Command::request_with(request::DESCRIBE_FOR_SDK, &about);
+            // A silent broker must leave time to fetch the route.
+            let call = self.with_timeout(self.time_left() / 2);
+            let answers = join_all(
+                masters
+                    .iter()
+                    .map(|address| call.ask(address, request.clone())),
+            )
+            .await;
+            self.context.routes.forget(topic);
+            let route = self.fresh_route(topic).await?;
+            if !route.brokers.is_empty() {
+                return Ok(route);
+            }
+            match answers.into_iter().find_map(Result::err) {
+                Some(refusal) if refusal.code != code::TOPIC_NOT_FOUND => return Err(refusal),
+                Some(_) => {}
+                None => {
+                    why = "the brokers have created it, but the name servers do not know it yet"
+                        .to_owned()
+                }
+            }
+        }
+        Err(Refusal::new(
+            code::TOPIC_NOT_FOUND,
+            format!("topic {topic} does not exist: {why}"),
+        ))
+    }
+
+    /// Notes that the client sends to a topic, and returns the topic's rules.
+    pub(crate) async fn publishes(&self, topic: &str, own_name: &str) -> Result<SendRules> {
+        if let Some(known) = self.session.member.activity.lock().published.get(topic) {
+            return Ok(known.rules);
+        }
+        Box::pin(self.begins_to_publish(topic, own_name)).await
+    }
+
+    /// As `describe`, and notes the topic's present rules for the client's sends.
+    pub(crate) async fn describe_again(&self, topic: &str) -> Result<(Arc<Route>, Description)> {
+        let (route, description) = self.describe(topic, None).await?;
+        if let Some(known) = self.session.member.activity.lock().published.get_mut(topic) {
+            known.rules = description.rules;
+        }
+        Ok((route, description))
+    }
+
+    fn charge_subscription(&self, len: usize) -> Result<[Charge; 2]> {
+        self.context
+            .memory
+            .charge_subscription(&self.session.member.subscription_bytes, len)
+    }
+
+    async fn begins_to_publish(&self, topic: &str, own_name: &str) -> Result<SendRules> {
+        let data = HeartbeatData {
+            client_id: self.session.member.identity.client_id.clone(),
+            consumer_data_set: Vec::new(),
+            producer_data_set: vec![ProducerData {
+                group_name: topic.to_owned(),
+            }],
+        };
+        let charges = self.charge_subscription(topic.len())?;
+        loop {
+            let (route, Description { rules, .. }) = self.describe(topic, None).await?;
+            // The description needs only the permission to subscribe. A heartbeat with this topic needs that to publish.
+            match self.heartbeat_at(route.masters(), &data).await {
+                Ok(()) => {
+                    let published = Published {
+                        rules,
+                        own_name: own_name.to_owned(),
+                        _charges: charges,
+                    };
+                    self.session
+                        .member
+                        .activity
+                        .lock()
+                        .published
+                        .insert(topic.to_owned(), published);
+                    self.session.member.topics_changed.notify_waiters();
+                    return Ok(rules);
+                }
+                Err(refusal) => self.retry_route(topic, refusal).await?,
+            };
+        }
+    }
+
+    /// Notes that the client receives a topic. Returns whether that is new.
+    pub(crate) async fn subscribes(
+        &self,
+        group: &str,
+        topic: &str,
+        (kind, text): Filter<'_>,
+        is_push: bool,
+    ) -> Result<bool> {
+        let activity = &self.session.member.activity;
+        let is_same = |known: &Subscribed| {
+            (&*known.data.expression_type, &*known.data.sub_string) == (kind, text)
+        };
+        if activity
+            .lock()
+            .subscriptions
+            .get(topic)
+            .is_some_and(is_same)
+        {
+            return Ok(false);
+        }
+        self.describe(topic, Some((group, (kind, text)))).await?;
+        let data = SubscriptionData {
+            expression_type: kind.to_owned(),
+            sub_string: text.to_owned(),
+            sub_version: Clock::system().now_ms(),
+            topic: topic.to_owned(),
+            ..Default::default()
+        };
+        let mut activity = activity.lock();
+        // First, so that a client at its limit can change a filter.
+        activity.subscriptions.remove(topic);
+        let subscription = Subscribed {
+            data,
+            _charges: self.charge_subscription(topic.len() + text.len())?,
+        };
+        activity.group = Some(group.to_owned());
+        activity.is_push = is_push;
+        activity
+            .subscriptions
+            .insert(topic.to_owned(), subscription);
+        Ok(true)
+    }
+
+    /// A producer is a member of one group for each topic, which has the topic's name. Check-backs go to that group.
+    pub(crate) fn heartbeat_data(&self) -> HeartbeatData {
+        let member = &self.session.member;
+        let activity = member.activity.lock();
+        let consumer = activity.group.clone().map(|group_name| ConsumerData {
+            consume_from_where: Some(ConsumeFromWhere::ConsumeFromLastOffset),
+            consume_type: Some(activity.consume_type()),
+            group_name,
+            message_model: Some(MessageModel::Clustering),
+            subscription_data_set: activity.subscription_data().collect(),
+            unit_mode: false,
+        });
+        HeartbeatData {
+            client_id: member.identity.client_id.clone(),
+            consumer_data_set: consumer.into_iter().collect(),
+            producer_data_set: activity
+                .published
+                .keys()
+                .map(|topic| ProducerData {
+                    group_name: topic.clone(),
+                })
+                .collect(),
+        }
+    }
+
+    /// The masters of all topics of the client.
+    pub(crate) async fn masters(&self) -> BTreeSet<Arc<str>> {
+        let topics = {
+            let activity = self.session.member.activity.lock();
+            activity
+                .published
+                .keys()
+                .chain(activity.subscriptions.keys())
+                .cloned()
+                .collect::<Vec<_>>()
+        };
+        let call = self.with_short_timeout();
+        let routes = join_all(topics.iter().map(|topic| call.route(topic))).await;
+        routes
+            .iter()
+            .flatten()
+            .flat_map(|route| route.masters().cloned())
+            .collect()
+    }
+
+    /// Fails unless a broker has allowed the request and none has forbidden it. `group`: see `ask_with_group`.
+    async fn ask_all(
+        &self,
+        masters: impl Iterator<Item = &Arc<str>>,
+        group: Option<&str>,
+        request: Command,
+    ) -> Result<()> {
+        let call = self.with_short_timeout();
+        let answers = match group {
+            Some(group) => {
+                join_all(
+                    masters.map(|address| call.ask_with_group(address, group, request.clone())),
+                )
+                .await
+            }
+            None => join_all(masters.map(|address| call.ask(address, request.clone()))).await,
+        };
+        let is_allowed = answers.iter().any(Result::is_ok);
+        let refusals = answers.into_iter().filter_map(Result::err);
+        let mut counting =
+            refusals.filter(|refusal| !is_allowed || refusal.code == code::UNAUTHORIZED);
+        counting.next().map_or(Ok(()), Err)
+    }
+
+    async fn heartbeat_at(
+        &self,
+        masters: impl Iterator<Item = &Arc<str>>,
+        data: &HeartbeatData,
+    ) -> Result<()> {
+        let request = Command::request(request::HEART_BEAT)
+            .with_ext(ClientVersions::FIELD, &self.session.member.version);
+        let group = data.consumer_data_set.first().map(|one| &*one.group_name);
+        self.ask_all(masters, group, request.with_body(data.to_wire()))
+            .await
+    }
+
+    /// Tells the brokers that the client lives. One that does not hear it now will hear the next heartbeat.
+    pub(crate) async fn send_heartbeat(&self) -> Result<()> {
+        self.session.member.topics_changed.notify_waiters();
+        only_if_forbidden(
+            self.heartbeat_at(self.masters().await.iter(), &self.heartbeat_data())
+                .await,
+        )
+    }
+}
+
+fn only_if_forbidden(result: Result<()>) -> Result<()> {
+    result.or_else(|refusal| {
+        if refusal.code == code::UNAUTHORIZED {
+            Err(refusal)
+        } else {
+            Ok(())
+        }
+    })
+}
+
+pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Result<Outcome> {
+    call.spread_heartbeat(&heartbeat).await;
+    let data = call.heartbeat_data();
+    let is_admitted = call.place.as_ref().is_some_and(|place| place.is_admitted());
+    if !is_admitted && data.consumer_data_set.is_empty() && data.producer_data_set.is_empty() {
+        // No broker knows this client yet, but one has to check its account.
+        let routes = &call.context.routes;
+        let masters = timeout(call.with_short_timeout().time_left(), routes.home_masters()).await;
+        let masters = masters.ok().and_then(Result::ok).unwrap_or_default();
+        let one = masters
+            .iter()
+            .min_by_key(|address| routes.is_suspect(address));
+        only_if_forbidden(call.heartbeat_at(one.into_iter(), &data).await)?;
+    }
+    call.send_heartbeat().await.map(|()| success())
+}
+
+/// NotifyClientTermination.
+pub(crate) async fn leave(call: &Call, termination: HeartbeatRequest) -> Result<Outcome> {
+    call.spread_termination(&termination).await;
+    let masters = call.masters().await;
+    let data = call.heartbeat_data();
+    if masters.is_empty() {
+        return Ok(success());
+    }
+    let header = UnregisterClientRequest {
+        client_id: &data.client_id,
+        producer_group: None,
+        consumer_group: data
+            .consumer_data_set
+            .first()
+            .map(|consumer| &*consumer.group_name),
+    };
+    let request = Command::request_with(request::UNREGISTER_CLIENT, &header);
+    // Without a broker's word, the caller may be anybody who knows the id. The client then leaves when its session ends.
+    if let Err(refusal) = call.ask_all(masters.iter(), None, request).await {
+        return only_if_forbidden(Err(refusal)).map(|()| success());
+    }
+    for producer in &data.producer_data_set {
+        let header = UnregisterClientRequest {
+            producer_group: Some(&producer.group_name),
+            consumer_group: None,
+            ..header
+        };
+        masters.iter().for_each(|address| {
+            call.send_oneway(
+                address,
+                Command::request_with(request::UNREGISTER_CLIENT, &header),
+            )
+        });
+    }
+    let mut activity = call.session.member.activity.lock();
+    *activity = Activity {
+        terminations: activity.terminations + 1,
+        ..Default::default()
+    };
+    Ok(success())
+}

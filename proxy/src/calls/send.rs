@@ -1,0 +1,509 @@
+//! The calls of producers: SendMessage, EndTransaction and RecallMessage.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use minimq_protocol::batch::BatchRecord;
+use minimq_protocol::code::request;
+use minimq_protocol::hash::java_string_hash;
+use minimq_protocol::header::{
+    self, SendMessageRequestV2, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
+};
+use minimq_protocol::internal::dedup::{DEDUP_ID, Placement, SendAnswer, home_set};
+use minimq_protocol::timer::RecallHandle;
+use minimq_protocol::{Command, Language, OffsetId};
+
+use crate::calls::call::Call;
+use crate::sessions::member::SendRules;
+use crate::upstream::routes::{Broker, Route};
+use crate::wire::memory::Pending;
+use crate::wire::message::{self, Checked};
+use crate::wire::requests::{decode, fields};
+use crate::wire::resource;
+use crate::wire::status::{Refusal, Result, Retry, code, ok, success};
+use crate::wire::transaction_id::TransactionId;
+use crate::wire::{
+    COMMIT, EndTransactionRequest, Outcome, ROLLBACK, RecallMessageRequest, RecallMessageResponse,
+    SOURCE_CHECK, SendMessageRequest, SendMessageResponse, SendResult, message_type,
+};
+
+const LARGEST_BATCH: usize = 4096;
+/// The number of the field `messages` of a send.
+const MESSAGES_FIELD: u32 = 1;
+/// Roughly what the response has for each message, beside its id.
+const RESULT_BYTES: usize = 32;
+
+pub(crate) async fn send(
+    call: &Call,
+    request: Bytes,
+    pending: &mut Pending,
+) -> Result<SendMessageResponse> {
+    let CheckedSend {
+        topic,
+        own_name,
+        messages,
+    } = check_by_present_limit(call, request, pending)
+        .await
+        .map_err(|refusal| with_known_code(call, refusal))?;
+    // Now, because a send that is stored must not be refused.
+    let results = messages
+        .iter()
+        .map(|message| message.id.len() + RESULT_BYTES);
+    call.responses.check_room_for(results.sum())?;
+    let first = &messages[0];
+    let mut rules = call.publishes(&topic, &own_name).await?;
+    if rules
+        .only_type
+        .map_or(first.kind == message_type::PRIORITY, |kind| {
+            kind != first.kind
+        })
+    {
+        rules = Box::pin(call.describe_again(&topic)).await?.1.rules;
+    }
+    let only_type = rules.only_type;
+    if first.kind == message_type::PRIORITY && only_type != Some(first.kind) {
+        let why = format!(
+            "topic {topic} has no priorities: use another topic, or `mqadmin updateTopic -a +message.type=PRIORITY`"
+        );
+        return Err(Refusal::new(code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, why));
+    }
+    if let Some((_, name)) = message_type::ALL
+        .iter()
+        .find(|(kind, _)| Some(*kind) == only_type && *kind != first.kind)
+    {
+        let why = format!(
+            "topic {topic} takes only messages of type {name}: use another topic, or `mqadmin updateTopic -a +message.type=MIXED`"
+        );
+        return Err(Refusal::new(code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, why));
+    }
+    let is_half = first.kind == message_type::TRANSACTION;
+    let (broker, answer) = store(call, &topic, rules, &messages).await?;
+    let unreadable = || {
+        Refusal::new(
+            code::INTERNAL_SERVER_ERROR,
+            "the broker has stored the message, but its answer is unreadable",
+        )
+    };
+    let SendAnswer { stored, placements } = answer.header().map_err(|_| unreadable())?;
+    let mut transaction_id = String::new();
+    if is_half {
+        call.session.member.activity.lock().sends_transactions = true;
+        let log_offset = stored
+            .msg_id
+            .parse::<OffsetId>()
+            .map_err(|_| unreadable())?
+            .physical_offset;
+        transaction_id = TransactionId {
+            log_offset,
+            queue_offset: stored.queue_offset,
+            broker: &broker,
+        }
+        .to_string();
+    }
+    let entries = messages
+        .into_iter()
+        .zip(stored.queue_offset..)
+        .map(|(message, offset)| SendResult {
+            status: ok(),
+            message_id: message.id,
+            transaction_id: transaction_id.clone(),
+            offset,
+            recall_handle: stored.recall_handle.unwrap_or_default().to_owned(),
+        });
+    let mut entries: Vec<_> = entries.collect();
+    let placements = placements
+        .unwrap_or_default()
+        .split(',')
+        .map_while(Placement::parse);
+    for (entry, placement) in entries.iter_mut().zip(placements) {
+        entry.offset = placement.queue_offset;
+        entry.message_id = placement.id_for(&entry.message_id).to_owned();
+    }
+    Ok(SendMessageResponse {
+        status: ok(),
+        entries,
+    })
+}
+
+/// The SDK for Rust panics on a code that it does not know. Version 5.0.0 knows all of ours but this one.
+fn with_known_code(call: &Call, mut refusal: Refusal) -> Refusal {
+    if call.session.member.language == Language::Rust && refusal.code == code::MESSAGE_BODY_EMPTY {
+        refusal.code = code::BAD_REQUEST;
+    }
+    refusal
+}
+
+struct CheckedSend {
+    topic: String,
+    /// The topic as the client names it.
+    own_name: String,
+    /// There is at least one.
+    messages: Vec<Checked>,
+}
+
+/// Before a body is refused for its size, the brokers are asked whether their limit was raised.
+async fn check_by_present_limit(
+    call: &Call,
+    request: Bytes,
+    pending: &mut Pending,
+) -> Result<CheckedSend> {
+    let limit = &call.context.body_limit;
+    let known = limit.get();
+    let checked = check(call, request.clone(), known, pending);
+    if checked
+        .as_ref()
+        .is_err_and(|refusal| refusal.code == code::MESSAGE_BODY_TOO_LARGE)
+    {
+        Box::pin(call.refresh_body_limit()).await;
+        if limit.get() > known {
+            return check(call, request, limit.get(), pending);
+        }
+    }
+    checked
+}
+
+fn check(
+    call: &Call,
+    request: Bytes,
+    largest_body: usize,
+    pending: &mut Pending,
+) -> Result<CheckedSend> {
+    let wrong_count = || {
+        Refusal::new(
+            code::MESSAGE_CORRUPTED,
+            format!("a send has 1 to {LARGEST_BATCH} messages"),
+        )
+    };
+    if fields(&request)
+        .filter(|(number, _)| *number == MESSAGES_FIELD)
+        .nth(LARGEST_BATCH)
+        .is_some()
+    {
+        return Err(wrong_count());
+    }
+    let request: SendMessageRequest = decode(request)?;
+    if request.messages.is_empty() {
+        return Err(wrong_count());
+    }
+    let mut topic = String::new();
+    let mut own_name = String::new();
+    let mut messages = Vec::<Checked>::new();
+    let mut bytes = 0;
+    for encoded in request.messages {
+        let message = message::decode(encoded)?;
+        let named = call.topic(&message.topic)?;
+        if messages.is_empty() {
+            topic = named.into_owned();
+            own_name = resource::own_name(&message.topic).to_owned();
+        } else if topic != named {
+            return Err(Refusal::new(
+                code::MESSAGE_CORRUPTED,
+                "the messages of one send must have the same topic",
+            ));
+        }
+        let message = message::check(&topic, message, largest_body, pending)?;
+        // A batch is stored as a whole, in one queue.
+        if messages.first().is_some_and(|first| {
+            first.group != message.group || first.kind.max(message.kind) > message_type::FIFO
+        }) {
+            let why = "the messages of one send must have the same message group, no priority, and be neither timed nor transactional";
+            return Err(Refusal::new(code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, why));
+        }
+        bytes += message.body.len();
+        if bytes > largest_body {
+            let why = format!(
+                "the bodies of one send have at most {largest_body} bytes together (maxMessageSize)"
+            );
+            return Err(Refusal::new(code::MESSAGE_BODY_TOO_LARGE, why));
+        }
+        messages.push(message);
+    }
+    Ok(CheckedSend {
+        topic,
+        own_name,
+        messages,
+    })
+}
+
+/// Tries until a broker has the messages, or the client's time is over. Returns that broker's name and its answer.
+async fn store(
+    call: &Call,
+    topic: &str,
+    rules: SendRules,
+    messages: &[Checked],
+) -> Result<(String, Command)> {
+    let first = &messages[0];
+    let mut route = call.route(topic).await?;
+    // The brokers that have refused for a reason of their own, such as a full disk.
+    let mut refusing = Vec::new();
+    // The only set that may be tried, because it may have the messages and would recognise them.
+    let mut uncertain: Option<String> = None;
+    loop {
+        if route.brokers.is_empty() {
+            (route, _) = Box::pin(call.describe(topic, None)).await?;
+        }
+        let attempt = async {
+            let (broker, queue_id) = match &first.group {
+                Some(group) => queue_of_group(&route, group),
+                None if rules.has_dedup_window => {
+                    queue_at_home(call, &route, messages, uncertain.as_deref())
+                }
+                None => next_queue(call, &route, &refusing),
+            }
+            .filter(|(broker, _)| uncertain.as_ref().is_none_or(|name| *name == broker.name))
+            .ok_or_else(|| {
+                Refusal::new(
+                    code::FORBIDDEN,
+                    format!(
+                        "topic {topic} has no writable queue: see `mqadmin topicRoute -t {topic}`"
+                    ),
+                )
+            })?;
+            let result = call
+                .ask(broker.master()?, command(topic, queue_id, messages)?)
+                .await;
+            Ok((broker.name.clone(), result))
+        };
+        let refusal = match attempt.await {
+            Ok((broker, Ok(answer))) => return Ok((broker, answer)),
+            Ok((broker, Err(refusal))) if rules.has_dedup_window => {
+                if refusal.retry == Retry::Unsure {
+                    uncertain = Some(broker);
+                }
+                refusal
+            }
+            Ok((broker, Err(refusal)))
+                if refusal.retry == Retry::Elsewhere && first.group.is_none() =>
+            {
+                refusing.push(broker);
+                match next_queue(call, &route, &refusing) {
+                    Some(_) => continue,
+                    None => refusal,
+                }
+            }
+            // A second half message would be committed too, by a check-back.
+            Ok((_, Err(refusal)))
+                if refusal.retry == Retry::Unsure && first.kind == message_type::TRANSACTION =>
+            {
+                Refusal {
+                    retry: Retry::No,
+                    ..refusal
+                }
+            }
+            Ok((_, Err(refusal))) | Err(refusal) => refusal,
+        };
+        // The topic may have other queues or permissions by now, or a broker that takes what the known ones refuse.
+        if (refusal.is_about_route() || refusal.retry == Retry::Elsewhere)
+            && let Some(changed) = call.changed_route(topic, &route).await
+        {
+            route = changed;
+            refusing.clear();
+            continue;
+        }
+        route = call.retry_route(topic, refusal).await?;
+    }
+}
+
+/// The queue with this number, counted through these brokers.
+fn nth_queue<'r>(
+    brokers: impl Iterator<Item = &'r Broker> + Clone,
+    number: impl FnOnce(i32) -> i32,
+) -> Option<(&'r Broker, i32)> {
+    let count = brokers.clone().map(|broker| broker.write_queues).sum();
+    let mut number = (count > 0).then(|| number(count))?;
+    brokers.into_iter().find_map(|broker| {
+        number -= broker.write_queues;
+        (number < 0).then_some((broker, number + broker.write_queues))
+    })
+}
+
+/// A message group has its queue even while that broker is away. At another one it would lose its order.
+fn queue_of_group<'r>(route: &'r Route, group: &str) -> Option<(&'r Broker, i32)> {
+    nth_queue(route.brokers.iter(), |count| {
+        jump_hash(java_string_hash(group), count)
+    })
+}
+
+/// A queue of the set that gets every attempt to send these messages, even while it is away. The SDK's next attempt is a new call,
+/// perhaps at another proxy, so the set follows from the id.
+fn queue_at_home<'r>(
+    call: &Call,
+    route: &'r Route,
+    messages: &[Checked],
+    uncertain: Option<&str>,
+) -> Option<(&'r Broker, i32)> {
+    let given = messages
+        .iter()
+        .find_map(|message| message.properties.properties().get(DEDUP_ID));
+    let id = given.unwrap_or(&messages.first()?.id);
+    let writable = route
+        .brokers
+        .iter()
+        .filter(|broker| broker.write_queues > 0);
+    let home = uncertain.or_else(|| home_set(id, writable.map(|broker| broker.name.as_str())))?;
+    let turn = call.session.turn.fetch_add(1, Ordering::Relaxed);
+    nth_queue(route.broker(home).into_iter(), |count| {
+        (turn % count as usize) as i32
+    })
+}
+
+/// The consistent hash of Lamping and Veach (arXiv:1406.2294). When queues are added at the end, few groups move.
+fn jump_hash(key: i32, count: i32) -> i32 {
+    let mut key = i64::from(key) as u64;
+    let mut bucket = 0;
+    let mut next = 0;
+    while next < i64::from(count) {
+        bucket = next;
+        key = key.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
+        next = ((bucket + 1) as f64 * (f64::from(1_u32 << 31) / ((key >> 33) + 1) as f64)) as i64;
+    }
+    bucket as i32
+}
+
+/// The queues in turn, first those of brokers that work.
+fn next_queue<'r>(call: &Call, route: &'r Route, refusing: &[String]) -> Option<(&'r Broker, i32)> {
+    let turn = call.session.turn.fetch_add(1, Ordering::Relaxed);
+    let number = |count: i32| (turn % count as usize) as i32;
+    let willing = route
+        .brokers
+        .iter()
+        .filter(|broker| !refusing.contains(&broker.name));
+    let is_healthy = |address: &Arc<str>| !call.context.routes.is_suspect(address);
+    let led = willing.clone().filter(|broker| broker.master().is_ok());
+    nth_queue(
+        led.clone()
+            .filter(|broker| broker.master().is_ok_and(is_healthy)),
+        number,
+    )
+    .or_else(|| nth_queue(led, number))
+    .or_else(|| nth_queue(willing, number))
+}
+
+fn command(topic: &str, queue_id: i32, messages: &[Checked]) -> Result<Command> {
+    let first = &messages[0];
+    let batch = messages.len() > 1;
+    let header = SendMessageRequestV2(header::SendMessageRequest {
+        producer_group: topic,
+        topic,
+        // Without a template, an old route cannot bring a deleted topic back.
+        default_topic: "none",
+        queue_id,
+        sys_flag: first.sys_flag,
+        born_timestamp: first.born_ms,
+        properties: (!batch).then(|| first.properties.as_str()),
+        batch,
+        ..Default::default()
+    });
+    if !batch {
+        return Ok(
+            Command::request_with(request::SEND_MESSAGE_V2, &header).with_body(first.body.clone())
+        );
+    }
+    let mut body = Vec::new();
+    for message in messages {
+        let record = BatchRecord {
+            flag: 0,
+            body: &message.body,
+            properties: message.properties.as_str().as_bytes(),
+        };
+        record
+            .encode(&mut body)
+            .map_err(|error| Refusal::new(code::BAD_REQUEST, error.to_string()))?;
+    }
+    Ok(Command::request_with(request::SEND_BATCH_MESSAGE, &header).with_body(body))
+}
+
+pub(crate) async fn end_transaction(
+    call: &Call,
+    request: EndTransactionRequest,
+) -> Result<Outcome> {
+    let topic = &*call.topic(&request.topic)?;
+    let invalid = |why: &str| Refusal::new(code::INVALID_TRANSACTION_ID, why);
+    let id = TransactionId::parse(&request.transaction_id);
+    let id = id.ok_or_else(|| invalid("the transaction id is not one that a send has returned"))?;
+    let commit_or_rollback = match request.resolution {
+        COMMIT => TRANSACTION_COMMIT,
+        ROLLBACK => TRANSACTION_ROLLBACK,
+        // The broker asks again later.
+        _ => return Ok(success()),
+    };
+    let header = header::EndTransactionRequest {
+        producer_group: topic,
+        tran_state_table_offset: id.queue_offset,
+        commit_log_offset: id.log_offset,
+        commit_or_rollback,
+        from_transaction_check: request.source == SOURCE_CHECK,
+        msg_id: &request.message_id,
+        transaction_id: None,
+        bname: Some(id.broker),
+    };
+    call.ask_master(
+        topic,
+        id.broker,
+        Command::request_with(request::END_TRANSACTION, &header),
+    )
+    .await?;
+    Ok(success())
+}
+
+pub(crate) async fn recall(
+    call: &Call,
+    request: RecallMessageRequest,
+) -> Result<RecallMessageResponse> {
+    let topic = &*call.topic(&request.topic)?;
+    let wrong = |_| {
+        Refusal::new(
+            code::BAD_REQUEST,
+            "the recall handle is not one that the send of a timed message has returned",
+        )
+    };
+    let handle: RecallHandle = request.recall_handle.parse().map_err(wrong)?;
+    let header = header::RecallMessageRequest {
+        producer_group: Some(topic),
+        topic,
+        recall_handle: &request.recall_handle,
+    };
+    call.ask_master(
+        topic,
+        &handle.broker_name,
+        Command::request_with(request::RECALL_MESSAGE, &header),
+    )
+    .await?;
+    Ok(RecallMessageResponse {
+        status: ok(),
+        message_id: handle.id,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn message_groups_spread_evenly_and_a_new_queue_takes_only_its_share() {
+        let hashes: Vec<_> = (0..8000)
+            .map(|group| java_string_hash(&format!("order-{group}")))
+            .collect();
+        for queue in 0..8 {
+            let share = hashes
+                .iter()
+                .filter(|hash| jump_hash(**hash, 8) == queue)
+                .count();
+            assert!((800..1200).contains(&share), "{share}");
+        }
+        assert!(
+            hashes
+                .iter()
+                .all(|hash| [jump_hash(*hash, 8), 8].contains(&jump_hash(*hash, 9)))
+        );
+    }
+
+    /// Proxies of different releases must agree.
+    #[test]
+    fn the_queue_of_a_message_group_never_changes() {
+        let queues =
+            ["a", "order-1", "order-2", "Ω"].map(|group| jump_hash(java_string_hash(group), 1000));
+        assert_eq!(queues, [346, 489, 184, 365]);
+    }
+}

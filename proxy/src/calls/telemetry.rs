@@ -1,0 +1,410 @@
+//! The stream between a client and the proxy: the client's settings and their answers, and the check-backs of transactions. All
+//! other calls work without it, because several SDKs reopen a broken stream late or never.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::OptionFuture;
+use futures_util::stream::{self, StreamExt};
+use http::HeaderMap;
+use minimq_protocol::Language;
+use minimq_protocol::header::{DescribeForSdkRequest, MOST_RECEIVED};
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+use crate::calls::call::Call;
+use crate::calls::context::Context;
+use crate::calls::link::Link;
+use crate::calls::membership::{Description, filter_of};
+use crate::sessions::place::Place;
+use crate::sessions::stream::Sender;
+use crate::wire::memory::Pending;
+use crate::wire::requests::{Requests, decode};
+use crate::wire::resource::own_name;
+use crate::wire::responses::Frames;
+use crate::wire::status::{Refusal, Result, code, ok};
+use crate::wire::{
+    CustomizedBackoff, ExponentialBackoff, Metric, Publishing, RetryPolicy, Settings, Subscription,
+    TelemetryCommand, Time, client_type,
+};
+
+/// So many commands wait for a client that does not read. Brokers repeat the check-backs that find no room.
+const BACKLOG: usize = 1024;
+
+/// Roughly what an item of a list in the settings takes while they are answered. It may have had 2 bytes in the request.
+const ITEM_BYTES: usize = 256;
+
+fn unreadable(refusal: Refusal) -> tonic::Status {
+    match refusal.code {
+        code::TOO_MANY_REQUESTS => tonic::Status::resource_exhausted(refusal.message),
+        code::PAYLOAD_TOO_LARGE => tonic::Status::out_of_range(refusal.message),
+        _ => tonic::Status::invalid_argument(refusal.message),
+    }
+}
+
+/// The settings in a command, and how many items their lists have.
+fn settings_of(command: TelemetryCommand) -> Option<(Settings, usize)> {
+    let mut settings = command.settings?;
+    // The answer has the proxy's own.
+    settings.backoff_policy = None;
+    let items = [
+        settings
+            .access_point
+            .as_ref()
+            .map(|one| one.addresses.len()),
+        settings.publishing.as_ref().map(|one| one.topics.len()),
+        settings
+            .subscription
+            .as_ref()
+            .map(|one| one.subscriptions.len()),
+    ];
+    Some((settings, items.into_iter().flatten().sum()))
+}
+
+/// Answers the client's commands until one side ends the stream, or the client loses a right that it uses.
+pub(crate) fn open(link: &Arc<Link>, headers: &HeaderMap, commands: Requests) -> Result<Frames> {
+    // Only to check the headers: a stream takes no place before its first settings, with which a broker checks its account.
+    drop(Call::new(link, headers)?);
+    let link = link.clone();
+    let headers = headers.clone();
+    let (frames, mut receiver) = mpsc::channel(BACKLOG);
+    let sender = Sender {
+        frames,
+        responses: link.responses.clone(),
+    };
+    tokio::spawn(async move {
+        let ended = tokio::select! {
+            ended = serve(&link, &headers, commands, &sender) => ended,
+            () = sender.frames.closed() => Ok(()),
+            () = link.context.stopping.cancelled() => Err(tonic::Status::unavailable("the proxy stops")),
+        };
+        if let Err(status) = ended {
+            let _ = sender.frames.try_send(Err(status));
+        }
+    });
+    Ok(stream::poll_fn(move |cx| receiver.poll_recv(cx)).boxed())
+}
+
+/// Takes a stream from its client when it ends.
+struct OpenStream<'s>(&'s Call, &'s Sender);
+
+impl Drop for OpenStream<'_> {
+    fn drop(&mut self) {
+        let Self(call, sender) = self;
+        call.session
+            .member
+            .activity
+            .lock()
+            .stream
+            .take_if(|stream| stream.frames.same_channel(&sender.frames));
+        call.announce_stream();
+    }
+}
+
+async fn serve(
+    link: &Arc<Link>,
+    headers: &HeaderMap,
+    mut commands: Requests,
+    sender: &Sender,
+) -> tonic::Result<()> {
+    let Some(first) = next_settings(&link.context, &mut commands).await? else {
+        return Ok(());
+    };
+    let call = Call::new(link, headers).map_err(unreadable)?;
+    let _open = OpenStream(&call, sender);
+    let withdrawn = OptionFuture::from(call.place.as_deref().map(Place::withdrawn));
+    tokio::select! {
+        biased;
+        ended = answer_commands(&call, first, commands, sender) => ended,
+        never = call.keep_announcing_stream() => match never {},
+        Some(refusal) = withdrawn => {
+            sender.try_send(&TelemetryCommand {
+                status: refusal.status(),
+                ..Default::default()
+            });
+            Err(tonic::Status::permission_denied(refusal.message))
+        }
+    }
+}
+
+/// `None` when the client has ended the stream.
+async fn next_settings(
+    context: &Context,
+    commands: &mut Requests,
+) -> tonic::Result<Option<(Settings, Pending)>> {
+    while let Some((bytes, mut pending)) =
+        commands.next(&context.memory).await.map_err(unreadable)?
+    {
+        if let Some((settings, items)) = settings_of(decode(bytes).map_err(unreadable)?) {
+            pending.add(items * ITEM_BYTES).map_err(unreadable)?;
+            return Ok(Some((settings, pending)));
+        }
+    }
+    Ok(None)
+}
+
+async fn answer_commands(
+    call: &Call,
+    first: (Settings, Pending),
+    mut commands: Requests,
+    sender: &Sender,
+) -> tonic::Result<()> {
+    let mut is_first = true;
+    let pause = call.context.timings.settings_pause;
+    let mut unanswered = Some(first);
+    loop {
+        if unanswered.is_none() {
+            unanswered = next_settings(&call.context, &mut commands).await?;
+        }
+        let Some((settings, _pending)) = unanswered.take() else {
+            return Ok(());
+        };
+        let answer = loop {
+            match answer(
+                &call.with_timeout(call.context.timings.settings_attempt),
+                settings.clone(),
+            )
+            .await
+            {
+                // A guess could make a consumer ignore its group's order for good, so the answer waits for a broker.
+                Err(refusal) if refusal.is_transient() => sleep(pause).await,
+                answer => break answer,
+            }
+        };
+        let command = match answer {
+            Ok(settings) => TelemetryCommand {
+                status: ok(),
+                settings: Some(settings),
+                ..Default::default()
+            },
+            Err(refusal) => {
+                let client = &call.session.member.identity.client_id;
+                tracing::info!(
+                    client,
+                    code = refusal.code,
+                    why = refusal.message,
+                    "settings refused"
+                );
+                if is_first {
+                    note_refused_start(call, &settings, &refusal).await;
+                }
+                let command = TelemetryCommand {
+                    status: refusal.status(),
+                    ..Default::default()
+                };
+                sender.send(&command, is_first, pause).await;
+                // Some SDKs wait for their first settings without a limit, unless the stream fails.
+                match (is_first, refusal.code) {
+                    (false, _) => continue,
+                    (true, code::UNAUTHORIZED) => {
+                        return Err(tonic::Status::permission_denied(refusal.message));
+                    }
+                    (true, _) => return Err(tonic::Status::invalid_argument(refusal.message)),
+                }
+            }
+        };
+        call.context
+            .refused_starts
+            .forget(&call.session.member.identity);
+        call.admit();
+        call.session.member.activity.lock().stream = Some(sender.clone());
+        call.announce_stream();
+        sender.send(&command, is_first, pause).await;
+        if std::mem::take(&mut is_first) && call.session.member.language == Language::NodeJs {
+            tokio::spawn(repeat(
+                sender.frames.downgrade(),
+                call.responses.encode(&command),
+                call.context.timings.settings_repeats,
+            ));
+        }
+    }
+}
+
+async fn note_refused_start(call: &Call, settings: &Settings, refusal: &Refusal) {
+    let member = &call.session.member;
+    let call = call.with_timeout(call.context.timings.settings_attempt);
+    // Until a broker has checked the account, the caller may be anybody who knows the client's id.
+    if member.language == Language::Java && describe(&call, None, None).await.is_ok() {
+        call.context
+            .refused_starts
+            .note(&member.identity, settings, refusal);
+    }
+}
+
+async fn repeat(
+    sender: mpsc::WeakSender<tonic::Result<Bytes>>,
+    command: Bytes,
+    pauses: [Duration; 3],
+) {
+    for pause in pauses {
+        sleep(pause).await;
+        if let Some(sender) = sender.upgrade() {
+            let _ = sender.try_send(Ok(command.clone()));
+        }
+    }
+}
+
+/// The client's own settings, with those that the server decides.
+async fn answer(call: &Call, mut settings: Settings) -> Result<Settings> {
+    if settings
+        .client_type
+        .is_some_and(|kind| kind > client_type::SIMPLE_CONSUMER)
+    {
+        return Err(Refusal::new(
+            code::NOT_IMPLEMENTED,
+            "the proxy serves producers, simple consumers and push consumers",
+        ));
+    }
+    let is_push = settings.client_type == Some(client_type::PUSH_CONSUMER);
+    let policy = match (&mut settings.publishing, &mut settings.subscription) {
+        (Some(publishing), None) => answer_producer(call, publishing).await?,
+        (None, Some(subscription)) => answer_consumer(call, subscription, is_push).await?,
+        _ => {
+            return Err(Refusal::new(
+                code::BAD_REQUEST,
+                "settings must be those of a producer or those of a consumer",
+            ));
+        }
+    };
+    // Without this, SDKs export their metrics to the proxy.
+    Ok(Settings {
+        backoff_policy: Some(policy),
+        metric: Some(Metric { on: false }),
+        ..settings
+    })
+}
+
+/// A missing topic does not concern the settings. The calls that need it say so.
+fn unless_missing<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(refusal) if refusal.code == code::TOPIC_NOT_FOUND => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Asks a broker of a topic, or any broker. It also checks the account, which the calls for known topics do not.
+async fn describe(
+    call: &Call,
+    topic: Option<&str>,
+    consumer_group: Option<&str>,
+) -> Result<Description> {
+    let mut masters = match topic {
+        Some(topic) => call
+            .route(topic)
+            .await?
+            .masters()
+            .cloned()
+            .collect::<Vec<_>>(),
+        None => Vec::new(),
+    };
+    if masters.is_empty() {
+        masters = call.context.routes.home_masters().await?;
+    }
+    call.describe_at(
+        masters,
+        &DescribeForSdkRequest {
+            consumer_group,
+            ..Default::default()
+        },
+    )
+    .await
+}
+
+async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<RetryPolicy> {
+    describe(call, None, None).await?;
+    for topic in &publishing.topics {
+        let topic = Some(topic.clone());
+        unless_missing(call.publishes(&call.topic(&topic)?, own_name(&topic)).await)?;
+    }
+    publishing.max_body_size = call.context.body_limit.get() as i32;
+    publishing.validate_message_type = true;
+    Ok(exponential(3, 10, 1000))
+}
+
+async fn answer_consumer(
+    call: &Call,
+    subscription: &mut Subscription,
+    is_push: bool,
+) -> Result<RetryPolicy> {
+    let group = &*call.group(&subscription.group)?;
+    let entries = &subscription.subscriptions;
+    let topics = entries
+        .iter()
+        .map(|entry| call.topic(&entry.topic))
+        .collect::<Result<Vec<_>>>()?;
+    // First, because the new subscriptions may need the memory of the old ones.
+    unsubscribe_others(call, group, &topics).await?;
+    for (topic, entry) in topics.iter().zip(entries) {
+        unless_missing(
+            call.subscribes(group, topic, filter_of(&entry.expression), is_push)
+                .await,
+        )?;
+    }
+    let Description {
+        in_order,
+        attempts,
+        pauses_ms,
+        ..
+    } = describe(call, topics.first().map(Cow::as_ref), Some(group)).await?;
+    call.send_heartbeat().await?;
+    subscription.fifo = Some(in_order);
+    subscription.receive_batch_size = Some(MOST_RECEIVED);
+    subscription.long_polling_timeout = Some(Time::of_ms(
+        call.context.timings.longest_receive.as_millis() as i64,
+    ));
+    Ok(
+        match (
+            call.session.member.language,
+            pauses_ms.first(),
+            pauses_ms.iter().max(),
+        ) {
+            // That SDK understands no list, and the one for Python nothing else.
+            (Language::NodeJs, Some(first), Some(longest)) => {
+                exponential(attempts, *first, *longest)
+            }
+            _ => RetryPolicy {
+                max_attempts: attempts,
+                exponential: None,
+                customized: Some(CustomizedBackoff {
+                    next: pauses_ms.into_iter().map(Time::of_ms).collect(),
+                }),
+            },
+        },
+    )
+}
+
+async fn unsubscribe_others(call: &Call, group: &str, topics: &[Cow<'_, str>]) -> Result<()> {
+    let kept: HashSet<&str> = topics.iter().map(Cow::as_ref).collect();
+    let activity = &call.session.member.activity;
+    let dropped = activity
+        .lock()
+        .subscriptions
+        .keys()
+        .find(|topic| !kept.contains(topic.as_str()))
+        .cloned();
+    if let Some(dropped) = dropped {
+        // A broker checks that the caller may speak for this client.
+        describe(call, Some(&dropped), Some(group)).await?;
+        activity
+            .lock()
+            .subscriptions
+            .retain(|topic, _| kept.contains(topic.as_str()));
+    }
+    Ok(())
+}
+
+fn exponential(max_attempts: i32, initial_ms: i64, max_ms: i64) -> RetryPolicy {
+    let backoff = ExponentialBackoff {
+        initial: Some(Time::of_ms(initial_ms)),
+        max: Some(Time::of_ms(max_ms)),
+        multiplier: 2.0,
+    };
+    RetryPolicy {
+        max_attempts,
+        exponential: Some(backoff),
+        customized: None,
+    }
+}

@@ -1,0 +1,68 @@
+//! Metrics and health of a proxy.
+
+use std::fmt;
+
+use minimq_common::monitoring::{Monitored, Series};
+
+use crate::transport::port::Port;
+
+impl Monitored for Port {
+    fn ready(&self) -> Result<(), String> {
+        self.unready_reason().map_or(Ok(()), Err)
+    }
+
+    fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
+        let keys = &self.context.config.grpc;
+        for (name, help, value) in [
+            (
+                "minimq_proxy_connections",
+                "Open connections of SDKs",
+                self.connection_count(),
+            ),
+            (
+                "minimq_proxy_clients",
+                "Producers and consumers of SDKs",
+                self.context.sessions.members().len(),
+            ),
+            (
+                "minimq_proxy_waiting_receives",
+                "Calls that wait for messages",
+                keys.max_waiting - self.context.receives.available_permits(),
+            ),
+            (
+                "minimq_proxy_pending_bytes",
+                "Size of the requests that are not answered yet",
+                self.context.memory.requests.get(),
+            ),
+            (
+                "minimq_proxy_unread_bytes",
+                "Size of the responses that clients have not read yet",
+                self.context.memory.responses.get(),
+            ),
+            (
+                "minimq_proxy_subscription_bytes",
+                "Size of the topics and filters that the proxy keeps for its clients",
+                self.context.memory.subscriptions.get(),
+            ),
+            (
+                "minimq_proxy_ignored_namespace_clients",
+                "Clients that set a namespace while grpcEnableNamespaces is off",
+                self.context.sessions.with_ignored_namespace(),
+            ),
+        ] {
+            series.one(name, help, value as i64)?;
+        }
+        let counts = self.counts.snapshot();
+        let mut family =
+            series.family("minimq_proxy_calls", "Calls of SDKs, by method and result")?;
+        counts.into_iter().try_for_each(|((method, code), count)| {
+            family.add(
+                [
+                    ("request_code", method),
+                    ("response_code", &code.to_string()),
+                ],
+                count,
+            )
+        })
+    }
+}

@@ -1,0 +1,174 @@
+//! A running proxy: its start, its port and its end.
+
+mod metrics;
+mod reports;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_common::config::{Config, Invalid};
+use minimq_common::monitoring::{Monitored, Monitoring, Node};
+use minimq_remoting::{Client, ClientConfig, TlsError, grpc_client, listen};
+use tokio_util::task::TaskTracker;
+
+use crate::calls::context::Context;
+use crate::config::ProxyConfig;
+use crate::timings::Timings;
+use crate::transport::accept::accept;
+use crate::transport::port::Port;
+use crate::upstream::connector::Connector;
+use crate::upstream::routes::Routes;
+
+/// What the program around a proxy provides.
+#[derive(Clone, Debug, Default)]
+pub struct Host {
+    /// Gives freed memory back to the system. Only the program knows its allocator.
+    pub release_free_memory: Option<fn()>,
+}
+
+/// Why a proxy did not start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// A setting is wrong.
+    #[error("{0}")]
+    Config(#[from] Invalid),
+    /// The TLS certificates cannot be used.
+    #[error("TLS: {0}")]
+    Tls(#[from] TlsError),
+    /// A port is not available.
+    #[error("{0}")]
+    Io(#[from] io::Error),
+}
+
+/// The proxy; see [`Proxy::start`].
+#[derive(Debug, Clone, Copy)]
+pub struct Proxy;
+
+/// A running proxy. It continues when this is dropped.
+pub struct Running {
+    address: SocketAddr,
+    port: Arc<Port>,
+    tasks: TaskTracker,
+    _monitoring: Option<Monitoring>,
+}
+
+impl Proxy {
+    /// Binds the port and accepts connections. Must be called inside a tokio runtime.
+    ///
+    /// # Errors
+    /// [`StartError`]. It is no error if the name servers cannot be reached.
+    pub fn start(config: &Config<ProxyConfig>) -> Result<Running, StartError> {
+        Self::start_with(config, Timings::default(), &Host::default())
+    }
+
+    pub(crate) fn start_with(
+        config: &Config<ProxyConfig>,
+        timings: Timings,
+        host: &Host,
+    ) -> Result<Running, StartError> {
+        let keys = config.to_arc();
+        let routes = Routes::new(
+            keys.name_servers()?,
+            keys.cluster_name.clone(),
+            keys.client_tls(),
+            timings,
+        )?;
+        let connector = Arc::new(Connector::new(&keys));
+        let context = Context::new(config, timings, Arc::new(routes), connector);
+        let port = Arc::new(Port::new(context.clone())?);
+        let listener = listen(keys.listen_addr()?)?;
+        let address = listener.local_addr()?;
+        let node = Node {
+            cluster: None,
+            kind: "proxy",
+            id: address.to_string(),
+        };
+        let monitoring = Monitoring::start_with(
+            &keys.monitoring,
+            (keys.metrics_port, keys.tls()),
+            node,
+            port.clone(),
+        );
+        let monitoring = monitoring.map_err(io::Error::other)?;
+        grpc_client::name_proxy_port(address.port());
+        let tasks = TaskTracker::new();
+        let reporter = Client::new(ClientConfig {
+            tls: keys.client_tls(),
+            ..ClientConfig::default()
+        })?;
+        tasks.spawn(reports::run(
+            port.clone(),
+            reporter,
+            keys.name_servers()?,
+            address,
+        ));
+        let stopping = &context.stopping;
+        tasks.spawn(stopping.clone().run_until_cancelled_owned(accept(
+            port.clone(),
+            listener,
+            tasks.clone(),
+        )));
+        tasks.spawn(
+            stopping
+                .clone()
+                .run_until_cancelled_owned(context.routes.clone().maintain()),
+        );
+        tasks.spawn(context.sessions.clone().expire(timings.linger));
+        if let Some(release) = host.release_free_memory {
+            tasks.spawn(stopping.clone().run_until_cancelled_owned(async move {
+                context
+                    .memory
+                    .release_when_idle(timings.memory_release, release)
+                    .await;
+            }));
+        }
+        Ok(Running {
+            address,
+            port,
+            tasks,
+            _monitoring: monitoring,
+        })
+    }
+}
+
+impl Running {
+    /// The address on which it listens.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Its figures, for a role that serves them with its own.
+    #[doc(hidden)]
+    pub fn monitored(&self) -> Arc<dyn Monitored> {
+        self.port.clone()
+    }
+
+    /// As [`Running::stop`], but first serves for `grpcDrainMillis` with failing health checks, so that balancers turn away.
+    pub async fn drain_and_stop(self) {
+        self.port.draining.cancel();
+        tokio::time::sleep(Duration::from_millis(
+            self.port.context.config.grpc.drain_ms,
+        ))
+        .await;
+        self.stop().await;
+    }
+
+    /// Stops accepting, gives open calls `grpcShutdownTimeSeconds` to end, and closes all connections.
+    pub async fn stop(self) {
+        self.port.draining.cancel();
+        self.port.context.stopping.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}
+
+impl std::fmt::Debug for Running {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Running")
+            .field("address", &self.address)
+            .finish_non_exhaustive()
+    }
+}

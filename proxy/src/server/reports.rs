@@ -1,0 +1,73 @@
+//! Tells the name servers of this proxy, so that `mqadmin` and the console can show it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use minimq_protocol::Command;
+use minimq_protocol::body::ProxyReport;
+use minimq_protocol::code::{request, response};
+use minimq_remoting::Client;
+use tokio::time::sleep;
+
+use crate::transport::port::Port;
+
+/// Reports until the proxy stops. The name servers forget it when the client's connections end after the last report.
+pub(crate) async fn run(
+    port: Arc<Port>,
+    client: Client,
+    name_servers: Vec<String>,
+    address: SocketAddr,
+) {
+    let report_to_all = || {
+        let request =
+            Command::request(request::REPORT_PROXY).with_body(report(&port, address).to_wire());
+        let time = port.context.timings.name_server_answer;
+        join_all(
+            name_servers
+                .iter()
+                .map(|server| client.call(server, request.clone(), time)),
+        )
+    };
+    for stage in [&port.draining, &port.context.stopping] {
+        let repeat = async {
+            loop {
+                // A name server of RocketMQ, or of an earlier release, answers with another code.
+                for answer in report_to_all().await.into_iter().flatten() {
+                    if answer.code == response::SYSTEM_ERROR {
+                        tracing::warn!(
+                            "a name server does not list this proxy: {}",
+                            answer.remark()
+                        );
+                    }
+                }
+                sleep(port.context.timings.report).await;
+            }
+        };
+        let _: Option<()> = stage.run_until_cancelled(repeat).await;
+    }
+    report_to_all().await;
+    client.close_all();
+}
+
+fn report(port: &Port, address: SocketAddr) -> ProxyReport {
+    let most = port.context.config.grpc.max_connections;
+    let connections = port.connection_count();
+    let clients = port.context.sessions.members().len();
+    let mut report = ProxyReport::default();
+    report.addr = address.to_string();
+    report.version = env!("CARGO_PKG_VERSION").to_owned();
+    report.connections = connections as i64;
+    report.clients = clients as i64;
+    report.ignored_namespaces = port.context.sessions.with_ignored_namespace() as i64;
+    report.is_stopping = port.draining.is_cancelled();
+    // That brokers or name servers are missing is not the proxy's trouble, and the tools see it themselves.
+    report.trouble = if connections.max(clients) >= most {
+        Some(format!(
+            "it has {most} connections or clients, no more are allowed (grpcMaxConnections)"
+        ))
+    } else {
+        minimq_common::tls::trouble(&*port.context.config)
+    };
+    report
+}

@@ -1,0 +1,153 @@
+//! What the proxy knows about one producer or consumer.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+
+use http::HeaderMap;
+use minimq_common::clock::Clock;
+use minimq_common::internal::{ByteCount, Charge};
+use minimq_protocol::Language;
+use minimq_protocol::body::{ConsumeType, ConsumerRunningInfo, SubscriptionData};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::sessions::stream::Sender;
+use crate::wire::headers::header;
+
+/// A client chooses its id, so one of another account is another client.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Identity {
+    pub(crate) client_id: String,
+    pub(crate) access_key: Option<String>,
+}
+
+/// What the attributes of a topic mean for sends.
+#[derive(Clone, Copy)]
+pub(crate) struct SendRules {
+    /// The type of message that the topic is limited to.
+    pub(crate) only_type: Option<i32>,
+    /// A broker set stores a repeated send once.
+    pub(crate) has_dedup_window: bool,
+}
+
+/// A topic that a client sends to.
+pub(crate) struct Published {
+    pub(crate) rules: SendRules,
+    /// The topic as the client names it, which may be without its namespace.
+    pub(crate) own_name: String,
+    pub(crate) _charges: [Charge; 2],
+}
+
+/// A topic that a client receives.
+pub(crate) struct Subscribed {
+    pub(crate) data: SubscriptionData,
+    pub(crate) _charges: [Charge; 2],
+}
+
+/// What a client does. Only calls that a broker has allowed change it.
+#[derive(Default)]
+pub(crate) struct Activity {
+    pub(crate) published: BTreeMap<String, Published>,
+    pub(crate) sends_transactions: bool,
+    pub(crate) group: Option<String>,
+    pub(crate) is_push: bool,
+    pub(crate) subscriptions: BTreeMap<String, Subscribed>,
+    /// Its open stream of Telemetry.
+    pub(crate) stream: Option<Sender>,
+    /// How often it has said that it ends. Its waiting calls then end too.
+    pub(crate) terminations: u64,
+}
+
+impl Activity {
+    pub(crate) fn consume_type(&self) -> ConsumeType {
+        if self.is_push {
+            ConsumeType::ConsumePassively
+        } else {
+            ConsumeType::ConsumeActively
+        }
+    }
+
+    pub(crate) fn subscription_data(&self) -> impl Iterator<Item = SubscriptionData> {
+        self.subscriptions.values().map(|one| one.data.clone())
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.terminations > 0 && self.group.is_none() && self.published.is_empty()
+    }
+}
+
+/// The client as brokers know it.
+pub(crate) struct Member {
+    pub(crate) identity: Identity,
+    pub(crate) language: Language,
+    pub(crate) version: String,
+    /// When this proxy first heard of it.
+    started_ms: i64,
+    pub(crate) has_ignored_namespace: AtomicBool,
+    pub(crate) subscription_bytes: ByteCount,
+    pub(crate) activity: Mutex<Activity>,
+    /// Wakes all waiters when its topics may have changed.
+    pub(crate) topics_changed: Notify,
+}
+
+/// What gRPC libraries take in one message of a response, unless they are told otherwise.
+pub(crate) const USUAL_FRAME_LIMIT: usize = 4 << 20;
+
+impl Member {
+    pub(super) fn new(identity: &Identity, headers: &HeaderMap) -> Self {
+        Self {
+            identity: identity.clone(),
+            language: language_of(header(headers, "x-mq-language")),
+            version: header(headers, "x-mq-client-version")
+                .chars()
+                .take(32)
+                .collect(),
+            started_ms: Clock::system().now_ms(),
+            has_ignored_namespace: AtomicBool::new(false),
+            subscription_bytes: ByteCount::default(),
+            activity: Mutex::default(),
+            topics_changed: Notify::new(),
+        }
+    }
+
+    /// Whether its SDK reads a message of this encoded length. Otherwise the whole call would fail.
+    pub(crate) fn can_take(&self, len: usize) -> bool {
+        len <= USUAL_FRAME_LIMIT
+            || !matches!(
+                self.language,
+                Language::Dotnet | Language::NodeJs | Language::Rust
+            )
+    }
+
+    /// RocketMQ's `consumerStatus` fails without the type or the start time.
+    pub(super) fn running_info(&self) -> ConsumerRunningInfo {
+        let activity = self.activity.lock();
+        let consume_type = activity.consume_type();
+        let started = self.started_ms.to_string();
+        let properties = [
+            (ConsumerRunningInfo::CONSUME_TYPE, consume_type.as_str()),
+            (ConsumerRunningInfo::RECEIVES, "true"),
+            (ConsumerRunningInfo::CLIENT_VERSION, &self.version),
+            (ConsumerRunningInfo::CONSUMER_START_TIMESTAMP, &started),
+        ];
+        ConsumerRunningInfo {
+            properties: properties
+                .into_iter()
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect(),
+            subscription_set: activity.subscription_data().collect(),
+            ..Default::default()
+        }
+    }
+}
+
+fn language_of(name: &str) -> Language {
+    match Language::from_name(name.as_bytes()) {
+        // That is what the SDK for Node.js says.
+        Language::Http => Language::NodeJs,
+        Language::Unknown(_) if name == "GOLANG" => Language::Go,
+        Language::Unknown(_) if name == "DOT_NET" => Language::Dotnet,
+        Language::Unknown(_) => Language::Other,
+        known => known,
+    }
+}

@@ -1,0 +1,82 @@
+//! When the SDK for Java has its first settings refused, it tries to start twice more and reports only the last failure. Those
+//! attempts write to the stream that has ended, which hides the reason. But each begins with QueryRoute, so that call repeats the
+//! refusal.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use minimq_protocol::hash::java_string_hash;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::sessions::member::Identity;
+use crate::wire::status::{Refusal, Result};
+use crate::wire::{Resource, Settings};
+
+const MOST_CLIENTS: usize = 256;
+const MOST_TOPICS: usize = 1024;
+
+struct RefusedStart {
+    identity: Identity,
+    /// The hashes of the topics in its settings. A running client that has lost one right still gets other routes.
+    topics: Vec<i32>,
+    refusal: Refusal,
+    at: Instant,
+}
+
+/// Kept apart from the sessions, because a refused client keeps none.
+pub(crate) struct RefusedStarts {
+    latest: Mutex<VecDeque<RefusedStart>>,
+    lifetime: Duration,
+}
+
+impl RefusedStarts {
+    pub(crate) fn new(lifetime: Duration) -> Self {
+        Self {
+            latest: Mutex::default(),
+            lifetime,
+        }
+    }
+
+    pub(crate) fn note(&self, identity: &Identity, settings: &Settings, refusal: &Refusal) {
+        let published = settings.publishing.iter().flat_map(|one| &one.topics);
+        let entries = settings
+            .subscription
+            .iter()
+            .flat_map(|one| &one.subscriptions);
+        let topics = published.chain(entries.flat_map(|entry| &entry.topic));
+        let start = RefusedStart {
+            identity: identity.clone(),
+            topics: topics.take(MOST_TOPICS).map(hash_of).collect(),
+            refusal: Refusal::new(refusal.code, refusal.reason()),
+            at: Instant::now(),
+        };
+        self.forget(identity);
+        let mut latest = self.latest.lock();
+        latest.push_front(start);
+        latest.truncate(MOST_CLIENTS);
+    }
+
+    pub(crate) fn forget(&self, identity: &Identity) {
+        self.latest
+            .lock()
+            .retain(|start| start.identity != *identity);
+    }
+
+    /// Fails if settings of this client that name this topic have just been refused.
+    pub(crate) fn check(&self, identity: &Identity, topic: &Option<Resource>) -> Result<()> {
+        let mut latest = self.latest.lock();
+        latest.retain(|start| start.at.elapsed() < self.lifetime);
+        let found = latest.iter().find(|start| start.identity == *identity);
+        match found.zip(topic.as_ref()) {
+            Some((start, topic)) if start.topics.contains(&hash_of(topic)) => {
+                Err(start.refusal.clone())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn hash_of(topic: &Resource) -> i32 {
+    java_string_hash(&topic.name)
+}

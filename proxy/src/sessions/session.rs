@@ -1,0 +1,190 @@
+//! One producer or consumer of an SDK. It has its own connection to each broker that it uses, so a broker lists it as any other
+//! client. A session outlasts the client's connections, because a balancer may open one for each call.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use http::HeaderMap;
+use minimq_protocol::Command;
+use minimq_protocol::code::{request, response};
+use minimq_remoting::{Answers, Client, ServerRequests};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::sessions::check_back;
+use crate::sessions::member::{Identity, Member};
+use crate::upstream::connector::Connector;
+use crate::wire::status::{Refusal, Result, code};
+
+pub(crate) struct Session {
+    sessions: Weak<Sessions>,
+    pub(crate) member: Arc<Member>,
+    pub(crate) brokers: Client,
+    /// Whose turn it is among the queues.
+    pub(crate) turn: AtomicUsize,
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        if let Some(sessions) = self.sessions.upgrade() {
+            let mut all = sessions.all.lock();
+            if all
+                .get(&self.member.identity)
+                .is_some_and(|known| known.strong_count() == 0)
+            {
+                all.remove(&self.member.identity);
+            }
+        }
+    }
+}
+
+/// All sessions. Each lives as long as a connection or a call has it, or it lingers.
+pub(crate) struct Sessions {
+    all: Mutex<HashMap<Identity, Weak<Session>>>,
+    /// Each with the end of its last connection. A session that ends locks `all`, so this is never locked under that.
+    lingering: Mutex<HashMap<Identity, (Arc<Session>, Instant)>>,
+    connector: Arc<Connector>,
+    /// `grpcMaxConnections`.
+    limit: usize,
+    stopping: CancellationToken,
+}
+
+impl Sessions {
+    pub(crate) fn new(
+        connector: Arc<Connector>,
+        limit: usize,
+        stopping: CancellationToken,
+    ) -> Self {
+        Self {
+            all: Mutex::default(),
+            lingering: Mutex::default(),
+            connector,
+            limit,
+            stopping,
+        }
+    }
+
+    /// Keeps the session of a connection that has ended, unless its client has said that it ends.
+    pub(crate) fn linger(&self, session: Arc<Session>) {
+        let identity = session.member.identity.clone();
+        let has_ended = session.member.activity.lock().has_ended();
+        let mut lingering = self.lingering.lock();
+        if has_ended || self.stopping.is_cancelled() {
+            lingering.remove(&identity);
+        } else {
+            lingering.insert(identity, (session, Instant::now()));
+        }
+    }
+
+    /// Ends the sessions that have lingered long enough, and all of them when the proxy stops.
+    pub(crate) async fn expire(self: Arc<Self>, time: Duration) {
+        let lingering = &self.lingering;
+        while self
+            .stopping
+            .run_until_cancelled(sleep(time / 8))
+            .await
+            .is_some()
+        {
+            lingering
+                .lock()
+                .retain(|_, (_, since)| since.elapsed() < time);
+        }
+        lingering.lock().clear();
+    }
+
+    /// Sessions that only linger must not keep a new client out.
+    fn make_room_for(&self, identity: &Identity, most: usize) {
+        let all = self.all.lock();
+        if all.len() >= most && !all.contains_key(identity) {
+            drop(all);
+            self.lingering.lock().clear();
+        }
+    }
+
+    pub(crate) fn open(
+        self: &Arc<Self>,
+        identity: &Identity,
+        headers: &HeaderMap,
+    ) -> Result<Arc<Session>> {
+        let most = self.limit;
+        self.make_room_for(identity, most);
+        let mut all = self.all.lock();
+        if let Some(session) = all.get(identity).and_then(Weak::upgrade) {
+            return Ok(session);
+        }
+        if all.len() >= most {
+            let why = format!(
+                "the proxy has {most} producers and consumers, no more are allowed (grpcMaxConnections)"
+            );
+            return Err(Refusal::new(code::TOO_MANY_REQUESTS, why));
+        }
+        let member = Arc::new(Member::new(identity, headers));
+        let brokers = self.connector.client(Arc::new(BrokerRequests {
+            member: member.clone(),
+            sessions: Arc::downgrade(self),
+        }));
+        let session = Arc::new(Session {
+            sessions: Arc::downgrade(self),
+            brokers: brokers.map_err(|error| {
+                Refusal::new(
+                    code::INTERNAL_SERVER_ERROR,
+                    format!("TLS of the proxy: {error}"),
+                )
+            })?,
+            member,
+            turn: AtomicUsize::new(fastrand::usize(..1 << 16)),
+        });
+        all.insert(identity.clone(), Arc::downgrade(&session));
+        Ok(session)
+    }
+
+    /// The number of clients whose namespace is ignored.
+    pub(crate) fn with_ignored_namespace(&self) -> usize {
+        let members = self.members().into_iter();
+        members
+            .filter(|member| member.has_ignored_namespace.load(Ordering::Relaxed))
+            .count()
+    }
+
+    pub(crate) fn members(&self) -> Vec<Arc<Member>> {
+        // A session that ends takes the lock, so none is dropped under it.
+        let all: Vec<_> = self.all.lock().values().cloned().collect();
+        all.iter()
+            .filter_map(|session| Some(session.upgrade()?.member.clone()))
+            .collect()
+    }
+}
+
+/// Takes what brokers ask of one client.
+struct BrokerRequests {
+    member: Arc<Member>,
+    sessions: Weak<Sessions>,
+}
+
+impl ServerRequests for BrokerRequests {
+    fn request(&self, request: Command, answers: &mut Answers<'_>) {
+        match request.code {
+            request::CHECK_TRANSACTION_STATE => {
+                if let Some(sessions) = self.sessions.upgrade() {
+                    check_back::pass_on(&request, &self.member, || sessions.members());
+                }
+            }
+            request::GET_CONSUMER_RUNNING_INFO => {
+                let info = self.member.running_info();
+                answers.answer(
+                    request.id(),
+                    Command::response_to(&request, response::SUCCESS).with_body(info.to_wire()),
+                );
+            }
+            // The broker keeps the offsets and shares the messages, so its notices about them change nothing here.
+            _ => answers.refuse(
+                request.id(),
+                response::REQUEST_CODE_NOT_SUPPORTED,
+                "the client uses a gRPC SDK, to which the proxy does not pass this request on",
+            ),
+        }
+    }
+}

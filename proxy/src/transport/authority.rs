@@ -1,0 +1,410 @@
+//! Overwrites the header `:authority` before HTTP/2 reads it. The SDKs for Go and Python put their whole list of endpoints there, for
+//! which the crate `h2` resets the stream. The proxy has no use for the value.
+//!
+//! Each byte of the value becomes one letter, so frames keep their lengths and nothing is buffered. A value in Huffman's code becomes
+//! shorter by that. The table of HPACK then keeps old entries longer than the client's does, which changes no index.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use minimq_remoting::Stream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+// RFC 9113, sections 3.4, 4.1, 6.2 and 6.10.
+const PREFACE_LEN: usize = 24;
+const FRAME_HEADER_LEN: usize = 9;
+const HEADERS: u8 = 1;
+const CONTINUATION: u8 = 9;
+const PADDED: u8 = 0x08;
+const PRIORITY: u8 = 0x20;
+const PRIORITY_LEN: usize = 5;
+
+// RFC 7541, section 5.2 and the appendices.
+const HUFFMAN: u8 = 0x80;
+const NAME_INDEX: usize = 1;
+const NAME: &[u8] = b":authority";
+const NAME_IN_HUFFMAN: &[u8] = b"\xB8\x3B\x53\x39\xEC\x32\x7D\x7F";
+
+/// A connection whose requests all have a valid `:authority`.
+pub(crate) struct AnyAuthority {
+    stream: Stream,
+    frames: Frames,
+}
+
+impl AnyAuthority {
+    pub(crate) fn new(stream: Stream) -> Self {
+        Self {
+            stream,
+            frames: Frames::new(),
+        }
+    }
+}
+
+/// Finds the header blocks among the bytes of a connection. Whatever is malformed is left for `h2` to refuse.
+#[derive(Default)]
+struct Frames {
+    /// What has arrived of the next frame's header, with the length of its padding.
+    header: Vec<u8>,
+    /// What is still to come of the present frame: before its header block, of the block, and after it.
+    before: usize,
+    block: usize,
+    after: usize,
+    field: Field,
+}
+
+/// Takes up to `left` bytes, and counts them off.
+fn take<'a>(bytes: &mut &'a mut [u8], left: &mut usize) -> &'a mut [u8] {
+    let len = bytes.len().min(*left);
+    *left -= len;
+    bytes.split_off_mut(..len).unwrap_or_default()
+}
+
+impl Frames {
+    fn new() -> Self {
+        Self {
+            before: PREFACE_LEN,
+            ..Self::default()
+        }
+    }
+
+    fn rewrite(&mut self, mut bytes: &mut [u8]) {
+        loop {
+            take(&mut bytes, &mut self.before);
+            self.field.rewrite(take(&mut bytes, &mut self.block));
+            take(&mut bytes, &mut self.after);
+            let Some(byte) = bytes.split_off_first_mut() else {
+                return;
+            };
+            self.header.push(*byte);
+            self.begin_frame_if_known();
+        }
+    }
+
+    fn begin_frame_if_known(&mut self) {
+        let Some((&[high, middle, low, kind, flags, ..], padding)) =
+            self.header.split_first_chunk::<FRAME_HEADER_LEN>()
+        else {
+            return;
+        };
+        let len = u32::from_be_bytes([0, high, middle, low]) as usize;
+        match kind {
+            HEADERS if flags & PADDED != 0 && padding.is_empty() => return,
+            HEADERS => {
+                self.before = if flags & PRIORITY == 0 {
+                    0
+                } else {
+                    PRIORITY_LEN
+                };
+                self.after = padding.first().map_or(0, |len| usize::from(*len));
+                self.block = len.saturating_sub(padding.len() + self.before + self.after);
+            }
+            CONTINUATION => self.block = len,
+            _ => self.after = len,
+        }
+        self.header.clear();
+    }
+}
+
+/// What the next byte of a header block is (RFC 7541, section 6).
+#[derive(Clone, Copy, Default)]
+enum Field {
+    #[default]
+    Start,
+    /// A further byte of an integer.
+    Integer {
+        meaning: Integer,
+        value: usize,
+        shift: u32,
+    },
+    NameLength,
+    /// `expected` is the rest of `:authority`, as long as the name agrees with it.
+    Name {
+        left: usize,
+        expected: Option<&'static [u8]>,
+    },
+    ValueLength {
+        is_authority: bool,
+    },
+    Value {
+        left: usize,
+        is_authority: bool,
+    },
+}
+
+#[derive(Clone, Copy)]
+enum Integer {
+    /// The index of a whole field, or a new size of the table.
+    Alone,
+    NameIndex,
+    NameLength {
+        expected: &'static [u8],
+    },
+    ValueLength {
+        is_authority: bool,
+    },
+}
+
+impl Integer {
+    /// Reads the first byte, of which the bits of `mask` belong to the integer.
+    fn begin(self, byte: u8, mask: u8) -> Field {
+        let value = usize::from(byte & mask);
+        if byte & mask == mask {
+            Field::Integer {
+                meaning: self,
+                value,
+                shift: 0,
+            }
+        } else {
+            self.end(value)
+        }
+    }
+
+    fn end(self, value: usize) -> Field {
+        match (self, value) {
+            (Self::Alone, _) | (Self::ValueLength { .. }, 0) => Field::Start,
+            (Self::NameIndex, 0) => Field::NameLength,
+            (Self::NameIndex, index) => Field::ValueLength {
+                is_authority: index == NAME_INDEX,
+            },
+            (Self::NameLength { .. }, 0) => Field::ValueLength {
+                is_authority: false,
+            },
+            (Self::NameLength { expected }, left) => Field::Name {
+                left,
+                expected: Some(expected),
+            },
+            (Self::ValueLength { is_authority }, left) => Field::Value { left, is_authority },
+        }
+    }
+}
+
+impl Field {
+    fn rewrite(&mut self, mut block: &mut [u8]) {
+        while let Some(byte) = block.split_off_first_mut() {
+            *self = self.next(byte);
+            // Of the other names and values, only the last byte changes the state.
+            if let Self::Name {
+                left,
+                expected: None,
+            }
+            | Self::Value {
+                left,
+                is_authority: false,
+            } = self
+            {
+                let skipped = block.len().min(*left - 1);
+                *left -= skipped;
+                block = &mut block[skipped..];
+            }
+        }
+    }
+
+    fn next(self, byte: &mut u8) -> Self {
+        match self {
+            Self::Start => match *byte {
+                0x80.. => Integer::Alone.begin(*byte, 0x7F),
+                0x40..0x80 => Integer::NameIndex.begin(*byte, 0x3F),
+                0x20..0x40 => Integer::Alone.begin(*byte, 0x1F),
+                ..0x20 => Integer::NameIndex.begin(*byte, 0x0F),
+            },
+            Self::Integer {
+                meaning,
+                value,
+                shift,
+            } => {
+                let value = value.saturating_add(usize::from(*byte & 0x7F).unbounded_shl(shift));
+                if *byte & 0x80 == 0 {
+                    return meaning.end(value);
+                }
+                Self::Integer {
+                    meaning,
+                    value,
+                    shift: shift.saturating_add(7),
+                }
+            }
+            Self::NameLength => {
+                let expected = if *byte & HUFFMAN == 0 {
+                    NAME
+                } else {
+                    NAME_IN_HUFFMAN
+                };
+                Integer::NameLength { expected }.begin(*byte, !HUFFMAN)
+            }
+            Self::Name { left: 1, expected } => Self::ValueLength {
+                is_authority: expected == Some(&[*byte]),
+            },
+            Self::Name { left, expected } => Self::Name {
+                left: left - 1,
+                expected: expected.and_then(|rest| rest.strip_prefix(&[*byte])),
+            },
+            Self::ValueLength { is_authority } => {
+                if is_authority {
+                    *byte &= !HUFFMAN;
+                }
+                Integer::ValueLength { is_authority }.begin(*byte, !HUFFMAN)
+            }
+            Self::Value { left, is_authority } => {
+                if is_authority {
+                    *byte = b'x';
+                }
+                Integer::ValueLength { is_authority }.end(left - 1)
+            }
+        }
+    }
+}
+
+impl AsyncRead for AnyAuthority {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let earlier = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        self.frames.rewrite(&mut buffer.filled_mut()[earlier..]);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for AnyAuthority {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::mutation::mutate;
+
+    fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
+        let len = (payload.len() as u32).to_be_bytes();
+        [&len[1..], &[kind, flags, 0, 0, 0, 1], payload].concat()
+    }
+
+    /// The field among others that look like it, in two frames that divide the block at `cut`.
+    fn connection(name: &[u8], value: &[u8], cut: usize) -> Vec<u8> {
+        let others = b"\x3F\xE1\x1F\x83\x0F\x10\x03\x01\x01;\0\x09:authorit\x01;\0\x0B:authorityy\x01;\x44\0";
+        let block = [others, name, value, others].concat();
+        let (first, second) = block.split_at(cut);
+        let padded = [&[2, 1, 1, 1, 1, 1], first, &[0, 0]].concat();
+        [
+            vec![1; PREFACE_LEN],
+            frame(4, 0, b""),
+            frame(HEADERS, PADDED | PRIORITY, &padded),
+            frame(CONTINUATION, 4, second),
+            frame(0, PADDED, b"\x01\x01;\0"),
+            frame(HEADERS, 4, &block),
+        ]
+        .concat()
+    }
+
+    #[test]
+    fn only_the_authority_changes_however_it_is_encoded_and_divided() {
+        let in_huffman = [b"\0\x88", NAME_IN_HUFFMAN].concat();
+        let long = |letter| [&[0x7F, 0x80, 1][..], &[letter; 255]].concat();
+        let values = [
+            (b"\x03:;:".to_vec(), b"\x03xxx".to_vec()),
+            (b"\x81\xFB".to_vec(), b"\x01x".to_vec()),
+            (long(b':'), long(b'x')),
+        ];
+        for name in [
+            &b"\x41"[..],
+            b"\x01",
+            b"\x11",
+            b"\x40\x0A:authority",
+            &in_huffman,
+        ] {
+            for (sent, read) in &values {
+                for cut in 1..70 {
+                    let mut bytes = connection(name, sent, cut);
+                    let mut frames = Frames::new();
+                    bytes.chunks_mut(cut).for_each(|part| frames.rewrite(part));
+                    assert_eq!(bytes, connection(name, read, cut));
+                }
+            }
+        }
+    }
+
+    fn rewritten_in_parts(sent: &[u8], mut next_len: impl FnMut() -> usize) -> Vec<u8> {
+        let mut bytes = sent.to_vec();
+        let mut rest = &mut bytes[..];
+        let mut frames = Frames::new();
+        while !rest.is_empty() {
+            frames.rewrite(take(&mut rest, &mut next_len()));
+            assert!(frames.header.len() <= FRAME_HEADER_LEN);
+        }
+        bytes
+    }
+
+    #[test]
+    fn fuzzed_connections_are_rewritten_alike_however_they_arrive() {
+        for seed in 0..5000 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let name = random
+                .choice([&b"\x41"[..], b"\x40\x0A:authority"])
+                .unwrap();
+            let mut sent = connection(name, b"\x83:;:", random.usize(..70));
+            mutate(&mut sent, &mut random);
+            let whole = rewritten_in_parts(&sent, || usize::MAX);
+            assert_eq!(
+                rewritten_in_parts(&sent, || random.usize(1..20)),
+                whole,
+                "seed {seed}"
+            );
+            // A second pass finds the same fields only if the first has changed no length.
+            assert_eq!(rewritten_in_parts(&whole, || 1), whole, "seed {seed}");
+            for (sent, read) in sent.into_iter().zip(whole) {
+                assert!([sent, sent & !HUFFMAN, b'x'].contains(&read), "seed {seed}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_fuzzed_header_block_never_changes_the_data_after_it() {
+        for seed in 0..5000 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut block = b"\x41\x03:;:\x40\x0A:authority\x7F\x01:".to_vec();
+            mutate(&mut block, &mut random);
+            let data = frame(0, random.u8(..), &block);
+            let sent = [&[0; PREFACE_LEN][..], &frame(HEADERS, 0, &block), &data].concat();
+            let read = rewritten_in_parts(&sent, || random.usize(1..20));
+            assert!(read.ends_with(&data), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn damaged_blocks_cause_no_panic() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..2000 {
+            let least = random.u8(..);
+            let block: Vec<u8> = (0..random.u8(..)).map(|_| random.u8(least..)).collect();
+            Frames::default().rewrite(&mut frame(HEADERS, random.u8(..), &block).repeat(2));
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! From a TCP connection to its calls: `accept`, then `http2`, then `grpc`.
+
+pub(crate) mod accept;
+mod authority;
+mod connection;
+pub(crate) mod executor;
+mod grpc;
+mod health;
+mod http2;
+#[cfg(test)]
+mod mutation;
+pub(crate) mod port;
+mod proxy_protocol;

@@ -1,0 +1,75 @@
+//! What all connections of a proxy share.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use minimq_remoting::TlsError;
+use minimq_remoting::tls::Acceptor;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::calls::context::Context;
+
+pub(crate) struct Port {
+    pub(crate) context: Arc<Context>,
+    pub(super) acceptor: Option<Arc<Acceptor>>,
+    /// The permits of `grpcMaxConnections`.
+    pub(super) connections: Arc<Semaphore>,
+    pub(crate) counts: Counts,
+    /// When a connection without a call, and one beyond the limit, was last logged.
+    pub(super) failure_logged: Mutex<Option<Instant>>,
+    pub(super) limit_logged: Mutex<Option<Instant>>,
+    /// The same for one that was refused for the PROXY protocol.
+    pub(super) header_logged: Mutex<Option<Instant>>,
+    /// The first stage of a stop: health checks fail, and all calls are still served.
+    pub(crate) draining: CancellationToken,
+}
+
+impl Port {
+    pub(crate) fn new(context: Arc<Context>) -> Result<Self, TlsError> {
+        Ok(Self {
+            acceptor: Acceptor::for_grpc(context.config.tls())?,
+            connections: Arc::new(Semaphore::new(context.config.grpc.max_connections)),
+            counts: Counts::default(),
+            failure_logged: Mutex::default(),
+            limit_logged: Mutex::default(),
+            header_logged: Mutex::default(),
+            draining: CancellationToken::new(),
+            context,
+        })
+    }
+
+    pub(crate) fn connection_count(&self) -> usize {
+        self.context.config.grpc.max_connections - self.connections.available_permits()
+    }
+
+    /// Why balancers should send no clients here.
+    pub(crate) fn unready_reason(&self) -> Option<String> {
+        if self.draining.is_cancelled() {
+            return Some("the proxy is stopping".to_owned());
+        }
+        minimq_common::tls::trouble(&*self.context.config)
+            .or_else(|| self.context.routes.unready_reason())
+    }
+
+    pub(super) fn too_many(&self) -> String {
+        let most = self.context.config.grpc.max_connections;
+        format!("the proxy has {most} connections, no more are allowed (grpcMaxConnections)")
+    }
+}
+
+/// The calls so far, by method and result code.
+#[derive(Default)]
+pub(crate) struct Counts(Mutex<BTreeMap<(&'static str, i32), u64>>);
+
+impl Counts {
+    pub(crate) fn add(&self, method: &'static str, code: i32) {
+        *self.0.lock().entry((method, code)).or_default() += 1;
+    }
+
+    pub(crate) fn snapshot(&self) -> BTreeMap<(&'static str, i32), u64> {
+        self.0.lock().clone()
+    }
+}

@@ -1,0 +1,217 @@
+//! Versions 1 and 2 of HAProxy's PROXY protocol, by which a balancer names the client of a connection
+//! (<https://www.haproxy.org/download/2.6/doc/proxy-protocol.txt>).
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use minimq_common::grpc::Networks;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::TcpStream;
+
+const TEXT_START: &[u8] = b"PROXY ";
+const LONGEST_LINE: usize = 107;
+const BINARY_START: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
+const LOCAL: u8 = 0x20;
+const PROXY: u8 = 0x21;
+const TCP4: u8 = 0x11;
+const TCP6: u8 = 0x21;
+
+/// The client's address, or `None` if the connection ends or stays silent, as a probe of the port does.
+///
+/// A balancer must send the header. If it were optional, a client could send its own through a balancer that adds none.
+pub(crate) async fn client_of(
+    stream: &mut TcpStream,
+    peer: SocketAddr,
+    balancers: &Networks,
+    time: Duration,
+) -> io::Result<Option<SocketAddr>> {
+    let read = async {
+        // The third byte tells `PROXY` from the `PRI` of HTTP/2.
+        let mut first = [0; 3];
+        if stream.peek(&mut first).await.unwrap_or(0) == 0 {
+            return Ok(None);
+        }
+        if balancers.contains(peer.ip()) {
+            let client = read_header(stream).await?.unwrap_or(peer);
+            return Ok(Some(SocketAddr::new(
+                client.ip().to_canonical(),
+                client.port(),
+            )));
+        }
+        if TEXT_START.starts_with(&first) || BINARY_START.starts_with(&first) {
+            return Err(io::Error::other(
+                "it has a header, but its address is not in grpcProxyProtocolFrom: add the balancer there",
+            ));
+        }
+        Ok(Some(peer))
+    };
+    tokio::time::timeout(time, read).await.unwrap_or(Ok(None))
+}
+
+fn damaged() -> io::Error {
+    io::Error::other("its header is damaged")
+}
+
+/// Reads no byte beyond the header. `None`: it names no client of TCP, as in the balancer's own health check.
+async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
+    let mut start = [0; BINARY_START.len()];
+    stream.read_exact(&mut start).await?;
+    if start == *BINARY_START {
+        return read_binary(stream).await;
+    }
+    if !start.starts_with(TEXT_START) {
+        return Err(io::Error::other(
+            "its address is in grpcProxyProtocolFrom, but it has no header: let the balancer send one",
+        ));
+    }
+    let mut line = start.to_vec();
+    while !line.ends_with(b"\r\n") {
+        if line.len() == LONGEST_LINE {
+            return Err(damaged());
+        }
+        line.push(stream.read_u8().await?);
+    }
+    let line = String::from_utf8_lossy(&line);
+    let words: Vec<&str> = line.trim_end().split(' ').collect();
+    match words[..] {
+        [_, "UNKNOWN", ..] => Ok(None),
+        [_, "TCP4" | "TCP6", ip, _, port, _] => match (ip.parse(), port.parse()) {
+            (Ok(ip), Ok(port)) => Ok(Some(SocketAddr::new(ip, port))),
+            _ => Err(damaged()),
+        },
+        _ => Err(damaged()),
+    }
+}
+
+async fn read_binary(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
+    let [command, family] = stream.read_u16().await?.to_be_bytes();
+    let len = stream.read_u16().await?;
+    let mut rest = stream.take(len.into());
+    let client = match (command, family) {
+        (PROXY, TCP4) => Some(read_source::<4>(&mut rest).await?),
+        (PROXY, TCP6) => Some(read_source::<16>(&mut rest).await?),
+        (PROXY | LOCAL, _) => None,
+        _ => return Err(damaged()),
+    };
+    // Extensions follow, such as the endpoint of a cloud's private network.
+    tokio::io::copy(&mut rest, &mut tokio::io::sink()).await?;
+    if rest.limit() > 0 {
+        return Err(damaged());
+    }
+    Ok(client)
+}
+
+async fn read_source<const LEN: usize>(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> io::Result<SocketAddr>
+where
+    IpAddr: From<[u8; LEN]>,
+{
+    let mut addresses = [[0; LEN]; 2];
+    stream.read_exact(addresses.as_flattened_mut()).await?;
+    let port = stream.read_u16().await?;
+    let _destination_port = stream.read_u16().await?;
+    Ok(SocketAddr::new(addresses[0].into(), port))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::mutation::mutate;
+
+    fn binary(command: u8, family: u8, content: &[u8]) -> Vec<u8> {
+        [
+            &BINARY_START[..],
+            &[command, family, 0, content.len() as u8],
+            content,
+        ]
+        .concat()
+    }
+
+    #[tokio::test]
+    async fn each_form_is_read_to_its_end_and_no_further() {
+        for (header, client) in [
+            (
+                b"PROXY TCP4 192.0.2.1 192.0.2.2 7 8\r\n".to_vec(),
+                "192.0.2.1:7",
+            ),
+            (b"PROXY TCP6 fd00::1 ::1 7 8\r\n".to_vec(), "[fd00::1]:7"),
+            (b"PROXY UNKNOWN\r\n".to_vec(), ""),
+            (
+                binary(
+                    PROXY,
+                    TCP4,
+                    &[192, 0, 2, 1, 192, 0, 2, 2, 0, 7, 0, 8, 0xEA, 0, 1, 1],
+                ),
+                "192.0.2.1:7",
+            ),
+            (
+                binary(PROXY, TCP6, &[1; 36]),
+                "[101:101:101:101:101:101:101:101]:257",
+            ),
+            (binary(LOCAL, TCP4, &[1; 12]), ""),
+            (binary(PROXY, 0, &[]), ""),
+        ] {
+            let bytes = [&header[..], b"PRI"].concat();
+            let mut rest = &bytes[..];
+            assert_eq!(read_header(&mut rest).await.unwrap(), client.parse().ok());
+            assert_eq!(rest, b"PRI");
+        }
+    }
+
+    #[tokio::test]
+    async fn damaged_headers_are_refused() {
+        for header in [
+            b"PROXY TCP4 here there 7 8\r\n".to_vec(),
+            b"PROXY TCP4 192.0.2.1 192.0.2.2 70000 8\r\n".to_vec(),
+            b"PROXY TCP4 192.0.2.1\r\n".to_vec(),
+            format!("PROXY UNKNOWN{:100}\r\n", "").into_bytes(),
+            binary(PROXY, TCP6, &[1; 35]),
+            binary(0x31, TCP4, &[1; 12]),
+        ] {
+            let bytes = [header, vec![0; 100]].concat();
+            read_header(&mut &bytes[..]).await.unwrap_err();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_fuzzed_header_is_refused_or_read_exactly_to_its_end() {
+        let samples = [
+            b"PROXY TCP4 192.0.2.1 192.0.2.2 7 8\r\n".to_vec(),
+            b"PROXY TCP6 fd00::1 ::1 7 8\r\n".to_vec(),
+            b"PROXY UNKNOWN and more\r\n".to_vec(),
+            binary(PROXY, TCP4, &[1; 20]),
+            binary(PROXY, TCP6, &[1; 36]),
+            binary(LOCAL, 0, &[1; 4]),
+        ];
+        let mut accepted = 0;
+        for seed in 0..20_000 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut bytes = random.choice(&samples).unwrap().clone();
+            mutate(&mut bytes, &mut random);
+            bytes.extend(b"PRI".repeat(random.usize(..50)));
+            let mut rest = &bytes[..];
+            let result = read_header(&mut rest).await.ok();
+            let (first, second) = bytes.split_at(random.usize(..=bytes.len()));
+            let in_parts = read_header(&mut first.chain(second)).await.ok();
+            assert_eq!(in_parts, result, "seed {seed}");
+
+            let read = bytes.len() - rest.len();
+            let end = if let Some([_, _, high, low, ..]) = bytes.strip_prefix(BINARY_START) {
+                Some(BINARY_START.len() + 4 + usize::from(u16::from_be_bytes([*high, *low])))
+            } else {
+                assert!(read <= LONGEST_LINE, "seed {seed}");
+                bytes
+                    .windows(2)
+                    .position(|pair| pair == b"\r\n")
+                    .map(|at| at + 2)
+            };
+            if result.is_some() {
+                accepted += 1;
+                assert_eq!(Some(read), end, "seed {seed}");
+            }
+        }
+        assert!(accepted > 1000, "only {accepted} headers were valid");
+    }
+}

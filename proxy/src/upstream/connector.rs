@@ -1,0 +1,54 @@
+//! Makes the clients with which sessions reach brokers, and limits what waits in all of them.
+
+use std::sync::Arc;
+
+use minimq_remoting::internal::SharedOutbox;
+use minimq_remoting::{Client, ClientConfig, ClientTls, ServerRequests, TlsError};
+
+use crate::config::ProxyConfig;
+use crate::wire::status::{Refusal, Result, code};
+
+/// A socket takes a body of this size at once, so it does not wait in an outbox that was empty.
+const SMALL_BODY: usize = 16 << 10;
+
+pub(crate) struct Connector {
+    tls: ClientTls,
+    /// `grpcMaxPendingBytes`.
+    limit: u64,
+    /// What brokers have not read yet. It stays when its call has timed out or was cancelled.
+    outbox: SharedOutbox,
+}
+
+impl Connector {
+    pub(crate) fn new(config: &ProxyConfig) -> Self {
+        let limit = config.grpc.max_pending_bytes.0;
+        Self {
+            tls: config.client_tls(),
+            limit,
+            outbox: SharedOutbox::new(usize::try_from(limit).unwrap_or(usize::MAX)),
+        }
+    }
+
+    pub(crate) fn client(
+        &self,
+        requests: Arc<dyn ServerRequests>,
+    ) -> std::result::Result<Client, TlsError> {
+        let config = ClientConfig {
+            tls: self.tls.clone(),
+            ..ClientConfig::default()
+        };
+        self.outbox.client(config, requests)
+    }
+
+    /// Refuses a large body while too much waits for brokers.
+    pub(crate) fn check_room_for(&self, body_len: usize) -> Result<()> {
+        if body_len <= SMALL_BODY || !self.outbox.is_full() {
+            return Ok(());
+        }
+        let why = format!(
+            "{} bytes wait for brokers to read them, no more are allowed (grpcMaxPendingBytes)",
+            self.limit
+        );
+        Err(Refusal::new(code::TOO_MANY_REQUESTS, why))
+    }
+}

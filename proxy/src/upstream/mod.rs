@@ -1,0 +1,5 @@
+//! The name servers and brokers, as the proxy sees them.
+
+pub(crate) mod body_limit;
+pub(crate) mod connector;
+pub(crate) mod routes;

@@ -1,0 +1,436 @@
+//! Between a message of the protocol and a stored record. Clients of both protocols read each other's messages.
+
+use std::borrow::Cow;
+use std::io::Read;
+
+use bytes::Bytes;
+use minimq_common::clock::Clock;
+use minimq_protocol::properties::{PropertiesBuf, name as property, priority_of};
+use minimq_protocol::sys_flag::message as flag;
+use minimq_protocol::{CompressionError, CompressionType, MessageView, hex, name, timer};
+use sha1::{Digest as _, Sha1};
+
+use crate::wire::memory::Pending;
+use crate::wire::requests::{damaged, fields};
+use crate::wire::resource::{added_namespace, own_name};
+use crate::wire::status::{Refusal, Result, code};
+use crate::wire::{
+    DIGEST_SHA1, DeadLetterQueue, Digest, ENCODING_GZIP, ENCODING_IDENTITY, Message, Property,
+    Resource, SystemProperties, Time, message_type,
+};
+
+const BORN_HOST: &str = "__BORNHOST";
+const BORN_TIMESTAMP: &str = "BORN_TIMESTAMP";
+const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
+/// Lists the properties with an empty value, which the stored form cannot have.
+const EMPTY_PROPERTIES: &str = "__EMPTY_PROPERTIES";
+/// Between the names in that list. No name has a control character.
+const NAME_LIST_SEPARATOR: &str = "\t";
+/// The names that RocketMQ 5.5 reserves beside those of 4.x and of timers, and those that stand for a field of the protocol.
+const RESERVED: [&str; 19] = [
+    EMPTY_PROPERTIES,
+    BORN_HOST,
+    BORN_TIMESTAMP,
+    TRACE_CONTEXT,
+    property::SHARDING_KEY,
+    property::TRAN_PREPARED_QUEUE_OFFSET,
+    "POP_CK",
+    "POP_CK_OFFSET",
+    "1ST_POP_TIME",
+    "DUP_INFO",
+    "EXTEND_UNIQ_INFO",
+    "TIMER_DEL_UNIQKEY",
+    "TIMER_DELAY_LEVEL",
+    "DLQ_ORIGIN_TOPIC",
+    "DLQ_ORIGIN_MESSAGE_ID",
+    "__CRC32#",
+    "ORIGIN_GROUP",
+    property::PRIORITY,
+    "__LITE_TOPIC",
+];
+
+// These limits are those of RocketMQ's proxy.
+const MOST_PROPERTIES: usize = 128;
+const MOST_PROPERTY_BYTES: usize = 16_384;
+const LONGEST_MESSAGE_GROUP: usize = 63;
+const LONGEST_RECOVERY_MS: i64 = 3_600_000;
+/// The bytes of a message id, a host name and a trace context.
+const LONGEST_TEXT: usize = 1024;
+/// The number of the field `body` of a message.
+const BODY_FIELD: u32 = 4;
+/// No message within these limits has more bytes in its other fields.
+const MOST_BESIDE_BODY: usize = 128 << 10;
+/// A stored body may grow to the size of a remoting frame.
+const LARGEST_UNPACKED: usize = 16 << 20;
+
+fn is_reserved(name: &str) -> bool {
+    property::RESERVED.contains(&name) || RESERVED.contains(&name) || timer::is_timer_property(name)
+}
+
+/// A message that has passed the checks, in the form of a remoting send.
+pub(crate) struct Checked {
+    pub(crate) id: String,
+    pub(crate) kind: i32,
+    pub(crate) group: Option<String>,
+    pub(crate) born_ms: i64,
+    pub(crate) sys_flag: i32,
+    pub(crate) properties: PropertiesBuf,
+    pub(crate) body: Bytes,
+}
+
+fn require(holds: bool, code: i32, why: &str) -> Result<()> {
+    if holds {
+        Ok(())
+    } else {
+        Err(Refusal::new(code, why))
+    }
+}
+
+/// Whether the text can be the value of a property. The stored form has control characters as separators.
+fn is_text(text: &str) -> bool {
+    !name::is_blank(text) && !text.contains(char::is_control)
+}
+
+fn given(text: &Option<String>) -> Option<&str> {
+    text.as_deref().filter(|text| !text.is_empty())
+}
+
+pub(crate) fn decode(encoded: Bytes) -> Result<Message> {
+    let others = || fields(&encoded).filter(|(number, _)| *number != BODY_FIELD);
+    require(
+        encoded.len() <= MOST_BESIDE_BODY
+            || others().map(|(_, len)| len).sum::<usize>() <= MOST_BESIDE_BODY,
+        code::MESSAGE_PROPERTIES_TOO_LARGE,
+        "a message has at most 128 KiB beside its body, and 16,384 bytes of properties, tag and keys",
+    )?;
+    prost::Message::decode(encoded).map_err(damaged)
+}
+
+/// Adds to `pending` what the message takes beyond its bytes in the request.
+pub(crate) fn check(
+    topic: &str,
+    message: Message,
+    largest_body: usize,
+    pending: &mut Pending,
+) -> Result<Checked> {
+    let system = message.system_properties.unwrap_or_default();
+    let packed_len = message.body.len();
+    let body = plain_body(message.body, system.body_encoding, largest_body)?;
+    pending.add(size_of::<Checked>() + body.len().saturating_sub(packed_len))?;
+    check_properties(&message.user_properties, &system)?;
+    let kind = kind_of(&system)?;
+    let born_ms = system
+        .born_timestamp
+        .as_ref()
+        .map_or_else(|| Clock::system().now_ms(), Time::ms);
+    let mut properties = PropertiesBuf::new();
+    let mut empty = Vec::new();
+    for Property { key, value } in &message.user_properties {
+        if value.is_empty() {
+            empty.push(key.as_str());
+        } else {
+            properties.push(key, value);
+        }
+    }
+    if !empty.is_empty() {
+        properties.push(EMPTY_PROPERTIES, &empty.join(NAME_LIST_SEPARATOR));
+    }
+    let keys = system.keys.join(" ");
+    let born = born_ms.to_string();
+    let due = system
+        .delivery_timestamp
+        .as_ref()
+        .map(|due| due.ms().to_string());
+    let priority = system
+        .priority
+        .filter(|_| kind == message_type::PRIORITY)
+        .map(|priority| priority.to_string());
+    let is_half = kind == message_type::TRANSACTION;
+    let immunity = system
+        .transaction_recovery
+        .filter(|_| is_half)
+        .map(|time| time.seconds.to_string());
+    for (name, value) in [
+        (property::TAGS, system.tag.as_deref()),
+        (property::KEYS, Some(&keys)),
+        (property::UNIQ_KEY, Some(&system.message_id)),
+        (property::SHARDING_KEY, system.message_group.as_deref()),
+        (property::TIMER_DELIVER_MS, due.as_deref()),
+        (property::PRIORITY, priority.as_deref()),
+        (TRACE_CONTEXT, system.trace_context.as_deref()),
+        (BORN_HOST, Some(&system.born_host)),
+        (BORN_TIMESTAMP, Some(&born)),
+        (property::TRAN_MSG, is_half.then_some("true")),
+        (
+            property::CHECK_IMMUNITY_TIME_IN_SECONDS,
+            immunity.as_deref(),
+        ),
+        (property::PGROUP, is_half.then_some(topic)),
+    ] {
+        if let Some(value) = value.filter(|value| !value.is_empty()) {
+            properties.push(name, value);
+        }
+    }
+    Ok(Checked {
+        id: system.message_id,
+        kind,
+        group: system.message_group.filter(|group| !group.is_empty()),
+        born_ms,
+        sys_flag: if is_half {
+            flag::TRANSACTION_PREPARED
+        } else {
+            0
+        },
+        properties,
+        body,
+    })
+}
+
+/// Bodies are stored unpacked, because remoting clients cannot read gzip.
+fn plain_body(body: Bytes, encoding: i32, largest: usize) -> Result<Bytes> {
+    let damaged = |error: &dyn std::fmt::Display| {
+        Refusal::new(
+            code::MESSAGE_CORRUPTED,
+            format!("the body is marked as GZIP, but cannot be unpacked: {error}"),
+        )
+    };
+    let too_large = || {
+        let why = format!("the body has more than {largest} bytes (maxMessageSize)");
+        Refusal::new(code::MESSAGE_BODY_TOO_LARGE, why)
+    };
+    // A boxed slice has no spare capacity, which would not be counted.
+    let body = match (encoding, &*body) {
+        (ENCODING_GZIP, packed @ [0x1F, 0x8B, ..]) => {
+            let mut plain = Vec::new();
+            let unpacker = flate2::read::MultiGzDecoder::new(packed);
+            unpacker
+                .take(largest as u64 + 1)
+                .read_to_end(&mut plain)
+                .map_err(|error| damaged(&error))?;
+            plain.into_boxed_slice().into()
+        }
+        // The SDK for C++ marks zlib so.
+        (ENCODING_GZIP, packed) => match CompressionType::Zlib.decompress(packed, largest) {
+            Ok(plain) => plain.into_boxed_slice().into(),
+            Err(CompressionError::TooLarge { .. }) => return Err(too_large()),
+            Err(error) => return Err(damaged(&error)),
+        },
+        _ => body,
+    };
+    require(
+        !body.is_empty(),
+        code::MESSAGE_BODY_EMPTY,
+        "the body is empty",
+    )?;
+    if body.len() > largest {
+        return Err(too_large());
+    }
+    Ok(body)
+}
+
+fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> {
+    require(
+        user.len() <= MOST_PROPERTIES,
+        code::MESSAGE_PROPERTIES_TOO_LARGE,
+        "a message has at most 128 properties",
+    )?;
+    for Property { key, value } in user {
+        let why = if is_reserved(key) {
+            "has a reserved name: choose another one"
+        } else if !is_text(key) || value.contains(char::is_control) {
+            "needs a name, and must have no control character in its name or value"
+        } else {
+            continue;
+        };
+        return Err(Refusal::new(
+            code::ILLEGAL_MESSAGE_PROPERTY_KEY,
+            format!(
+                "the property \"{:.64}\" {why}",
+                key.escape_debug().to_string()
+            ),
+        ));
+    }
+    let tag = given(&system.tag);
+    require(
+        tag.is_none_or(|tag| is_text(tag) && !tag.contains('|')),
+        code::ILLEGAL_MESSAGE_TAG,
+        "a tag must not be blank, or have | or a control character",
+    )?;
+    require(
+        system.keys.iter().all(|key| key.is_empty() || is_text(key)),
+        code::ILLEGAL_MESSAGE_KEY,
+        "a key must not be blank, or have a control character",
+    )?;
+    let lengths = user
+        .iter()
+        .map(|pair| pair.key.len() + pair.value.len())
+        .chain(system.keys.iter().map(|key| key.len().max(1)));
+    require(
+        lengths.sum::<usize>() + tag.map_or(0, str::len) <= MOST_PROPERTY_BYTES,
+        code::MESSAGE_PROPERTIES_TOO_LARGE,
+        "properties, tag and keys have at most 16,384 bytes together",
+    )?;
+    let fits = |text: &str| text.len() <= LONGEST_TEXT && !text.contains(char::is_control);
+    require(
+        fits(&system.message_id) && is_text(&system.message_id) && !system.message_id.contains(' '),
+        code::ILLEGAL_MESSAGE_ID,
+        "a message needs an id of up to 1,024 bytes, without spaces and control characters",
+    )?;
+    require(
+        fits(&system.born_host) && given(&system.trace_context).is_none_or(fits),
+        code::BAD_REQUEST,
+        "born host and trace context have up to 1,024 bytes, without control characters",
+    )?;
+    require(
+        system
+            .transaction_recovery
+            .as_ref()
+            .is_none_or(|time| (0..=LONGEST_RECOVERY_MS).contains(&time.ms())),
+        code::BAD_REQUEST,
+        "the first check of a transaction can be put off by at most 1 hour",
+    )?;
+    require(
+        given(&system.message_group)
+            .is_none_or(|group| is_text(group) && group.len() <= LONGEST_MESSAGE_GROUP),
+        code::ILLEGAL_MESSAGE_GROUP,
+        "a message group has up to 63 bytes, is not blank, and has no control character",
+    )
+}
+
+fn kind_of(system: &SystemProperties) -> Result<i32> {
+    require(
+        matches!(
+            system.message_type,
+            0..=message_type::TRANSACTION | message_type::PRIORITY
+        ) && given(&system.lite_topic).is_none(),
+        code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
+        "mini-MQ has no lite topics",
+    )?;
+    let kind = kind(
+        system.message_type == message_type::TRANSACTION,
+        system.delivery_timestamp.is_some(),
+        given(&system.message_group).is_some(),
+    );
+    if system.priority.is_none_or(|priority| priority < 0) {
+        return Ok(kind);
+    }
+    require(
+        kind == message_type::NORMAL,
+        code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
+        "a message with a priority can have no delivery time, message group or transaction",
+    )?;
+    Ok(message_type::PRIORITY)
+}
+
+fn kind(is_transactional: bool, is_timed: bool, has_group: bool) -> i32 {
+    if is_transactional {
+        message_type::TRANSACTION
+    } else if is_timed {
+        message_type::DELAY
+    } else if has_group {
+        message_type::FIFO
+    } else {
+        message_type::NORMAL
+    }
+}
+
+/// A record as a message of this topic. The body is unpacked, because no compression suits all SDKs.
+pub(crate) fn from_record(
+    record: &MessageView,
+    topic: &Option<Resource>,
+) -> std::result::Result<Message, CompressionError> {
+    let body = match record.plain_body(LARGEST_UNPACKED)? {
+        Cow::Borrowed(_) => record.body_bytes(),
+        Cow::Owned(plain) => plain.into(),
+    };
+    let mut system = SystemProperties {
+        body_digest: Some(Digest {
+            kind: DIGEST_SHA1,
+            checksum: hex::encode(&Sha1::digest(&body)),
+        }),
+        body_encoding: ENCODING_IDENTITY,
+        born_timestamp: Some(Time::of_ms(record.born_timestamp())),
+        store_timestamp: Some(Time::of_ms(record.store_timestamp())),
+        store_host: record.store_host().to_string(),
+        queue_id: record.queue_id(),
+        queue_offset: Some(record.queue_offset()),
+        delivery_attempt: Some(record.reconsume_times().max(0).saturating_add(1)),
+        ..Default::default()
+    };
+    let mut user_properties = Vec::new();
+    let mut is_transactional = false;
+    let mut is_delayed = false;
+    let mut origin = None;
+    let mut empty = Cow::default();
+    for (name, value) in record.properties().iter_lossy() {
+        match &*name {
+            property::TAGS => system.tag = Some(value.into()),
+            property::KEYS => {
+                system.keys = value
+                    .split(' ')
+                    .filter(|key| !key.is_empty())
+                    .map(str::to_owned)
+                    .collect()
+            }
+            property::UNIQ_KEY => system.message_id = value.into(),
+            property::SHARDING_KEY => system.message_group = Some(value.into()),
+            property::PRIORITY => system.priority = priority_of(&value),
+            property::TRAN_MSG => is_transactional = value == "true",
+            property::DELAY => is_delayed = value != "0",
+            property::RETRY_TOPIC => origin = Some(value),
+            // The broker's own mark is the later property, and also tells the time of a message that asked for a delay.
+            property::TIMER_DELIVER_MS | property::TIMER_OUT_MS => {
+                system.delivery_timestamp = value.parse().ok().map(Time::of_ms)
+            }
+            TRACE_CONTEXT => system.trace_context = Some(value.into()),
+            BORN_HOST => system.born_host = value.into(),
+            EMPTY_PROPERTIES => empty = value,
+            other if is_reserved(other) => {}
+            _ => user_properties.push(Property {
+                key: name.into(),
+                value: value.into(),
+            }),
+        }
+    }
+    add_empty_properties(&empty, &mut user_properties);
+    let namespace = added_namespace(own_name(topic), record.topic());
+    if system.message_id.is_empty() {
+        system.message_id = record.message_id().to_string();
+    }
+    if system.born_host.is_empty() {
+        system.born_host = record.born_host().ip().to_string();
+    }
+    system.message_type = if system.priority.is_some() {
+        message_type::PRIORITY
+    } else {
+        kind(
+            is_transactional,
+            is_delayed || system.delivery_timestamp.is_some(),
+            system.message_group.is_some(),
+        )
+    };
+    system.dead_letter_queue = origin
+        .filter(|_| record.topic().starts_with(name::DLQ_PREFIX))
+        .map(|topic| DeadLetterQueue {
+            topic: name::without_namespace(&topic, namespace).into(),
+            message_id: system.message_id.clone(),
+        });
+    Ok(Message {
+        topic: topic.clone(),
+        user_properties,
+        system_properties: Some(system),
+        body,
+    })
+}
+
+/// A classic client may have written the list, or have set a value since.
+fn add_empty_properties(list: &str, properties: &mut Vec<Property>) {
+    for key in list.split(NAME_LIST_SEPARATOR).take(MOST_PROPERTIES) {
+        if is_text(key) && !is_reserved(key) && properties.iter().all(|known| known.key != key) {
+            properties.push(Property {
+                key: key.to_owned(),
+                value: String::new(),
+            });
+        }
+    }
+}
