@@ -5,6 +5,7 @@ mod access;
 mod archive;
 mod attempts;
 mod changes;
+mod deadlines;
 mod dedup;
 mod failures;
 mod layers;

@@ -1,0 +1,74 @@
+//! A receive ends before the SDK gives up, however many slow brokers its topic has.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use minimq_protocol::Command;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::POLLING_TIMEOUT;
+use minimq_proxy::internal::{self, Timings};
+use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
+use minimq_testkit::Keys;
+use serde_json::json;
+
+use super::sdk::*;
+
+const BROKERS: [&str; 3] = ["a", "b", "c"];
+
+/// A name server and all its brokers, which have no messages.
+#[derive(Default)]
+struct EmptyCluster {
+    polls: AtomicUsize,
+}
+
+impl Service for EmptyCluster {
+    type Session = ();
+
+    fn open(&self, _: &Connection) {}
+
+    fn request(&self, (): &mut (), command: Command, answers: &mut Answers<'_>) {
+        let mut answer = Command::response_to(&command, response::SUCCESS);
+        if command.code == request::POP_MESSAGE {
+            self.polls.fetch_add(1, Ordering::Relaxed);
+            answer.code = POLLING_TIMEOUT;
+        } else if command.code == request::GET_ROUTEINFO_BY_TOPIC {
+            let address = answers.connection().local().to_string();
+            let route = json!({
+                "brokerDatas": BROKERS.map(|name| json!({"brokerName": name, "brokerAddrs": {"0": address}})),
+                "queueDatas": BROKERS.map(|name| json!({"brokerName": name, "perm": 6, "readQueueNums": 1, "writeQueueNums": 1})),
+            });
+            answer = answer.with_body(route.to_string());
+        }
+        answers.answer(command.id(), answer);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_receive_asks_no_further_broker_close_to_its_deadline() {
+    let cluster = Arc::new(EmptyCluster::default());
+    let config = ServerConfig::new("127.0.0.1:0".parse().unwrap());
+    let server = Server::bind(config, cluster.clone()).unwrap().spawn();
+    // So wide a margin stands for slow brokers, and lets the machine's speed decide nothing.
+    let timings = Timings {
+        receive_margin: Duration::from_secs(100),
+        longest_call: Duration::from_secs(1000),
+        poll_grace: Duration::from_secs(60),
+        name_server_answer: Duration::from_secs(60),
+        short_request: Duration::from_secs(60),
+        ..Timings::default()
+    };
+    let keys = Keys::proxy().set("namesrvAddr", server.local_addr());
+    let proxy = internal::start(&keys.config(), timings).unwrap();
+    let sdk = Sdk::connect(&proxy.local_addr().to_string(), "one").await;
+    for (deadline, polls) in [("1000S", BROKERS.len()), ("99S", 1)] {
+        sdk.with("grpc-timeout", deadline)
+            .gets_nothing(&receive_request("G", "T"))
+            .await;
+        assert_eq!(
+            cluster.polls.swap(0, Ordering::Relaxed),
+            polls,
+            "{deadline}"
+        );
+    }
+}
