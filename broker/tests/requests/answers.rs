@@ -118,6 +118,7 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::VERIFY_ARCHIVE, &[]),
     (request::ADOPT_ARCHIVE, &[]),
     (request::FIND_ARCHIVE_ORPHANS, &[]),
+    (request::RECOVER_EXPIRED_MESSAGES, &["topic"]),
     (
         request::INVOKE_BROKER_TO_RESET_OFFSET,
         &["topic", "group", "timestamp"],
@@ -224,6 +225,9 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::AUTH_CREATE_ACL, &[]),
     (request::AUTH_UPDATE_ACL, &[]),
     (request::AUTH_DELETE_ACL, &[]),
+    (request::FORWARD_USER_CHANGE, &["clientAddr"]),
+    (request::COPY_USERS, &[]),
+    (request::COPY_ACLS, &[]),
     (request::AUTH_GET_ACL, &[]),
     (request::AUTH_LIST_ACL, &[]),
     (request::CHECK_ACCESS, &["username", "action", "resource"]),

@@ -327,6 +327,9 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         (Command::request(AUTH_CREATE_ACL), 1),
         (Command::request(AUTH_UPDATE_ACL), 1),
         (Command::request(AUTH_DELETE_ACL), 1),
+        (with(FORWARD_USER_CHANGE, &[("clientAddr", "127.0.0.1")]), 1),
+        (Command::request(COPY_USERS), 1),
+        (Command::request(COPY_ACLS), 1),
         (Command::request(AUTH_GET_ACL), 1),
         (Command::request(AUTH_LIST_ACL), 1),
         (
@@ -373,6 +376,7 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         (of_topic(VERIFY_ARCHIVE), 1),
         (Command::request(ADOPT_ARCHIVE), 1),
         (Command::request(FIND_ARCHIVE_ORPHANS), 1),
+        (of_topic(RECOVER_EXPIRED_MESSAGES), 1),
         (of_topic(PURGE_TOPIC), 0),
         (of_topic(DELETE_TOPIC_IN_BROKER), 0),
     ]

@@ -342,6 +342,9 @@ pub const TABLE: &[Row] = {
                 AUTH_CREATE_ACL,
                 AUTH_UPDATE_ACL,
                 AUTH_DELETE_ACL,
+                FORWARD_USER_CHANGE,
+                COPY_USERS,
+                COPY_ACLS,
             ],
             asks: &[Cluster(Update)],
         },
@@ -371,6 +374,11 @@ pub const TABLE: &[Row] = {
         Row {
             what: "verify or adopt the archive; list or remove its orphans",
             codes: &[VERIFY_ARCHIVE, ADOPT_ARCHIVE, FIND_ARCHIVE_ORPHANS],
+            asks: &[Cluster(Admin)],
+        },
+        Row {
+            what: "bring expired messages back",
+            codes: &[RECOVER_EXPIRED_MESSAGES],
             asks: &[Cluster(Admin)],
         },
         Row {
@@ -492,4 +500,5 @@ pub const BROKER_ADMIN_CODES: &[i32] = &[
     request::VERIFY_ARCHIVE,
     request::ADOPT_ARCHIVE,
     request::FIND_ARCHIVE_ORPHANS,
+    request::RECOVER_EXPIRED_MESSAGES,
 ];

@@ -2,6 +2,7 @@
 
 mod ahead;
 mod cache;
+mod gaps;
 mod loader;
 mod search;
 mod thrashing;
@@ -14,6 +15,7 @@ use futures_util::future::select_ok;
 use parking_lot::Mutex;
 
 use self::ahead::Streams;
+pub use self::gaps::Gap;
 pub use self::loader::Figures;
 use self::loader::{Loader, Opened};
 pub use self::search::KeyQuery;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use minimq_common::acl::internal::UserError;
 use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
 use minimq_protocol::{Command, CompressionType};
-use minimq_store::{LogRead, PhysicalOffset, StoreError, backup};
+use minimq_store::{LogRead, PhysicalOffset, backup};
 
 use crate::base::Refusal;
 use crate::services::Broker;
@@ -87,11 +87,8 @@ pub(crate) fn users(broker: &Arc<Broker>, request: &Command) -> Handled {
     if !control.is_signed_by_admin(request) {
         return Err(UserError::from("only a Super user may back up users".to_owned()).into());
     }
-    control.users()?;
-    if let Some(trouble) = control.trouble() {
-        return Err(Refusal::error(trouble));
+    if let Some(reason) = broker.replication.why_no_users() {
+        return Err(Refusal::error(reason));
     }
-    let path = broker.config.get().users_file();
-    let json = std::fs::read(&path).map_err(|error| StoreError::io(path, "read", error))?;
-    Ok(success(request).with_body(json))
+    Ok(success(request).with_body(control.users()?.to_json()))
 }
