@@ -173,7 +173,7 @@ pub fn broker(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 #[cfg(feature = "proxy")]
 #[doc(hidden)]
 pub fn proxy() -> ExitCode {
-    minimq_proxy::internal::run_with_broker(std::env::args_os(), &proxy::host(), broker)
+    minimq_proxy::internal::run_with_broker(std::env::args_os(), &proxy::host(None), broker)
 }
 
 /// The single servers read their keys from the environment, and this program does not. It must not seem to be closed.

@@ -9,6 +9,7 @@ mod role {
     use std::io::ErrorKind;
     use std::path::Path;
 
+    use minimq_broker::internal::LocalBrokers;
     use minimq_broker::{BrokerConfig, StartProxy};
     use minimq_common::config::{Config, Origin, Section, Sources, find_key};
     use minimq_common::ready;
@@ -23,9 +24,9 @@ mod role {
         check: |broker, json_file| {
             check(&load_with_file(broker, json_file)?.get()).map_err(not_started)
         },
-        start: |broker, json_file| {
-            let running =
-                start_in(&host(), &load_with_file(broker, json_file)?).map_err(not_started)?;
+        start: |broker, json_file, local| {
+            let running = start_in(&host(Some(local)), &load_with_file(broker, json_file)?)
+                .map_err(not_started)?;
             ready::announce(format_args!(
                 "The proxy listens on {}",
                 running.local_addr()
@@ -34,9 +35,10 @@ mod role {
         },
     });
 
-    pub(crate) fn host() -> Host {
+    pub(crate) fn host(local: Option<&LocalBrokers>) -> Host {
         Host {
             release_free_memory: Some(minimq_store::internal::release_free_memory),
+            local_brokers: local.map(LocalBrokers::dialer),
         }
     }
 
@@ -101,17 +103,21 @@ mod role {
     }
 
     /// Starts a proxy on `grpcServerPort`. With `may_move` it takes a free port if that one is in use.
-    pub(crate) fn start(broker: &BrokerConfig, may_move: bool) -> Result<Running, String> {
+    pub(crate) fn start(
+        broker: &BrokerConfig,
+        local: &LocalBrokers,
+        may_move: bool,
+    ) -> Result<Running, String> {
         let mut sources = Sources::default();
         for (name, value) in shared_keys(broker) {
             sources.set_key(name, &value);
         }
         let load =
             |sources: &Sources| ProxyConfig::load(sources).map_err(|error| error.to_string());
-        let started = match start_in(&host(), &load(&sources)?) {
+        let started = match start_in(&host(Some(local)), &load(&sources)?) {
             Err(StartError::Io(error)) if may_move && error.kind() == ErrorKind::AddrInUse => {
                 sources.set_key("grpcServerPort", "0");
-                start_in(&host(), &load(&sources)?)
+                start_in(&host(Some(local)), &load(&sources)?)
             }
             started => started,
         };
@@ -121,6 +127,7 @@ mod role {
 
 #[cfg(not(feature = "proxy"))]
 mod role {
+    use minimq_broker::internal::LocalBrokers;
     use minimq_broker::{BrokerConfig, StartProxy};
 
     pub(crate) const INSIDE_BROKER: Option<StartProxy> = None;
@@ -136,7 +143,7 @@ mod role {
         pub(crate) async fn stop(self) {}
     }
 
-    pub(crate) fn start(_: &BrokerConfig, _: bool) -> Result<Running, String> {
+    pub(crate) fn start(_: &BrokerConfig, _: &LocalBrokers, _: bool) -> Result<Running, String> {
         Err(
             "minimq was built without its feature `proxy`: add the feature to the dependency"
                 .to_owned(),

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::archive_restore::restore_archive;
 use crate::base::Environment;
 use crate::config::{BrokerConfig, help};
+use crate::local_brokers::LocalBrokers;
 use crate::opening::repair_journal;
 use crate::services::Broker;
 use crate::start_check;
@@ -70,8 +71,9 @@ struct Arguments {
 #[doc(hidden)]
 pub type InnerProxy = (Arc<dyn Monitored>, Pin<Box<dyn Future<Output = ()> + Send>>);
 
-/// Takes the keys of a broker, and the file of `-pc`.
-type WithKeys<T> = fn(&Config<BrokerConfig>, Option<&Path>) -> Result<T, String>;
+/// Both take the keys of a broker, and the file of `-pc`.
+type Check = fn(&Config<BrokerConfig>, Option<&Path>) -> Result<(), String>;
+type Start = fn(&Config<BrokerConfig>, Option<&Path>, &LocalBrokers) -> Result<InnerProxy, String>;
 
 /// How to start a proxy. The program passes it in, so that this crate does not depend on gRPC.
 #[doc(hidden)]
@@ -80,9 +82,9 @@ pub struct StartProxy {
     /// The broker's file, if the file of `-pc` names one.
     pub broker_file: fn(Option<&Path>) -> Result<Option<PathBuf>, String>,
     /// For `-t`.
-    pub check: WithKeys<()>,
+    pub check: Check,
     /// Binds its port.
-    pub start: WithKeys<InnerProxy>,
+    pub start: Start,
 }
 
 /// Runs `mqbroker` with the arguments of the process, and returns its exit status.
@@ -199,17 +201,18 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
         shutdown
             .on_signals()
             .map_err(|error| format!("cannot listen for signals: {error}"))?;
+        let local = LocalBrokers::default();
         let (figures, shutdown) = match proxy {
             Some(proxy) => {
-                let (figures, stop) = (proxy.start)(&config, json_file)?;
+                let (figures, stop) = (proxy.start)(&config, json_file, &local)?;
                 (Some(figures), after_proxy(shutdown, stop))
             }
             None => (None, shutdown),
         };
-        let mut port = serve(config, begin, 0, (&shutdown, &figures)).await?;
+        let mut port = serve(config, begin, 0, &local, (&shutdown, &figures)).await?;
         while !shutdown.is_requested() {
             let config = load(&arguments.options)?;
-            port = serve(config, Instant::now(), port, (&shutdown, &figures)).await?;
+            port = serve(config, Instant::now(), port, &local, (&shutdown, &figures)).await?;
         }
         Ok(())
     })
@@ -261,11 +264,13 @@ async fn serve(
     config: Config<BrokerConfig>,
     begin: Instant,
     port: u16,
+    local: &LocalBrokers,
     (shutdown, proxy): (&Shutdown, &Option<Arc<dyn Monitored>>),
 ) -> Result<u16, String> {
     let running = Broker::start_at(config, port, log_progress())
         .await
         .map_err(|error| error.to_string())?;
+    local.add(&running);
     let broker = &running.broker;
     broker.proxy.get_or_init(|| proxy.clone());
     let name_servers = broker.name_servers();

@@ -61,6 +61,7 @@ impl Broker {
             // A filter server may be started only when its broker is ready.
             .or_else(|| Some(Trouble::new(self.filters.trouble()?).waiting()))
             .or_else(|| Some(Trouble::new(self.archive_reads.cache_shortage()?).waiting()))
+            .or_else(|| Some(self.proxy.get()?.as_ref()?.trouble()?.waiting()))
             .or_else(|| Some(Trouble::new(self.replication.users_warning()?).waiting()))
     }
 

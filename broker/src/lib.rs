@@ -32,6 +32,7 @@ mod health;
 #[doc(hidden)]
 pub mod internal;
 mod listeners;
+mod local_brokers;
 mod log;
 mod metrics;
 mod opening;

@@ -52,6 +52,7 @@ const ORDER: &[&str] = &[
     "start_check",
     "start",
     "archive_restore",
+    "local_brokers",
     "command_line",
     "compat",
     "internal",

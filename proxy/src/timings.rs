@@ -33,6 +33,8 @@ pub struct Timings {
     pub shared_fetch: Duration,
     /// The time of one name server to answer.
     pub name_server_answer: Duration,
+    /// The proxy is not ready if no master answers its probe within this time.
+    pub probe_answer: Duration,
     /// A broker that has failed is avoided for this long, where there is a choice.
     pub broker_avoidance: Duration,
     /// A broker that has left the cluster keeps its place in routes for this long, and an unused route is kept as long.
@@ -93,6 +95,7 @@ impl Timings {
             route_refresh: seconds(5),
             shared_fetch: millis(100),
             name_server_answer: seconds(1),
+            probe_answer: seconds(5),
             broker_avoidance: seconds(5),
             route_retention: seconds(600),
             report: seconds(5),

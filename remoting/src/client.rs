@@ -71,7 +71,7 @@ struct Inner {
     side: Arc<ClientSide>,
     registry: Arc<Registry>,
     connector: Option<Connector>,
-    /// Takes the place of TCP in simulations.
+    /// Is asked before TCP.
     dialer: Option<Dialer>,
     peers: DashMap<Arc<str>, Arc<Peer>>,
 }
@@ -306,12 +306,9 @@ impl Inner {
 
     async fn connect(&self, addr: &Arc<str>, lookup: &mut Lookup) -> Result<Connection, Arc<str>> {
         let connecting = async {
-            if let Some(dial) = &self.dialer {
-                return Ok((
-                    Stream::Memory(dial(addr)?),
-                    in_memory::ADDRESS,
-                    in_memory::ADDRESS,
-                ));
+            if let Some(pipe) = self.dialer.as_ref().and_then(|dial| dial(addr)) {
+                let peer = addr.parse().unwrap_or(in_memory::ADDRESS);
+                return Ok((Stream::Memory(pipe?), peer, in_memory::ADDRESS));
             }
             let stream = TcpStream::connect(&*lookup.resolve(addr).await?).await?;
             stream.set_nodelay(true)?;
@@ -351,7 +348,7 @@ impl Inner {
         connection
             .shared
             .secure
-            .store(self.connector.is_some(), Ordering::Relaxed);
+            .store(stream.is_tls(), Ordering::Relaxed);
         let Some(membership) = self.registry.add(&connection) else {
             return Err(format!(
                 "{} connections are open, no more are allowed",

@@ -9,7 +9,7 @@ use crate::budget::{Budget, Budgets};
 use crate::registry::Registry;
 use crate::{CallError, Client, ClientConfig, Limits, ServerRequests, TlsError};
 
-pub use crate::in_memory::{Dialer, client_in_memory, serve_in_memory};
+pub use crate::in_memory::{Dialer, PipeListener, client_in_memory, serve_in_memory};
 
 /// One limit for the bytes that many clients have not written yet, in the place of each one's `outbox_bytes_all`. They share
 /// a limit for incomplete answers too.
@@ -39,9 +39,10 @@ impl SharedOutbox {
         &self,
         config: ClientConfig,
         requests: Arc<dyn ServerRequests>,
+        dialer: Option<Dialer>,
     ) -> Result<Client, TlsError> {
         let registry = Registry::with_budgets(config.limits.clone(), self.0.clone());
-        Client::with_registry(config, requests, registry, None)
+        Client::with_registry(config, requests, registry, dialer)
     }
 }
 
@@ -94,7 +95,7 @@ mod tests {
         // As if the other clients had used all but 1 MiB.
         assert!(shared.0.begun.take(shared.0.begun.limit() - (1 << 20)));
         let client = shared
-            .client(ClientConfig::default(), Arc::new(NoRequests))
+            .client(ClientConfig::default(), Arc::new(NoRequests), None)
             .unwrap();
         let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let connection = client

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use socket2::{Domain, Protocol, Socket, Type};
+use tokio::io::DuplexStream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -17,6 +18,7 @@ use crate::address::plain;
 use crate::connection::{Connection, Origin, RequestSerialize};
 use crate::error::CloseReason;
 use crate::grpc_client;
+use crate::in_memory::{self, AcceptPipe, PipeListener};
 use crate::latencies::Latencies;
 use crate::limits::Limits;
 use crate::registry::{Membership, Registry};
@@ -65,6 +67,7 @@ pub struct Server<S: Service> {
 
 /// A running server. It continues when this handle is dropped; end it with [`shutdown`](Self::shutdown).
 pub struct ServerHandle {
+    pub(crate) pipes: PipeListener,
     registry: Arc<Registry>,
     counters: Arc<Counters>,
     local: Vec<SocketAddr>,
@@ -81,6 +84,7 @@ struct Inner<S> {
     refusal_logged: Mutex<Option<Instant>>,
     grpc_logged: Mutex<Option<Instant>>,
     latencies: OnceLock<Arc<Latencies>>,
+    stop: CancellationToken,
 }
 
 #[derive(Debug, Default)]
@@ -112,6 +116,7 @@ impl<S: Service> Server<S> {
             refusal_logged: Mutex::new(None),
             grpc_logged: Mutex::new(None),
             latencies: OnceLock::new(),
+            stop: CancellationToken::new(),
         };
         Ok(Self {
             inner: Arc::new(inner),
@@ -142,7 +147,7 @@ impl<S: Service> Server<S> {
             listeners,
             local,
         } = self;
-        let stop = CancellationToken::new();
+        let stop = inner.stop.clone();
         let mut tasks = vec![tokio::spawn(Registry::watch(Arc::downgrade(
             &inner.registry,
         )))];
@@ -157,6 +162,7 @@ impl<S: Service> Server<S> {
             }));
         }
         ServerHandle {
+            pipes: PipeListener(Arc::<Inner<S>>::downgrade(&inner)),
             registry: inner.registry.clone(),
             counters: inner.counters.clone(),
             local,
@@ -259,10 +265,24 @@ impl<S: Service> Inner<S> {
         peer: SocketAddr,
     ) -> io::Result<()> {
         stream.set_nodelay(true)?;
+        let local = plain(stream.local_addr()?);
+        if let Some((connection, membership)) = self.admit(listener, peer, local) {
+            tokio::spawn(self.clone().serve(connection, membership, stream));
+        }
+        Ok(())
+    }
+
+    /// Registers a new connection, unless the limit is reached.
+    fn admit(
+        &self,
+        listener: usize,
+        peer: SocketAddr,
+        local: SocketAddr,
+    ) -> Option<(Connection, Membership)> {
         let connection = Connection::new(Origin {
             id: self.registry.next_id(),
             peer,
-            local: plain(stream.local_addr()?),
+            local,
             listener,
             limits: self.registry.limits().clone(),
             budgets: self.registry.budgets().clone(),
@@ -275,11 +295,10 @@ impl<S: Service> Inner<S> {
         });
         let Some(membership) = self.registry.add(&connection) else {
             self.refuse(peer);
-            return Ok(());
+            return None;
         };
         self.counters.accepted.fetch_add(1, Ordering::Relaxed);
-        tokio::spawn(self.clone().serve(connection, membership, stream));
-        Ok(())
+        Some((connection, membership))
     }
 
     async fn serve(
@@ -333,6 +352,30 @@ impl<S: Service> Inner<S> {
             let limit = self.registry.limits().connections;
             tracing::warn!(%peer, "{limit} connections are open, no more are allowed: the new one is closed");
         }
+    }
+}
+
+impl<S: Service> AcceptPipe for Inner<S> {
+    fn accept_pipe(self: Arc<Self>, pipe: DuplexStream, peer: SocketAddr) -> io::Result<()> {
+        let Some((connection, membership)) = self.admit(0, peer, in_memory::ADDRESS) else {
+            let limit = self.registry.limits().connections;
+            return Err(io::Error::other(format!(
+                "it has {limit} connections, no more are allowed (maxConnections)"
+            )));
+        };
+        // Checked after the registration, so that a shutdown either finds the connection or is noticed here.
+        if self.stop.is_cancelled() {
+            connection.end(&CloseReason::Shutdown);
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
+        let service = self.service.clone();
+        tokio::spawn(async move {
+            Task::new(connection, service, Stream::Memory(pipe))
+                .run()
+                .await;
+            drop(membership);
+        });
+        Ok(())
     }
 }
 

@@ -17,7 +17,7 @@ pub enum Stream {
     /// With TLS.
     #[cfg(feature = "tls")]
     Tls(Box<TlsStream<TcpStream>>),
-    /// Without a socket, for simulations.
+    /// Without a socket, within one process.
     Memory(DuplexStream),
 }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use minimq_broker::broker::Running;
+use minimq_broker::internal::LocalBrokers;
 use minimq_broker::{Broker, BrokerConfig};
 use minimq_common::config::Config;
 use minimq_remoting::address::own_ip;
@@ -32,6 +33,8 @@ pub(super) struct Roles {
     elects: bool,
     /// Masters and slaves.
     pub(super) brokers: Vec<Slot<Running>>,
+    /// How the proxy reaches them.
+    local_brokers: LocalBrokers,
     /// The host by which clients reach each of them.
     broker_hosts: Vec<String>,
     /// The access control for the filter servers of each of them.
@@ -191,6 +194,7 @@ impl ClusterBuilder {
             name_servers: name_servers.into_iter().map(slot).collect(),
             elects: self.elects_masters(),
             brokers: Vec::new(),
+            local_brokers: LocalBrokers::default(),
             broker_hosts: Vec::new(),
             filter_settings: Vec::new(),
             masters: Vec::new(),
@@ -233,7 +237,7 @@ impl ClusterBuilder {
             .map_err(|error| error.to_string())?;
         let mut keys = BrokerConfig::clone(&config.get());
         keys.grpc.port = port.unwrap_or(keys.grpc.port);
-        proxy::start(&keys, port.is_none())
+        proxy::start(&keys, &roles.local_brokers, port.is_none())
     }
 
     /// Starts a broker and the filter servers beside it.
@@ -271,7 +275,9 @@ impl ClusterBuilder {
     ) -> Result<Running, ClusterError> {
         let config = self.broker_config(folder, index, roles, metrics)?;
         let started = Broker::start_at(config, port, |_| {}).await;
-        started.map_err(|source| self.does_not_start(index, source))
+        let running = started.map_err(|source| self.does_not_start(index, source))?;
+        roles.local_brokers.add(&running);
+        Ok(running)
     }
 
     /// Starts a filter server beside the broker with this index.

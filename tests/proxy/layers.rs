@@ -19,6 +19,7 @@ const ORDER: Order = Order(&[
     "upstream",
     "upstream/connector",
     "upstream/routes",
+    "upstream/reachability",
     "upstream/body_limit",
     "sessions",
     "sessions/stream",

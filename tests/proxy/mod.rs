@@ -8,6 +8,7 @@ mod changes;
 mod deadlines;
 mod dedup;
 mod failures;
+mod inner;
 mod layers;
 mod limits;
 mod memory;

@@ -46,7 +46,7 @@ async fn next_status(stream: &mut Stream) -> Option<i32> {
 }
 
 /// Watches the health, and returns when the proxy serves.
-async fn serving(sdk: &Sdk) -> Stream {
+pub(super) async fn serving(sdk: &Sdk) -> Stream {
     let mut watch = health(sdk, "Watch", "").await;
     while next_status(&mut watch).await.unwrap() != SERVING {}
     watch

@@ -2,3 +2,6 @@
 
 pub mod dedup;
 pub mod verdicts;
+
+/// Marks a `DESCRIBE_FOR_SDK` by which a proxy only tests whether the broker answers. A refusal will do.
+pub const PROBE_FIELD: &str = "probe";

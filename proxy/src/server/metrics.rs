@@ -1,6 +1,7 @@
 //! Metrics and health of a proxy.
 
 use std::fmt;
+use std::sync::Arc;
 
 use minimq_common::monitoring::{Monitored, Series};
 
@@ -64,5 +65,18 @@ impl Monitored for Port {
                 count,
             )
         })
+    }
+}
+
+/// What a proxy adds to the metrics and health of the broker around it.
+pub(super) struct InsideBroker(pub(super) Arc<Port>);
+
+impl Monitored for InsideBroker {
+    fn ready(&self) -> Result<(), String> {
+        self.0.reachability.own_trouble().map_or(Ok(()), Err)
+    }
+
+    fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
+        self.0.figures(series)
     }
 }

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use minimq_common::config::{Config, Invalid};
 use minimq_common::monitoring::{Monitored, Monitoring, Node};
-use minimq_remoting::{Client, ClientConfig, TlsError, grpc_client, listen};
+use minimq_remoting::internal::Dialer;
+use minimq_remoting::{Client, ClientConfig, NoServerRequests, TlsError, grpc_client, listen};
 use tokio_util::task::TaskTracker;
 
 use crate::calls::context::Context;
@@ -22,10 +23,12 @@ use crate::upstream::connector::Connector;
 use crate::upstream::routes::Routes;
 
 /// What the program around a proxy provides.
-#[derive(Clone, Debug, Default)]
+#[derive(Default)]
 pub struct Host {
     /// Gives freed memory back to the system. Only the program knows its allocator.
     pub release_free_memory: Option<fn()>,
+    /// Reaches the brokers of the same process.
+    pub local_brokers: Option<Dialer>,
 }
 
 /// Why a proxy did not start.
@@ -76,7 +79,8 @@ impl Proxy {
             keys.client_tls(),
             timings,
         )?;
-        let connector = Arc::new(Connector::new(&keys));
+        let connector = Arc::new(Connector::new(&keys, host.local_brokers.clone()));
+        let prober = connector.client(Arc::new(NoServerRequests))?;
         let context = Context::new(config, timings, Arc::new(routes), connector);
         let port = Arc::new(Port::new(context.clone())?);
         let listener = listen(keys.listen_addr()?)?;
@@ -116,6 +120,11 @@ impl Proxy {
                 .clone()
                 .run_until_cancelled_owned(context.routes.clone().maintain()),
         );
+        let watch = port
+            .reachability
+            .clone()
+            .watch(context.routes.clone(), prober, timings);
+        tasks.spawn(stopping.clone().run_until_cancelled_owned(watch));
         tasks.spawn(context.sessions.clone().expire(timings.linger));
         if let Some(release) = host.release_free_memory {
             tasks.spawn(stopping.clone().run_until_cancelled_owned(async move {
@@ -140,10 +149,10 @@ impl Running {
         self.address
     }
 
-    /// Its figures, for a role that serves them with its own.
+    /// Its figures and trouble, for a role that serves them with its own.
     #[doc(hidden)]
     pub fn monitored(&self) -> Arc<dyn Monitored> {
-        self.port.clone()
+        Arc::new(metrics::InsideBroker(self.port.clone()))
     }
 
     /// As [`Running::stop`], but first serves for `grpcDrainMillis` with failing health checks, so that balancers turn away.

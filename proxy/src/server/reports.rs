@@ -61,13 +61,13 @@ fn report(port: &Port, address: SocketAddr) -> ProxyReport {
     report.clients = clients as i64;
     report.ignored_namespaces = port.context.sessions.with_ignored_namespace() as i64;
     report.is_stopping = port.draining.is_cancelled();
-    // That brokers or name servers are missing is not the proxy's trouble, and the tools see it themselves.
     report.trouble = if connections.max(clients) >= most {
         Some(format!(
             "it has {most} connections or clients, no more are allowed (grpcMaxConnections)"
         ))
     } else {
         minimq_common::tls::trouble(&*port.context.config)
+            .or_else(|| port.reachability.own_trouble())
     };
     report
 }

@@ -11,9 +11,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::calls::context::Context;
+use crate::upstream::reachability::Reachability;
 
 pub(crate) struct Port {
     pub(crate) context: Arc<Context>,
+    pub(crate) reachability: Arc<Reachability>,
     pub(super) acceptor: Option<Arc<Acceptor>>,
     /// The permits of `grpcMaxConnections`.
     pub(super) connections: Arc<Semaphore>,
@@ -30,6 +32,7 @@ pub(crate) struct Port {
 impl Port {
     pub(crate) fn new(context: Arc<Context>) -> Result<Self, TlsError> {
         Ok(Self {
+            reachability: Arc::new(Reachability::new()),
             acceptor: Acceptor::for_grpc(context.config.tls())?,
             connections: Arc::new(Semaphore::new(context.config.grpc.max_connections)),
             counts: Counts::default(),
@@ -51,7 +54,7 @@ impl Port {
             return Some("the proxy is stopping".to_owned());
         }
         minimq_common::tls::trouble(&*self.context.config)
-            .or_else(|| self.context.routes.unready_reason())
+            .or_else(|| Some(self.reachability.outage()?.to_string()))
     }
 
     pub(super) fn too_many(&self) -> String {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_remoting::internal::SharedOutbox;
+use minimq_remoting::internal::{Dialer, SharedOutbox};
 use minimq_remoting::{Client, ClientConfig, ClientTls, ServerRequests, TlsError};
 
 use crate::config::ProxyConfig;
@@ -13,6 +13,7 @@ const SMALL_BODY: usize = 16 << 10;
 
 pub(crate) struct Connector {
     tls: ClientTls,
+    local_brokers: Option<Dialer>,
     /// `grpcMaxPendingBytes`.
     limit: u64,
     /// What brokers have not read yet. It stays when its call has timed out or was cancelled.
@@ -20,10 +21,11 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    pub(crate) fn new(config: &ProxyConfig) -> Self {
+    pub(crate) fn new(config: &ProxyConfig, local_brokers: Option<Dialer>) -> Self {
         let limit = config.grpc.max_pending_bytes.0;
         Self {
             tls: config.client_tls(),
+            local_brokers,
             limit,
             outbox: SharedOutbox::new(usize::try_from(limit).unwrap_or(usize::MAX)),
         }
@@ -37,7 +39,8 @@ impl Connector {
             tls: self.tls.clone(),
             ..ClientConfig::default()
         };
-        self.outbox.client(config, requests)
+        self.outbox
+            .client(config, requests, self.local_brokers.clone())
     }
 
     /// Refuses a large body while too much waits for brokers.

@@ -2,4 +2,5 @@
 
 pub(crate) mod body_limit;
 pub(crate) mod connector;
+pub(crate) mod reachability;
 pub(crate) mod routes;

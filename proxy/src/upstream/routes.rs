@@ -106,7 +106,6 @@ pub(crate) struct Routes {
     chosen: AtomicUsize,
     topics: RwLock<HashMap<String, Arc<Topic>>>,
     suspects: RwLock<HashMap<Arc<str>, Instant>>,
-    unready_reason: Mutex<Option<String>>,
 }
 
 impl Routes {
@@ -127,7 +126,6 @@ impl Routes {
             timings,
             topics: RwLock::default(),
             suspects: RwLock::default(),
-            unready_reason: Mutex::new(Some("no name server has answered yet".to_owned())),
         })
     }
 
@@ -331,30 +329,9 @@ impl Routes {
             .is_some_and(|since| since.elapsed() < self.timings.broker_avoidance)
     }
 
-    /// Why the proxy cannot serve anybody.
-    pub(crate) fn unready_reason(&self) -> Option<String> {
-        self.unready_reason.lock().clone()
-    }
-
-    /// Watches whether the cluster can be reached, and forgets what is not in use.
+    /// Forgets what is not in use.
     pub(crate) async fn maintain(self: Arc<Self>) {
         loop {
-            let unready_reason = match self.all_masters().await {
-                Ok(masters) => masters
-                    .is_empty()
-                    .then(|| "the name servers know no master".to_owned()),
-                Err(refusal) => Some(refusal.message),
-            };
-            let pause = if unready_reason.is_some() {
-                self.timings.name_server_answer
-            } else {
-                self.timings.route_refresh
-            };
-            if std::mem::replace(&mut *self.unready_reason.lock(), unready_reason.clone()).is_none()
-                && let Some(unready_reason) = unready_reason
-            {
-                tracing::warn!("{unready_reason}");
-            }
             self.suspects
                 .write()
                 .retain(|_, since| since.elapsed() < self.timings.broker_avoidance);
@@ -368,7 +345,7 @@ impl Routes {
             self.topics
                 .write()
                 .retain(|_, topic| Arc::strong_count(topic) > 1 || is_used(topic));
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(self.timings.route_refresh).await;
         }
     }
 }

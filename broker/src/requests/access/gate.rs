@@ -9,6 +9,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::command::{FieldTexts, UsualSend};
 use minimq_protocol::header::{SDK_PEER, SdkCaller};
+use minimq_protocol::internal::PROBE_FIELD;
 
 use crate::base::Refusal;
 use crate::services::Broker;
@@ -56,6 +57,10 @@ pub(crate) fn check(broker: &Broker, peer: IpAddr, command: &Command) -> Result<
         return Ok(Rights::UNLIMITED);
     };
     let code = command.code;
+    // A proxy has no account, so its probes would fill the audit log.
+    if code == request::DESCRIBE_FOR_SDK && command.ext.contains(PROBE_FIELD) {
+        return Err(not_supported(code));
+    }
     // The handler of sends asks for no further right, so they are spared the allocation of `Rights`.
     let is_send = matches!(
         code,
