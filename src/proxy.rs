@@ -1,5 +1,7 @@
 //! A proxy that runs beside a broker, with that broker's keys. It needs the feature `proxy`.
 
+#[cfg(feature = "proxy")]
+pub(crate) use role::host;
 pub(crate) use role::{INSIDE_BROKER, Running, start};
 
 #[cfg(feature = "proxy")]
@@ -7,11 +9,12 @@ mod role {
     use std::io::ErrorKind;
     use std::path::Path;
 
+    use minimq_broker::internal::LocalBrokers;
     use minimq_broker::{BrokerConfig, StartProxy};
     use minimq_common::config::{Config, Origin, Section, Sources, find_key};
     use minimq_common::ready;
-    use minimq_proxy::internal::{JsonFile, check};
-    use minimq_proxy::{Proxy, ProxyConfig, StartError};
+    use minimq_proxy::internal::{Host, JsonFile, check, start_in};
+    use minimq_proxy::{ProxyConfig, StartError};
 
     pub(crate) use minimq_proxy::Running;
 
@@ -21,8 +24,9 @@ mod role {
         check: |broker, json_file| {
             check(&load_with_file(broker, json_file)?.get()).map_err(not_started)
         },
-        start: |broker, json_file| {
-            let running = Proxy::start(&load_with_file(broker, json_file)?).map_err(not_started)?;
+        start: |broker, json_file, local| {
+            let running = start_in(&host(Some(local)), &load_with_file(broker, json_file)?)
+                .map_err(not_started)?;
             ready::announce(format_args!(
                 "The proxy listens on {}",
                 running.local_addr()
@@ -30,6 +34,13 @@ mod role {
             Ok((running.monitored(), Box::pin(running.drain_and_stop())))
         },
     });
+
+    pub(crate) fn host(local: Option<&LocalBrokers>) -> Host {
+        Host {
+            release_free_memory: Some(minimq_store::internal::release_free_memory),
+            local_brokers: local.map(LocalBrokers::dialer),
+        }
+    }
 
     fn not_started(error: impl std::fmt::Display) -> String {
         format!("the proxy does not start: {error}")
@@ -92,17 +103,21 @@ mod role {
     }
 
     /// Starts a proxy on `grpcServerPort`. With `may_move` it takes a free port if that one is in use.
-    pub(crate) fn start(broker: &BrokerConfig, may_move: bool) -> Result<Running, String> {
+    pub(crate) fn start(
+        broker: &BrokerConfig,
+        local: &LocalBrokers,
+        may_move: bool,
+    ) -> Result<Running, String> {
         let mut sources = Sources::default();
         for (name, value) in shared_keys(broker) {
             sources.set_key(name, &value);
         }
         let load =
             |sources: &Sources| ProxyConfig::load(sources).map_err(|error| error.to_string());
-        let started = match Proxy::start(&load(&sources)?) {
+        let started = match start_in(&host(Some(local)), &load(&sources)?) {
             Err(StartError::Io(error)) if may_move && error.kind() == ErrorKind::AddrInUse => {
                 sources.set_key("grpcServerPort", "0");
-                Proxy::start(&load(&sources)?)
+                start_in(&host(Some(local)), &load(&sources)?)
             }
             started => started,
         };
@@ -112,6 +127,7 @@ mod role {
 
 #[cfg(not(feature = "proxy"))]
 mod role {
+    use minimq_broker::internal::LocalBrokers;
     use minimq_broker::{BrokerConfig, StartProxy};
 
     pub(crate) const INSIDE_BROKER: Option<StartProxy> = None;
@@ -127,7 +143,7 @@ mod role {
         pub(crate) async fn stop(self) {}
     }
 
-    pub(crate) fn start(_: &BrokerConfig, _: bool) -> Result<Running, String> {
+    pub(crate) fn start(_: &BrokerConfig, _: &LocalBrokers, _: bool) -> Result<Running, String> {
         Err(
             "minimq was built without its feature `proxy`: add the feature to the dependency"
                 .to_owned(),
