@@ -98,7 +98,7 @@ enum Action {
         #[arg(default_values_t = [5557, 5558, 5559, 5560])]
         ports: Vec<u16>,
     },
-    /// Run mqadmin, for example `minimq admin clusterList`.
+    /// Run mqadmin, for example `minimq admin topic list`.
     #[command(disable_help_flag = true)]
     Admin {
         /// A command of mqadmin with its options. Without one, all commands are listed.
@@ -359,8 +359,8 @@ fn describe(cluster: &Cluster, console: Option<&Console>, begin: Instant) -> Str
     };
     format!(
         "mini-MQ is ready after {} ms\n  name server  {name_servers}\n  brokers      {}{slaves}\n  filters      {}{proxy}{metrics}{console}\n  data         {}\n\
-         Try in another terminal:\n  {tool} updateTopic -n {name_server} -b {} -t Hello\n  \
-         {tool} sendMessage -n {name_server} -t Hello -p world\n  {tool} consumeMessage -n {name_server} -t Hello\n\
+         Try in another terminal:\n  {tool} topic create Hello -n {name_server}\n  \
+         {tool} topic produce Hello world -n {name_server}\n  {tool} topic consume Hello -n {name_server}\n\
          In your own program, tracing_subscriber::fmt().init() shows the client's log, for example why a handler failed.\n\
          {build}Stop it with Ctrl-C.",
         begin.elapsed().as_millis(),
@@ -370,7 +370,6 @@ fn describe(cluster: &Cluster, console: Option<&Console>, begin: Instant) -> Str
             some => some.join(", "),
         },
         cluster.data().display(),
-        brokers.first().map_or("", String::as_str),
     )
 }
 

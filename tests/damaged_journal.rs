@@ -96,6 +96,7 @@ fn repair(store: &Path) -> Output {
 
 fn verify(store: &Path) -> Output {
     Process::new(env!("CARGO_BIN_EXE_mqadmin"))
+        .env_clear()
         .arg("storeVerify")
         .arg(store)
         .output()

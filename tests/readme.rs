@@ -302,6 +302,7 @@ fn run_shell_blocks(name: &str, profile: &str, setup: &str) {
         .args(["-c", &script])
         .current_dir(folder.path())
         .env("HOME", folder.path())
+        .env_remove("XDG_CONFIG_HOME")
         .env("FILTER", root().join("filtersrv/examples/price.wat"))
         .envs(minimq_testkit::ON_A_FULL_DISK)
         // Each broker would reserve two files of 1 GiB.

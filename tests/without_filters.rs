@@ -49,7 +49,11 @@ async fn asking_for_a_filter_names_the_missing_feature() {
             &["filterTest", module, "-t", "Orders"],
         ),
     ] {
-        let output = Command::new(program).args(arguments).output().unwrap();
+        let output = Command::new(program)
+            .env("XDG_CONFIG_HOME", "/dev/null")
+            .args(arguments)
+            .output()
+            .unwrap();
         let told = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{program}");
         assert!(told.contains("feature `filters`"), "{program}: {told}");

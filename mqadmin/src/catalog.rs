@@ -1,9 +1,11 @@
 //! The list of all commands, and how one is found by what a user has typed.
 
+use clap::Command;
 use minimq_common::similar::most_similar;
 
 use crate::command::{CommandSpec, Run};
 use crate::commands::completion::{CompletionArgs, script};
+use crate::commands::nouns::{NOUNS, Noun, Verb};
 use crate::commands::{
     access, allocation, archive_files, backup, brokers, configuration, consume, dead_letters,
     diagnosis, election, exports, filter_deploy, filter_new, filter_test, filters, find, groups,
@@ -20,7 +22,7 @@ const COMPLETION: CommandSpec = CommandSpec {
     about: "Print a script that completes commands and options in a shell",
     example: "completion bash > /etc/bash_completion.d/mqadmin",
     danger: None,
-    run: &Run::<CompletionArgs>(|_, args| Box::pin(async { Ok(script(args, all())) })),
+    run: &Run::<CompletionArgs>(|_, args| Box::pin(async { Ok(script(args, parsers())) })),
 };
 
 /// All commands by family, in the order of the help.
@@ -111,9 +113,29 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static CommandSpec>)> {
     ]
 }
 
-/// All commands.
+/// All flat commands: those whose name is one word.
 pub(crate) fn all() -> impl Iterator<Item = &'static CommandSpec> {
     families().into_iter().flat_map(|(_, specs)| specs)
+}
+
+/// The verbs of a noun, each with its command.
+pub(crate) fn verbs(noun: &Noun) -> impl Iterator<Item = (&'static str, &'static CommandSpec)> {
+    noun.verbs.iter().filter_map(|verb| match verb {
+        Verb::Own(spec) => Some((verb.word(), spec)),
+        Verb::Alias(word, command) => Some((*word, find(command)?)),
+    })
+}
+
+fn parsers() -> impl Iterator<Item = Command> {
+    let nouns = NOUNS.iter().map(|noun| {
+        let verbs = verbs(noun).map(|(verb, spec)| {
+            spec.to_clap()
+                .name(verb)
+                .bin_name(format!("mqadmin {} {verb}", noun.name))
+        });
+        Command::new(noun.name).subcommands(verbs)
+    });
+    nouns.chain(all().map(CommandSpec::to_clap))
 }
 
 /// Other names of commands: those of the stock tool, and those that people are likely to try.

@@ -5,7 +5,9 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
+use crate::failure::Failure;
 use crate::report::Form;
+use crate::saved_contexts::{ContextFolder, SavedContext};
 use crate::values::{WrongValue, within};
 
 /// Longest time for one request, s.
@@ -15,7 +17,7 @@ const MAX_PARALLEL: usize = 1024;
 #[derive(Args, Default)]
 #[command(next_help_heading = "Options of every command")]
 pub(crate) struct CommonArgs {
-    /// Name servers, host:port separated by ; [default: NAMESRV_ADDR, else 127.0.0.1:9876]
+    /// Name servers, host:port separated by ; [default: NAMESRV_ADDR, else the context in use, else 127.0.0.1:9876]
     #[arg(short, long = "namesrvAddr", value_name = "ADDRS")]
     pub(crate) name_servers: Option<String>,
     /// Form of the output
@@ -51,9 +53,28 @@ pub(crate) struct CommonArgs {
     /// As --tls, with the certificates that the tls. keys of this file name; it may be a server's
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_config: Option<String>,
+    /// Name servers, account and TLS as `mqadmin context add` has saved them
+    #[arg(long, value_name = "NAME", conflicts_with = "name_servers")]
+    pub(crate) context: Option<String>,
+    #[arg(skip)]
+    pub(crate) saved: Option<SavedContext>,
 }
 
 impl CommonArgs {
+    /// A context applies only together with its name servers, so that its account never goes to others.
+    pub(crate) fn load_context(&mut self) -> Result<(), Failure> {
+        if let Some(name) = &self.context {
+            self.saved = Some(ContextFolder::of_user()?.read(name)?);
+        } else if self.name_servers.is_none()
+            && minimq_common::names::from_environment().is_none()
+            && let Ok(folder) = ContextFolder::of_user()
+            && let Some(name) = folder.current()?
+        {
+            self.saved = Some(folder.read(&name)?);
+        }
+        Ok(())
+    }
+
     pub(crate) fn form(&self) -> Form {
         if self.json { Form::Json } else { self.output }
     }

@@ -47,6 +47,7 @@ impl Context {
         let servers = common
             .name_servers
             .clone()
+            .or_else(|| Some(common.saved.as_ref()?.name_servers.clone()))
             .or_else(minimq_common::names::from_environment)
             .unwrap_or_else(|| DEFAULT_NAME_SERVER.to_owned());
         minimq_common::names::parse_list(&servers.replace(',', ";"))

@@ -1,4 +1,4 @@
-//! The account that signs requests. It comes from options, the environment, or a file like the stock tool's
+//! The account that signs requests. It comes from options, the environment, a saved context, or a file like the stock tool's
 //! `conf/tools.yml`. Secrets are never printed.
 
 use std::path::{Path, PathBuf};
@@ -8,6 +8,7 @@ use minimq_common::user_text;
 
 use crate::common_args::CommonArgs;
 use crate::failure::Failure;
+use crate::saved_contexts::Account;
 
 /// Largest file of credentials, bytes.
 const MAX_FILE: u64 = 64 * 1024;
@@ -19,8 +20,23 @@ struct ToolsFile {
     security_token: Option<String>,
 }
 
-/// Finds the account: first in the options, then in the environment, then in the file.
+/// Finds the account: the one that is given, else that of the context, else that of the stock tool's file.
 pub(crate) fn find(args: &CommonArgs) -> Result<Option<Credentials>, Failure> {
+    let account = match given(args)?.or_else(|| args.saved.as_ref()?.account.clone()) {
+        None => from_file(None)?,
+        account => account,
+    };
+    Ok(account.map(|account| {
+        let credentials = Credentials::new(account.access_key, &account.secret_key);
+        match account.security_token {
+            Some(token) => credentials.security_token(token),
+            None => credentials,
+        }
+    }))
+}
+
+/// The account of the options or the environment.
+pub(crate) fn given(args: &CommonArgs) -> Result<Option<Account>, Failure> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let access = args
         .own_access_key
@@ -34,13 +50,12 @@ pub(crate) fn find(args: &CommonArgs) -> Result<Option<Credentials>, Failure> {
         return Err(Failure::Usage("--credentials has no effect with --access-key or MINIMQ_ACCESS_KEY: give only one account".to_owned()));
     }
     match (access, secret) {
-        (Some(access), Some(secret)) => {
-            let account = Credentials::new(access, &secret);
-            Ok(Some(match variable("MINIMQ_SECURITY_TOKEN") {
-                Some(token) => account.security_token(token),
-                None => account,
-            }))
-        }
+        (Some(access_key), Some(secret_key)) => Ok(Some(Account {
+            access_key,
+            secret_key,
+            security_token: variable("MINIMQ_SECURITY_TOKEN"),
+        })),
+        (None, None) if args.credentials.is_none() => Ok(None),
         (None, None) => from_file(args.credentials.as_ref().map(PathBuf::from)),
         (Some(_), None) => Err(Failure::Usage(
             "an access key needs its secret: --secret-key or MINIMQ_SECRET_KEY".to_owned(),
@@ -51,7 +66,7 @@ pub(crate) fn find(args: &CommonArgs) -> Result<Option<Credentials>, Failure> {
     }
 }
 
-fn from_file(file: Option<PathBuf>) -> Result<Option<Credentials>, Failure> {
+fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
     let must_be_there = file.is_some();
     let Some(path) = file.or_else(|| {
         std::env::var_os("ROCKETMQ_HOME").map(|home| Path::new(&home).join("conf/tools.yml"))
@@ -76,10 +91,10 @@ fn from_file(file: Option<PathBuf>) -> Result<Option<Credentials>, Failure> {
     let file = read(&text);
     match (file.access_key, file.secret_key) {
         (Some(access), Some(secret)) if !access.is_empty() && !secret.is_empty() => {
-            let account = Credentials::new(access, &secret);
-            Ok(Some(match file.security_token {
-                Some(token) => account.security_token(token),
-                None => account,
+            Ok(Some(Account {
+                access_key: access,
+                secret_key: secret,
+                security_token: file.security_token,
             }))
         }
         _ if must_be_there => Err(Failure::Usage(format!(

@@ -77,6 +77,23 @@ impl Report {
         self
     }
 
+    /// Stands for a section that could not be read.
+    pub(crate) fn failed(failure: Failure) -> Self {
+        Self::default().partly(failure.describe())
+    }
+
+    /// Appends another report: its text after an empty line, and its JSON as the field `name`.
+    pub(crate) fn section(mut self, name: &str, part: Self) -> Self {
+        if !self.blocks.is_empty() && !part.blocks.is_empty() {
+            self = self.line("");
+        }
+        self.blocks.extend(part.blocks);
+        if let Some(fields) = self.json.as_object_mut() {
+            fields.insert(name.to_owned(), part.json);
+        }
+        self.missing(part.partly).with_warnings(part.warnings)
+    }
+
     /// Removes the text.
     pub(crate) fn without_text(mut self) -> Self {
         self.blocks.clear();

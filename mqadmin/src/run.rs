@@ -5,15 +5,16 @@ use std::process::ExitCode;
 use clap::{ArgMatches, FromArgMatches};
 
 use crate::arguments::normalise;
-use crate::catalog::{called, families, similar};
 use crate::command::{CommandSpec, Outcome, is_own, name_of, takes_value};
+use crate::commands::nouns::{self, Noun};
 use crate::common_args::CommonArgs;
 use crate::context::Context;
+use crate::dispatch::{Call, resolve};
 use crate::failure::Failure;
 use crate::parse::parse;
 use crate::report::{print, warn};
 use crate::tls::TlsKeys;
-use crate::{plan, question};
+use crate::{help, plan, question};
 
 /// Exit status if something could not be done.
 const PARTLY: u8 = 4;
@@ -25,52 +26,51 @@ pub fn run(arguments: impl IntoIterator<Item = String>) -> ExitCode {
 }
 
 fn main(arguments: &[String]) -> u8 {
-    match arguments {
-        [] => return list(),
-        [first] if ["-h", "--help", "help"].contains(&first.as_str()) => return list(),
-        [first] if ["-V", "--version"].contains(&first.as_str()) => {
-            let _ = print(concat!("mqadmin ", env!("CARGO_PKG_VERSION"), "\n"));
-            return 0;
-        }
-        [help, words @ ..] if help == "help" => return help_for(words),
-        _ => {}
-    }
-    match called(arguments) {
-        Some((spec, words)) => finish(spec, perform(spec, words)),
-        None => unknown(arguments.first().map_or("", String::as_str)),
+    let words = Vec::from_iter(arguments.iter().map(String::as_str));
+    match words[..] {
+        [] | ["help"] => show(&help::flat_commands()),
+        ["-h" | "--help"] => show(&help::overview()),
+        ["-V" | "--version"] => show(concat!("mqadmin ", env!("CARGO_PKG_VERSION"), "\n")),
+        ["help", ..] => help_for(&arguments[1..]),
+        ["-n" | "--namesrvAddr" | "--context", _, _, ..] => call(&arguments[2..], &arguments[..2]),
+        _ => call(arguments, &[]),
     }
 }
 
-fn unknown(name: &str) -> u8 {
-    let meant = similar(name).map(|name| format!(" Did you mean {name}?"));
-    warn(&format!(
-        "The sub command {name} not exist.{}",
-        meant.unwrap_or_default()
-    ));
-    warn("  try: mqadmin help");
-    1
+/// `leading` is an option that stood before the command.
+fn call(line: &[String], leading: &[String]) -> u8 {
+    match resolve(line) {
+        Some(Call { spec, words }) => finish(spec, perform(spec, &[leading, words].concat())),
+        None => without_command(line),
+    }
 }
 
-fn list() -> u8 {
-    let mut text = "The most commonly used mqadmin commands are:\n".to_owned();
-    for (family, specs) in families() {
-        text.push_str(&format!("\n {family}\n"));
-        for spec in specs {
-            text.push_str(&format!("   {:<24} {}\n", spec.name, spec.about));
-        }
-    }
-    text.push_str("\nSee 'mqadmin help <command>' for more information on a specific command.\n");
-    let _ = print(&text);
+fn show(text: &str) -> u8 {
+    let _ = print(text);
     0
 }
 
+/// Explains a noun, or says that the command is unknown.
+fn without_command(words: &[String]) -> u8 {
+    if let [first, rest @ ..] = words
+        && let Some(noun) = Noun::named(first)
+        && rest
+            .iter()
+            .all(|word| ["-h", "--help", "help"].contains(&word.as_str()))
+    {
+        return show(&help::of_noun(noun));
+    }
+    help::unknown(words).iter().for_each(|line| warn(line));
+    1
+}
+
 fn help_for(words: &[String]) -> u8 {
-    match called(words) {
-        Some((spec, _)) => {
-            let _ = spec.to_clap().print_help();
+    match resolve(&[words, &["--help".to_owned()]].concat()) {
+        Some(call) => {
+            let _ = call.spec.to_clap().print_help();
             0
         }
-        None => unknown(words.first().map_or("", String::as_str)),
+        None => without_command(words),
     }
 }
 
@@ -78,9 +78,13 @@ fn perform(spec: &CommandSpec, words: &[String]) -> Outcome {
     let parser = spec.to_clap();
     let line = normalise(&parser, words);
     let matches = parse(parser, &line)?;
-    let common = CommonArgs::from_arg_matches(&matches)?;
+    let mut common = CommonArgs::from_arg_matches(&matches)?;
+    // A broken context must not stop the commands that repair it.
+    if !nouns::context::NOUN.owns(spec) {
+        common.load_context()?;
+    }
     if question::is_wanted(&common) {
-        confirm(spec, &matches)?;
+        confirm(spec, &common, &matches)?;
     }
     let form = common.form();
     let report = execute(spec, common, &matches)?;
@@ -170,7 +174,7 @@ async fn outcome_of(spec: &CommandSpec, cx: &Context, matches: &ArgMatches) -> O
 }
 
 /// Asks before something is destroyed.
-fn confirm(spec: &CommandSpec, matches: &ArgMatches) -> Result<(), Failure> {
+fn confirm(spec: &CommandSpec, common: &CommonArgs, matches: &ArgMatches) -> Result<(), Failure> {
     let Some(danger) = spec.danger else {
         return Ok(());
     };
@@ -183,6 +187,12 @@ fn confirm(spec: &CommandSpec, matches: &ArgMatches) -> Result<(), Failure> {
             let value = matches.get_raw(option.get_id().as_str())?.next()?;
             Some(format!("{}={}", name_of(option), value.display()))
         })
+        .chain(
+            common
+                .saved
+                .iter()
+                .map(|saved| format!("context={}", saved.name)),
+        )
         .collect();
     question::ask(&format!("This {danger} ({})", options.join(", ")))
 }
@@ -190,6 +200,7 @@ fn confirm(spec: &CommandSpec, matches: &ArgMatches) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalog::called;
 
     fn normal(words: &[&str]) -> Vec<String> {
         let words = Vec::from_iter(words.iter().map(|word| (*word).to_owned()));

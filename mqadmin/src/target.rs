@@ -37,6 +37,20 @@ impl Target {
         self.broker.is_some() || self.cluster.is_some()
     }
 
+    /// This target if it is given, and otherwise the only cluster.
+    pub(crate) async fn or_only_cluster(&self, cx: &Context) -> Result<Self, Failure> {
+        // Kafka's tools take settings with -c.
+        if let Some(setting) = self.cluster.as_ref().filter(|name| name.contains('=')) {
+            return Err(Failure::Usage(format!(
+                "-c names a cluster: use --set {setting}"
+            )));
+        }
+        if self.is_given() {
+            return Ok(self.clone());
+        }
+        Ok(Self::of_cluster(Some(&only_cluster(cx).await?)))
+    }
+
     /// The address of the broker, or those of the cluster's masters.
     pub(crate) async fn masters(&self, cx: &Context) -> Result<Vec<String>, Failure> {
         self.addrs(cx, Needs::Master).await
@@ -92,6 +106,21 @@ impl Target {
             )));
         }
         Ok(brokers.into_iter().map(|(_, addr)| addr).collect())
+    }
+}
+
+/// Clusters that are down count too, so that an outage does not redirect a command.
+pub(crate) async fn only_cluster(cx: &Context) -> Result<String, Failure> {
+    let info = cx.admin.cluster_info_with_absent_sets().await?;
+    match &Vec::from_iter(info.cluster_addr_table.keys().cloned())[..] {
+        [cluster] => Ok(cluster.clone()),
+        [] => Err(Failure::Unreached(
+            "the name servers know no broker: see that mqbroker runs".to_owned(),
+        )),
+        clusters => Err(Failure::Usage(format!(
+            "there are several clusters: choose {} with -c",
+            clusters.join(" or ")
+        ))),
     }
 }
 

@@ -1,6 +1,6 @@
 //! TLS towards the servers. Its keys are those of a server, from the file of `--tls-config` and from the environment.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use minimq_client::ClientTls;
 use minimq_common::config::environment_name;
@@ -46,6 +46,8 @@ impl TlsKeys {
                     "{path} has no key that begins with tls."
                 )));
             }
+        } else if let Some(saved) = &args.saved {
+            keys.extend(saved.tls.clone());
         }
         if path.is_some() || args.tls {
             keys.insert("tls.enable".to_owned(), "true".to_owned());
@@ -90,6 +92,37 @@ impl TlsKeys {
             (key == "tls.test.mode.enable")
                 .then(|| given("tls.server.certPath").is_none().to_string())
         })
+    }
+
+    /// The keys for a saved context, which must work in any folder and without the variables of this shell.
+    pub(crate) fn to_saved(&self) -> Result<BTreeMap<String, String>, Failure> {
+        let client = self.client();
+        let mut keys = BTreeMap::new();
+        if !client.enable {
+            return Ok(keys);
+        }
+        keys.insert("tls.enable".to_owned(), "true".to_owned());
+        keys.extend(
+            client
+                .auth_server
+                .then(|| ("tls.client.authServer".to_owned(), "true".to_owned())),
+        );
+        keys.extend(
+            client
+                .key_password
+                .map(|word| ("tls.client.keyPassword".to_owned(), word)),
+        );
+        for (key, path) in [
+            ("tls.client.certPath", client.cert_path),
+            ("tls.client.keyPath", client.key_path),
+            ("tls.client.trustCertPath", client.trust_cert_path),
+        ] {
+            let Some(path) = path else { continue };
+            let path = std::path::absolute(path)
+                .map_err(|error| Failure::io(format!("cannot resolve {key}"), error))?;
+            keys.insert(key.to_owned(), path.display().to_string());
+        }
+        Ok(keys)
     }
 
     pub(crate) fn client(&self) -> ClientTls {

@@ -140,7 +140,7 @@ fn read(text: &str, now: &Zoned) -> Option<i64> {
         return Some(now.timestamp().as_millisecond());
     }
     let time = match text.to_ascii_lowercase().as_str() {
-        "beginning" | "earliest" => return Some(0),
+        "beginning" | "earliest" | "start" => return Some(0),
         _ if let Some(time) = on_named_day(text, now) => time,
         _ if text.contains('#') => return stock(text, now),
         _ => {

@@ -80,7 +80,7 @@ pub(crate) async fn run() -> Result<bool, String> {
     report.print(
         "topic",
         &tour.topic().await,
-        "mqadmin updateTopic -n 127.0.0.1:9876 -c DefaultCluster -t Demo -r 4 -w 4",
+        "mqadmin topic create Demo --queues 4",
     );
     report.print(
         "send",
@@ -105,7 +105,7 @@ pub(crate) async fn run() -> Result<bool, String> {
     report.print(
         "deployed",
         &tour.deployed_filter().await,
-        "mqadmin filterDeploy affordable filtersrv/examples/limit.wat; mqadmin filterAttach affordable -g demo-bargains -t Demo --param limit=20",
+        "mqadmin filter deploy affordable filtersrv/examples/limit.wat; mqadmin filter attach affordable -g demo-bargains -t Demo --param limit=20",
     );
     report.print(
         "SQL filter",
@@ -135,17 +135,17 @@ pub(crate) async fn run() -> Result<bool, String> {
     report.print(
         "no duplicates",
         &tour.no_duplicates().await,
-        "mqadmin updateTopic -c DefaultCluster -t DemoOnce -a +dedup.window=120; mqadmin send DemoOnce paid --dedup-id order-17",
+        "mqadmin topic create DemoOnce --set dedup.window=120; mqadmin topic produce DemoOnce paid --dedup-id order-17",
     );
     report.print(
         "lag",
         &tour.lag().await,
-        "mqadmin consumerProgress -n 127.0.0.1:9876 -g demo-every-third",
+        "mqadmin group describe demo-every-third",
     );
     report.print(
         "statistics",
         &tour.statistics().await,
-        "mqadmin topicStatus -n 127.0.0.1:9876 -t Demo",
+        "mqadmin topic describe Demo",
     );
     tour.client.shutdown().await;
     tour.cluster.stop().await;

@@ -270,6 +270,7 @@ fn the_commands_that_a_new_project_prints_work_as_typed() {
             shell
                 .args(["-euc", script])
                 .current_dir(folder.path())
+                .env("XDG_CONFIG_HOME", folder.path())
                 .env_remove("CARGO_TARGET_DIR"),
         )
     };

@@ -16,6 +16,7 @@ const MODULES: &[&str] = &[
     "plan",
     "values",
     "period",
+    "saved_contexts",
     "common_args",
     "question",
     "credentials",
@@ -33,6 +34,8 @@ const MODULES: &[&str] = &[
     "no_console",
     "compat",
     "catalog",
+    "dispatch",
+    "help",
     "run",
 ];
 

@@ -41,6 +41,8 @@ pub(crate) fn tool() -> Command {
     ] {
         command.env_remove(name);
     }
+    // Hides the contexts of whoever runs the tests.
+    command.env("XDG_CONFIG_HOME", "/dev/null");
     // A rule, not a name: to look up a name, each run would list all zones of the machine.
     command.env("TZ", "UTC0").stdin(Stdio::null());
     command

@@ -34,6 +34,7 @@ fn elect(name_server: &str) -> String {
 /// Runs a command that has to succeed, and returns its output.
 fn mqadmin(arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_mqadmin"))
+        .env_clear()
         .args(arguments)
         .output()
         .unwrap();

@@ -153,6 +153,19 @@ async fn an_elected_cluster_works_with_tls_alone_and_survives_a_failover() {
         "it has no certificate"
     );
     assert!(!succeeds(mqadmin("clusterList")));
+    let mut add = mqadmin("context add secure --tls");
+    add.env(environment_name("tls.client.certPath"), "cert.pem");
+    add.env(environment_name("tls.client.keyPath"), "key.pem");
+    add.env("HOME", folder.path());
+    assert!(succeeds(add));
+    let mut elsewhere = Process::new(env!("CARGO_BIN_EXE_mqadmin"));
+    elsewhere.env_clear().env("HOME", folder.path()).args([
+        "broker",
+        "list",
+        "--context",
+        "secure",
+    ]);
+    assert!(succeeds(elsewhere), "a context works in any folder");
 
     let producer = client.producer("P").build().await.unwrap();
     let send = async |number: u32| {

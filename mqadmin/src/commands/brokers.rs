@@ -86,24 +86,24 @@ struct ClusterListArgs {
 
 #[derive(Args)]
 #[command(mut_arg("cluster", |arg| arg.help("All masters and slaves of this cluster")))]
-struct MembersArgs {
+pub(super) struct MembersArgs {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
 }
 
 #[derive(Args)]
-struct UpdateBrokerConfigArgs {
+pub(super) struct UpdateBrokerConfigArgs {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
     /// The key
     #[arg(short, long)]
-    key: String,
+    pub(super) key: String,
     /// Its new value
     #[arg(short, long)]
-    value: String,
+    pub(super) value: String,
     /// With -c: the slaves too
     #[arg(short = 'a', long = "updateAllBroker", default_value = "false", action = Set)]
-    update_all_broker: bool,
+    pub(super) update_all_broker: bool,
 }
 
 #[derive(Args)]
@@ -237,7 +237,7 @@ async fn status(cx: &Context, args: &MembersArgs) -> Outcome {
     Ok(report.with_json(json.into()).missing(missing))
 }
 
-async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
+pub(super) async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
     let brokers = args.target.members(cx).await?;
     let places = match (
         args.target.broker.as_deref(),
@@ -280,7 +280,7 @@ fn title(addr: &str, places: &[Place]) -> String {
     format!("My Master: {master}=====Slave: {addr}")
 }
 
-async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -> Outcome {
+pub(super) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -> Outcome {
     let (key, value) = (&args.key, &args.value);
     let settings = BTreeMap::from([(key.to_owned(), value.to_owned())]);
 

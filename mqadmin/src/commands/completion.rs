@@ -3,7 +3,6 @@
 use clap::{Args, Command};
 use clap_complete::{Shell, generate};
 
-use crate::command::CommandSpec;
 use crate::report::Report;
 
 #[derive(Args)]
@@ -22,11 +21,8 @@ fn shell(name: &str) -> Result<Shell, String> {
     }
 }
 
-pub(crate) fn script(
-    args: &CompletionArgs,
-    commands: impl Iterator<Item = &'static CommandSpec>,
-) -> Report {
-    let mut whole = Command::new("mqadmin").subcommands(commands.map(CommandSpec::to_clap));
+pub(crate) fn script(args: &CompletionArgs, commands: impl Iterator<Item = Command>) -> Report {
+    let mut whole = Command::new("mqadmin").subcommands(commands);
     let mut text = Vec::new();
     generate(args.shell, &mut whole, "mqadmin", &mut text);
     let text = String::from_utf8_lossy(&text).into_owned();

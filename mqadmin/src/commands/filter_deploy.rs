@@ -310,6 +310,10 @@ async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
 async fn list_versions(cx: &Context) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
     let all = cx.admin.deployed_filters().await?;
+    Ok(versions_table(&versions(&all)).missing(missed(&all.missed)))
+}
+
+pub(super) fn versions_table(versions: &[Version<'_>]) -> Report {
     let columns: &[Column<Version<'_>>] = &[
         ("#Name", "name", |one| same(&*one.version.name)),
         ("#Version", "version", |one| same(one.version.version)),
@@ -330,9 +334,7 @@ async fn list_versions(cx: &Context) -> Outcome {
             shown(one.users.clone(), one.users.join(","))
         }),
     ];
-    Ok(Report::default()
-        .columns(&versions(&all), columns)
-        .missing(missed(&all.missed)))
+    Report::default().columns(versions, columns)
 }
 
 fn notes_json(notes: &[FilterNote]) -> Vec<serde_json::Value> {
@@ -342,7 +344,7 @@ fn notes_json(notes: &[FilterNote]) -> Vec<serde_json::Value> {
         .collect()
 }
 
-const ATTACHMENTS: &[Column<Attachment>] = &[
+pub(super) const ATTACHMENTS: &[Column<Attachment>] = &[
     ("#Group", "group", |one| same(&*one.sums.attachment.group)),
     ("#Topic", "topic", |one| same(&*one.sums.attachment.topic)),
     ("#Filter", "", |one| same(one.sums.attachment.filter())),

@@ -257,7 +257,8 @@ fn make(cx: &Context, args: &FilterNewArgs) -> Outcome {
         .common
         .name_servers
         .as_ref()
-        .map(|addrs| format!(" -n {}", text::quoted(addrs)));
+        .map(|addrs| format!(" -n {}", text::quoted(addrs)))
+        .or_else(|| Some(format!(" --context {}", cx.common.context.as_ref()?)));
     let mut commands = vec![format!("cd {}", text::quoted(&folder.to_string_lossy()))];
     commands.extend(build);
     commands.push(format!("{tool} filterTest {module} -f {}", SAMPLES.0));

@@ -30,6 +30,7 @@ pub(crate) mod message_queries;
 mod metadata_check;
 pub(crate) mod monitoring;
 pub(crate) mod name_servers;
+pub(crate) mod nouns;
 pub(crate) mod offline;
 pub(crate) mod offsets;
 pub(crate) mod one_queue;

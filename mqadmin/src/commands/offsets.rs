@@ -165,7 +165,7 @@ async fn skip(cx: &Context, args: &SkipAccumulatedMessageArgs) -> Outcome {
     Ok(report(None, reset.run(cx, &target).await?))
 }
 
-fn report(first: Option<String>, done: ResetDone) -> Report {
+pub(super) fn report(first: Option<String>, done: ResetDone) -> Report {
     let report = Report::default().lines(first).missing(done.missing);
     match done.queues {
         Moved::Online(queues) => online_report(report, queues),

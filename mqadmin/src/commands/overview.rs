@@ -63,7 +63,7 @@ struct TopArgs {
     count: usize,
 }
 
-const BROKER_COLUMNS: &[Column<BrokerState>] = &[
+pub(super) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
     ("#Cluster", "cluster", |one| same(&*one.place.cluster)),
     ("#Broker", "broker", |one| same(&*one.place.broker)),
     ("", "id", |one| same(one.place.id)),

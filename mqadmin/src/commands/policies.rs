@@ -114,12 +114,12 @@ struct DeleteAclArgs {
 
 #[derive(Args)]
 #[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster [default: of all clusters]")))]
-struct GetAclArgs {
+pub(super) struct GetAclArgs {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
     /// The user, as User:NAME
     #[arg(short, long)]
-    subject: String,
+    pub(super) subject: String,
 }
 
 #[derive(Args)]
@@ -225,7 +225,7 @@ async fn delete(cx: &Context, args: &DeleteAclArgs) -> Outcome {
     .await
 }
 
-async fn get(cx: &Context, args: &GetAclArgs) -> Outcome {
+pub(super) async fn get(cx: &Context, args: &GetAclArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| cx.admin.acl(addr, &args.subject))

@@ -29,8 +29,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     run: &Run::<ConsumerProgressArgs>(|cx, args| Box::pin(progress(cx, args))),
 }];
 
-#[derive(Args)]
-struct ConsumerProgressArgs {
+#[derive(Args, Default)]
+pub(super) struct ConsumerProgressArgs {
     /// One group, queue by queue; without it all groups
     #[arg(short, long = "groupName")]
     group: Option<String>,
@@ -48,7 +48,16 @@ struct ConsumerProgressArgs {
     cluster: Option<String>,
 }
 
-async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
+impl ConsumerProgressArgs {
+    pub(super) fn of_group(group: &str) -> Self {
+        Self {
+            group: Some(group.to_owned()),
+            ..Self::default()
+        }
+    }
+}
+
+pub(super) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
     let shows_clients = args.show_client_ip;
     let Some(group) = args.group.as_deref() else {
         refuse_without(shows_clients, "--showClientIP", "--groupName")?;

@@ -70,7 +70,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 #[derive(Args)]
 #[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
-struct PurgeTopicArgs {
+pub(super) struct PurgeTopicArgs {
     /// The topic
     #[arg(short, long)]
     topic: String,
@@ -83,7 +83,7 @@ struct PurgeTopicArgs {
 
 #[derive(Args)]
 #[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
-struct ArchivesArgs {
+pub(super) struct ArchivesArgs {
     /// Only this topic
     #[arg(short, long)]
     topic: Option<String>,
@@ -140,7 +140,7 @@ async fn brokers(
     Ok(masters.into_iter().map(|master| master.addr).collect())
 }
 
-async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
+pub(super) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     let topic = &args.topic;
     let before = args.before.as_ref().map(|time| time.ms);
     if before.is_some_and(|before| before < 0) {
@@ -199,7 +199,7 @@ const COLUMNS: &[Column<TopicRetention>] = &[
     }),
 ];
 
-async fn status(cx: &Context, args: &ArchivesArgs) -> Outcome {
+pub(super) async fn status(cx: &Context, args: &ArchivesArgs) -> Outcome {
     let brokers = brokers(cx, &args.target, args.topic.as_deref()).await?;
     let (told, missing) = cx
         .each(&brokers, |addr| {

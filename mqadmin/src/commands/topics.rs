@@ -24,7 +24,7 @@ use crate::queries::topics::is_of_brokers;
 use crate::report::{Form, Report, warn};
 use crate::text;
 
-const MAX_QUEUES: i32 = 65_536;
+pub(super) const MAX_QUEUES: i32 = 65_536;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -214,7 +214,7 @@ fn describe(topic: &TopicConfig, attributes: Option<&Attributes>) -> String {
     )
 }
 
-fn permission(text: &str) -> Result<i32, WrongValue> {
+pub(super) fn permission(text: &str) -> Result<i32, WrongValue> {
     match integer(text)? {
         allowed @ (2 | 4 | 6) => Ok(allowed),
         other => Err(WrongValue(format!(

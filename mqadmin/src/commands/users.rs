@@ -64,11 +64,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
-struct CreateUserArgs {
+pub(super) struct CreateUserArgs {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
     /// The user, which clients give as their access key
     #[arg(short, long)]
     username: String,
@@ -80,11 +80,11 @@ struct CreateUserArgs {
     user_type: Option<String>,
 }
 
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
-struct UpdateUserArgs {
+pub(super) struct UpdateUserArgs {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
     /// The user, which clients give as their access key
     #[arg(short, long)]
     username: String,
@@ -99,11 +99,11 @@ struct UpdateUserArgs {
     user_status: Option<String>,
 }
 
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]
-struct DeleteUserArgs {
+pub(super) struct DeleteUserArgs {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
     /// The user, which clients give as their access key
     #[arg(short, long)]
     username: String,
@@ -111,12 +111,12 @@ struct DeleteUserArgs {
 
 #[derive(Args)]
 #[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster [default: of all clusters]")))]
-struct GetUserArgs {
+pub(super) struct GetUserArgs {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
     /// The user, which clients give as their access key
     #[arg(short, long)]
-    username: String,
+    pub(super) username: String,
 }
 
 #[derive(Args)]
@@ -191,7 +191,7 @@ pub(super) async fn check_exists(
     )))
 }
 
-async fn create(cx: &Context, args: &CreateUserArgs) -> Outcome {
+pub(super) async fn create(cx: &Context, args: &CreateUserArgs) -> Outcome {
     let mut user = UserInfo::default();
     user.username.clone_from(&args.username);
     user.user_type.clone_from(&args.user_type);
@@ -202,7 +202,7 @@ async fn create(cx: &Context, args: &CreateUserArgs) -> Outcome {
     .await
 }
 
-async fn update(cx: &Context, args: &UpdateUserArgs) -> Outcome {
+pub(super) async fn update(cx: &Context, args: &UpdateUserArgs) -> Outcome {
     let mut user = UserInfo::default();
     user.username.clone_from(&args.username);
     user.user_type.clone_from(&args.user_type);
@@ -219,7 +219,7 @@ async fn update(cx: &Context, args: &UpdateUserArgs) -> Outcome {
     .await
 }
 
-async fn delete(cx: &Context, args: &DeleteUserArgs) -> Outcome {
+pub(super) async fn delete(cx: &Context, args: &DeleteUserArgs) -> Outcome {
     let name = &args.username;
     check_exists(
         cx,
@@ -234,7 +234,7 @@ async fn delete(cx: &Context, args: &DeleteUserArgs) -> Outcome {
     .await
 }
 
-async fn get(cx: &Context, args: &GetUserArgs) -> Outcome {
+pub(super) async fn get(cx: &Context, args: &GetUserArgs) -> Outcome {
     let name = &args.username;
     let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx.each(&brokers, |addr| cx.admin.user(addr, name)).await?;

@@ -87,30 +87,41 @@ pub(crate) struct TopicFigures<'t> {
     pub(crate) lag: i64,
 }
 
-/// The largest lag of a group in each topic, with one request to each master.
-async fn lags(cx: &Context) -> Result<(BTreeMap<String, i64>, Vec<String>), Failure> {
-    let places = cx.places(None).await?.into_iter();
-    let masters = Vec::from_iter(places.filter(|one| one.id == 0).map(|one| one.addr));
+/// Lags by topic, and then by group.
+type GroupLags = BTreeMap<String, BTreeMap<String, i64>>;
+
+/// Sends one request to each master.
+pub(crate) async fn group_lags(
+    cx: &Context,
+    masters: &[String],
+) -> Result<(GroupLags, Vec<String>), Failure> {
     let (answers, missing) = cx
-        .each(&masters, |addr| cx.admin.broker_consume_stats(addr, false))
+        .each(masters, |addr| cx.admin.broker_consume_stats(addr, false))
         .await?;
     let lists = answers.iter().flat_map(|(_, all)| &all.consume_stats_list);
-    let mut sums: BTreeMap<(&str, &str), i64> = BTreeMap::new();
+    let mut sums = GroupLags::new();
     for (group, topics) in lists.flatten().filter(|(group, _)| is_shown(group)) {
         for (queue, offsets) in topics.iter().flat_map(|topic| &topic.offset_table) {
-            let sum = sums.entry((&queue.topic, group)).or_default();
+            let groups = sums.entry(queue.topic.clone()).or_default();
+            let sum = groups.entry(group.clone()).or_default();
             let behind = offsets
                 .broker_offset
                 .saturating_sub(offsets.consumer_offset);
             *sum = sum.saturating_add(behind);
         }
     }
-    let mut largest = BTreeMap::new();
-    for ((topic, _), sum) in sums {
-        let lag = largest.entry(topic.to_owned()).or_default();
-        *lag = sum.max(*lag);
-    }
-    Ok((largest, missing))
+    Ok((sums, missing))
+}
+
+/// The largest lag of a group in each topic.
+async fn lags(cx: &Context) -> Result<(BTreeMap<String, i64>, Vec<String>), Failure> {
+    let places = cx.places(None).await?.into_iter();
+    let masters = Vec::from_iter(places.filter(|one| one.id == 0).map(|one| one.addr));
+    let (lags, missing) = group_lags(cx, &masters).await?;
+    let largest = lags
+        .into_iter()
+        .map(|(topic, groups)| (topic, groups.into_values().fold(0, i64::max)));
+    Ok((largest.collect(), missing))
 }
 
 /// The figures of topics that are sorted by name, in another order; and why some are missing after `wait`.

@@ -1,0 +1,35 @@
+//! `mqadmin archive`.
+
+use clap::Args;
+
+use super::{Noun, Verb, positional};
+use crate::command::{CommandSpec, Run};
+use crate::commands::retention::{ArchivesArgs, status};
+
+pub(super) const NOUN: Noun = Noun {
+    name: "archive",
+    synonyms: &["archives"],
+    verbs: &[
+        Verb::Alias("list", "archiveList"),
+        Verb::Own(CommandSpec {
+            name: "archive describe",
+            about: "Show how far back topics reach, and whether the archive works",
+            example: "archive describe Orders",
+            danger: None,
+            run: &Run::<DescribeArgs>(|cx, args| Box::pin(status(cx, &args.flat))),
+        }),
+        Verb::Alias("verify", "archiveVerify"),
+        Verb::Alias("export", "archiveExport"),
+        Verb::Alias("recover", "archiveRecover"),
+        Verb::Alias("adopt", "archiveAdopt"),
+        Verb::Alias("orphans", "archiveOrphans"),
+        Verb::Alias("clean", "archiveClean"),
+    ],
+};
+
+#[derive(Args)]
+#[command(mut_arg("topic", positional))]
+struct DescribeArgs {
+    #[command(flatten)]
+    flat: ArchivesArgs,
+}

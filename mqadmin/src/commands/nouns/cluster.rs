@@ -1,0 +1,42 @@
+//! `mqadmin cluster`.
+
+use clap::Args;
+
+use super::settings::Setting;
+use super::{Noun, Verb, broker};
+use crate::command::{CommandSpec, Outcome, Run};
+use crate::context::Context;
+use crate::target::Target;
+
+pub(super) const NOUN: Noun = Noun {
+    name: "cluster",
+    synonyms: &["clusters"],
+    verbs: &[
+        Verb::Alias("list", "clusterList"),
+        Verb::Alias("describe", "status"),
+        Verb::Alias("health", "clusterDiagnose"),
+        Verb::Own(CommandSpec {
+            name: "cluster alter",
+            about: "Change settings of all running masters and slaves",
+            example: "cluster alter --set maxMessageSize=1048576",
+            danger: None,
+            run: &Run::<AlterArgs>(|cx, args| Box::pin(alter(cx, args))),
+        }),
+        Verb::Alias("wait", "clusterWait"),
+    ],
+};
+
+#[derive(Args)]
+struct AlterArgs {
+    /// The cluster; needed only if there are several
+    #[arg(short, long = "clusterName", alias = "cluster")]
+    cluster: Option<String>,
+    /// KEY=VALUE; may be repeated
+    #[arg(long, required = true)]
+    set: Vec<Setting>,
+}
+
+async fn alter(cx: &Context, args: &AlterArgs) -> Outcome {
+    let target = Target::of_cluster(args.cluster.as_deref());
+    broker::alter(cx, target.or_only_cluster(cx).await?, &args.set).await
+}

@@ -1,0 +1,222 @@
+//! `mqadmin context`.
+
+use std::future::ready;
+
+use clap::Args;
+
+use super::{Noun, Verb};
+use crate::columns::{Column, same, shown};
+use crate::command::{CommandSpec, Outcome, Run};
+use crate::context::Context;
+use crate::credentials;
+use crate::failure::Failure;
+use crate::report::Report;
+use crate::saved_contexts::{ContextFolder, SavedContext};
+use crate::tls::TlsKeys;
+
+pub(crate) const NOUN: Noun = Noun {
+    name: "context",
+    synonyms: &["contexts", "ctx", "profile"],
+    verbs: &[
+        Verb::Own(CommandSpec {
+            name: "context list",
+            about: "List the saved contexts",
+            example: "context list",
+            danger: None,
+            run: &Run::<()>(|cx, ()| Box::pin(ready(list(cx)))),
+        }),
+        Verb::Own(CommandSpec {
+            name: "context describe",
+            about: "Show a context without its secret",
+            example: "context describe staging",
+            danger: None,
+            run: &Run::<DescribeArgs>(|cx, args| Box::pin(ready(describe(cx, args)))),
+        }),
+        Verb::Own(CommandSpec {
+            name: "context add",
+            about: "Save name servers, an account and TLS settings under a name",
+            example: "context add staging -n mq.example.com:9876 --credentials tools.yml --tls",
+            danger: None,
+            run: &Run::<AddArgs>(|cx, args| Box::pin(ready(add(cx, args)))),
+        }),
+        Verb::Own(CommandSpec {
+            name: "context use",
+            about: "Use a context whenever no name server is given",
+            example: "context use staging",
+            danger: None,
+            run: &Run::<NameArgs>(|cx, args| Box::pin(ready(select(cx, args)))),
+        }),
+        Verb::Own(CommandSpec {
+            name: "context unset",
+            about: "Stop using a context",
+            example: "context unset",
+            danger: None,
+            run: &Run::<()>(|cx, ()| Box::pin(ready(unset(cx)))),
+        }),
+        Verb::Own(CommandSpec {
+            name: "context delete",
+            about: "Delete a saved context",
+            example: "context delete staging",
+            danger: Some("deletes the context with its secret"),
+            run: &Run::<NameArgs>(|cx, args| Box::pin(ready(delete(cx, args)))),
+        }),
+    ],
+};
+
+#[derive(Args)]
+struct NameArgs {
+    /// The context
+    name: String,
+}
+
+#[derive(Args)]
+struct DescribeArgs {
+    /// The context [default: the one in use]
+    name: Option<String>,
+}
+
+#[derive(Args)]
+struct AddArgs {
+    /// A name for what -n and the options for the account and for TLS say
+    name: String,
+    /// Replaces a context of this name as a whole
+    #[arg(long)]
+    replace: bool,
+}
+
+struct ContextRow {
+    saved: SavedContext,
+    is_current: bool,
+}
+
+const COLUMNS: &[Column<ContextRow>] = &[
+    ("#Context", "name", |row| same(&*row.saved.name)),
+    ("#Name Servers", "nameServers", |row| {
+        same(&*row.saved.name_servers)
+    }),
+    ("#Account", "accessKey", |row| {
+        same(
+            row.saved
+                .account
+                .as_ref()
+                .map(|account| &*account.access_key),
+        )
+    }),
+    ("#TLS", "tls", |row| same(!row.saved.tls.is_empty())),
+    ("#In Use", "current", |row| {
+        shown(row.is_current, if row.is_current { "*" } else { "" })
+    }),
+];
+
+fn folder(cx: &Context) -> Result<ContextFolder, Failure> {
+    if cx.common.context.is_some() {
+        return Err(Failure::Usage(
+            "--context has no effect here: put the name after the verb".to_owned(),
+        ));
+    }
+    ContextFolder::of_user()
+}
+
+fn override_warning() -> Option<String> {
+    let servers = minimq_common::names::from_environment()?;
+    Some(format!(
+        "commands go to NAMESRV_ADDR ({servers}) until you unset it or give --context"
+    ))
+}
+
+fn list(cx: &Context) -> Outcome {
+    let folder = folder(cx)?;
+    let current = folder.current()?;
+    let (mut rows, mut missing) = (Vec::new(), Vec::new());
+    for name in folder.names()? {
+        match folder.read(&name) {
+            Ok(saved) => rows.push(ContextRow {
+                saved,
+                is_current: current == Some(name),
+            }),
+            Err(failure) => missing.push(failure.describe()),
+        }
+    }
+    Ok(Report::default()
+        .columns(&rows, COLUMNS)
+        .with_warnings(current.and(override_warning()))
+        .missing(missing))
+}
+
+fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
+    let folder = folder(cx)?;
+    let current = folder.current()?;
+    let name = args.name.as_ref().or(current.as_ref()).ok_or_else(|| {
+        Failure::NotFound(
+            "no context is in use; `mqadmin context list` shows the contexts".to_owned(),
+        )
+    })?;
+    let row = ContextRow {
+        saved: folder.read(name)?,
+        is_current: current.as_ref() == Some(name),
+    };
+    let warning = override_warning().filter(|_| row.is_current);
+    Ok(Report::default()
+        .columns(&[row], COLUMNS)
+        .line(format!("File: {}", folder.path_of(name)?.display()))
+        .with_warnings(warning))
+}
+
+fn add(cx: &Context, AddArgs { name, replace }: &AddArgs) -> Outcome {
+    let folder = folder(cx)?;
+    let Some(name_servers) = cx.common.name_servers.clone() else {
+        return Err(Failure::Usage(
+            "give the context's name servers with -n HOST:PORT".to_owned(),
+        ));
+    };
+    if folder.path_of(name)?.exists() && !replace {
+        return Err(Failure::Refused(format!(
+            "context {name} already exists: --replace replaces it"
+        )));
+    }
+    let saved = SavedContext {
+        name: name.clone(),
+        name_servers,
+        account: credentials::given(&cx.common)?,
+        tls: TlsKeys::of(&cx.common)?.to_saved()?,
+    };
+    let account = match &saved.account {
+        Some(account) => format!("with the account {}", account.access_key),
+        None => "without an account".to_owned(),
+    };
+    let result =
+        format!("context {name} is saved {account}; `mqadmin context use {name}` selects it");
+    change(cx, &result, || folder.save(&saved))
+}
+
+fn select(cx: &Context, NameArgs { name }: &NameArgs) -> Outcome {
+    let folder = folder(cx)?;
+    let result = format!(
+        "context {name} is in use: {}",
+        folder.read(name)?.name_servers
+    );
+    Ok(change(cx, &result, || folder.set_current(Some(name)))?.with_warnings(override_warning()))
+}
+
+fn unset(cx: &Context) -> Outcome {
+    let folder = folder(cx)?;
+    change(cx, "no context is in use", || folder.set_current(None))
+}
+
+fn delete(cx: &Context, NameArgs { name }: &NameArgs) -> Outcome {
+    let folder = folder(cx)?;
+    folder.existing(name)?;
+    change(cx, &format!("context {name} is deleted"), || {
+        folder.delete(name)
+    })
+}
+
+fn change(cx: &Context, result: &str, write: impl FnOnce() -> Result<(), Failure>) -> Outcome {
+    if cx.dry_run {
+        return Ok(Report::done(format!(
+            "nothing is changed. Without --dry-run: {result}"
+        )));
+    }
+    write()?;
+    Ok(Report::done(result))
+}

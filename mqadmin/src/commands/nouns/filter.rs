@@ -1,0 +1,61 @@
+//! `mqadmin filter`.
+
+use clap::Args;
+use serde_json::json;
+
+use super::{Noun, Verb};
+use crate::command::{CommandSpec, Outcome, Run};
+use crate::commands::filter_deploy::{ATTACHMENTS, versions_table};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::queries::filter_deploy::{attachments, missed, versions};
+use crate::reach::Needs;
+use crate::report::Report;
+
+pub(super) const NOUN: Noun = Noun {
+    name: "filter",
+    synonyms: &["filters"],
+    verbs: &[
+        Verb::Alias("list", "filterList"),
+        Verb::Alias("versions", "filterVersions"),
+        Verb::Own(CommandSpec {
+            name: "filter describe",
+            about: "Show the versions of a deployed filter, and the groups that use it",
+            example: "filter describe affordable",
+            danger: None,
+            run: &Run::<DescribeArgs>(|cx, args| Box::pin(describe(cx, args))),
+        }),
+        Verb::Alias("deploy", "filterDeploy"),
+        Verb::Alias("attach", "filterAttach"),
+        Verb::Alias("detach", "filterDetach"),
+        Verb::Alias("delete", "filterDelete"),
+        Verb::Alias("new", "filterNew"),
+        Verb::Alias("test", "filterTest"),
+    ],
+};
+
+#[derive(Args)]
+struct DescribeArgs {
+    /// The filter's name
+    name: String,
+}
+
+async fn describe(cx: &Context, DescribeArgs { name }: &DescribeArgs) -> Outcome {
+    cx.expect_all_sets(Needs::AnyMember).await?;
+    let all = cx.admin.deployed_filters().await?;
+    let (mut versions, mut attachments) = (versions(&all), attachments(&all));
+    versions.retain(|row| row.version.name == *name);
+    attachments.retain(|row| row.sums.attachment.name == *name);
+    if versions.is_empty() && all.missed.is_empty() {
+        return Err(Failure::NotFound(format!(
+            "there is no filter {name}; `mqadmin filter versions` shows the filters"
+        )));
+    }
+    Ok(Report::new(json!({ "filter": name }))
+        .section("versions", versions_table(&versions))
+        .section(
+            "attachments",
+            Report::default().columns(&attachments, ATTACHMENTS),
+        )
+        .missing(missed(&all.missed)))
+}

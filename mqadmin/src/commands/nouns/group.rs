@@ -1,0 +1,254 @@
+//! `mqadmin group`.
+
+use clap::Args;
+use minimq_protocol::body::attribute_changes;
+use serde_json::json;
+
+use super::settings::{self, Changes, Setting};
+use super::{Noun, Verb, optional_cluster};
+use crate::columns::same;
+use crate::command::{CommandSpec, Outcome, Run};
+use crate::commands::groups::retry_policy;
+use crate::commands::offsets;
+use crate::commands::progress::{ConsumerProgressArgs, progress};
+use crate::context::Context;
+use crate::failure::{Failure, FailureKind};
+use crate::operations::groups::{GroupUpdate, delete_group};
+use crate::operations::offsets::Reset;
+use crate::queries::ranking::group_lags;
+use crate::queries::settings::Kind;
+use crate::report::Report;
+use crate::target::Target;
+use crate::values::{boolean, integer};
+use crate::when::Moment;
+
+pub(super) const NOUN: Noun = Noun {
+    name: "group",
+    synonyms: &["groups", "consumer", "consumer-group"],
+    verbs: &[
+        Verb::Alias("list", "groupList"),
+        Verb::Own(CommandSpec {
+            name: "group describe",
+            about: "Show a consumer group's settings, members and lag",
+            example: "group describe billing",
+            danger: None,
+            run: &Run::<DescribeArgs>(|cx, args| Box::pin(describe(cx, args))),
+        }),
+        Verb::Own(CommandSpec {
+            name: "group create",
+            about: "Create a consumer group",
+            example: "group create billing --retries 3",
+            danger: None,
+            run: &Run::<GroupArgs>(|cx, args| Box::pin(create(cx, args))),
+        }),
+        Verb::Own(CommandSpec {
+            name: "group alter",
+            about: "Change some settings of a consumer group, and keep the rest",
+            example: "group alter billing --set consume.rate=2000",
+            danger: None,
+            run: &Run::<AlterArgs>(|cx, args| Box::pin(alter(cx, args))),
+        }),
+        Verb::Own(CommandSpec {
+            name: "group delete",
+            about: "Delete a consumer group with its retries and dead letters",
+            example: "group delete billing",
+            danger: Some("deletes the consumer group with its retries and dead letters"),
+            run: &Run::<DeleteArgs>(|cx, args| Box::pin(delete(cx, args))),
+        }),
+        Verb::Own(CommandSpec {
+            name: "group seek",
+            about: "Move a group to the start, the end or a time",
+            example: "group seek billing --to -2h --topic Orders",
+            danger: Some("moves the group: messages are consumed again or skipped"),
+            run: &Run::<SeekArgs>(|cx, args| Box::pin(seek(cx, args))),
+        }),
+    ],
+};
+
+#[derive(Args)]
+struct DescribeArgs {
+    /// The consumer group
+    group: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", optional_cluster))]
+struct GroupArgs {
+    /// The consumer group
+    name: String,
+    /// Retries before a message is a dead letter; a new group has 16
+    #[arg(long, value_parser = integer::<i32>)]
+    retries: Option<i32>,
+    /// KEY=VALUE, such as consumeEnable=false, consumeMessageOrderly=true or consume.rate=2000; may be repeated
+    #[arg(long)]
+    set: Vec<Setting>,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+struct AlterArgs {
+    #[command(flatten)]
+    group: GroupArgs,
+    /// Removes this attribute; may be repeated
+    #[arg(long)]
+    unset: Vec<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", optional_cluster))]
+struct DeleteArgs {
+    /// The consumer group
+    group: String,
+    /// Deletes its offsets too; otherwise a new group of this name continues from them
+    #[arg(long)]
+    with_offsets: bool,
+    #[arg(short, long = "clusterName")]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+struct SeekArgs {
+    /// The consumer group
+    group: String,
+    /// start, end, yesterday, "2026-12-23 13:00", -2h, or milliseconds
+    #[arg(long, value_parser = Moment::reset_target)]
+    to: Moment,
+    /// The topic; needed unless the group reads exactly one
+    #[arg(short, long, alias = "topics")]
+    topic: Option<String>,
+}
+
+impl GroupArgs {
+    fn changes(&self, unset: &[String]) -> Result<Changes, Failure> {
+        Changes::new(&self.set, unset)?.with("retryMaxTimes", self.retries)
+    }
+}
+
+async fn create(cx: &Context, args: &GroupArgs) -> Outcome {
+    let changes = args.changes(&[])?;
+    let target = args.target.or_only_cluster(cx).await?;
+    let result = changes
+        .check_create(cx, Kind::Group, &args.name, &target)
+        .await?;
+    patch(cx, &args.name, changes, &target, result).await
+}
+
+async fn alter(cx: &Context, AlterArgs { group, unset }: &AlterArgs) -> Outcome {
+    let changes = group.changes(unset)?;
+    let target = group.target.or_only_cluster(cx).await?;
+    changes
+        .check_alter(cx, Kind::Group, &group.name, &target)
+        .await?;
+    patch(cx, &group.name, changes, &target, "changed").await
+}
+
+async fn patch(
+    cx: &Context,
+    name: &str,
+    mut changes: Changes,
+    target: &Target,
+    result: &str,
+) -> Outcome {
+    let update = GroupUpdate {
+        name,
+        consume_enable: changes.take("consumeEnable", boolean)?,
+        consume_from_min_enable: changes.take("consumeFromMinEnable", boolean)?,
+        consume_broadcast_enable: changes.take("consumeBroadcastEnable", boolean)?,
+        retry_queue_nums: changes.take("retryQueueNums", integer)?,
+        retry_max_times: changes.take("retryMaxTimes", integer)?,
+        broker_id: changes.take("brokerId", integer)?,
+        which_broker_when_consume_slowly: changes.take("whichBrokerWhenConsumeSlowly", integer)?,
+        notify_consumer_ids_changed: changes.take("notifyConsumerIdsChangedEnable", boolean)?,
+        consume_message_orderly: changes.take("consumeMessageOrderly", boolean)?,
+        retry_policy: changes.take("groupRetryPolicy", retry_policy)?,
+        attributes: changes
+            .attributes()?
+            .map(|text| attribute_changes(&text).map_err(Failure::Usage))
+            .transpose()?,
+        patch: true,
+    };
+    let done = update.run(cx, target).await?;
+    Ok(settings::done(Kind::Group, name, result, &done.brokers).missing(done.missing))
+}
+
+async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
+    let target = Target::of_cluster(args.cluster.as_deref())
+        .or_only_cluster(cx)
+        .await?;
+    let done = delete_group(cx, &target, &args.group, args.with_offsets).await?;
+    let result = if done.warning.is_some() {
+        "does not exist"
+    } else {
+        "deleted"
+    };
+    Ok(
+        settings::done(Kind::Group, &args.group, result, &done.brokers)
+            .with_warnings(done.warning)
+            .missing(done.missing),
+    )
+}
+
+async fn describe(cx: &Context, DescribeArgs { group }: &DescribeArgs) -> Outcome {
+    let masters = Target::default().masters_or_all(cx).await?;
+    let found = Kind::Group.existing(cx, group, &masters).await?;
+    let of_group = ConsumerProgressArgs::of_group(group);
+    let (members, progress) = tokio::join!(members(cx, group), progress(cx, &of_group));
+    let offline = Report::new(json!([])).line("No member is connected.");
+    let unread = Report::default().line("The group has no offsets yet.");
+    Ok(Report::new(json!({ "group": group }))
+        .missing(found.missing)
+        .section("settings", settings::table(&found.sets))
+        .section("members", found_or(members, offline))
+        .section("progress", found_or(progress, unread)))
+}
+
+fn found_or(outcome: Outcome, otherwise: Report) -> Report {
+    outcome.unwrap_or_else(|failure| match failure.kind() {
+        FailureKind::NotFound => otherwise,
+        _ => Report::failed(failure),
+    })
+}
+
+async fn members(cx: &Context, group: &str) -> Outcome {
+    let members = cx.admin.full_consumer_connections(group, None).await?;
+    Ok(Report::default().columns(
+        &Vec::from_iter(&members.connection_set),
+        &[
+            ("#Member", "clientId", |member| same(&*member.client_id)),
+            ("#Language", "language", |member| {
+                same(member.language.as_deref())
+            }),
+        ],
+    ))
+}
+
+async fn seek(cx: &Context, args: &SeekArgs) -> Outcome {
+    let topic = match &args.topic {
+        Some(topic) => topic.clone(),
+        None => only_topic(cx, &args.group).await?,
+    };
+    let done = Reset::to(args.to.ms, &args.group, &topic)
+        .run(cx, &Target::default())
+        .await?;
+    Ok(offsets::report(None, done))
+}
+
+async fn only_topic(cx: &Context, group: &str) -> Result<String, Failure> {
+    let masters = Target::default().masters_or_all(cx).await?;
+    let (mut lags, missing) = group_lags(cx, &masters).await?;
+    lags.retain(|topic, groups| {
+        groups.contains_key(group) && !topic.starts_with(minimq_protocol::name::RETRY_PREFIX)
+    });
+    let problem = match &Vec::from_iter(lags.into_keys())[..] {
+        _ if !missing.is_empty() || cx.reach.unreached_count() > 0 => {
+            "not all broker sets could be asked".to_owned()
+        }
+        [topic] => return Ok(topic.clone()),
+        [] => format!("group {group} has read no topic"),
+        topics => format!("group {group} reads {}", topics.join(", ")),
+    };
+    Err(Failure::Usage(format!(
+        "{problem}: name the topic with --topic"
+    )))
+}

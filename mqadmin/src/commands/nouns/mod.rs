@@ -1,0 +1,73 @@
+//! Commands of the form `NOUN VERB NAME`. They call the same functions as the flat commands, such as `updateTopic`.
+
+mod archive;
+mod broker;
+mod cluster;
+pub(crate) mod context;
+mod filter;
+mod group;
+mod settings;
+mod topic;
+mod user;
+
+use clap::Arg;
+
+use crate::command::CommandSpec;
+
+pub(crate) const NOUNS: &[Noun] = &[
+    topic::NOUN,
+    group::NOUN,
+    filter::NOUN,
+    user::NOUN,
+    broker::NOUN,
+    cluster::NOUN,
+    archive::NOUN,
+    context::NOUN,
+];
+
+pub(crate) struct Noun {
+    pub(crate) name: &'static str,
+    /// Its plural, and what other tools call it.
+    synonyms: &'static [&'static str],
+    pub(crate) verbs: &'static [Verb],
+}
+
+pub(crate) enum Verb {
+    /// A command whose name is the noun and the verb.
+    Own(CommandSpec),
+    /// A verb, and the flat command that it stands for.
+    Alias(&'static str, &'static str),
+}
+
+impl Noun {
+    pub(crate) fn named(word: &str) -> Option<&'static Self> {
+        let word = word.to_ascii_lowercase();
+        NOUNS
+            .iter()
+            .find(|noun| noun.name == word || noun.synonyms.contains(&word.as_str()))
+    }
+
+    pub(crate) fn owns(&self, spec: &CommandSpec) -> bool {
+        spec.name.split(' ').next() == Some(self.name)
+    }
+}
+
+impl Verb {
+    pub(crate) fn word(&self) -> &'static str {
+        match self {
+            Self::Own(spec) => spec.name.rsplit(' ').next().unwrap_or_default(),
+            Self::Alias(word, _) => word,
+        }
+    }
+}
+
+/// Turns an option of a flat command into the name that follows the verb.
+fn positional(option: Arg) -> Arg {
+    option.short(None).long(None)
+}
+
+fn optional_cluster(option: Arg) -> Arg {
+    option
+        .alias("cluster")
+        .help("The cluster; needed only if there are several")
+}

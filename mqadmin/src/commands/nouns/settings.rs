@@ -1,0 +1,210 @@
+//! `--set` and `--unset`, which take the keys that `describe` shows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::str::FromStr;
+
+use serde_json::{Value, json};
+
+use crate::columns::{same, shown};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::queries::settings::{Kind, SetSettings};
+use crate::report::{Colour, Report};
+use crate::target::Target;
+use crate::values::WrongValue;
+use crate::when::whole_hours;
+
+const RESERVE_TIME: &str = "reserve.time";
+
+#[derive(Clone)]
+pub(super) struct Setting {
+    pub(super) key: String,
+    pub(super) value: String,
+}
+
+impl FromStr for Setting {
+    type Err = WrongValue;
+
+    fn from_str(text: &str) -> Result<Self, WrongValue> {
+        let (key, value) = text.split_once('=').unwrap_or_default();
+        let (key, value) = (key.trim().to_owned(), value.trim().to_owned());
+        if key.is_empty() || value.is_empty() {
+            return Err(WrongValue::new(text, "KEY=VALUE"));
+        }
+        Ok(Self { key, value })
+    }
+}
+
+/// The new value of each key. `None` removes an attribute.
+#[derive(Clone, Default)]
+pub(super) struct Changes(BTreeMap<String, Option<String>>);
+
+impl Changes {
+    pub(super) fn new(set: &[Setting], unset: &[String]) -> Result<Self, Failure> {
+        let mut changes = Self::default();
+        for Setting { key, value } in set {
+            changes.insert(key, Some(value.clone()))?;
+        }
+        for key in unset {
+            changes.insert(key, None)?;
+        }
+        Ok(changes)
+    }
+
+    /// Adds the value of an option that is short for `--set`.
+    pub(super) fn with(mut self, key: &str, value: Option<impl ToString>) -> Result<Self, Failure> {
+        if let Some(value) = value {
+            self.insert(key, Some(value.to_string()))?;
+        }
+        Ok(self)
+    }
+
+    fn insert(&mut self, key: &str, value: Option<String>) -> Result<(), Failure> {
+        match self.0.insert(key.to_owned(), value) {
+            Some(_) => Err(Failure::Usage(format!(
+                "{key} is given twice: give it once"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Takes out a setting that is no attribute.
+    pub(super) fn take<T, E: Display>(
+        &mut self,
+        key: &str,
+        parse: impl Fn(&str) -> Result<T, E>,
+    ) -> Result<Option<T>, Failure> {
+        match self.0.remove(key) {
+            None => Ok(None),
+            Some(None) => Err(Failure::Usage(format!(
+                "{key} cannot be unset: give it a value with --set"
+            ))),
+            Some(Some(text)) => parse(&text)
+                .map(Some)
+                .map_err(|wrong| Failure::Usage(format!("{key} {wrong}"))),
+        }
+    }
+
+    /// What is left, in the form `+key=value,-key`.
+    pub(super) fn attributes(&self) -> Result<Option<String>, Failure> {
+        let parts = Vec::from_iter(self.0.iter().map(|(key, value)| match value {
+            Some(value) => format!("+{key}={value}"),
+            None => format!("-{key}"),
+        }));
+        if parts.iter().any(|part| part.contains(',')) {
+            return Err(Failure::Usage(
+                "an attribute cannot contain a comma: repeat --set or --unset for each one"
+                    .to_owned(),
+            ));
+        }
+        Ok((!parts.is_empty()).then(|| parts.join(",")))
+    }
+
+    /// Lets `create` be repeated, but not change what exists. Returns what it will have done.
+    pub(super) async fn check_create(
+        &self,
+        cx: &Context,
+        kind: Kind,
+        name: &str,
+        target: &Target,
+    ) -> Result<&'static str, Failure> {
+        let masters = target.masters(cx).await?;
+        let sets = kind.settings(cx, name, &masters).await?.sets;
+        for (key, wanted) in &self.0 {
+            let canonical = |value: Option<&String>| value.map(|value| canonical(key, value));
+            if sets
+                .iter()
+                .any(|set| canonical(set.values.get(key)) != canonical(wanted.as_ref()))
+            {
+                let noun = kind.noun();
+                return Err(Failure::Refused(format!(
+                    "{noun} {name} already exists with another {key}: `mqadmin {noun} alter {name}` changes it"
+                )));
+            }
+        }
+        Ok(if sets.len() == masters.len() {
+            "already exists"
+        } else {
+            "created"
+        })
+    }
+
+    /// Keeps `alter` from creating something under a mistyped name.
+    pub(super) async fn check_alter(
+        &self,
+        cx: &Context,
+        kind: Kind,
+        name: &str,
+        target: &Target,
+    ) -> Result<(), Failure> {
+        if self.0.is_empty() {
+            return Err(Failure::Usage(
+                "say what to change, for example with --set KEY=VALUE".to_owned(),
+            ));
+        }
+        kind.existing(cx, name, &target.masters(cx).await?)
+            .await
+            .map(drop)
+    }
+}
+
+/// Makes the spellings of one value equal.
+fn canonical(key: &str, value: &str) -> Value {
+    let hours = whole_hours(value).filter(|_| key == RESERVE_TIME);
+    let text = hours.map_or_else(|| value.to_owned(), |hours| hours.to_string());
+    serde_json::from_str(&text).unwrap_or_else(|_| text.into())
+}
+
+pub(super) fn done(kind: Kind, name: &str, result: &str, brokers: &[String]) -> Report {
+    let noun = kind.noun();
+    Report::new(json!({ noun: name, "brokers": brokers }))
+        .line(format!("{noun} {name} {result} at {}", brokers.join(", ")))
+}
+
+struct SettingRow<'s> {
+    key: &'s str,
+    value: Option<&'s str>,
+    brokers: Vec<&'s str>,
+    differs: bool,
+}
+
+/// A key on which the sets differ has a row for each value.
+pub(super) fn table(sets: &[SetSettings]) -> Report {
+    let mut rows = Vec::new();
+    for key in BTreeSet::from_iter(sets.iter().flat_map(|set| set.values.keys())) {
+        let mut holders: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+        for set in sets {
+            holders
+                .entry(set.values.get(key).map(String::as_str))
+                .or_default()
+                .push(&set.broker);
+        }
+        let differs = holders.len() > 1;
+        rows.extend(holders.into_iter().map(|(value, brokers)| SettingRow {
+            key,
+            value,
+            brokers,
+            differs,
+        }));
+    }
+    Report::default().columns(
+        &rows,
+        &[
+            ("#Setting", "key", |row| {
+                same(row.key).colour_row_if(row.differs, Colour::Yellow)
+            }),
+            ("#Value", "value", |row| match row.value {
+                Some(hours) if row.key == RESERVE_TIME => shown(hours, format!("{hours}h")),
+                value => shown(value, value.unwrap_or("(not set)")),
+            }),
+            ("#Brokers", "brokers", |row| {
+                let names = row.brokers.join(",");
+                shown(
+                    row.brokers.clone(),
+                    if row.differs { &names } else { "all" },
+                )
+            }),
+        ],
+    )
+}

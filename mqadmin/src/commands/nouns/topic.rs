@@ -1,0 +1,247 @@
+//! `mqadmin topic`.
+
+use clap::Args;
+use serde_json::json;
+
+use super::settings::{self, Changes, Setting};
+use super::{Noun, Verb, optional_cluster, positional};
+use crate::columns::{same, shown};
+use crate::command::{CommandSpec, Outcome, Run};
+use crate::commands::retention::{PurgeTopicArgs, purge};
+use crate::commands::topics::{MAX_QUEUES, permission};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::operations::topics::{TopicUpdate, delete_topic};
+use crate::queries::ranking::{Total, group_lags};
+use crate::queries::settings::{Kind, SetSettings};
+use crate::report::Report;
+use crate::target::{Target, only_cluster};
+use crate::text;
+use crate::values::{boolean, within};
+
+pub(super) const NOUN: Noun = Noun {
+    name: "topic",
+    synonyms: &["topics", "stream"],
+    verbs: &[
+        Verb::Alias("list", "topicList"),
+        Verb::Own(CommandSpec {
+            name: "topic describe",
+            about: "Show a topic's settings, its size on each set, and its readers' lag",
+            example: "topic describe Orders",
+            danger: None,
+            run: &Run::<DescribeArgs>(|cx, args| Box::pin(describe(cx, args))),
+        }),
+        Verb::Own(CommandSpec {
+            name: "topic create",
+            about: "Create a topic",
+            example: "topic create Orders --queues 4 --set reserve.time=30d",
+            danger: None,
+            run: &Run::<CreateArgs>(|cx, args| Box::pin(create(cx, &args.topic))),
+        }),
+        Verb::Own(CommandSpec {
+            name: "topic alter",
+            about: "Change a topic's queues (partitions) or settings, and keep the rest",
+            example: "topic alter Orders --set dedup.window=120",
+            danger: None,
+            run: &Run::<AlterArgs>(|cx, args| Box::pin(alter(cx, args))),
+        }),
+        Verb::Own(CommandSpec {
+            name: "topic delete",
+            about: "Delete a topic with its messages",
+            example: "topic delete Orders",
+            danger: Some("deletes the topic and all its queues"),
+            run: &Run::<DeleteArgs>(|cx, args| Box::pin(delete(cx, args))),
+        }),
+        Verb::Alias("produce", "send"),
+        Verb::Alias("consume", "consume"),
+        Verb::Alias("tail", "tail"),
+        Verb::Own(CommandSpec {
+            name: "topic purge",
+            about: "Remove a topic's messages, and keep its groups and offsets",
+            example: "topic purge Orders --before -7d",
+            danger: Some("removes the messages for all groups, also from the archive"),
+            run: &Run::<PurgeArgs>(|cx, args| Box::pin(purge(cx, &args.flat))),
+        }),
+    ],
+};
+
+#[derive(Args)]
+struct DescribeArgs {
+    /// The topic
+    topic: String,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", optional_cluster))]
+struct TopicArgs {
+    /// The topic
+    name: String,
+    /// Queues on each broker set; a new topic has 8
+    #[arg(long, alias = "partitions", value_parser = within(1..=MAX_QUEUES))]
+    queues: Option<i32>,
+    /// KEY=VALUE, such as reserve.time=30d, dedup.window=120, send.rate=5000, message.type=FIFO or perm=4; may be repeated
+    #[arg(long)]
+    set: Vec<Setting>,
+    #[command(flatten)]
+    target: Target,
+}
+
+// `alter` has no -p: someone who means the permission of `updateTopic` would lose queues.
+#[derive(Args)]
+#[command(mut_arg("queues", |arg| arg.short('p')))]
+struct CreateArgs {
+    #[command(flatten)]
+    topic: TopicArgs,
+}
+
+#[derive(Args)]
+struct AlterArgs {
+    #[command(flatten)]
+    topic: TopicArgs,
+    /// Removes this attribute; may be repeated
+    #[arg(long)]
+    unset: Vec<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("cluster", optional_cluster))]
+struct DeleteArgs {
+    /// The topic
+    topic: String,
+    #[arg(short, long = "clusterName")]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+#[command(mut_arg("topic", positional))]
+struct PurgeArgs {
+    #[command(flatten)]
+    flat: PurgeTopicArgs,
+}
+
+impl TopicArgs {
+    fn changes(&self, unset: &[String]) -> Result<Changes, Failure> {
+        Changes::new(&self.set, unset)?
+            .with("readQueueNums", self.queues)?
+            .with("writeQueueNums", self.queues)
+    }
+}
+
+async fn create(cx: &Context, args: &TopicArgs) -> Outcome {
+    let changes = args.changes(&[])?;
+    let target = args.target.or_only_cluster(cx).await?;
+    let result = changes
+        .check_create(cx, Kind::Topic, &args.name, &target)
+        .await?;
+    let update = TopicUpdate {
+        name: &args.name,
+        ..TopicUpdate::default()
+    };
+    patch(cx, update, changes, &target, result).await
+}
+
+async fn alter(cx: &Context, AlterArgs { topic, unset }: &AlterArgs) -> Outcome {
+    let changes = topic.changes(unset)?;
+    let target = topic.target.or_only_cluster(cx).await?;
+    changes
+        .check_alter(cx, Kind::Topic, &topic.name, &target)
+        .await?;
+    let update = TopicUpdate {
+        name: &topic.name,
+        only_existing: true,
+        ..TopicUpdate::default()
+    };
+    patch(cx, update, changes, &target, "changed").await
+}
+
+async fn patch(
+    cx: &Context,
+    mut update: TopicUpdate<'_>,
+    mut changes: Changes,
+    target: &Target,
+    result: &str,
+) -> Outcome {
+    update.read_queues = changes.take("readQueueNums", within(0..=MAX_QUEUES))?;
+    update.write_queues = changes.take("writeQueueNums", within(0..=MAX_QUEUES))?;
+    update.perm = changes.take("perm", permission)?;
+    update.order = changes.take("order", boolean)?;
+    let attributes = changes.attributes()?;
+    let update = TopicUpdate {
+        attributes: attributes.as_deref(),
+        patch: true,
+        ..update
+    };
+    let done = update.run(cx, target).await?;
+    let brokers = Vec::from_iter(done.stored.into_iter().map(|stored| stored.addr));
+    Ok(settings::done(Kind::Topic, update.name, result, &brokers).missing(done.missing))
+}
+
+async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
+    let cluster = match &args.cluster {
+        Some(cluster) => cluster.clone(),
+        None => only_cluster(cx).await?,
+    };
+    let done = delete_topic(cx, &args.topic, &cluster).await?;
+    let result = if done.warning.is_some() {
+        "does not exist"
+    } else {
+        "deleted"
+    };
+    Ok(
+        settings::done(Kind::Topic, &args.topic, result, &done.brokers)
+            .with_warnings(done.warning)
+            .missing(done.missing),
+    )
+}
+
+async fn describe(cx: &Context, DescribeArgs { topic }: &DescribeArgs) -> Outcome {
+    let masters = Target::default().masters_or_all(cx).await?;
+    let found = Kind::Topic.existing(cx, topic, &masters).await?;
+    let holders = Vec::from_iter(found.sets.iter().map(|set| set.addr.clone()));
+    Ok(Report::new(json!({ "topic": topic }))
+        .missing(found.missing)
+        .section("settings", settings::table(&found.sets))
+        .section("sets", sizes(cx, topic, &found.sets).await)
+        .section(
+            "groups",
+            readers(cx, topic, &holders)
+                .await
+                .unwrap_or_else(Report::failed),
+        ))
+}
+
+async fn sizes(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {
+    let answers = cx
+        .all(sets, |set| cx.admin.topic_stats_at(&set.addr, topic))
+        .await;
+    let (mut rows, mut missing) = (Vec::new(), Vec::new());
+    for (set, answer) in sets.iter().zip(answers) {
+        match answer {
+            Ok(stats) => rows.push((set, Total::of(&stats))),
+            Err(error) => missing.push(cx.reach.describe(&set.addr, &error.into())),
+        }
+    }
+    Report::default().missing(missing).columns(
+        &rows,
+        &[
+            ("#Broker", "broker", |(set, _)| same(&*set.broker)),
+            ("#Queues", "queues", |(_, total)| same(total.queues)),
+            ("#Messages", "messages", |(_, total)| same(total.messages)),
+            ("#Last Updated", "lastUpdated", |(_, total)| {
+                shown(total.last_ms, text::time(total.last_ms))
+            }),
+        ],
+    )
+}
+
+async fn readers(cx: &Context, topic: &str, masters: &[String]) -> Outcome {
+    let (mut lags, missing) = group_lags(cx, masters).await?;
+    let groups = Vec::from_iter(lags.remove(topic).unwrap_or_default());
+    Ok(Report::default().missing(missing).columns(
+        &groups,
+        &[
+            ("#Group", "group", |(group, _)| same(&**group)),
+            ("#Lag", "lag", |(_, lag)| same(*lag)),
+        ],
+    ))
+}

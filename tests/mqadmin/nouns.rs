@@ -1,0 +1,204 @@
+//! Commands of the form `NOUN VERB NAME`.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::service::{Fault, Service};
+use super::support::{Lab, WAIT, bare, finish, register_ghost_in};
+use super::users::with_users;
+
+fn describe(lab: &Lab, noun: &str, name: &str) -> Value {
+    serde_json::from_str(&lab.ok(&format!("{noun} describe {name} --json"))).unwrap()
+}
+
+/// The values that the sets have for a key.
+fn values(described: &Value, key: &str) -> Vec<Value> {
+    let rows = described["settings"].as_array().unwrap().iter();
+    rows.filter(|row| row["key"] == key)
+        .map(|row| row["value"].clone())
+        .collect()
+}
+
+#[test]
+fn the_help_fits_one_screen_and_a_wrong_guess_is_answered() {
+    let help = bare("--help").out;
+    assert!(
+        help.lines().count() < 24 && help.lines().all(|line| line.len() <= 80),
+        "{help}"
+    );
+    assert!(help.contains("'mqadmin help'") && help.contains("export, diff, apply"));
+    assert!(bare("topic").out.contains("\n  alter "));
+    assert!(bare("help topic create").out.contains("--queues"));
+    for (guess, answer) in [
+        ("topic craete T", "Did you mean topic create?"),
+        ("topic add-partitions T", "queues (partitions)"),
+        ("pub T hello", "Did you mean topic pub?"),
+        ("topic create T -c a=1", "use --set a=1"),
+    ] {
+        let run = bare(guess);
+        assert!(run.status == 1 && run.err.contains(answer), "{run:?}");
+    }
+}
+
+#[test]
+fn the_shell_completes_nouns_verbs_and_their_options() {
+    let script = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&script, bare("completion bash").out).unwrap();
+    let complete = r#". "$0"; COMP_WORDS=(mqadmin "$@"); COMP_CWORD=$#; _mqadmin mqadmin "${!#}" ""; echo "${COMPREPLY[@]}""#;
+    for (typed, offered) in [
+        ("cont", "context"),
+        ("group se", "seek"),
+        ("topic alter --un", "--unset"),
+        ("topic produce --ded", "--dedup-id"),
+    ] {
+        let run = finish(
+            Command::new("bash")
+                .args(["-c", complete])
+                .arg(script.path())
+                .args(typed.split(' ')),
+        );
+        assert_eq!(run.out.trim(), offered, "{run:?}");
+    }
+}
+
+#[test]
+fn a_topic_changes_only_as_asked() {
+    let lab = Lab::shared();
+    let create = "topic create Noun --queues 4 --set reserve.time=2d";
+    lab.ok(&format!("{create} --dry-run"));
+    lab.fails("topic alter Noun --queues 2", 5);
+    assert!(lab.ok(create).contains("created"));
+    assert!(lab.ok(create).contains("already exists"));
+    assert!(
+        lab.fails("topic create Noun -p 2", 3)
+            .contains("topic alter Noun")
+    );
+    for wrong in [
+        "",
+        "--set x",
+        "--set a=1,b=2",
+        "--unset perm",
+        "--set perm=9",
+        "--set a=1 --unset a",
+    ] {
+        lab.fails(&format!("topic alter Noun {wrong}"), 1);
+    }
+    lab.fails("topic alter Noun --set no.such=1", 3);
+    lab.ok("topic alter Noun --set dedup.window=120");
+    lab.ok("topic alter Noun --unset dedup.window -b broker-b");
+    let topic = describe(&lab, "topic", "Noun");
+    assert_eq!(values(&topic, "writeQueueNums"), ["4"]);
+    assert_eq!(values(&topic, "reserve.time"), ["48"]);
+    assert_eq!(values(&topic, "dedup.window"), [Value::Null, json!("120")]);
+    assert_eq!(
+        lab.ok("topic describe -t Noun"),
+        lab.ok("topicStatus -t Noun")
+    );
+    assert!(lab.ok("archive describe Noun").contains("Noun"));
+
+    lab.ok("topic produce Noun a b -b broker-a");
+    lab.stored("Noun", 2);
+    let messages = || describe(&lab, "topic", "Noun")["sets"][0]["messages"].clone();
+    assert_eq!(messages(), 2);
+    lab.ok("topic purge Noun");
+    assert_eq!(messages(), 0);
+    lab.ok("topic rm Noun");
+    lab.fails("topic describe Noun", 5);
+}
+
+#[test]
+fn a_group_is_changed_moved_and_described_with_its_filter() {
+    let lab = Lab::start(&[], 1);
+    lab.topic("Orders", 1);
+    lab.fails("group alter billing --retries 1", 5);
+    lab.ok("group create billing --retries 3");
+    lab.ok("group alter billing --set consume.rate=2000 --set consumeBroadcastEnable=false");
+    let group = describe(&lab, "group", "billing");
+    for (key, value) in [
+        ("retryMaxTimes", "3"),
+        ("consume.rate", "2000"),
+        ("consumeBroadcastEnable", "false"),
+    ] {
+        assert_eq!(values(&group, key), [value]);
+    }
+    assert_eq!(
+        (&group["members"], &group["progress"]),
+        (&json!([]), &Value::Null)
+    );
+    assert!(
+        lab.fails("group seek billing --to start", 1)
+            .contains("--topic")
+    );
+    lab.ok("topic produce Orders a b");
+    assert_eq!(
+        lab.ok("topic consume Orders -g billing --max 2 --idle 0 --each body"),
+        "a\nb\n"
+    );
+    lab.ok("group seek billing --to start");
+    assert_eq!(
+        describe(&lab, "topic", "Orders")["groups"],
+        json!([{ "group": "billing", "lag": 2 }])
+    );
+    assert_eq!(
+        describe(&lab, "group", "billing")["progress"]["diffTotal"],
+        2
+    );
+
+    lab.fails("filter describe cheap", 5);
+    lab.ok("filter create cheap filtersrv/examples/price.wat");
+    lab.ok("filter attach cheap -g billing -t Orders");
+    let filter = describe(&lab, "filter", "cheap");
+    assert_eq!(filter["versions"][0]["version"], 1);
+    assert_eq!(filter["attachments"][0]["group"], "billing");
+    lab.ok("group delete billing --with-offsets");
+    lab.fails("group describe billing", 5);
+
+    lab.ok("group create live");
+    let _service = Service::start(&lab, "live", "Orders", Fault::FailsInOrder);
+    WAIT.until("the member", || {
+        describe(&lab, "group", "live")["members"][0]["clientId"].is_string()
+    });
+}
+
+#[test]
+fn brokers_are_changed_and_one_of_several_clusters_must_be_named() {
+    let lab = Lab::start(&[], 1);
+    let size = || {
+        describe(&lab, "broker", "broker-a")["settings"][lab.broker(0)]["maxMessageSize"].clone()
+    };
+    lab.ok("broker alter broker-a --set maxMessageSize=100000");
+    assert_eq!(size(), "100000");
+    assert_eq!(
+        lab.line("cluster alter --set maxMessageSize=200000 --set noSuchKey=1")
+            .status,
+        4
+    );
+    assert_eq!(size(), "200000");
+    register_ghost_in(
+        &lab,
+        "East",
+        "ghost",
+        &format!("127.0.0.1:{}", minimq_testkit::ports::free(1)),
+    );
+    assert!(
+        lab.fails("topic create T", 1)
+            .contains("DefaultCluster or East")
+    );
+    lab.ok("topic create T -c DefaultCluster");
+}
+
+#[test]
+fn a_user_is_described_with_its_policies() {
+    const ROOT: &str = "--access-key root --secret-key root-hidden";
+    let lab = with_users(1, 1);
+    let ok = |line: &str| lab.ok(&format!("{line} {ROOT}"));
+    ok("user create app -p app-hidden");
+    ok("createAcl -b broker-a -s User:app -r Topic:T -a Pub -d Allow");
+    ok("user alter app -s disable");
+    let user = describe(&lab, "user", &format!("app {ROOT}"));
+    assert_eq!(user["brokers"][0]["userStatus"], "disable");
+    assert_eq!(user["policies"][0]["resource"], "Topic:T");
+    ok("user delete app");
+    lab.fails(&format!("user describe app {ROOT}"), 5);
+}
