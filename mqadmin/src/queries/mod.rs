@@ -3,6 +3,7 @@
 pub(crate) mod answers;
 pub(crate) mod body;
 pub(crate) mod brokers;
+pub(crate) mod by_set;
 pub(crate) mod dead_letters;
 pub(crate) mod diagnosis;
 pub(crate) mod fate;
@@ -20,7 +21,6 @@ pub(crate) mod reading;
 pub(crate) mod replication;
 pub(crate) mod search;
 pub(crate) mod selection;
-pub(crate) mod settings;
 pub(crate) mod shape;
 pub(crate) mod statistics;
 pub(crate) mod timers;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::columns::{same, shown};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::queries::settings::{Kind, SetSettings};
+use crate::queries::by_set::{Kind, SetSettings};
 use crate::report::{Colour, Report};
 use crate::target::Target;
 use crate::values::WrongValue;
