@@ -51,6 +51,9 @@ struct Options {
     /// Properties file with broker keys.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Cluster file with topics, groups, filters and users. It is applied before the cluster is ready.
+    #[arg(long, value_name = "FILE")]
+    apply: Option<PathBuf>,
     /// Set a broker key. The option can be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
@@ -288,6 +291,12 @@ fn start(options: &Options) -> Result<(), String> {
             println!("the name servers elect the masters, which takes about 10 s");
         }
         let cluster = builder.start().await.map_err(|error| error.to_string())?;
+        if let Some(file) = &options.apply {
+            match minimq_mqadmin::apply_file(file, cluster.name_server(), tls.clone(), security.account).await {
+                Ok(warnings) => warnings.iter().for_each(|warning| eprintln!("warning: {warning}")),
+                Err(reason) => return cluster.stop_checked().await.and(Err(reason)),
+            }
+        }
         if options.host != IpAddr::V4(Ipv4Addr::LOCALHOST) && !options.host.is_loopback() {
             if !security.has_access_control {
                 eprintln!("warning: listening on {} without access control: anyone who can connect to this address can use the cluster", options.host);

@@ -35,6 +35,7 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static CommandSpec>)> {
                 diagnosis::COMMANDS,
                 health::COMMANDS,
                 configuration::COMMANDS,
+                crate::commands::cluster_file::COMMANDS,
                 console::COMMANDS,
             ],
         ),
@@ -159,12 +160,14 @@ pub(crate) fn similar(name: &str) -> Option<&'static str> {
 /// createTopic.
 pub(crate) fn called(words: &[String]) -> Option<(&'static CommandSpec, &[String])> {
     let (first, rest) = words.split_first()?;
-    if let Some(spec) = find(first) {
-        return Some((spec, rest));
-    }
-    let (second, rest) = rest.split_first()?;
-    let spec = find(&format!("{first}{second}")).or_else(|| find(&format!("{second}{first}")))?;
-    Some((spec, rest))
+    let of_two = rest.split_first().and_then(|(second, rest)| {
+        let spec =
+            find(&format!("{first}{second}")).or_else(|| find(&format!("{second}{first}")))?;
+        Some((spec, rest))
+    });
+    // `export metadata` is exportMetadata, although `export` is a command too.
+    let of_one = find(first).filter(|spec| spec.name != "export" || of_two.is_none());
+    of_one.map(|spec| (spec, rest)).or(of_two)
 }
 
 #[cfg(test)]

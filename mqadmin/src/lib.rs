@@ -41,6 +41,8 @@ mod values;
 mod when;
 
 #[doc(hidden)]
+pub use commands::cluster_file::apply_file;
+#[doc(hidden)]
 pub use console::Console;
 #[doc(hidden)]
 pub use run::run;

@@ -1,8 +1,8 @@
 //! Keeps track of the broker sets that a command is meant for and does not reach. They are noted where brokers are chosen, and added to
-//! the result in one place, so that no command can forget them.
+//! the result in one place, so that no command can forget them. The same goes for the warnings of operations.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::body::ClusterInfo;
 
@@ -21,11 +21,30 @@ pub(crate) struct Reach {
     sets: RefCell<BTreeMap<String, String>>,
     /// The reason, by set.
     unreached: RefCell<BTreeMap<String, String>>,
+    /// What to do for a set that was missed, if the same command would do harm.
+    repeat: RefCell<Option<String>>,
+    warnings: RefCell<BTreeSet<String>>,
 }
 
 impl Reach {
+    /// For a command that means something else when it is run later. To be called before brokers are chosen.
+    pub(crate) fn repeat_as(&self, command: &str) {
+        self.repeat
+            .replace(Some(format!("Run `mqadmin {command}`")));
+    }
+
+    pub(crate) fn warn(&self, warning: String) {
+        self.warnings.borrow_mut().insert(warning);
+    }
+
+    pub(crate) fn take_warnings(&self) -> Vec<String> {
+        self.warnings.take().into_iter().collect()
+    }
+
     /// Notes the sets of a cluster, or of all clusters, that lack the member that is needed.
     pub(crate) fn note_sets(&self, info: &ClusterInfo, cluster: Option<&str>, needs: Needs) {
+        let repeat = self.repeat.borrow();
+        let repeat = repeat.as_deref().unwrap_or("Repeat the command");
         let clusters = info
             .cluster_addr_table
             .iter()
@@ -34,7 +53,7 @@ impl Reach {
             let Some(set) = info.broker_addr_table.get(name) else {
                 self.note(
                     name,
-                    "none of its brokers is registered. Repeat the command when it is back",
+                    &format!("none of its brokers is registered. {repeat} when it is back"),
                 );
                 continue;
             };
@@ -44,7 +63,7 @@ impl Reach {
                 .map(|addr| (addr.clone(), name.clone()));
             self.sets.borrow_mut().extend(addrs);
             if needs == Needs::Master && !set.broker_addrs.contains_key(&0) {
-                self.note(name, "it has no master. Repeat the command when it has one");
+                self.note(name, &format!("it has no master. {repeat} when it has one"));
             }
         }
     }
@@ -64,7 +83,15 @@ impl Reach {
 
     /// The failure of a request to this address, with the name of its set.
     pub(crate) fn describe(&self, addr: &str, failure: &Failure) -> String {
-        let text = failure.describe_at(addr);
+        let mut text = failure.describe_at(addr);
+        if let Some(repeat) = self
+            .repeat
+            .borrow()
+            .as_ref()
+            .filter(|_| failure.is_unanswered())
+        {
+            text = format!("{text}. {repeat} when it answers");
+        }
         match self.sets.borrow().get(addr) {
             Some(set) => format!("{set}: {text}"),
             None => text,

@@ -161,6 +161,7 @@ async fn outcome_of(spec: &CommandSpec, cx: &Context, matches: &ArgMatches) -> O
         .run
         .run(cx, matches)
         .await?
+        .with_warnings(cx.reach.take_warnings())
         .missing(cx.reach.take_unreached());
     Ok(if cx.dry_run {
         plan::instead_of(report, &cx.admin)

@@ -33,6 +33,15 @@ impl Target {
         }
     }
 
+    /// As it is appended to a command line.
+    pub(crate) fn as_option(&self) -> String {
+        match (&self.broker, &self.cluster) {
+            (Some(broker), _) => format!(" -b {broker}"),
+            (_, Some(cluster)) => format!(" -c {cluster}"),
+            _ => String::new(),
+        }
+    }
+
     pub(crate) fn is_given(&self) -> bool {
         self.broker.is_some() || self.cluster.is_some()
     }

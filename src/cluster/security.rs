@@ -2,6 +2,7 @@
 
 use minimq_broker::BrokerConfig;
 use minimq_broker::internal::{own_account, users_folder};
+use minimq_client::Credentials;
 use minimq_common::acl::{AccessControl, AclSettings};
 use minimq_common::clock::Clock;
 use minimq_common::config::{Config, Origin, Section};
@@ -16,6 +17,8 @@ pub(crate) struct Security {
     /// The `tls.` keys that the file or a setting gives a value. All roles have to agree on them.
     pub(crate) tls: Settings,
     pub(crate) has_access_control: bool,
+    /// The account with which the brokers sign.
+    pub(crate) account: Option<Credentials>,
     /// Empty if the name servers stay open.
     pub(super) of_name_servers: Settings,
 }
@@ -25,6 +28,7 @@ impl Security {
         let keys = config.get();
         let mut security = Self {
             has_access_control: keys.broker.acl_enable || keys.users.authentication_enabled,
+            account: own_account(&keys).map(|(name, secret)| Credentials::new(name, &secret)),
             ..Self::default()
         };
         keys.show(&mut |key, value| {

@@ -763,6 +763,17 @@ fn files(book: &mut Book, folder: &Path) {
     ));
     book.refused(&format!("configCheck {}", wrong.display()));
     book.refused("exportConfigs -c DefaultCluster -f /proc/no-such-folder");
+    let file = path("cluster.yaml");
+    let path = file.to_str().unwrap();
+    std::fs::write(&file, "groups: {SnapFileCG: {retryMaxTimes: 3}}").unwrap();
+    book.take(
+        Kept::Steady,
+        &[&format!("diff -f {path}"), &format!("apply -f {path}")],
+    );
+    book.take(
+        Kept::Only(&["topics:", "groups:", "  SnapFileCG:"]),
+        &["export"],
+    );
 }
 
 fn deletions(book: &mut Book) {

@@ -11,12 +11,12 @@ use super::support::{Lab, WAIT, bare, finish, rows, runtime};
 use crate::broker_process::start_broker;
 use crate::safe_start::files;
 
-const KEYS: [&str; 3] = [
+pub(super) const KEYS: [&str; 3] = [
     "authenticationEnabled=true",
     "authorizationEnabled=true",
     r#"innerClientAuthenticationCredentials={"accessKey":"root","secretKey":"root-hidden"}"#,
 ];
-const ROOT: &str = "--access-key root --secret-key root-hidden";
+pub(super) const ROOT: &str = "--access-key root --secret-key root-hidden";
 const APP: &str = "--access-key app --secret-key app-hidden";
 
 /// Brokers with ACL 2.0, each with so many copies.

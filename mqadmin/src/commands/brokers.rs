@@ -14,6 +14,7 @@ use crate::columns::{Cell, Column, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::{Context, Place};
 use crate::failure::Failure;
+use crate::operations::order::warn_of_write_permission;
 use crate::operations::shorter_time;
 use crate::queries::brokers::{first_rate, number, version};
 use crate::queries::pairs;
@@ -290,6 +291,12 @@ async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -> Outcome {
         "--clusterName",
     )?;
     let brokers = args.target.masters(cx).await?;
+    if key == "brokerPermission"
+        && let Ok(permission) = value.parse()
+    {
+        warn_of_write_permission(cx, &brokers, minimq_protocol::perm::is_writable(permission))
+            .await;
+    }
     let is_time = TIME_KEYS.contains(&key.as_str());
     if is_time {
         shorter_time::confirm(cx, &brokers, |addr| {
@@ -379,6 +386,9 @@ async fn set_name(cx: &Context, broker: &str) -> Result<String, Failure> {
 
 async fn permission(cx: &Context, args: &WritePermArgs, add: bool) -> Outcome {
     let broker = &set_name(cx, &args.broker).await?;
+    if let Ok(addr) = cx.broker_addr(broker).await {
+        warn_of_write_permission(cx, &[addr], add).await;
+    }
     let verb = if add { "add" } else { "wipe" };
     let servers = cx.admin.name_servers();
     let (done, missing) = cx

@@ -16,6 +16,7 @@ use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::brokers::{first_rate, number};
 use crate::queries::pairs;
+use crate::queries::topics::has_priorities;
 use crate::report::Report;
 use crate::target::Target;
 use crate::text;
@@ -166,6 +167,7 @@ async fn metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
     for (_, (some_topics, some_groups)) in done {
         for (name, one) in some_topics {
             match topics.get_mut(&name) {
+                Some(first) if has_priorities(first) => {}
                 Some(sum) => {
                     let sum = Arc::make_mut(&mut sum.base);
                     sum.read_queue_nums += one.read_queue_nums;

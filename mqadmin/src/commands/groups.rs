@@ -125,7 +125,7 @@ fn describe(group: &FullGroup) -> String {
     )
 }
 
-fn retry_policy(text: &str) -> Result<RetryPolicy, Failure> {
+pub(super) fn retry_policy(text: &str) -> Result<RetryPolicy, Failure> {
     let wrong = |why: &dyn std::fmt::Display| {
         Failure::Usage(format!(
             r#"--groupRetryPolicy: {why}. Examples: {{"type":"CUSTOMIZED","customizedRetryPolicy":{{"next":[1000,5000]}}}} and {{"type":"EXPONENTIAL","exponentialRetryPolicy":{{"initial":5000,"max":60000,"multiplier":2}}}}"#

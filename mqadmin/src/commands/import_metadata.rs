@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use clap::Args;
 use minimq_protocol::body::{FullGroup, FullGroupTable, FullTopic, FullTopicTable};
-use minimq_protocol::code::response;
 use minimq_protocol::name;
 use serde_json::json;
 
@@ -12,7 +11,9 @@ use super::metadata_check::check_entries;
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::queries::topics::reserve_hours;
+use crate::operations::order::{warn_of_new_queues, writable_queues};
+use crate::operations::shorter_time::shortened_from;
+use crate::queries::topics::{has_priorities, reserve_hours};
 use crate::report::Report;
 use crate::target::Target;
 use crate::text;
@@ -127,26 +128,12 @@ async fn refuse_shorter_time(
     present: &FullTopic,
     hours: i64,
 ) -> Result<(), String> {
-    let refusal = |before: i64| {
-        Err(format!(
+    match shortened_from(cx, addr, present, hours).await {
+        Ok(None) => Ok(()),
+        Ok(Some(before)) => Err(format!(
             "it keeps messages for {before} hours at {addr}, and its reserve.time would become {hours}: if you mean that, use updateTopic"
-        ))
-    };
-    if let Some(before) = reserve_hours(present).filter(|before| hours.max(0) < *before) {
-        return refusal(before);
-    }
-    // Only the broker knows a time that comes from its keys or from the archive.
-    let change = format!("+reserve.time={hours}");
-    match cx
-        .admin
-        .preview_attributes(addr, &present.topic_name, &change)
-        .await
-    {
-        Ok(preview) if preview.topics > 0 => refusal(preview.old_hours),
-        Err(error) if error.code() != Some(response::REQUEST_CODE_NOT_SUPPORTED) => {
-            Err(Failure::describe_error_at(addr, &error))
-        }
-        _ => Ok(()),
+        )),
+        Err(error) => Err(Failure::describe_error_at(addr, &error)),
     }
 }
 
@@ -161,6 +148,7 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     let sets = masters.len() + cx.reach.unreached_count();
     for topic in topics
         .iter_mut()
+        .filter(|topic| !has_priorities(topic))
         .map(|topic| Arc::make_mut(&mut topic.base))
     {
         share(&mut topic.read_queue_nums, sets);
@@ -181,6 +169,13 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
         });
     }
     let (topics, groups) = (&topics, &groups);
+    cx.all(topics, |topic| async {
+        let planned = masters
+            .iter()
+            .map(|addr| (addr.as_str(), writable_queues(topic)));
+        warn_of_new_queues(cx, topic, &planned.collect()).await;
+    })
+    .await;
     let (done, mut missing) = cx
         .each(&masters, |addr| async move {
             let present = &cx.admin.full_topics(addr).await?.topic_config_table;

@@ -148,6 +148,12 @@ async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
             "--before is earlier than 1970: give a time such as -1h or -1d".to_owned(),
         ));
     }
+    let now = text::now_ms();
+    let until = before.unwrap_or(now).min(now);
+    cx.reach.repeat_as(&format!(
+        "purgeTopic -t {topic} --before {until}{}",
+        args.target.as_option()
+    ));
     let brokers = brokers(cx, &args.target, Some(topic)).await?;
     let (done, missing) = cx
         .each(&brokers, |addr| cx.admin.purge_topic(addr, topic, before))

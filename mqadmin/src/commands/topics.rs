@@ -24,7 +24,7 @@ use crate::queries::topics::is_of_brokers;
 use crate::report::{Form, Report, warn};
 use crate::text;
 
-const MAX_QUEUES: i32 = 65_536;
+pub(super) const MAX_QUEUES: i32 = 65_536;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -288,6 +288,12 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
     let (name, wanted) = (&args.topic, args.perm);
     cx.admin.topic_route(name).await?;
     let brokers = args.target.masters(cx).await?;
+    let update = TopicUpdate {
+        name,
+        perm: Some(wanted),
+        ..TopicUpdate::default()
+    };
+    update.warn_of_order(cx, &brokers).await;
     let (done, mut missing) = cx
         .each(&brokers, |addr| async move {
             let Some(topic) = cx.admin.topic_config(addr, name).await? else {

@@ -20,7 +20,7 @@ use crate::values::{WrongValue, boolean, choice, integer, within};
 use crate::{text, when};
 
 pub(super) async fn perform(cx: &Context, kind: Kind, fields: &Fields) -> Result<Done, Failure> {
-    match kind {
+    let done = match kind {
         Kind::CreateTopic => create_topic(cx, fields).await,
         Kind::Send => send(cx, fields).await,
         Kind::Reset => reset(cx, fields, Some(fields.must("time")?)).await,
@@ -36,7 +36,8 @@ pub(super) async fn perform(cx: &Context, kind: Kind, fields: &Fields) -> Result
         Kind::Settings(Change::DeleteTopic) => delete_topic(cx, fields).await,
         Kind::Settings(Change::EditGroup) => edit_group(cx, fields).await,
         Kind::Settings(Change::DeleteGroup) => delete_group(cx, fields).await,
-    }
+    }?;
+    Ok(done.with_warnings(cx.reach.take_warnings()))
 }
 
 fn cluster(fields: &Fields) -> Result<Target, Failure> {

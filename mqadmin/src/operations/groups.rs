@@ -6,6 +6,8 @@ use minimq_client::Error;
 use minimq_protocol::body::{Attributes, FullGroup, RetryPolicy, SubscriptionGroupConfig};
 use minimq_protocol::name;
 
+use super::order::warn_of_unordered_group;
+use super::spreading::Copies;
 use super::topics::{TopicDeleted, delete_in_cluster};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -44,7 +46,8 @@ fn set<T>(setting: &mut T, value: Option<T>) {
 }
 
 impl GroupUpdate<'_> {
-    fn applied_to(&self, mut full: FullGroup) -> FullGroup {
+    /// Leaves the attributes as they are.
+    pub(crate) fn applied_to(&self, mut full: FullGroup) -> FullGroup {
         let (group, extras) = (Arc::make_mut(&mut full.base), &mut full.extras);
         set(&mut group.consume_enable, self.consume_enable);
         set(
@@ -74,27 +77,41 @@ impl GroupUpdate<'_> {
             &mut extras.group_retry_policy,
             self.retry_policy.clone().map(Some),
         );
-        // A request has the changes of attributes, not those that the group has.
-        extras.attributes.clone_from(&self.attributes);
         full
     }
 
     pub(crate) async fn run(&self, cx: &Context, target: &Target) -> Result<GroupUpdated, Failure> {
         let Self { name, patch, .. } = *self;
-        let whole = self.applied_to(SubscriptionGroupConfig::new(name).into());
         let brokers = target.masters(cx).await?;
+        let copies = &Copies::read(cx, &brokers, async |addr| {
+            cx.admin.full_group(addr, name).await
+        })
+        .await;
+        if patch {
+            copies.refuse_blind_patch(&format!("group {name}"))?;
+        }
         let (done, missing) = cx
-            .each(&brokers, |addr| {
-                let whole = &whole;
-                async move {
-                    let group = match cx.admin.full_group(addr, name).await {
-                        Ok(Some(old)) if patch => self.applied_to(old),
-                        Err(error) if patch => return Err(error),
-                        _ => whole.clone(),
-                    };
-                    cx.admin.create_full_group(addr, &group).await?;
-                    Ok::<_, Error>(group)
+            .each(&brokers, |addr| async move {
+                let base = if patch {
+                    copies.at(addr)?.or(copies.model())
+                } else {
+                    copies.elsewhere.as_ref()
+                };
+                let mut group = self.applied_to(
+                    base.cloned()
+                        .unwrap_or_else(|| SubscriptionGroupConfig::new(name).into()),
+                );
+                // A request has the changes of attributes, not those that the group has.
+                group.extras.attributes = copies
+                    .attribute_changes(addr, self.attributes.as_ref(), |group| {
+                        group.extras.attributes.as_ref()
+                    })
+                    .filter(|changes| !changes.is_empty());
+                cx.admin.create_full_group(addr, &group).await?;
+                if let Ok(Some(before)) = copies.at(addr) {
+                    warn_of_unordered_group(cx, before, &group);
                 }
+                Ok::<_, Error>(group)
             })
             .await?;
         Ok(GroupUpdated {

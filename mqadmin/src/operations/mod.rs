@@ -5,6 +5,8 @@ pub(crate) mod dead_letters;
 pub(crate) mod groups;
 pub(crate) mod offsets;
 pub(crate) mod one_queue;
+pub(crate) mod order;
 pub(crate) mod sending;
 pub(crate) mod shorter_time;
+mod spreading;
 pub(crate) mod topics;

@@ -7,6 +7,7 @@ use minimq_protocol::code::response;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::target::Target;
+use crate::{text, when};
 
 pub(crate) struct Reset<'r> {
     pub(crate) group: &'r str,
@@ -50,6 +51,16 @@ impl<'r> Reset<'r> {
             force,
             for_cpp,
         } = self;
+        // A repeat must neither move the other sets again, nor skip what has arrived since.
+        let time = if timestamp == when::LATEST {
+            text::now_ms()
+        } else {
+            timestamp
+        };
+        let cpp = if for_cpp { " --cplus" } else { "" };
+        cx.reach.repeat_as(&format!(
+            "resetOffsetByTime -g {group} -t {topic} -s {time} -f {force}{cpp} -b SET"
+        ));
         let addrs = target.serving(cx, topic).await?;
         let (done, mut missing) = cx
             .each(&addrs, |addr| async move {

@@ -1,12 +1,37 @@
-//! On a terminal, says what a shorter time would remove, and asks.
+//! Finds out whether a time gets shorter. On a terminal, says what that would remove, and asks.
 
 use minimq_client::Error;
+use minimq_protocol::body::FullTopic;
 use minimq_protocol::header::PreviewExpiryResponse;
 
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::answers::is_foreign;
+use crate::queries::topics::reserve_hours;
 use crate::report::warn;
 use crate::{question, text};
+
+/// The hours for which the topic keeps messages now, if a `reserve.time` of `hours` is shorter.
+pub(crate) async fn shortened_from(
+    cx: &Context,
+    addr: &str,
+    topic: &FullTopic,
+    hours: i64,
+) -> Result<Option<i64>, Error> {
+    if let Some(before) = reserve_hours(topic).filter(|before| hours.max(0) < *before) {
+        return Ok(Some(before));
+    }
+    // Only the broker knows a time that comes from its keys or from the archive.
+    let change = format!("+reserve.time={hours}");
+    match cx
+        .admin
+        .preview_attributes(addr, &topic.topic_name, &change)
+        .await
+    {
+        Err(error) if is_foreign(&error) => Ok(None),
+        answer => answer.map(|preview| (preview.topics > 0).then_some(preview.old_hours)),
+    }
+}
 
 /// Asks unless the `preview` of every broker shows that no time gets shorter.
 pub(crate) async fn confirm<'a, F>(

@@ -1,13 +1,15 @@
 //! Creates, changes and deletes topics.
 
+use super::order::{WritableQueues, warn_of_new_queues, writable_queues};
 use super::shorter_time;
+use super::spreading::Copies;
 
 use minimq_client::Error;
-use minimq_protocol::body::{Attributes, TopicConfig, attribute_changes};
+use minimq_protocol::body::{Attributes, FullTopic, TopicConfig, attribute_changes};
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::queries::topics::reserve_hours;
+use crate::queries::topics::{has_priorities, reserve_hours};
 use crate::target::Target;
 
 const DEFAULT_QUEUES: i32 = 8;
@@ -52,8 +54,28 @@ pub(crate) struct OrderChange {
     pub(crate) replaces: bool,
 }
 
+pub(crate) fn new_topic(name: &str) -> TopicConfig {
+    TopicConfig {
+        read_queue_nums: DEFAULT_QUEUES,
+        write_queue_nums: DEFAULT_QUEUES,
+        ..TopicConfig::new(name)
+    }
+}
+
+/// Signed changes of attributes, as a request has them.
+pub(crate) fn changes_text(changes: &Attributes) -> String {
+    let parts = changes.iter().map(|(key, value)| {
+        if value.is_empty() {
+            key.clone()
+        } else {
+            format!("{key}={value}")
+        }
+    });
+    Vec::from_iter(parts).join(",")
+}
+
 impl TopicUpdate<'_> {
-    fn applied_to(&self, mut topic: TopicConfig) -> TopicConfig {
+    pub(crate) fn applied_to(&self, mut topic: TopicConfig) -> TopicConfig {
         topic.read_queue_nums = self.read_queues.unwrap_or(topic.read_queue_nums);
         topic.write_queue_nums = self.write_queues.unwrap_or(topic.write_queue_nums);
         topic.perm = self.perm.unwrap_or(topic.perm);
@@ -68,13 +90,61 @@ impl TopicUpdate<'_> {
         topic
     }
 
+    async fn copies(&self, cx: &Context, brokers: &[String]) -> Copies<FullTopic> {
+        Copies::read(cx, brokers, async |addr| {
+            Ok(cx
+                .admin
+                .full_topics(addr)
+                .await?
+                .topic_config_table
+                .remove(self.name))
+        })
+        .await
+    }
+
+    /// What the broker at `addr` is to get.
+    fn planned(&self, copies: &Copies<FullTopic>, addr: &str) -> Result<TopicConfig, Error> {
+        let base = if self.patch {
+            copies.at(addr)?.or(copies.model())
+        } else {
+            copies
+                .elsewhere
+                .as_ref()
+                .filter(|topic| has_priorities(topic))
+        };
+        Ok(self
+            .applied_to(base.map_or_else(|| new_topic(self.name), |topic| (*topic.base).clone())))
+    }
+
+    /// Gives the warning of [`run`](Self::run), for a caller that patches the existing copies itself.
+    pub(crate) async fn warn_of_order(&self, cx: &Context, brokers: &[String]) {
+        let copies = self.copies(cx, brokers).await;
+        let holders = brokers
+            .iter()
+            .filter(|addr| matches!(copies.at(addr), Ok(Some(_))));
+        Self {
+            patch: true,
+            ..*self
+        }
+        .warn_at(cx, &copies, &Vec::from_iter(holders.cloned()))
+        .await;
+    }
+
+    async fn warn_at(&self, cx: &Context, copies: &Copies<FullTopic>, brokers: &[String]) {
+        let planned = brokers.iter().filter_map(|addr| {
+            Some((
+                addr.as_str(),
+                writable_queues(&self.planned(copies, addr).ok()?),
+            ))
+        });
+        if let Some(topic) = copies.model() {
+            warn_of_new_queues(cx, topic, &WritableQueues::from_iter(planned)).await;
+        }
+    }
+
     pub(crate) async fn run(&self, cx: &Context, target: &Target) -> Result<TopicUpdated, Failure> {
         let Self { name, patch, .. } = *self;
-        let whole = self.applied_to(TopicConfig {
-            read_queue_nums: DEFAULT_QUEUES,
-            write_queue_nums: DEFAULT_QUEUES,
-            ..TopicConfig::new(name)
-        });
+        let whole = self.applied_to(new_topic(name));
         let changes = self.attributes.map(with_hours).transpose()?;
         let changes = changes.as_deref();
         let mut brokers = target.masters(cx).await?;
@@ -93,8 +163,15 @@ impl TopicUpdate<'_> {
         if !patch || self.read_queues.is_some() {
             keep_unread_queues(cx, &whole, &brokers).await?;
         }
+        let copies = &self.copies(cx, &brokers).await;
+        if patch {
+            copies.refuse_blind_patch(&format!("topic {name}"))?;
+        }
+        self.warn_at(cx, copies, &brokers).await;
+        let spreads = copies.is_lacking() && copies.model().is_some();
         // If the topic remains ordered, its order configuration must be changed to the new queues.
-        let changes_queues = patch && self.order.is_none() && self.write_queues.is_some();
+        let changes_queues =
+            patch && self.order.is_none() && (self.write_queues.is_some() || spreads);
         let sets_order =
             whole.order || changes_queues && cx.admin.order_config(name).await?.is_some();
         if sets_order {
@@ -106,19 +183,23 @@ impl TopicUpdate<'_> {
             })
             .await?;
         }
+        let requested = changes
+            .map(attribute_changes)
+            .transpose()
+            .map_err(Failure::Usage)?;
         let (done, mut missing) = cx
             .each(&brokers, |addr| {
-                let whole = &whole;
+                let changes = copies.attribute_changes(addr, requested.as_ref(), |topic| {
+                    topic.extras.attributes.as_ref()
+                });
                 async move {
-                    let topic = match cx.admin.topic_config(addr, name).await {
-                        Ok(Some(old)) if patch => self.applied_to(old),
-                        Err(error) if patch => return Err(error),
-                        _ => whole.clone(),
-                    };
+                    let topic = self.planned(copies, addr)?;
                     let attributes = match changes {
-                        Some(changes) => {
-                            Some(cx.admin.create_topic_with(addr, &topic, changes).await?)
-                        }
+                        Some(changes) => Some(
+                            cx.admin
+                                .create_topic_with(addr, &topic, &changes_text(&changes))
+                                .await?,
+                        ),
                         None => cx.admin.create_topic(addr, &topic).await.map(|()| None)?,
                     };
                     Ok(StoredTopic {

@@ -3,6 +3,7 @@
 mod archive;
 mod dedup;
 mod deployed;
+mod drift;
 mod group_settings;
 mod groups;
 mod proxies;
@@ -133,6 +134,7 @@ pub(crate) async fn look(
         .filter(|place| place.id == 0)
         .collect();
     dedup::examine(cx, &masters, &mut found).await;
+    drift::examine(cx, &masters, &mut found).await;
     unread_queues(cx, &masters, &mut found).await;
     deployed::examine(cx, &masters, &mut found).await;
     let missing = if masters.is_empty() {

@@ -20,6 +20,7 @@ pub(crate) mod reading;
 pub(crate) mod replication;
 pub(crate) mod search;
 pub(crate) mod selection;
+pub(crate) mod settings;
 pub(crate) mod shape;
 pub(crate) mod statistics;
 pub(crate) mod timers;

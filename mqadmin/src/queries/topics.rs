@@ -28,3 +28,8 @@ pub(crate) fn reserve_hours(topic: &FullTopic) -> Option<i64> {
         .parse()
         .ok()
 }
+
+/// Whether each queue of a set stands for a priority, so that all sets need the same number.
+pub(crate) fn has_priorities(topic: &FullTopic) -> bool {
+    topic.extras.message_type() == Some("PRIORITY")
+}

@@ -55,7 +55,7 @@ pub(super) async fn examine(cx: &Context, masters: &[&Place], found: &mut Vec<Fi
                 "dedup windows differ",
                 format!("topic {topic}: {}", windows.join(", ")),
                 "whether a repeat is recognised depends on the set that gets it",
-                "give all sets the same with `mqadmin updateTopic --patch -c CLUSTER -a +dedup.window=SECONDS`",
+                "give all sets the same with `mqadmin updateTopic --patch --existing -c CLUSTER -a +dedup.window=SECONDS`",
             ));
         }
     }

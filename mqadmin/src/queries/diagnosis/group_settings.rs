@@ -1,4 +1,4 @@
-//! Finds groups in use that one broker lacks, or serves with other settings than the rest of its cluster.
+//! Finds groups in use that one broker lacks.
 
 use minimq_protocol::body::FullGroup;
 
@@ -28,40 +28,16 @@ pub(super) async fn examine(
             let has_topic = group.topics.iter().any(|topic| topics.contains_key(topic));
             has_topic.then(|| (*place, settings.get(&group.group)))
         });
-        found.extend(compare(&group.group, &serving.collect::<Vec<_>>()));
+        found.extend(find_missing(&group.group, &serving.collect::<Vec<_>>()));
     }
 }
 
 /// `brokers` have a topic of the group. Each comes with the group's settings there.
-fn compare(group: &str, brokers: &[(&Place, Option<&FullGroup>)]) -> Option<Finding> {
-    let remedy = "set the group at all brokers with `mqadmin updateSubGroup -c CLUSTER -g GROUP`";
-    if let Some((place, _)) = brokers.iter().find(|(_, settings)| settings.is_none()) {
-        let what = format!("group {group} at {}", place.broker);
-        let reason = "that broker has one of the group's topics, and its messages wait";
-        return Some(
-            finding(Severity::Warning, "group missing", what, reason, remedy).of_group(group),
-        );
-    }
-    let behaviour = |settings: &FullGroup| {
-        let in_order = settings.extras.consume_message_orderly == Some(true);
-        (in_order, settings.retry_max_times)
-    };
-    let what = brokers.iter().find_map(|(place, settings)| {
-        let (first, expected) = brokers
-            .iter()
-            .find(|(other, _)| other.cluster == place.cluster)?;
-        let differs = settings.map(behaviour) != expected.map(behaviour);
-        differs.then(|| format!("group {group} at {} and {}", first.broker, place.broker))
-    })?;
-    let reason = "the order or the number of retries depends on the broker that has a message";
-    Some(
-        finding(
-            Severity::Warning,
-            "group settings differ",
-            what,
-            reason,
-            remedy,
-        )
-        .of_group(group),
-    )
+fn find_missing(group: &str, brokers: &[(&Place, Option<&FullGroup>)]) -> Option<Finding> {
+    let remedy =
+        "set the group at all brokers with `mqadmin updateSubGroup --patch -c CLUSTER -g GROUP`";
+    let (place, _) = brokers.iter().find(|(_, settings)| settings.is_none())?;
+    let what = format!("group {group} at {}", place.broker);
+    let reason = "that broker has one of the group's topics, and its messages wait";
+    Some(finding(Severity::Warning, "group missing", what, reason, remedy).of_group(group))
 }

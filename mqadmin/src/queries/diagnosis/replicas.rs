@@ -181,6 +181,16 @@ fn same_set(one: &Place, other: &Place) -> bool {
     (&one.cluster, &one.broker) == (&other.cluster, &other.broker)
 }
 
+pub(super) async fn accounts_digest(cx: &Context, place: &Place) -> Option<String> {
+    let request = Command::request(request::GET_BROKER_CLUSTER_ACL_INFO);
+    let answer = cx.admin.raw(&place.addr, request).await.ok()?;
+    // A broker that refuses the account, or has no access control, differs from one that answers.
+    match answer.code {
+        response::SYSTEM_ERROR | response::NO_PERMISSION => Some(String::new()),
+        _ => answer.ext.get(DIGEST_FIELD).map(str::to_owned),
+    }
+}
+
 /// Members whose accounts or white lists are not those of the first of their set, which is the master if there is one.
 pub(super) async fn accounts(cx: &Context, alive: &[&Place], found: &mut Vec<Finding>) {
     let has_copies = |place: &&Place| {
@@ -189,17 +199,7 @@ pub(super) async fn accounts(cx: &Context, alive: &[&Place], found: &mut Vec<Fin
             .any(|other| other != place && same_set(other, place))
     };
     let members: Vec<&Place> = alive.iter().copied().filter(has_copies).collect();
-    let answers = cx
-        .all(&members, |place| async {
-            let request = Command::request(request::GET_BROKER_CLUSTER_ACL_INFO);
-            let answer = cx.admin.raw(&place.addr, request).await.ok()?;
-            // A broker that refuses the account, or has no access control, differs from one that answers.
-            match answer.code {
-                response::SYSTEM_ERROR | response::NO_PERMISSION => Some(String::new()),
-                _ => answer.ext.get(DIGEST_FIELD).map(str::to_owned),
-            }
-        })
-        .await;
+    let answers = cx.all(&members, |place| accounts_digest(cx, place)).await;
     let digests = members.iter().zip(answers);
     let digests: Vec<_> = digests
         .filter_map(|(place, digest)| Some((*place, digest?)))

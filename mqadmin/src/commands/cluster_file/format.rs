@@ -1,0 +1,110 @@
+//! The keys of a cluster file. What is `None` stays as the cluster has it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minimq_protocol::body::Attributes;
+use serde::Deserialize;
+
+#[derive(Deserialize, Default)]
+#[serde(default, deny_unknown_fields, expecting = "sections such as `topics:`")]
+pub(super) struct ClusterFile {
+    pub(super) topics: BTreeMap<String, Topic>,
+    pub(super) groups: BTreeMap<String, Group>,
+    pub(super) filters: BTreeMap<String, Module>,
+    pub(super) users: BTreeMap<String, User>,
+    /// By account.
+    pub(super) quotas: BTreeMap<String, Attributes>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(
+    default,
+    deny_unknown_fields,
+    rename_all = "camelCase",
+    expecting = "settings such as `queues: 4`"
+)]
+pub(super) struct Topic {
+    pub(super) queues: Option<i32>,
+    pub(super) read_queues: Option<i32>,
+    pub(super) write_queues: Option<i32>,
+    pub(super) perm: Option<i32>,
+    pub(super) topic_sys_flag: Option<i32>,
+    pub(super) order: Option<bool>,
+    pub(super) sets: Option<BTreeSet<String>>,
+    pub(super) attributes: Attributes,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(
+    default,
+    deny_unknown_fields,
+    rename_all = "camelCase",
+    expecting = "settings such as `retryMaxTimes: 3`"
+)]
+pub(super) struct Group {
+    pub(super) consume_enable: Option<bool>,
+    pub(super) consume_from_min_enable: Option<bool>,
+    pub(super) consume_broadcast_enable: Option<bool>,
+    pub(super) consume_message_orderly: Option<bool>,
+    pub(super) consume_timeout_minute: Option<i32>,
+    pub(super) retry_queue_nums: Option<i32>,
+    pub(super) retry_max_times: Option<i32>,
+    pub(super) group_retry_policy: Option<serde_json::Value>,
+    pub(super) broker_id: Option<i32>,
+    pub(super) which_broker_when_consume_slowly: Option<i32>,
+    pub(super) notify_consumer_ids_changed_enable: Option<bool>,
+    pub(super) sets: Option<BTreeSet<String>>,
+    pub(super) attributes: Attributes,
+    /// By topic.
+    pub(super) filters: BTreeMap<String, Attachment>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "`module: PATH`")]
+pub(super) struct Module {
+    pub(super) module: Option<String>,
+    pub(super) base64: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    rename_all = "camelCase",
+    expecting = "`filter: NAME`"
+)]
+pub(super) struct Attachment {
+    pub(super) filter: String,
+    /// For a group that uses another module than the filter's entry. Version numbers differ from cluster to cluster.
+    pub(super) pinned: Option<Module>,
+    pub(super) parameters: Option<BTreeMap<String, String>>,
+    pub(super) on_error: Option<String>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(
+    default,
+    deny_unknown_fields,
+    rename_all = "camelCase",
+    expecting = "settings such as `passwordVariable: NAME`"
+)]
+pub(super) struct User {
+    pub(super) password_variable: Option<String>,
+    pub(super) user_type: Option<String>,
+    pub(super) user_status: Option<String>,
+    pub(super) policies: Vec<PolicyEntry>,
+}
+
+#[derive(Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    rename_all = "camelCase",
+    expecting = "resource, actions and decision"
+)]
+pub(super) struct PolicyEntry {
+    pub(super) resource: String,
+    pub(super) actions: Vec<String>,
+    pub(super) decision: String,
+    #[serde(default)]
+    pub(super) source_ips: Vec<String>,
+    pub(super) policy_type: Option<String>,
+}

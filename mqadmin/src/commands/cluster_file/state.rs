@@ -1,0 +1,155 @@
+//! What the masters of a cluster have now.
+
+use std::collections::BTreeMap;
+
+use minimq_client::Error;
+use minimq_protocol::body::{
+    AclInfo, Attributes, DeployedFilters, FilterAttachment, FullGroup, FullTopic, UserInfo,
+};
+
+use super::format::ClusterFile;
+use crate::context::{Context, Place};
+use crate::failure::Failure;
+use crate::queries::answers::is_foreign;
+use crate::queries::pairs;
+use crate::queries::settings::account_quotas;
+
+pub(super) struct SetState {
+    pub(super) master: Place,
+    pub(super) topics: BTreeMap<String, FullTopic>,
+    pub(super) groups: BTreeMap<String, FullGroup>,
+    pub(super) filters: DeployedFilters,
+    pub(super) access: Access,
+    /// The longest `reserve.time` of a broker without an archive, if the account may see its keys.
+    pub(super) max_hours: Option<i64>,
+}
+
+#[derive(Default)]
+pub(super) struct Access {
+    pub(super) has_users: bool,
+    pub(super) has_acl_file: bool,
+    /// With passwords only for a file that names users, and only if the account may see them.
+    pub(super) users: BTreeMap<String, UserInfo>,
+    /// By subject.
+    pub(super) acls: BTreeMap<String, AclInfo>,
+    pub(super) quotas: BTreeMap<String, Attributes>,
+}
+
+impl SetState {
+    pub(super) fn attachment(&self, group: &str, topic: &str) -> Option<&FilterAttachment> {
+        let mut all = self
+            .filters
+            .attached
+            .iter()
+            .map(|attached| &attached.attachment);
+        all.find(|attachment| attachment.group == group && attachment.topic == topic)
+    }
+}
+
+/// Reads everything, or what `file` needs: an account may lack the rights for the rest.
+pub(super) async fn read(
+    cx: &Context,
+    cluster: Option<&str>,
+    file: Option<&ClusterFile>,
+) -> Result<Vec<SetState>, Failure> {
+    let masters = masters(cx, cluster).await?;
+    let mut filters = BTreeMap::new();
+    if file.is_none_or(|file| {
+        !file.filters.is_empty() || file.groups.values().any(|group| !group.filters.is_empty())
+    }) {
+        filters = filters_by_set(cx, &masters).await?;
+    }
+    let mut sets = Vec::new();
+    for master in masters {
+        let addr = &master.addr;
+        let mut groups = BTreeMap::new();
+        if file.is_none_or(|file| !file.groups.is_empty()) {
+            groups = cx.admin.full_groups(addr).await?.subscription_group_table;
+        }
+        sets.push(SetState {
+            topics: cx.admin.full_topics(addr).await?.topic_config_table,
+            groups,
+            filters: filters.remove(&master.broker).unwrap_or_default(),
+            access: access(cx, addr, file).await?,
+            max_hours: max_hours(cx, addr).await,
+            master,
+        });
+    }
+    Ok(sets)
+}
+
+async fn masters(cx: &Context, cluster: Option<&str>) -> Result<Vec<Place>, Failure> {
+    let masters = cx.masters(cluster).await?;
+    let mut clusters = Vec::from_iter(masters.iter().map(|master| &*master.cluster));
+    clusters.dedup();
+    if clusters.len() > 1 {
+        return Err(Failure::Usage(format!(
+            "choose a cluster with -c: {}",
+            clusters.join(", ")
+        )));
+    }
+    // What only the absent set has would seem new, and be created without its settings.
+    if masters.is_empty() || cx.reach.unreached_count() > 0 {
+        return Err(Failure::Unreached(
+            "a cluster file needs the master of every set".to_owned(),
+        ));
+    }
+    Ok(masters)
+}
+
+async fn filters_by_set(
+    cx: &Context,
+    masters: &[Place],
+) -> Result<BTreeMap<String, DeployedFilters>, Error> {
+    let all = match cx.admin.deployed_filters().await {
+        Err(error) if is_foreign(&error) => return Ok(BTreeMap::new()),
+        answer => answer?,
+    };
+    for (set, error) in all.missed {
+        if !is_foreign(&error) && masters.iter().any(|master| master.broker == set) {
+            return Err(error);
+        }
+    }
+    Ok(all
+        .brokers
+        .into_iter()
+        .map(|broker| (broker.broker_name, broker.filters))
+        .collect())
+}
+
+async fn max_hours(cx: &Context, addr: &str) -> Option<i64> {
+    let status = cx.admin.archive_status(addr, None).await.ok()?;
+    let keys = pairs(&cx.admin.broker_config(addr).await.ok()?);
+    keys.get("fileReservedTime")
+        .filter(|_| status.location.is_none())?
+        .parse()
+        .ok()
+}
+
+async fn access(cx: &Context, addr: &str, file: Option<&ClusterFile>) -> Result<Access, Error> {
+    let mut access = Access::default();
+    if file.is_some_and(|file| file.users.is_empty() && file.quotas.is_empty()) {
+        return Ok(access);
+    }
+    let keys = pairs(&cx.admin.broker_config(addr).await?);
+    let is_on = |key| keys.get(key).is_some_and(|value| value == "true");
+    access.has_users = is_on("authenticationEnabled");
+    access.has_acl_file = is_on("aclEnable");
+    access.quotas = account_quotas(cx, addr).await?;
+    if access.has_users {
+        let mut users = cx.admin.users(addr, None).await?;
+        if file.is_some_and(|file| !file.users.is_empty()) {
+            users = cx.admin.users_with_passwords(addr).await.unwrap_or(users);
+        }
+        access.users = users
+            .into_iter()
+            .map(|user| (user.username.clone(), user))
+            .collect();
+        let acls = cx.admin.acls(addr, None, None).await?;
+        access.acls = acls
+            .into_iter()
+            .map(|acl| (acl.subject.clone(), acl))
+            .collect();
+    }
+    Ok(access)
+}

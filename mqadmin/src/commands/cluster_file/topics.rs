@@ -1,0 +1,242 @@
+//! Plans the section `topics`.
+
+use std::collections::BTreeMap;
+use std::slice;
+use std::sync::Arc;
+
+use minimq_common::acl::internal::is_topic_of_group;
+use minimq_protocol::body::{Attributes, FullTopic};
+use minimq_protocol::name;
+
+use super::attributes::OF_TOPICS;
+use super::format::Topic;
+use super::plan::{Plan, Request, signed_changes};
+use super::state::SetState;
+use crate::commands::topics::MAX_QUEUES;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::operations::order::{WritableQueues, warn_of_new_queues, writable_queues};
+use crate::operations::shorter_time::shortened_from;
+use crate::operations::topics::{TopicUpdate, new_topic};
+use crate::queries::settings::{Settings, of_topic};
+use crate::queries::topics::{is_of_brokers, reserve_hours};
+use crate::text;
+
+const MAX_PERM: i32 = 7;
+const MAX_SYS_FLAG: i32 = 3;
+
+pub(super) async fn plan(
+    cx: &Context,
+    plan: &mut Plan,
+    sets: &[SetState],
+    name: &str,
+    entry: &Topic,
+) -> Result<(), Failure> {
+    check(plan, sets, name, entry);
+    let attributes = plan.checked_attributes(
+        &["topics", name, "attributes"],
+        OF_TOPICS,
+        &entry.attributes,
+    );
+    let model = sets.iter().find_map(|set| set.topics.get(name));
+    let mut resized = WritableQueues::new();
+    let mut write_queues = BTreeMap::new();
+    for set in plan.chosen_sets(&["topics", name, "sets"], entry.sets.as_ref(), sets) {
+        let before = set.topics.get(name);
+        let mut after = applied(
+            entry,
+            &attributes,
+            before
+                .or(model)
+                .cloned()
+                .unwrap_or_else(|| new_topic(name).into()),
+        );
+        if let Some(max) = set
+            .max_hours
+            .filter(|max| reserve_hours(&after) > Some(*max))
+        {
+            plan.mistake(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker));
+        }
+        find_losses(cx, plan, set, entry, &after).await?;
+        if before.map(|topic| writable_queues(topic)) != Some(writable_queues(&after)) {
+            resized.insert(&set.master.addr, writable_queues(&after));
+        }
+        write_queues.insert(&*set.master.broker, after.write_queue_nums);
+        let settings = of_topic(&after);
+        after.extras.attributes = signed_changes(
+            before.and_then(|topic| topic.extras.attributes.as_ref()),
+            after.extras.attributes,
+        );
+        plan.change(
+            Some(set),
+            format!("topic {name}"),
+            before.map(of_topic),
+            &settings,
+            Request::Topic(after),
+        );
+    }
+    let resized_topic = model.filter(|_| !resized.is_empty());
+    if let Some(topic) = resized_topic {
+        warn_of_new_queues(cx, topic, &resized).await;
+    }
+    if entry.order.is_some() || resized_topic.is_some() {
+        plan_order(cx, plan, name, entry.order, write_queues).await?;
+    }
+    Ok(())
+}
+
+fn check(plan: &mut Plan, sets: &[SetState], name: &str, entry: &Topic) {
+    plan.check(&["topics", name], name::check_topic(name));
+    if sets
+        .iter()
+        .any(|set| is_of_brokers(name, slice::from_ref(&set.master)))
+    {
+        plan.mistake(
+            &["topics", name],
+            "brokers keep this topic for themselves: choose another name",
+        );
+    }
+    if is_topic_of_group(name) && entry.attributes.keys().any(|key| key != "reserve.time") {
+        plan.mistake(
+            &["topics", name, "attributes"],
+            "a retry or dead-letter topic takes only reserve.time",
+        );
+    }
+    if entry.queues.is_some() && entry.read_queues.or(entry.write_queues).is_some() {
+        plan.mistake(
+            &["topics", name, "queues"],
+            "give either queues, or readQueues and writeQueues",
+        );
+    }
+    for (key, number, max) in [
+        ("queues", entry.queues, MAX_QUEUES),
+        ("readQueues", entry.read_queues, MAX_QUEUES),
+        ("writeQueues", entry.write_queues, MAX_QUEUES),
+        ("perm", entry.perm, MAX_PERM),
+        ("topicSysFlag", entry.topic_sys_flag, MAX_SYS_FLAG),
+    ] {
+        plan.check_number(&["topics", name, key], number, max);
+    }
+}
+
+fn applied(entry: &Topic, attributes: &Attributes, mut topic: FullTopic) -> FullTopic {
+    let update = TopicUpdate {
+        read_queues: entry.read_queues.or(entry.queues),
+        write_queues: entry.write_queues.or(entry.queues),
+        perm: entry.perm,
+        ..TopicUpdate::default()
+    };
+    let mut base = update.applied_to((*topic.base).clone());
+    base.topic_sys_flag = entry.topic_sys_flag.unwrap_or(base.topic_sys_flag);
+    topic.base = Arc::new(base);
+    topic
+        .extras
+        .attributes
+        .get_or_insert_default()
+        .extend(attributes.clone());
+    topic
+}
+
+async fn find_losses(
+    cx: &Context,
+    plan: &mut Plan,
+    set: &SetState,
+    entry: &Topic,
+    after: &FullTopic,
+) -> Result<(), Failure> {
+    let name = &after.topic_name;
+    let before = set.topics.get(name);
+    let unread = |topic: &FullTopic| {
+        writable_queues(topic)
+            .saturating_sub(topic.read_queue_nums)
+            .max(0)
+    };
+    if unread(after) > before.map_or(0, unread) {
+        plan.loss(
+            &["topics", name, "writeQueues"],
+            "more queues are written than read, and nobody gets the messages of the others",
+        );
+    }
+    let Some(before) = before else { return Ok(()) };
+    if after.read_queue_nums < before.read_queue_nums {
+        let key = if entry.queues.is_some() {
+            "queues"
+        } else {
+            "readQueues"
+        };
+        plan.loss(
+            &["topics", name, key],
+            format!(
+                "only {} of {} queues would still be read",
+                after.read_queue_nums, before.read_queue_nums
+            ),
+        );
+    }
+    if let Some(hours) = reserve_hours(after).filter(|hours| Some(*hours) != reserve_hours(before))
+        && let Some(old_hours) = shortened_from(cx, &set.master.addr, before, hours).await?
+    {
+        plan.loss(
+            &["topics", name, "attributes", "reserve.time"],
+            format!(
+                "messages would no longer be kept for {}",
+                text::hours(old_hours)
+            ),
+        );
+    }
+    Ok(())
+}
+
+/// An order configuration follows the queues of its topic. `write_queues` is by set; other sets keep their parts.
+async fn plan_order(
+    cx: &Context,
+    plan: &mut Plan,
+    name: &str,
+    wanted: Option<bool>,
+    write_queues: BTreeMap<&str, i32>,
+) -> Result<(), Failure> {
+    let before = cx.admin.order_config(name).await?;
+    let value = wanted
+        .unwrap_or(before.is_some())
+        .then(|| with_queues(before.as_deref().unwrap_or_default(), write_queues));
+    if value != before {
+        cx.admin.check_name_server_access().await?;
+    }
+    let settings = |value: &Option<String>| {
+        Settings::from_iter(
+            value
+                .clone()
+                .map(|value| ("orderConf".to_owned(), value.into())),
+        )
+    };
+    plan.change(
+        None,
+        format!("topic {name}"),
+        Some(settings(&before)),
+        &settings(&value),
+        Request::OrderConfig {
+            topic: name.to_owned(),
+            value,
+        },
+    );
+    Ok(())
+}
+
+/// The parts keep their places, which decide the queue of a key.
+pub(super) fn with_queues(order_config: &str, mut write_queues: BTreeMap<&str, i32>) -> String {
+    let mut parts = Vec::new();
+    for (set, old) in order_config
+        .split(';')
+        .filter_map(|part| part.split_once(':'))
+    {
+        let count = write_queues
+            .remove(set)
+            .map_or_else(|| old.to_owned(), |count| count.to_string());
+        parts.push(format!("{set}:{count}"));
+    }
+    parts.extend(
+        write_queues
+            .iter()
+            .map(|(set, count)| format!("{set}:{count}")),
+    );
+    parts.join(";")
+}

@@ -1,0 +1,122 @@
+//! Finds the settings that a topic or group takes along to a set that lacks it.
+
+use std::collections::BTreeMap;
+
+use minimq_client::Error;
+use minimq_protocol::body::Attributes;
+
+use crate::context::Context;
+use crate::failure::Failure;
+
+/// A topic or group as the masters have it before a change.
+pub(super) struct Copies<T> {
+    /// By the address of each master that is to be changed.
+    at_targets: BTreeMap<String, Result<Option<T>, Error>>,
+    /// From another set of the cluster, if no target has it.
+    pub(super) elsewhere: Option<T>,
+    is_complete: bool,
+}
+
+impl<T> Copies<T> {
+    pub(super) async fn read(
+        cx: &Context,
+        targets: &[String],
+        read: impl AsyncFn(&str) -> Result<Option<T>, Error>,
+    ) -> Self {
+        let answers = cx.all(targets, |addr| read(addr)).await;
+        let mut copies = Self {
+            is_complete: cx.reach.unreached_count() == 0 && answers.iter().all(Result::is_ok),
+            at_targets: targets.iter().cloned().zip(answers).collect(),
+            elsewhere: None,
+        };
+        if copies.model().is_none() && copies.is_lacking() {
+            let others = other_masters(cx, targets).await;
+            let answers = cx.all(&others, |addr| read(addr)).await;
+            copies.is_complete &= answers.iter().all(Result::is_ok);
+            copies.elsewhere = answers.into_iter().flatten().flatten().next();
+        }
+        copies
+    }
+
+    pub(super) fn at(&self, addr: &str) -> Result<Option<&T>, Error> {
+        match self.at_targets.get(addr) {
+            Some(answer) => answer.as_ref().map(Option::as_ref).map_err(Error::clone),
+            None => Ok(None),
+        }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &T> {
+        self.at_targets
+            .values()
+            .flatten()
+            .flatten()
+            .chain(&self.elsewhere)
+    }
+
+    /// The copy from which a new one is made.
+    pub(super) fn model(&self) -> Option<&T> {
+        self.all().next()
+    }
+
+    pub(super) fn is_lacking(&self) -> bool {
+        self.at_targets
+            .values()
+            .any(|answer| matches!(answer, Ok(None)))
+    }
+
+    /// A patch would create it with defaults, and a repeat would not mend that.
+    pub(super) fn refuse_blind_patch(&self, what: &str) -> Result<(), Failure> {
+        if self.is_lacking() && self.model().is_none() && !self.is_complete {
+            return Err(Failure::NotFoundSoFar(format!(
+                "nothing is changed, because no set that answers has the settings of {what}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The signed changes of attributes for one master. A new copy gets those of the model too. A removal that only other sets need is
+    /// left out, so that a command which has missed a set can be repeated.
+    pub(super) fn attribute_changes(
+        &self,
+        addr: &str,
+        requested: Option<&Attributes>,
+        attributes_of: fn(&T) -> Option<&Attributes>,
+    ) -> Option<Attributes> {
+        let Ok(own) = self.at(addr) else {
+            return requested.cloned();
+        };
+        let mut changes = requested.cloned().unwrap_or_default();
+        let inherited = self
+            .model()
+            .filter(|_| own.is_none())
+            .and_then(attributes_of);
+        for (key, value) in inherited.into_iter().flatten() {
+            if !changes.contains_key(&format!("-{key}")) {
+                changes
+                    .entry(format!("+{key}"))
+                    .or_insert_with(|| value.clone());
+            }
+        }
+        changes.retain(|signed, _| {
+            let Some(key) = signed.strip_prefix('-') else {
+                return true;
+            };
+            let has_key = |copy: &T| attributes_of(copy).is_some_and(|all| all.contains_key(key));
+            own.is_some_and(has_key) || !self.all().any(has_key)
+        });
+        (requested.is_some() || !changes.is_empty()).then_some(changes)
+    }
+}
+
+async fn other_masters(cx: &Context, targets: &[String]) -> Vec<String> {
+    // A broker that is given by its address needs no name server.
+    let places = cx.places(None).await.unwrap_or_default();
+    let cluster = places
+        .iter()
+        .find(|place| targets.contains(&place.addr))
+        .map(|place| &place.cluster);
+    let others = places.iter().filter(|place| {
+        place.id == 0 && Some(&place.cluster) == cluster && !targets.contains(&place.addr)
+    });
+    others.map(|place| place.addr.clone()).collect()
+}

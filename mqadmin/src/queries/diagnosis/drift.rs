@@ -1,0 +1,186 @@
+//! Finds settings that differ between the sets of a cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minimq_protocol::body::FullTopic;
+use minimq_protocol::internal::dedup::WINDOW_ATTRIBUTE;
+
+use super::replicas::accounts_digest;
+use super::{Finding, Severity, finding};
+use crate::context::{Context, Place};
+use crate::queries::pairs;
+use crate::queries::settings::{self, Settings, account_quotas, differing_keys, value_text};
+use crate::queries::topics::{TIME_KEYS, has_priorities};
+
+/// Besides the times, the keys of a broker that decide what becomes of a message.
+const MESSAGE_KEYS: [&str; 5] = [
+    "maxMessageSize",
+    "messageDelayLevel",
+    "enablePropertyFilter",
+    "transactionCheckMax",
+    "transactionTimeOut",
+];
+
+/// A kind of finding.
+struct Drift {
+    kind: &'static str,
+    noun: &'static str,
+    reason: &'static str,
+    remedy: &'static str,
+}
+
+const TOPICS: Drift = Drift {
+    kind: "topic settings differ",
+    noun: "topic",
+    reason: "what becomes of a message depends on the set that gets it",
+    remedy: "give all sets the right value with `mqadmin updateTopic --patch --existing -c CLUSTER -t TOPIC`",
+};
+const GROUPS: Drift = Drift {
+    kind: "group settings differ",
+    noun: "group",
+    reason: "how a message is delivered depends on the set that has it",
+    remedy: "give all sets the right value with `mqadmin updateSubGroup --patch -c CLUSTER -g GROUP`",
+};
+const QUOTAS: Drift = Drift {
+    kind: "quotas differ",
+    noun: "account",
+    reason: "the account's limit depends on the set that it uses",
+    remedy: "give all sets the right value with `mqadmin updateAccountQuota -c CLUSTER -u ACCOUNT`",
+};
+const KEYS: Drift = Drift {
+    kind: "broker keys differ",
+    noun: "cluster",
+    reason: TOPICS.reason,
+    remedy: "give all sets the right value in their files, or with `mqadmin updateBrokerConfig -c CLUSTER`",
+};
+
+/// The settings of one set, by the name of their owner. `None` if it did not tell them, which has a finding of its own.
+type Table = Option<BTreeMap<String, Settings>>;
+
+pub(super) async fn examine(cx: &Context, masters: &[&Place], found: &mut Vec<Finding>) {
+    for sets in masters
+        .chunk_by(|a, b| a.cluster == b.cluster)
+        .filter(|sets| sets.len() > 1)
+    {
+        TOPICS.compare(sets, &cx.all(sets, |set| topics(cx, set)).await, found);
+        GROUPS.compare(sets, &cx.all(sets, |set| groups(cx, set)).await, found);
+        QUOTAS.compare(sets, &quotas(cx, sets).await, found);
+        KEYS.compare(sets, &cx.all(sets, |set| keys(cx, set)).await, found);
+        accounts(cx, sets, found).await;
+    }
+}
+
+impl Drift {
+    fn compare(&self, sets: &[&Place], tables: &[Table], found: &mut Vec<Finding>) {
+        let mut first_seen = BTreeMap::new();
+        for (set, table) in sets.iter().zip(tables) {
+            for (name, own) in table.iter().flatten() {
+                let (first, expected) = *first_seen.entry(name).or_insert((set, own));
+                let describe = |key: &String| {
+                    format!(
+                        "{key} is {} and {}",
+                        value_text(expected.get(key)),
+                        value_text(own.get(key))
+                    )
+                };
+                let differences =
+                    Vec::from_iter(differing_keys(expected, own).into_iter().map(describe));
+                if differences.is_empty() {
+                    continue;
+                }
+                let what = format!(
+                    "{} {name} at {} and {}: {}",
+                    self.noun,
+                    first.broker,
+                    set.broker,
+                    differences.join("; ")
+                );
+                found.push(Finding {
+                    group: (self.kind == GROUPS.kind).then(|| name.clone()),
+                    ..finding(Severity::Warning, self.kind, what, self.reason, self.remedy)
+                });
+            }
+        }
+    }
+}
+
+async fn topics(cx: &Context, set: &Place) -> Table {
+    let all = cx
+        .admin
+        .full_topics(&set.addr)
+        .await
+        .ok()?
+        .topic_config_table;
+    Some(
+        all.into_iter()
+            .map(|(name, topic)| (name, shared_settings(&topic)))
+            .collect(),
+    )
+}
+
+/// Queue counts and permission are how operators weight and drain sets. The window has a finding of its own.
+fn shared_settings(topic: &FullTopic) -> Settings {
+    let mut settings = settings::of_topic(topic);
+    for key in ["readQueues", "writeQueues", "perm", WINDOW_ATTRIBUTE] {
+        settings.remove(key);
+    }
+    if has_priorities(topic) {
+        settings.insert("priorities".to_owned(), topic.write_queue_nums.into());
+    }
+    settings
+}
+
+async fn groups(cx: &Context, set: &Place) -> Table {
+    let all = cx
+        .admin
+        .full_groups(&set.addr)
+        .await
+        .ok()?
+        .subscription_group_table;
+    Some(
+        all.into_iter()
+            .map(|(name, group)| (name, settings::of_group(&group)))
+            .collect(),
+    )
+}
+
+async fn quotas(cx: &Context, sets: &[&Place]) -> Vec<Table> {
+    let answers = cx.all(sets, |set| account_quotas(cx, &set.addr)).await;
+    let accounts = BTreeSet::from_iter(answers.iter().flatten().flat_map(BTreeMap::keys));
+    let tables = answers.iter().map(|answer| {
+        let quotas = answer.as_ref().ok()?;
+        Some(
+            accounts
+                .iter()
+                .map(|&name| (name.clone(), settings::of_attributes(quotas.get(name))))
+                .collect(),
+        )
+    });
+    tables.collect()
+}
+
+async fn keys(cx: &Context, set: &Place) -> Table {
+    let mut keys = pairs(&cx.admin.broker_config(&set.addr).await.ok()?);
+    keys.retain(|key, _| TIME_KEYS.contains(&key.as_str()) || MESSAGE_KEYS.contains(&key.as_str()));
+    Some([(set.cluster.clone(), settings::of_attributes(Some(&keys)))].into())
+}
+
+async fn accounts(cx: &Context, sets: &[&Place], found: &mut Vec<Finding>) {
+    let digests = cx.all(sets, |set| accounts_digest(cx, set)).await;
+    let mut digests = sets
+        .iter()
+        .zip(digests)
+        .filter_map(|(set, digest)| Some((set, digest?)));
+    let Some((first, expected)) = digests.next() else {
+        return;
+    };
+    for (set, _) in digests.filter(|(_, digest)| *digest != expected) {
+        found.push(finding(
+            Severity::Warning,
+            "users differ",
+            format!("{} and {} differ in users, passwords, policies or the accounts of aclFile", first.broker, set.broker),
+            "one set refuses a client that the other admits",
+            "compare `mqadmin listUser` and `listAcl`. Repeat a deletion that a set has missed; `copyUser` and `copyAcl` fill a new set",
+        ));
+    }
+}

@@ -1,0 +1,94 @@
+//! The settings of topics, groups and accounts, in a form in which they can be compared.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minimq_client::Error;
+use minimq_protocol::body::{Attributes, FullGroup, FullTopic};
+use minimq_protocol::json::Flavour;
+use serde_json::{Value, json};
+
+use super::answers::is_foreign;
+use crate::context::Context;
+
+/// Settings by their names in a cluster file. Attributes are among them.
+pub(crate) type Settings = BTreeMap<String, Value>;
+
+pub(crate) fn of_attributes(attributes: Option<&Attributes>) -> Settings {
+    let all = attributes.into_iter().flatten();
+    all.map(|(key, text)| {
+        (
+            key.clone(),
+            text.parse::<i64>()
+                .map_or_else(|_| json!(text), Value::from),
+        )
+    })
+    .collect()
+}
+
+pub(crate) fn of_topic(topic: &FullTopic) -> Settings {
+    let mut settings = of_attributes(topic.extras.attributes.as_ref());
+    for (key, value) in [
+        ("readQueues", topic.read_queue_nums),
+        ("writeQueues", topic.write_queue_nums),
+        ("perm", topic.perm),
+        ("topicSysFlag", topic.topic_sys_flag),
+    ] {
+        settings.insert(key.to_owned(), value.into());
+    }
+    settings
+}
+
+/// RocketMQ's tools send the defaults that ours leaves out, so both are brought into one form.
+pub(crate) fn of_group(group: &FullGroup) -> Settings {
+    let mut group = group.clone();
+    let extras = &mut group.extras;
+    let mut settings = of_attributes(extras.attributes.take().as_ref());
+    extras.consume_message_orderly.get_or_insert(false);
+    extras.consume_timeout_minute.get_or_insert(15);
+    extras.group_sys_flag.get_or_insert(0);
+    extras
+        .subscription_data_set
+        .take_if(|declared| declared.is_empty());
+    extras.group_retry_policy.take_if(|policy| {
+        policy.customized.is_none() && policy.kind.as_deref() != Some("EXPONENTIAL")
+    });
+    settings.extend(
+        serde_json::from_slice::<Settings>(&group.to_json(Flavour::Standard)).unwrap_or_default(),
+    );
+    settings.remove("groupName");
+    settings
+}
+
+pub(crate) fn differing_keys<'s>(left: &'s Settings, right: &'s Settings) -> BTreeSet<&'s String> {
+    left.keys()
+        .chain(right.keys())
+        .filter(|key| left.get(*key) != right.get(*key))
+        .collect()
+}
+
+pub(crate) fn value_text(value: Option<&Value>) -> String {
+    match value {
+        None => "none".to_owned(),
+        Some(Value::String(text)) => text.clone(),
+        Some(other) => other.to_string(),
+    }
+}
+
+/// The quotas of a broker, by account.
+pub(crate) async fn account_quotas(
+    cx: &Context,
+    addr: &str,
+) -> Result<BTreeMap<String, Attributes>, Error> {
+    let quotas = match cx.admin.quotas(addr).await {
+        Err(error) if is_foreign(&error) => Vec::new(),
+        answer => answer?.quotas,
+    };
+    let mut accounts = BTreeMap::<_, Attributes>::new();
+    for usage in quotas.into_iter().filter(|usage| usage.kind == "account") {
+        accounts
+            .entry(usage.name)
+            .or_default()
+            .insert(usage.quota, usage.limit.to_string());
+    }
+    Ok(accounts)
+}
