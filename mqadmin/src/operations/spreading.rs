@@ -31,6 +31,8 @@ impl<T> Copies<T> {
         };
         if copies.model().is_none() && copies.is_lacking() {
             let others = other_masters(cx, targets).await;
+            copies.is_complete &= others.iter().all(Option::is_some);
+            let others = Vec::from_iter(others.into_iter().flatten());
             let answers = cx.all(&others, |addr| read(addr)).await;
             copies.is_complete &= answers.iter().all(Result::is_ok);
             copies.elsewhere = answers.into_iter().flatten().flatten().next();
@@ -108,15 +110,30 @@ impl<T> Copies<T> {
     }
 }
 
-async fn other_masters(cx: &Context, targets: &[String]) -> Vec<String> {
+/// The master of each other set of the cluster, if it has one.
+async fn other_masters(cx: &Context, targets: &[String]) -> Vec<Option<String>> {
     // A broker that is given by its address needs no name server.
-    let places = cx.places(None).await.unwrap_or_default();
-    let cluster = places
-        .iter()
-        .find(|place| targets.contains(&place.addr))
-        .map(|place| &place.cluster);
-    let others = places.iter().filter(|place| {
-        place.id == 0 && Some(&place.cluster) == cluster && !targets.contains(&place.addr)
-    });
-    others.map(|place| place.addr.clone()).collect()
+    let info = cx
+        .admin
+        .cluster_info_with_absent_sets()
+        .await
+        .unwrap_or_default();
+    let master = |set: &String| {
+        info.broker_addr_table
+            .get(set)?
+            .broker_addrs
+            .get(&0)
+            .cloned()
+    };
+    let is_target = |set: &String| master(set).is_some_and(|addr| targets.contains(&addr));
+    let cluster = info
+        .cluster_addr_table
+        .values()
+        .find(|sets| sets.iter().any(is_target));
+    cluster
+        .into_iter()
+        .flatten()
+        .filter(|set| !is_target(set))
+        .map(master)
+        .collect()
 }

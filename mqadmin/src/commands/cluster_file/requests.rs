@@ -19,6 +19,8 @@ use crate::operations::topics::changes_text;
 const MAX_BATCH: usize = 250;
 /// For a list, and for a module that the broker's filter servers compile.
 const LONG_TIMEOUT: Duration = Duration::from_secs(30);
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(10);
+const ROUTE_POLL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct Sent<'c> {
@@ -26,21 +28,50 @@ pub(super) struct Sent<'c> {
     pub(super) failures: Vec<String>,
 }
 
-/// A set stops at its first failure, because later changes may depend on that one. The name servers come last, and only after success.
+/// A set stops at its first failure, because later changes may depend on that one.
 pub(super) async fn send<'c>(cx: &Context, changes: &'c [Change]) -> Sent<'c> {
     let mut by_master = BTreeMap::<_, Vec<_>>::new();
     for change in changes {
         by_master.entry(&change.master).or_default().push(change);
     }
-    let of_name_servers = by_master.remove(&None).unwrap_or_default();
+    let mut of_name_servers = by_master.remove(&None).unwrap_or_default();
     let mut sent = Sent::default();
     for changes in by_master.values() {
         sent.send_in_order(cx, changes).await;
     }
-    if sent.failures.is_empty() {
-        sent.send_in_order(cx, &of_name_servers).await;
+    // An order configuration must not name queues that a set lacks.
+    of_name_servers.retain(|order| {
+        let is_of_topic = |change: &&&Change| change.subject == order.subject;
+        by_master.values().flatten().filter(is_of_topic).count()
+            == sent.done.iter().filter(is_of_topic).count()
+    });
+    sent.send_in_order(cx, &of_name_servers).await;
+    if tokio::time::timeout(ROUTE_TIMEOUT, wait_for_routes(cx, &sent.done))
+        .await
+        .is_err()
+    {
+        cx.reach
+            .warn("the name servers do not list all new topics yet".to_owned());
     }
     sent
+}
+
+/// Brokers register new topics after they have answered.
+async fn wait_for_routes(cx: &Context, done: &[&Change]) {
+    let new = done.iter().filter_map(|change| match &change.request {
+        Request::Topic(topic) if change.is_new => Some((change.place(), &topic.topic_name)),
+        _ => None,
+    });
+    for (set, last) in BTreeMap::from_iter(new) {
+        while !cx
+            .admin
+            .topic_route(last)
+            .await
+            .is_ok_and(|route| route.each_broker().any(|(name, _)| name == set))
+        {
+            tokio::time::sleep(ROUTE_POLL).await;
+        }
+    }
 }
 
 impl<'c> Sent<'c> {
