@@ -143,7 +143,7 @@ fn what_the_file_omits_stays_and_goes_along_to_other_sets() {
 
 #[test]
 fn a_mistake_is_named_with_its_line_and_nothing_is_changed() {
-    let lab = Lab::start(&[], 1);
+    let lab = Lab::start(&[("archiveLocation", "")], 1);
     let before = lab.ok("export");
     for (rest, cause) in [
         ("  Good:", "Good is given twice"),

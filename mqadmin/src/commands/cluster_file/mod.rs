@@ -92,8 +92,15 @@ async fn make_plan(cx: &Context, source: &Source, cluster: &ClusterArgs) -> Resu
     let file: ClusterFile = source.parse()?;
     let sets = state::read(cx, cluster.name.as_deref(), Some(&file)).await?;
     let mut plan = Plan::default();
-    for (name, entry) in &file.topics {
-        topics::plan(cx, &mut plan, &sets, name, entry).await?;
+    // A changed topic takes several requests to plan.
+    let entries = Vec::from_iter(&file.topics);
+    let parts = cx.all(&entries, |(name, entry)| async {
+        let mut part = Plan::default();
+        topics::plan(cx, &mut part, &sets, name, entry).await?;
+        Ok::<_, Failure>(part)
+    });
+    for part in parts.await {
+        plan.append(part?);
     }
     for (name, entry) in &file.groups {
         groups::plan(cx, &mut plan, &sets, name, entry);

@@ -99,6 +99,12 @@ impl Plan {
         });
     }
 
+    pub(super) fn append(&mut self, part: Self) {
+        self.changes.extend(part.changes);
+        self.mistakes.extend(part.mistakes);
+        self.losses.extend(part.losses);
+    }
+
     pub(super) fn mistake(&mut self, path: &[&str], text: impl Display) {
         add_once(&mut self.mistakes, Remark::new(path, text));
     }

@@ -63,21 +63,25 @@ impl Source {
                 Failure::Refused(format!(
                     "{}: {error}{}",
                     self.place_of(Some(&error)),
-                    self.indent_hint().unwrap_or_default()
+                    self.hint().unwrap_or_default()
                 ))
             })
     }
 
-    /// The parser does not name these characters, and editors do not show them.
-    fn indent_hint(&self) -> Option<String> {
-        let index = self.text.lines().position(|line| {
-            line.trim_start_matches(' ')
-                .starts_with(char::is_whitespace)
-        })?;
-        Some(format!(
-            ". Line {} is indented with a tab or a no-break space: use plain spaces",
-            index + 1
-        ))
+    /// The parser does not name these causes.
+    fn hint(&self) -> Option<String> {
+        self.text
+            .lines()
+            .zip(1..)
+            .find_map(|(line, number): (&str, usize)| {
+                let cause = match line.trim_start_matches(' ') {
+                    line if line.starts_with('\t') => "is indented with a tab: use spaces",
+                    line if line.contains('\u{a0}') => "has a no-break space: use a plain one",
+                    line if line.starts_with("```") => "is a Markdown fence: remove it",
+                    _ => return None,
+                };
+                Some(format!(". Line {number} {cause}"))
+            })
     }
 
     /// A line for each of the first remarks.
