@@ -72,7 +72,9 @@ fn a_group_takes_order_and_a_retry_policy_and_a_patch_keeps_them() {
         assert!(err.contains(words), "{options}: {err}");
     }
     assert_eq!(config(), patched);
-    lab.ok(update);
+    let reset = lab.line(update);
+    assert_eq!(reset.status, 0, "{reset:?}");
+    assert!(reset.err.contains("consumeMessageOrderly off"), "{reset:?}");
     assert_eq!(config()["groupRetryPolicy"], Value::Null);
 }
 
