@@ -17,7 +17,7 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 
 /// Disks write or lose whole sectors. So if a write was incomplete, at least this many zero bytes follow each other, or
 /// they reach the start or end of the text.
-const SECTOR: usize = 512;
+pub(crate) const SECTOR: usize = 512;
 
 /// More zeros in a row than the head of a record has.
 const LONG_ZEROS: usize = 32;

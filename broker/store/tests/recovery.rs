@@ -9,7 +9,8 @@ use minimq_protocol::message::MessageView;
 use minimq_store::internal::{self, Patch};
 use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
 use minimq_store::{
-    AppendResult, Blocking, LogRead, PhysicalOffset, QueueOffset, Store, StoreClock, StoreConfig,
+    AppendResult, Blocking, FlushDiskType, LogRead, PhysicalOffset, QueueOffset, Store, StoreClock,
+    StoreConfig,
 };
 
 use crate::support::store::{self, LONG, bodies, dispatched};
@@ -88,6 +89,61 @@ fn set_abort(root: &Path, abort: bool) {
         std::fs::write(path, b"").unwrap()
     } else {
         let _ = std::fs::remove_file(path);
+    }
+}
+
+/// Leaves a store as a crash would that came before anything of `work` was known to be on disk.
+fn crash_before_flush<T>(config: &StoreConfig, work: impl FnOnce(&Store) -> T) -> T {
+    let root = &config.store_path_root_dir;
+    let checkpoint = std::fs::read(root.join("checkpoint")).unwrap();
+    let store = open(config);
+    let result = work(&store);
+    dispatched(&store);
+    store.close().unwrap();
+    std::fs::write(root.join("checkpoint"), checkpoint).unwrap();
+    set_abort(root, true);
+    result
+}
+
+#[test]
+fn a_record_without_properties_that_has_lost_the_end_of_its_topic_is_cut() {
+    for lost in 3..=7 {
+        let folder = tempfile::tempdir().unwrap();
+        let (config, _) = cases_store(folder.path());
+        let torn = crash_before_flush(&config, |store| {
+            let mut outcomes = Vec::new();
+            store.append_blocking(&[message("Topic", 0, b"body", "")], &mut outcomes);
+            outcomes.remove(0).unwrap()
+        });
+        damage(folder.path(), torn.end().get() - lost, |bytes| {
+            bytes.fill(0)
+        });
+        assert_eq!(open(&config).log().max_offset(), torn.physical_offset);
+    }
+}
+
+#[test]
+fn with_sync_flush_the_log_ends_at_an_unwritten_sector_unless_a_queue_shows_that_it_was_flushed() {
+    for was_flushed in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut config, _) = cases_store(folder.path());
+        config.flush_disk_type = FlushDiskType::SyncFlush;
+        let [torn, last] = crash_before_flush(&config, |store| {
+            [1, 2].map(|byte| append(store, "New", 0, &[byte; 2_000]))
+        });
+        let sector = (torn.physical_offset.get() / 512 + 2) * 512;
+        damage(folder.path(), sector, |bytes| bytes[..512].fill(0));
+        if !was_flushed {
+            std::fs::remove_dir_all(folder.path().join("consumequeue/New")).unwrap();
+        }
+        let store = open(&config);
+        let report = store.log_store().report();
+        let expected = if was_flushed {
+            (last.end(), 1)
+        } else {
+            (torn.physical_offset, 0)
+        };
+        assert_eq!((report.end, report.damaged.len()), expected);
     }
 }
 

@@ -26,7 +26,7 @@ use crate::flush::Flusher;
 use crate::gate::Gate;
 use crate::io::Disk;
 use crate::offset::PhysicalOffset;
-use crate::recovery::scan::{Scan, Scanned};
+use crate::recovery::scan::{Scan, Scanned, unacknowledged_from};
 use crate::recovery::{Derived, RecoveryProgress, RecoveryReport};
 use crate::region::RegionWriter;
 
@@ -132,6 +132,7 @@ fn recover(
         delay_levels,
         known_damage: damage.ranges(),
         end_at_most: cut_at.map_or(i64::MAX, PhysicalOffset::get),
+        unacknowledged_from: unacknowledged_from(config, clean, &checkpoint, derived),
         before_rewind: &before_rewind,
     };
     let mut scanned = scan_log(&scan, derived, progress)?;

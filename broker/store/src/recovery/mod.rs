@@ -14,6 +14,9 @@
 //! * Anything else, above the durable offset or without such a place after it: the log ends here. What follows was
 //!   never acknowledged as durable.
 //!
+//! With `SYNC_FLUSH`, the log also ends at damage with an unwritten sector that lies beyond the checkpoint and all queue entries.
+//! The disk may have got later sectors first, but their flush never returned.
+//!
 //! A part in which no record was found once stays without records (the file `damaged`). If there are whole records in
 //! it nevertheless, their numbers have been given to other messages since.
 //!

@@ -13,8 +13,8 @@ use crate::append::queue_offsets::{QueueOffsets, has_number};
 use crate::checkpoint::CheckpointContent;
 use crate::commit_log::file::LogFile;
 use crate::commit_log::scanner::{LogScanner, Step};
-use crate::config::StoreConfig;
-use crate::damage::{DamagedRange, DamagedRecord, has_unwritten_parts};
+use crate::config::{FlushDiskType, StoreConfig};
+use crate::damage::{DamagedRange, DamagedRecord, SECTOR, has_unwritten_parts};
 use crate::delay_level::DelayLevels;
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
@@ -53,8 +53,22 @@ pub(crate) struct Scan<'a> {
     pub(crate) known_damage: Vec<DamagedRange>,
     /// The log ends here at the latest, even if valid records follow.
     pub(crate) end_at_most: i64,
+    /// See [`unacknowledged_from`].
+    pub(crate) unacknowledged_from: Option<i64>,
     /// Called before queue entries are written again for records from an offset on.
     pub(crate) before_rewind: &'a dyn Fn(i64) -> Result<(), StoreError>,
+}
+
+/// After a crash with `SYNC_FLUSH`: the offset from which on nothing shows that the log was flushed.
+pub(crate) fn unacknowledged_from(
+    config: &StoreConfig,
+    clean: bool,
+    checkpoint: &CheckpointContent,
+    derived: &dyn Derived,
+) -> Option<i64> {
+    let flushed = checkpoint.flushed_offset?;
+    (!clean && config.flush_disk_type == FlushDiskType::SyncFlush)
+        .then(|| flushed.max(derived.largest_end().get()))
 }
 
 /// A part that is probably damaged. It is reported once a whole record follows it.
@@ -252,6 +266,15 @@ impl Scan<'_> {
         })
     }
 
+    /// No checksum covers the topic, so a record without properties looks whole if a power cut has taken only its last bytes.
+    fn has_torn_topic(&self, record: &RecordRef<'_>) -> bool {
+        let is_unflushed = |flushed| record.physical_offset() + record.size() as i64 > flushed;
+        !self.clean
+            && self.checkpoint.flushed_offset.is_some_and(is_unflushed)
+            && record.topic().ends_with('\0')
+            && record.properties().as_bytes().is_empty()
+    }
+
     /// Missing files before the start of the scan.
     fn gaps_below(&self, start: i64) -> Vec<DamagedRange> {
         let gap = |pair: &[Arc<LogFile>]| match pair {
@@ -408,6 +431,14 @@ impl Pass<'_, '_> {
                 }
                 Next::Go => {}
                 Next::Lacking => return Ok(None),
+                Next::Suspect(suspect) if self.is_torn_end(at, suspect.range.to.get())? => {
+                    let reason = suspect.range.reason.clone();
+                    self.suspects.push(suspect);
+                    return Ok(Some(reason));
+                }
+                Next::Broken(reason) if self.is_torn_end(at, at + MIN_RECORD_LEN as i64)? => {
+                    return Ok(Some(reason));
+                }
                 Next::Suspect(suspect) if self.may_begin_at(suspect.range.to.get(), at)? => {
                     self.scanner.seek(suspect.range.to.get());
                     self.suspects.push(suspect);
@@ -452,6 +483,11 @@ impl Pass<'_, '_> {
                     self.scanner.seek(at);
                     return Ok(Next::Broken(CUT_HERE.into()));
                 }
+                if self.scan.has_torn_topic(&record) {
+                    let end = at + record.size() as i64;
+                    let reason = "the end of its topic was never written".into();
+                    return Ok(Next::Suspect(Suspect::without_record(at, end, reason)));
+                }
                 self.derived.see(&record)?;
                 let deleted = self.derived.is_deleted(&record);
                 let dispatch = at >= self.dispatch_from;
@@ -484,7 +520,7 @@ impl Pass<'_, '_> {
             } => {
                 let mut suspect = Suspect::without_record(at, at + size as i64, reason);
                 if let Some(record) = record {
-                    if !has_unwritten_parts(record.raw()) {
+                    if !has_unwritten_parts(record.raw()) && !self.scan.has_torn_topic(&record) {
                         self.derived.see_damaged(&record);
                     }
                     suspect.bytes = record.raw().to_vec();
@@ -506,6 +542,34 @@ impl Pass<'_, '_> {
             ))),
             Step::Nothing { reason, size: None } => Ok(Next::Broken(reason)),
         }
+    }
+
+    /// Whether a flush was cut short in this damaged part, so that nothing from here on was acknowledged.
+    fn is_torn_end(&mut self, from: i64, to: i64) -> Result<bool, StoreError> {
+        if self
+            .scan
+            .unacknowledged_from
+            .is_none_or(|start| from < start)
+        {
+            return Ok(false);
+        }
+        let base = self.scan.file_start(from);
+        let to = to.min(base + self.scan.config.mapped_file_size_commit_log as i64);
+        let mut at = from;
+        while at < to {
+            let len = SECTOR - (at - base) as usize % SECTOR;
+            if self
+                .scanner
+                .peek(at, len)?
+                .iter()
+                .take(len)
+                .all(|byte| *byte == 0)
+            {
+                return Ok(true);
+            }
+            at += len as i64;
+        }
+        Ok(false)
     }
 
     /// Whether a record or an end mark seems to start at `at`, in the file that contains `before`. Checks only its

@@ -289,6 +289,8 @@ impl StoreReader {
                 }
                 None => Vec::new(),
             },
+            // A store does not say how it was flushed.
+            unacknowledged_from: None,
             before_rewind: &|_| Ok(()),
         };
         Ok(scan.run(walk, progress)?.report)
