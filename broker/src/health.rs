@@ -28,7 +28,12 @@ impl Broker {
         match (self.why_no_messages(), self.replication.why_behind()) {
             (Some(trouble), _) if !trouble.is_waiting => {
                 // A full disk can stop the timers too, and a failing archive can fill the disk.
-                let reasons = [Some(trouble.reason), timers, self.archiver.trouble()];
+                let reasons = [
+                    Some(trouble.reason),
+                    timers,
+                    self.archiver.trouble(),
+                    self.replication.why_users_unstored(),
+                ];
                 return Some(Trouble::new(
                     Vec::from_iter(reasons.into_iter().flatten()).join("; "),
                 ));
@@ -51,6 +56,7 @@ impl Broker {
                     .trouble(&name_servers_of(&self.config.get()))
             })
             .map(Trouble::new)
+            .or_else(|| Some(Trouble::new(self.replication.why_users_unstored()?).waiting()))
             // All members share the archive. If its outage made them unready, it would stop every topic.
             .or_else(|| Some(Trouble::new(self.archiver.trouble()?).waiting()))
             .or_else(|| Some(Trouble::new(self.archiver.damage()?).waiting()))

@@ -37,6 +37,7 @@ pub struct Running {
     server: ServerHandle,
     monitoring: Option<Monitoring>,
     _stop_on_drop: StopOnDrop,
+    _users_lock: Option<ha::UsersFolderLock>,
 }
 
 /// Ends the background tasks if a broker is dropped without being stopped. Otherwise waiting threads would keep the runtime from ending.
@@ -132,6 +133,7 @@ impl Broker {
             .await
             .map_err(|e| StartError::Setting(format!("opening the store failed: {e}")));
         let opened = opened??;
+        let users_lock = ha::UsersFolderLock::take(&keys)?;
         let access = access::open(&keys, clock.clone())?;
 
         let listeners = Listeners::bind(&keys, port)?;
@@ -194,6 +196,7 @@ impl Broker {
         Ok(Running {
             monitoring,
             _stop_on_drop: stop_on_drop,
+            _users_lock: users_lock,
             broker,
             server,
         })

@@ -74,7 +74,7 @@ pub(crate) use promotion::{CATCH_UP, members_of_set};
 pub(crate) use role::Event;
 pub(crate) use role_files::{AssignedRole, RoleFiles};
 pub(crate) use transition::{Role, rival_text};
-pub(crate) use users::{RequestHash, SetUsers};
+pub(crate) use users::{RequestHash, SetUsers, UsersFolderLock};
 
 /// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
 const CHUNK_LEN: i64 = 256 << 10;

@@ -91,6 +91,9 @@ impl Replication {
             });
         }
         self.log.journal.refuse_with_gap()?;
+        if let Some(reason) = self.why_no_successor() {
+            return Err(Refusal::error(reason));
+        }
         if !force && let Some(reason) = self.why_no_users() {
             return Err(Refusal::error(format!(
                 "{reason}. Elect another member, or use --force and lose the users"

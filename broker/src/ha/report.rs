@@ -146,7 +146,9 @@ impl Replication {
                     if header.step_down && !leaving {
                         self.role.post(Event::StepDown { epoch });
                     }
-                    if let Some(agreed) = agreed_in(header) {
+                    if let Some(agreed) = agreed_in(header)
+                        && self.check_users_for(&agreed)
+                    {
                         self.role.post(Event::Agreed(agreed));
                     }
                 }

@@ -2,14 +2,16 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use minimq_broker::{Broker, Environment};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::Command;
 use minimq_protocol::body::KvTable;
 use minimq_protocol::code::request::*;
 use minimq_protocol::code::response::{NO_PERMISSION, SLAVE_NOT_AVAILABLE};
-use minimq_protocol::header::ReportMemberRequest;
+use minimq_protocol::header::{REVEAL_PASSWORDS, ReportMemberRequest, ReportMemberResponse};
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use minimq_testkit::wait::until_async;
 
@@ -200,11 +202,17 @@ async fn a_former_master_gives_up_a_change_that_was_never_confirmed() {
 async fn a_new_slave_is_neither_ready_nor_electable_without_the_users() {
     let slave = start(empty(), &SLAVE).await;
     assert!(reports(&slave, "yet to get the users").await);
-    let refusal = as_root(&slave, Command::request(ELECT_MASTER)).await;
-    assert!(
-        refusal.remark().contains("yet to get the users"),
-        "{refusal:?}"
-    );
+    for request in [
+        Command::request(ELECT_MASTER),
+        Command::request(ELECT_MASTER).with_ext("force", "true"),
+        Command::request(AUTH_LIST_USER).with_ext("reveal", REVEAL_PASSWORDS),
+    ] {
+        let refusal = as_root(&slave, request).await;
+        assert!(
+            refusal.remark().contains("yet to get the users"),
+            "{refusal:?}"
+        );
+    }
 
     let master = start(empty(), &[]).await;
     let slave = slave_of(&master, stopped(slave).await).await;
@@ -450,4 +458,133 @@ async fn a_member_that_has_lost_its_users_stands_for_no_election() {
         );
         member.stop().await;
     }
+}
+
+/// A name server that has elected member 0, whatever that reports.
+struct Elects {
+    epoch: i64,
+    refusals: AtomicUsize,
+}
+
+impl Service for Elects {
+    type Session = ();
+
+    fn open(&self, _connection: &Connection) {}
+
+    fn request(&self, _session: &mut (), request: Command, answers: &mut Answers<'_>) {
+        let mut answer = Command::response_to(&request, 0);
+        if let Ok(report) = request.header::<ReportMemberRequest<'_>>() {
+            self.refusals.fetch_add(
+                usize::from(!report.electable && report.newest_epoch == 0),
+                Ordering::Relaxed,
+            );
+            answer = answer.with_header(&ReportMemberResponse {
+                epoch: self.epoch,
+                master_broker_id: Some(0),
+                master_addr: Some(report.broker_addr.into()),
+                ha_server_addr: Some(report.ha_server_addr.into()),
+                in_sync: "0".into(),
+                version: 1,
+                step_down: false,
+                time: None,
+            });
+        }
+        answers.answer(request.id(), answer);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_member_with_the_first_password_takes_only_the_first_epoch() {
+    for epoch in [1, 2] {
+        let elects = Arc::new(Elects {
+            epoch,
+            refusals: AtomicUsize::new(0),
+        });
+        let config = ServerConfig::new("127.0.0.1:0".parse().unwrap());
+        let server = Server::bind(config, elects.clone()).unwrap().spawn();
+        let name_server = format!("namesrvAddr={}", server.local_addr());
+        let member = start(
+            empty(),
+            &[SYNC[0], "enableControllerMode=true", &name_server],
+        )
+        .await;
+        if epoch > 1 {
+            until_async("refusals", async || {
+                elects.refusals.load(Ordering::Relaxed) > 2
+            })
+            .await;
+            assert!(reports(&member, "cannot become master").await);
+            edit(&member.folder, "root-secret", "new-secret");
+        }
+        until_async("the epoch", async || {
+            member
+                .broker
+                .store
+                .log_store()
+                .epochs()
+                .is_some_and(|own| own.newest_seen == epoch)
+        })
+        .await;
+        member.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_that_cannot_write_withdraw_a_right_at_once_and_store_that_later() {
+    let master = start(empty(), &[]).await;
+    expect(&master, "root", new_user("app"), 0).await;
+    let slave = slave_of(&master, empty()).await;
+    let obstacle = |member: &Harness| file(&member.folder, "users.json.tmp");
+    for member in [&master, &slave] {
+        fs::create_dir(obstacle(member)).unwrap();
+    }
+    let answer = as_root(&master, user(AUTH_DELETE_USER, "app", "")).await;
+    assert!(
+        answer.code != 0 && answer.remark().contains("in force but not stored"),
+        "{answer:?}"
+    );
+    assert!(reports(&master, "in force but not stored").await);
+    assert!(!has_user(&master, "app").await);
+    until_reported(&slave, "cannot store its users").await;
+    assert!(!has_user(&slave, "app").await);
+
+    for member in [&master, &slave] {
+        fs::remove_dir(obstacle(member)).unwrap();
+    }
+    for member in [&master, &slave] {
+        until_async("health", async || {
+            !reports(member, "users.json").await
+                && !text(member, "users.json").contains("app-secret")
+        })
+        .await;
+    }
+    expect(&slave, "root", new_user("later"), 0).await;
+    assert_eq!(text(&slave, "users.json.kept-1"), "");
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_masters_may_share_a_folder_of_users() {
+    let shared = empty();
+    let path = format!("authConfigPath={}", shared.path().display());
+    let masters = [
+        start(empty(), &[&path]).await,
+        start(empty(), &[&path]).await,
+    ];
+    let folder = empty();
+    let keys = [&KEYS[..], &SLAVE, &[&path]].concat();
+    let slave = Harness::configure(Environment::default(), &folder, &keys);
+    let refusal = Broker::start_in(slave.keys.config(), Environment::default())
+        .await
+        .err()
+        .unwrap();
+    assert!(
+        refusal.to_string().contains("its own authConfigPath"),
+        "{refusal}"
+    );
+    for master in masters {
+        master.stop().await;
+    }
+    Harness::start(&keys).await.stop().await;
 }

@@ -25,6 +25,15 @@ impl ConfiguredUsers {
     pub fn is_empty(&self) -> bool {
         self.initial.is_none() && self.inner.is_none()
     }
+
+    /// Whether `users` are only those that a start creates, and the first administrator has its first password.
+    pub fn are_unchanged_in(&self, users: &Users) -> bool {
+        users.are_all_provided()
+            && self.initial.as_ref().is_none_or(|initial| {
+                let user = users.by_name.get(&initial.username);
+                user.map(|user| &user.password.0) == initial.password.as_ref()
+            })
+    }
 }
 
 /// Adds `configured`, and the accounts in the files of `migrate`. Without `writes` it only checks them.
@@ -59,7 +68,7 @@ pub fn provide_users(
         migrate_accounts(settings, &mut users)?;
     }
     if writes {
-        file.save(users)?;
+        file.save(&users)?;
         for name in file
             .users
             .by_name

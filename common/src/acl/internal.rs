@@ -9,5 +9,5 @@ pub use super::network::Network;
 pub use super::right::{Actions, Plain, Right, Target};
 pub use super::rights::Rights;
 pub use super::settings::{Exemptions, UserSettings};
-pub use super::user_file::{USERS_FILE, replace_users};
+pub use super::user_file::{USERS_FILE, replace_users, why_unstored};
 pub use super::users::{USER_REMARK, UserError, Users};

@@ -33,6 +33,7 @@ mod rules;
 mod settings;
 mod user_file;
 mod users;
+mod withdrawal;
 
 #[cfg(test)]
 mod tests;
@@ -155,6 +156,7 @@ pub struct AccessControl {
     changes: watch::Sender<()>,
     refusals: Refusals,
     trouble: Mutex<Option<String>>,
+    unstored: Mutex<Option<String>>,
     admin_codes: Vec<i32>,
     grants: Vec<(i32, String)>,
     has_users: bool,
@@ -242,6 +244,7 @@ impl AccessControl {
             changes: watch::Sender::new(()),
             refusals: Refusals::default(),
             trouble: Mutex::default(),
+            unstored: Mutex::default(),
             admin_codes: settings.admin_codes,
             grants: settings.grants,
             has_users: users.is_some(),
@@ -314,15 +317,23 @@ impl AccessControl {
         if has_changed {
             self.put_in_force(stored);
         }
-        let fault = stored
-            .user_file
-            .as_ref()
-            .and_then(|file| file.fault.as_ref());
-        *self.trouble.lock() = fault.map(|fault| format!("users cannot be changed: {fault}"));
+        self.update_health(stored);
         match (of_accounts, of_users) {
             (Poll::Kept, _) | (_, Poll::Unchanged) => of_accounts,
             _ => of_users,
         }
+    }
+
+    fn update_health(&self, stored: &Stored) {
+        let Some(file) = &stored.user_file else {
+            return;
+        };
+        *self.unstored.lock() = file.why_unstored();
+        *self.trouble.lock() = file.fault.as_ref().map(|fault| {
+            file.why_unstored().unwrap_or_else(|| {
+                format!("users cannot be changed, except to withdraw rights: {fault}")
+            })
+        });
     }
 
     fn put_in_force(&self, stored: &Stored) {
@@ -434,27 +445,28 @@ impl AccessControl {
     /// Changes users or policies. Writes the file, and takes effect at once.
     ///
     /// # Errors
-    /// That of `change`, or the file cannot be written. Nothing is changed.
+    /// That of `change`, or the file cannot be written. Nothing is changed, unless the error says that a withdrawal is in force.
     pub fn change_users(
         &self,
         change: impl FnOnce(&mut Users) -> Result<(), UserError>,
     ) -> Result<(), UserError> {
         let mut stored = self.stored.lock();
         self.reload(&mut stored);
-        if let Some(trouble) = self.trouble() {
-            return Err(UserError::new(response::SYSTEM_ERROR, trouble));
-        }
         let file = stored.user_file()?;
         let mut users = Users::clone(&file.users);
         change(&mut users)?;
-        file.save(users).map_err(|error| {
+        file.save_or_withdraw(users).map_err(|error| {
             UserError::new(
                 response::SYSTEM_ERROR,
                 format!("nothing is changed: {error}"),
             )
         })?;
+        let unstored = file.why_unstored();
         self.put_in_force(&stored);
-        Ok(())
+        self.update_health(&stored);
+        unstored.map_or(Ok(()), |remark| {
+            Err(UserError::new(response::SYSTEM_ERROR, remark))
+        })
     }
 
     fn change(

@@ -35,6 +35,14 @@ pub(super) struct UserFile {
     pub(super) users: Arc<Users>,
     /// Why the present content of the file is not in force.
     pub(super) fault: Option<String>,
+    unstored: Option<Unstored>,
+}
+
+/// The users in force have withdrawals that the file lacks.
+struct Unstored {
+    /// The users when the file was last read or written.
+    in_file: Arc<Users>,
+    cause: String,
 }
 
 impl UserFile {
@@ -54,11 +62,25 @@ impl UserFile {
             stamp,
             users: Arc::new(users),
             fault: None,
+            unstored: None,
         })
     }
 
-    /// Reads the file again if something else has changed it.
+    /// Reads the file again if something else has changed it, and stores the withdrawals that it lacks.
     pub(super) fn poll(&mut self) -> Poll {
+        let outcome = self.read_if_changed();
+        // A damaged file may be an edit in progress.
+        if self.unstored.is_some() && self.fault.is_none() {
+            let users = Users::clone(&self.users);
+            match self.write(&users) {
+                Ok(()) => audit::own_change("store the withdrawn rights"),
+                Err(error) => self.keep_unstored(users, error.to_string()),
+            }
+        }
+        outcome
+    }
+
+    fn read_if_changed(&mut self) -> Poll {
         let stamp = Stamp::of(&self.path).ok();
         if stamp == self.stamp && self.fault.is_none() {
             return Poll::Unchanged;
@@ -68,6 +90,10 @@ impl UserFile {
             Ok(mut users) => {
                 // A generated file may lack these names.
                 users.migrated.extend(self.users.migrated.iter().cloned());
+                if let Some(unstored) = &mut self.unstored {
+                    let before = std::mem::replace(&mut unstored.in_file, Arc::new(users.clone()));
+                    users.reapply(&before, &self.users);
+                }
                 self.users = Arc::new(users);
                 self.fault = None;
                 audit::own_change(&format!("read the changed {}", self.path.display()));
@@ -85,7 +111,49 @@ impl UserFile {
     }
 
     /// Stores a change that is within the limits.
-    pub(super) fn save(&mut self, users: Users) -> Result<(), AclFileError> {
+    pub(super) fn save(&mut self, users: &Users) -> Result<(), AclFileError> {
+        self.check_size(users)?;
+        self.write(users)
+    }
+
+    /// As [`Self::save`], but a withdrawal that cannot be stored counts all the same.
+    pub(super) fn save_or_withdraw(&mut self, users: Users) -> Result<(), String> {
+        self.check_size(&users).map_err(|error| error.to_string())?;
+        let failure = self
+            .fault
+            .clone()
+            .or_else(|| Some(self.write(&users).err()?.to_string()));
+        let Some(cause) = failure else {
+            return Ok(());
+        };
+        let differs_from_file = self.unstored.is_some() || users != *self.users;
+        if !(differs_from_file && users.grant_no_more_than(&self.users)) {
+            return Err(cause);
+        }
+        self.keep_unstored(users, cause);
+        Ok(())
+    }
+
+    fn keep_unstored(&mut self, users: Users, cause: String) {
+        let before = std::mem::replace(&mut self.users, Arc::new(users));
+        let in_file = self
+            .unstored
+            .take()
+            .map_or(before, |earlier| earlier.in_file);
+        self.unstored = Some(Unstored { in_file, cause });
+    }
+
+    pub(super) fn why_unstored(&self) -> Option<String> {
+        self.unstored.as_ref().map(|unstored| {
+            format!(
+                "a withdrawal of rights is in force but not stored, so a restart would undo it. The running broker stores it as soon \
+                 as it can: {}",
+                self.fault.as_ref().unwrap_or(&unstored.cause)
+            )
+        })
+    }
+
+    fn check_size(&self, users: &Users) -> Result<(), AclFileError> {
         let limit = if users.grant_count() > self.users.grant_count() {
             Some(MAX_LEN)
         } else {
@@ -99,15 +167,19 @@ impl UserFile {
                 limit >> 20
             )));
         }
-        self.write(users)
+        Ok(())
     }
 
-    fn write(&mut self, users: Users) -> Result<(), AclFileError> {
-        let is_in_file = self.fault.is_none() && users.by_name == self.users.by_name;
-        if is_in_file && users.migrated == self.users.migrated {
+    fn write(&mut self, users: &Users) -> Result<(), AclFileError> {
+        let in_file = self
+            .unstored
+            .as_ref()
+            .map_or(&self.users, |unstored| &unstored.in_file);
+        let is_in_file = self.fault.is_none() && users.by_name == in_file.by_name;
+        if is_in_file && self.unstored.is_none() && users.migrated == in_file.migrated {
             return Ok(());
         }
-        let content = json::encode_pretty(&Content(&users), Flavour::Fastjson);
+        let content = json::encode_pretty(&Content(users), Flavour::Fastjson);
         match write_private_with_backup(&self.path, &content) {
             Ok(()) => self.stamp = Stamp::of(&self.path).ok(),
             // A read-only file with the right users is usable.
@@ -116,29 +188,41 @@ impl UserFile {
             }
             Err(error) => return Err(error.into()),
         }
-        self.users = Arc::new(users);
+        self.users = Arc::new(users.clone());
         self.fault = None;
+        self.unstored = None;
         Ok(())
     }
+}
+
+/// Why withdrawals that are in force would not survive a restart. It does not wait for the disk.
+pub fn why_unstored(control: &AccessControl) -> Option<String> {
+    control.unstored.lock().clone()
 }
 
 /// Stores a master's users and puts them in force, whatever their size, and even if the file is damaged.
 ///
 /// # Errors
-/// The file cannot be written. Nothing is changed.
+/// The file cannot be written. No user is added then, but the others are changed or deleted, since that may withdraw a right.
 pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), UserError> {
     let mut stored = control.stored.lock();
     let file = stored.user_file()?;
-    let differs = users.by_name != file.users.by_name;
+    let before = file.users.clone();
     // The keys of this broker may name other users than those of its master.
-    users.migrated.extend(file.users.migrated.iter().cloned());
-    file.write(users).map_err(|error| error.to_string())?;
-    *control.trouble.lock() = None;
-    if differs {
+    users.migrated.extend(before.migrated.iter().cloned());
+    let written = file.write(&users).map_err(|error| error.to_string());
+    if let Err(cause) = &written {
+        users.by_name.retain(|name, _| before.contains(name));
+        if users.by_name != before.by_name {
+            file.keep_unstored(users, cause.clone());
+        }
+    }
+    if file.users.by_name != before.by_name {
         control.put_in_force(&stored);
         audit::own_change("take the users and policies of the master");
     }
-    Ok(())
+    control.update_health(&stored);
+    Ok(written?)
 }
 
 impl Users {

@@ -101,7 +101,7 @@ pub(super) enum NotElected {
     #[error("the broker with brokerId={0} is master already")]
     IsMaster(i64),
     #[error(
-        "the broker with brokerId={0} does not report to the name servers, or has brokerRole=SLAVE or a damaged journal"
+        "the broker with brokerId={0} does not report to the name servers, or has brokerRole=SLAVE or a damaged journal, or lacks the users of its set"
     )]
     Away(i64),
     #[error(

@@ -15,9 +15,13 @@
 //! | `send` | rule 2 |
 //! | `receive` | rule 3 |
 //! | `files` | the revision, and files that are kept aside |
+//! | `election` | whether a member has the users to become master |
+//! | `folder_lock` | a slave has its file to itself |
 
 mod change;
+mod election;
 mod files;
+mod folder_lock;
 mod receive;
 mod send;
 
@@ -25,7 +29,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
 use minimq_common::acl::AccessControl;
-use minimq_common::acl::internal::Users;
+use minimq_common::acl::internal::{Users, why_unstored};
 use tokio::sync::watch;
 
 use crate::base::Mutex;
@@ -38,6 +42,7 @@ use change::LastChange;
 use files::{Files, Revision};
 
 pub(crate) use change::RequestHash;
+pub(crate) use folder_lock::UsersFolderLock;
 pub(super) use receive::{ReceiveError, UserReceiver};
 pub(super) use send::UserSender;
 
@@ -58,6 +63,8 @@ pub(crate) struct SetUsers {
     was_lost: AtomicBool,
     /// This store has shared users with another member, or has learnt that its master has none.
     has_joined: AtomicBool,
+    /// The name servers have told this new member that it would not be the first master.
+    set_had_master: AtomicBool,
 }
 
 struct State {
@@ -91,6 +98,7 @@ impl SetUsers {
             slave_accounts: Mutex::default(),
             last_request: AtomicI64::new(0),
             received: watch::Sender::new(0),
+            set_had_master: AtomicBool::new(false),
             was_lost: keys.has_lost_users().into(),
         };
         if let Some(reason) = users.why_lost() {
@@ -119,8 +127,11 @@ impl Replication {
     /// Why this broker does not have the users of its set, if it does not.
     pub(crate) fn why_no_users(&self) -> Option<String> {
         self.users.as_ref()?.why_lost().or_else(|| {
-            // Without a role, the election's trouble says more.
-            (self.is_new_slave() && self.role.is_known()).then(|| {
+            if !self.role.is_known() {
+                // For any other member without a role, the election's trouble says more.
+                return self.why_unelectable();
+            }
+            self.is_new_slave().then(|| {
                 let cause = self.master.trouble();
                 format!(
                     "this slave has yet to get the users of its set: {}",
@@ -130,11 +141,9 @@ impl Replication {
         })
     }
 
-    /// The first master of a set has nobody to get users from.
-    pub(super) fn has_users_to_lead(&self) -> bool {
-        self.users.as_ref().is_none_or(|users| {
-            users.why_lost().is_none() && !(self.is_new_slave() && self.master.places().is_some())
-        })
+    /// Why withdrawals that are in force would not survive a restart.
+    pub(crate) fn why_users_unstored(&self) -> Option<String> {
+        why_unstored(self.access.as_ref()?)
     }
 
     /// Whether this is a slave that has got nothing from a master yet. The log of a new set is empty on all members.

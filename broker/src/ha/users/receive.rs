@@ -213,7 +213,13 @@ impl SetUsers {
                 .keep_aside()
                 .map_err(|error| format!("its own cannot be kept aside: {error}"))?;
         }
-        replace_users(&self.control, theirs)?;
+        replace_users(&self.control, theirs).inspect_err(|_| {
+            // What is in force now has come from the master, so the next attempt need not keep it aside.
+            state.revision = Some(Revision {
+                number: number.saturating_sub(1),
+                digest: self.in_force().digest(),
+            });
+        })?;
         self.files
             .update_revision(&mut state.revision, Revision { number, digest });
         self.was_lost.store(false, Ordering::Relaxed);

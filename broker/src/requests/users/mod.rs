@@ -47,6 +47,10 @@ pub(super) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
     if with_passwords && !control.is_signed_by_admin(request) {
         return Err(UserError::from("only a Super user may copy users".to_owned()).into());
     }
+    // A first password that the set has retired must not reveal that of the brokers.
+    if with_passwords && let Some(reason) = broker.replication.why_no_users() {
+        return Err(UserError::from(reason).into());
+    }
     let users = control
         .users()?
         .list(header.filter.unwrap_or_default(), with_passwords);

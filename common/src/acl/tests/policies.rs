@@ -245,7 +245,10 @@ fn a_damaged_file_of_users_is_reported_and_never_comes_into_force() {
         );
         assert!(
             acl.control
-                .change_users(|users| users.delete("u", true))
+                .change_users(|users| users.update(
+                    &UserInfo::from_json(br#"{"username":"u","userType":"Super"}"#)?,
+                    true
+                ))
                 .is_err()
         );
         assert!(may(&acl.control, "u Pub Topic:T"));
@@ -260,6 +263,82 @@ fn a_damaged_file_of_users_is_reported_and_never_comes_into_force() {
         (Poll::Reloaded, None)
     );
     assert!(!may(&acl.control, "u Pub Topic:T"));
+}
+
+#[test]
+fn without_a_usable_file_only_withdrawals_count() {
+    let entry = |resource, decision, actions: &[&str], addresses: &[&str]| {
+        format!(
+            r#"{{"subject":"User:u","policies":[{{"entries":[{{"resource":"Topic:{resource}","decision":"{decision}","actions":{actions:?},"sourceIps":{addresses:?}}}]}}]}}"#
+        )
+    };
+    let acl = user_with(
+        &["Custom Allow All Topic:T", "Custom Deny All Topic:D"],
+        |_| {},
+    );
+    let obstacle = acl.folder.path().join("users.json.tmp");
+    fs::create_dir(&obstacle).unwrap();
+    for (change, counts) in [
+        (entry("T", "Allow", &["Pub"], &[]), true),
+        (entry("T", "Allow", &["Pub", "Sub"], &[]), false),
+        (entry("T", "Allow", &["Pub"], &["10.0.0.1"]), true),
+        (entry("T", "Allow", &["Pub"], &[]), false),
+        (entry("D", "Deny", &["Pub"], &[]), false),
+        (entry("D", "Deny", &["All"], &["10.0.0.1"]), false),
+        (entry("New", "Allow", &["Pub"], &[]), false),
+        (entry("T", "Deny", &["Pub"], &[]), true),
+    ] {
+        let before = acl.control.users().unwrap();
+        let error = acl
+            .control
+            .change_users(|users| users.merge_acl(&AclInfo::from_json(change.as_bytes())?))
+            .unwrap_err();
+        assert_eq!(
+            error.remark.contains("in force but not stored"),
+            counts,
+            "{change}"
+        );
+        assert_eq!(acl.control.users().unwrap() != before, counts, "{change}");
+    }
+    fs::remove_dir(obstacle).unwrap();
+    acl.control.poll();
+    assert_eq!(why_unstored(&acl.control), None);
+    assert_eq!(
+        open_users(acl.folder.path(), |_| {}).users(),
+        acl.control.users()
+    );
+}
+
+#[test]
+fn a_withdrawal_is_added_to_a_damaged_file_once_that_is_corrected() {
+    let acl = user_with(
+        &["Custom Allow Pub Topic:T", "Custom Allow Pub Topic:Old"],
+        |_| {},
+    );
+    let file = acl.folder.path().join(USERS_FILE);
+    let good = fs::read_to_string(&file).unwrap();
+    fs::write(&file, "{").unwrap();
+    acl.control
+        .change_users(|users| users.delete_acl("User:u", None, Some("Topic:T")))
+        .unwrap_err();
+    acl.control.poll();
+    assert!(!may(&acl.control, "u Pub Topic:T"));
+    assert!(
+        acl.control
+            .trouble()
+            .unwrap()
+            .contains("in force but not stored")
+    );
+    assert_eq!(fs::read_to_string(&file).unwrap(), "{");
+
+    fs::write(&file, good.replace("Old", "New")).unwrap();
+    acl.control.poll();
+    assert_eq!(acl.control.trouble(), None);
+    for control in [&acl.control, &open_users(acl.folder.path(), |_| {})] {
+        let allowed =
+            ["T", "Old", "New"].map(|topic| may(control, &format!("u Pub Topic:{topic}")));
+        assert_eq!(allowed, [false, false, true]);
+    }
 }
 
 #[test]

@@ -1,0 +1,105 @@
+//! Changes that take rights away. They come into force even if the file of users cannot take them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::entry::{Decision, Entry, Pattern};
+use super::policy::Policy;
+use super::users::{User, Users};
+
+impl Users {
+    /// Whether nobody may do more than `before`. A new password counts as the withdrawal of the old one.
+    pub(super) fn grant_no_more_than(&self, before: &Self) -> bool {
+        self.by_name.iter().all(|(name, user)| {
+            let old = before.by_name.get(name);
+            old.is_some_and(|old| user.grants_no_more_than(old))
+        })
+    }
+
+    /// Repeats what has happened to the users of `before`, and keeps all other differences.
+    pub(super) fn reapply(&mut self, before: &Self, after: &Self) {
+        for (name, old) in &before.by_name {
+            match (after.by_name.get(name), self.by_name.get_mut(name)) {
+                (None, _) => _ = self.by_name.remove(name),
+                (Some(new), Some(user)) if new != old => user.reapply(old, new),
+                _ => {}
+            }
+        }
+    }
+}
+
+impl User {
+    fn grants_no_more_than(&self, old: &Self) -> bool {
+        let mut policies = self.policies.both().into_iter().zip(old.policies.both());
+        (old.is_super || !self.is_super)
+            && (old.is_enabled || !self.is_enabled)
+            && policies.all(|((_, new), (_, old))| {
+                new == old
+                    || old.includes(new, Decision::Allow) && new.includes(old, Decision::Deny)
+            })
+    }
+
+    fn reapply(&mut self, old: &Self, new: &Self) {
+        if new.password != old.password {
+            self.password = new.password.clone();
+        }
+        if new.is_super != old.is_super {
+            self.is_super = new.is_super;
+        }
+        if new.is_enabled != old.is_enabled {
+            self.is_enabled = new.is_enabled;
+        }
+        let policies = Arc::make_mut(&mut self.policies);
+        for ((kind, old), (_, new)) in old.policies.both().into_iter().zip(new.policies.both()) {
+            policies.get_mut(kind).reapply(old, new);
+        }
+    }
+}
+
+impl Policy {
+    fn by_pattern(&self) -> BTreeMap<&Pattern, Vec<&Entry>> {
+        let mut entries = BTreeMap::<_, Vec<_>>::new();
+        for entry in self.entries() {
+            entries.entry(&entry.pattern).or_default().push(entry);
+        }
+        entries
+    }
+
+    /// Whether each entry of `other` with this decision has one here that is at least as wide.
+    fn includes(&self, other: &Self, decision: Decision) -> bool {
+        let own = self.by_pattern();
+        other
+            .entries()
+            .filter(|entry| entry.decision == decision)
+            .all(|entry| {
+                let mut candidates = own.get(&entry.pattern).into_iter().flatten();
+                candidates.any(|candidate| candidate.includes(entry))
+            })
+    }
+
+    fn reapply(&mut self, old: &Self, new: &Self) {
+        let (before, after) = (old.by_pattern(), new.by_pattern());
+        let mut changed: BTreeSet<&Pattern> = before.keys().chain(after.keys()).copied().collect();
+        changed.retain(|pattern| before.get(pattern) != after.get(pattern));
+        self.remove(|pattern| changed.contains(pattern));
+        let entries = new
+            .entries()
+            .filter(|entry| changed.contains(&entry.pattern));
+        self.merge(entries.cloned().collect());
+    }
+}
+
+impl Entry {
+    fn includes(&self, other: &Self) -> bool {
+        // An empty list stands for all addresses.
+        let has_addresses = self.networks.is_empty()
+            || !other.networks.is_empty()
+                && other
+                    .networks
+                    .iter()
+                    .all(|network| self.networks.contains(network));
+        self.decision == other.decision
+            && self.actions.or(other.actions) == self.actions
+            && has_addresses
+    }
+}
