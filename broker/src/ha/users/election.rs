@@ -10,11 +10,9 @@ const FIRST_EPOCH: i64 = 1;
 
 impl Replication {
     pub(in crate::ha) fn has_users_to_lead(&self) -> bool {
-        self.users.as_ref().is_none_or(|users| {
-            users.why_lost().is_none()
-                && !(self.is_new_slave() && self.master.places().is_some())
-                && self.why_unelectable().is_none()
-        })
+        self.users
+            .as_ref()
+            .is_none_or(|users| users.why_lost().is_none() && self.why_unelectable().is_none())
     }
 
     /// Learns whether the set has had a master. Returns false for an election that this member has won before it knew that.
@@ -29,8 +27,11 @@ impl Replication {
         if agreed.epoch == FIRST_EPOCH && agreed.in_sync.iter().eq([&self.identity.id]) {
             // The users of the first master are those of the set, even if it restarts with an empty log.
             may_block(|| users.snapshot());
-        } else if agreed.epoch >= FIRST_EPOCH {
-            users.set_had_master.store(true, Ordering::Relaxed);
+        } else if agreed.epoch >= FIRST_EPOCH
+            && !users.set_had_master.swap(true, Ordering::Relaxed)
+            && let Some(reason) = self.why_no_successor()
+        {
+            tracing::info!("{reason}");
         }
         !is_elected || self.why_unelectable().is_none()
     }
@@ -53,8 +54,8 @@ impl Replication {
         let configured = self.config.get().users.configured().ok()?;
         (!has_epochs && configured.are_unchanged_in(&users.in_force())).then(|| {
             format!(
-                "this member has yet to get the users of its set, and cannot become master with those of its configuration. Start \
-                 another member. If none is left, restore {} from a backup, or add a Super user to it and remove the first one",
+                "this member has yet to get the users of its set, and cannot become master with those of its configuration. It gets \
+                 them from a master. If no other member is left, restore {} from a backup, or add a Super user to it and remove the first one",
                 users.files.users.display()
             )
         })
