@@ -339,9 +339,7 @@ impl Host {
 
     /// Of what was not synced, the disk may keep some.
     pub(super) fn cut_power(&mut self, rng: &mut Rng) {
-        // Recovery may take a torn end for damage, which only another member can repair.
-        let tears = !self.scenario.relies_on_flush();
-        self.disk = self.disk.cut(|| tears && rng.bool());
+        self.disk = self.disk.cut(|| rng.bool());
         self.end_process();
     }
 
