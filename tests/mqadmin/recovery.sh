@@ -35,6 +35,8 @@ serves "1 2 3 4"
 mqadmin updateTopic -c DefaultCluster -t Orders --patch --attributes=-reserve.time --yes
 eventually shows expiredSegments 4
 serves ""
+. ./block-7
+[ "$(wc -l <orders.jsonl)" = 4 ]
 . ./block-3
 serves "1 2 3 4"
 

@@ -4,8 +4,8 @@ use std::io;
 use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
-use minimq_archive::Condition;
 use minimq_archive::scan::{Fault, Summary, TopicFolder, Visitor, scan};
+use minimq_archive::{Condition, Note};
 use minimq_protocol::message::RecordRef;
 
 use super::{SPACING, Scene, TOPIC, record};
@@ -143,4 +143,26 @@ async fn a_scan_ends_when_the_place_no_longer_answers() {
     }
     let scanned = scan(&scene.place(), None, &mut Seen::default()).await;
     assert!(scanned.is_err());
+}
+
+#[tokio::test]
+async fn the_note_hides_purged_messages_and_shows_losses_at_both_ends() {
+    let scene = Scene::new(1, 10).with_segments(4, 2);
+    let mut note = Note::default();
+    note.queues.insert(0, 0..8);
+    note.purged.below = 3 * SPACING;
+    note.floor.firsts.insert(0, 3);
+    let put_note = |text: String| scene.objects.replace(&Note::name(TOPIC), Some(text.into()));
+    put_note("damaged".to_owned());
+    assert_eq!(count(&scene).await.unreadable, 1);
+    put_note(note.encode().unwrap());
+    let seen = read(&scene).await;
+    assert_eq!((seen.numbers, seen.holes), (vec![3, 4, 5, 6, 7], vec![]));
+    assert_eq!(count(&scene).await, seen.summary);
+    scene.replace(1, None);
+    scene.replace(3, None);
+    assert_eq!(read(&scene).await.holes, [(0, 3..4), (0, 6..8)]);
+    scene.replace(0, None);
+    scene.replace(2, None);
+    assert_eq!(read(&scene).await.holes, [(0, 3..8)]);
 }

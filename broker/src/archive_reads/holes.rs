@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use minimq_archive::{Block, Gap};
+use minimq_archive::{Block, Gap, QueueRange, Topic};
 use minimq_store::internal::Archive;
+
+use crate::state::ArchivedTopic;
 
 use super::ArchiveReads;
 
@@ -17,6 +19,13 @@ pub(crate) struct Hole {
 }
 
 impl Hole {
+    pub(crate) fn first_of(range: &QueueRange) -> Self {
+        Self {
+            queue_id: range.queue_id,
+            offset: range.offsets.start,
+        }
+    }
+
     pub(crate) fn explain(self, topic: &str) -> String {
         let Self { queue_id, offset } = self;
         format!(
@@ -65,29 +74,50 @@ impl ArchiveReads {
     async fn is_uncounted_gap(&self, name: &str, at: Hole) -> io::Result<bool> {
         let entry = self.archived.look(name, Clone::clone).unwrap_or_default();
         let offsets = self.offsets(name, at.queue_id);
+        let offset = entry.losses.skip(at.queue_id, at.offset);
+        let goes_on_in_log = offset >= offsets.end && (entry.hours == 0 || offset > at.offset);
+        if goes_on_in_log || offsets.is_empty() || at.offset < offsets.start {
+            return Ok(false);
+        }
         let topic = self.live(name, &entry.segments);
-        let is_all_counted = topic
+        if entry.unlocated_losses() > 0 {
+            return self
+                .is_beyond_count(topic, &entry, Hole { offset, ..at })
+                .await;
+        }
+        Ok(self
+            .reader()?
+            .gap_at(topic, at.queue_id, offset)
+            .await?
+            .is_some())
+    }
+
+    /// Whether an offset lies in a gap that the losses without known offsets cannot explain.
+    async fn is_beyond_count(
+        &self,
+        topic: Topic<'_>,
+        entry: &ArchivedTopic,
+        at: Hole,
+    ) -> io::Result<bool> {
+        if topic
             .segments
             .last()
-            .is_none_or(|last| last.to < entry.skipped_to);
-        let was_never_due = entry.hours == 0 && at.offset >= offsets.end;
-        if is_all_counted || was_never_due || offsets.is_empty() || at.offset < offsets.start {
+            .is_none_or(|last| last.to < entry.skipped_to)
+        {
             return Ok(false);
         }
         let reader = self.reader()?;
-        let is_uncounted = match reader.gap_at(topic, at.queue_id, at.offset).await? {
-            None => false,
-            // A floor that has passed a damaged segment does not know where the queues go on.
-            Some(Gap::AtStart) => entry.skipped_to == 0 && self.floors.below(name) == 0,
-            Some(Gap::After(end)) => entry.skipped_to <= end,
-        };
-        // `f8771ab` counts damaged records, but does not say where they were.
-        if is_uncounted && entry.skipped_to == 0 && entry.lost > 0 {
-            let beyond = at.offset + entry.lost;
-            let block = reader.block_from(topic, at.queue_id, at.offset).await?;
-            let next = block.and_then(|block| Some(block.entries_from(0).first()?.offset));
-            return Ok(next.is_none_or(|next| next > beyond));
+        match reader.gap_at(topic, at.queue_id, at.offset).await? {
+            None => Ok(false),
+            Some(Gap::After(end)) if (1..=end).contains(&entry.skipped_to) => Ok(true),
+            Some(_) => {
+                let block = reader.block_from(topic, at.queue_id, at.offset).await?;
+                let next = block.and_then(|block| Some(block.entries_from(0).first()?.offset));
+                Ok(next.map_or(entry.skipped_to == 0, |next| {
+                    entry.losses.count_others(at.queue_id, at.offset..next)
+                        > entry.unlocated_losses()
+                }))
+            }
         }
-        Ok(is_uncounted)
     }
 }

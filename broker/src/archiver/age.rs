@@ -1,12 +1,13 @@
 //! Decides which segments are older than their topic's time, and moves the topic's floor past them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use minimq_archive::Segment;
 
 use crate::base::Refusal;
 use crate::retention::{count_below, log_expiry};
-use crate::state::Floor;
+use crate::state::{Change, Floor};
 
 use super::{Archiver, HOUR_MS};
 
@@ -25,19 +26,36 @@ impl Archiver {
         (last.to > self.log.tables().floors.below(topic)).then_some(*last)
     }
 
+    /// Where each queue goes on after a segment. If that is damaged, the next one or the list tells.
+    async fn offsets_after(
+        &self,
+        topic: &str,
+        segment: &Segment,
+    ) -> Result<BTreeMap<i32, i64>, Refusal> {
+        let mut queues = self.queues_of(topic, segment).await?;
+        if queues.is_empty() {
+            let entry = self.entry(topic);
+            if let Some(next) = entry.segments.iter().find(|next| next.from >= segment.to) {
+                let later = self.queues_of(topic, next).await?.into_iter();
+                return Ok(later.map(|(id, offsets)| (id, offsets.start)).collect());
+            }
+            queues = entry.queues;
+        }
+        Ok(queues
+            .into_iter()
+            .map(|(id, offsets)| (id, offsets.end))
+            .collect())
+    }
+
     /// Moves the floor by whole segments. That also works for topics without the attribute, and past damaged segments.
     pub(super) async fn raise_floor(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
         let Some(last) = self.last_expired(topic) else {
             return Ok(());
         };
-        let queues = self.queues_of(topic, &last).await?;
         let floor = Floor {
             below: last.to,
             before_ms: last.last_ms,
-            firsts: queues
-                .into_iter()
-                .map(|(id, offsets)| (id, offsets.end))
-                .collect(),
+            firsts: self.offsets_after(topic, &last).await?,
         };
         let topic = topic.to_owned();
         self.blocking(move |archiver| {
@@ -46,7 +64,7 @@ impl Archiver {
             if archiver.last_expired(&topic) != Some(last) {
                 return Ok(());
             }
-            let changes = floor.changes(&topic, writer.most_queues());
+            let changes = Change::raising(&floor, &topic, writer.most_queues());
             let count = count_below(&archiver.store, &topic, &floor);
             writer.write(changes)?;
             log_expiry(&archiver.log, &topic, count);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use minimq_archive::QueueRange;
 use minimq_protocol::message::RecordRef;
 use minimq_store::consume_queue::ConsumeQueue;
 use minimq_store::internal::{Archive, QueueCursor};
@@ -113,13 +114,22 @@ impl Archiver {
         }
     }
 
-    /// How many messages of a topic begin in this part of the log. Waits for the disk.
-    pub(super) fn messages_in(&self, topic: &str, log: Range<i64>) -> Result<i64, StoreError> {
-        let mut messages = 0;
+    /// The messages of a topic that begin in this part of the log. Waits for the disk.
+    pub(super) fn messages_in(
+        &self,
+        topic: &str,
+        log: Range<i64>,
+    ) -> Result<Vec<QueueRange>, StoreError> {
+        let mut messages = Vec::new();
         for queue in self.store.queues().of_topic(topic) {
-            let start = QueueCursor::at_log_offset(queue.clone(), log.start)?;
-            messages += QueueCursor::at_log_offset(queue, log.end)?.offset() - start.offset();
+            let offset_at =
+                |at| QueueCursor::at_log_offset(queue.clone(), at).map(|cursor| cursor.offset());
+            messages.push(QueueRange {
+                queue_id: queue.queue_id(),
+                offsets: offset_at(log.start)?..offset_at(log.end)?,
+            });
         }
+        messages.retain(|range| range.count() > 0);
         Ok(messages)
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Range;
 
 use bytes::Bytes;
-use minimq_archive::{Segment, SegmentWriter};
+use minimq_archive::{QueueRange, Segment, SegmentWriter};
 use minimq_protocol::message::RecordRef;
 use minimq_store::internal::{QueueCursor, sparse_records};
 use minimq_store::{PhysicalOffset, StoreError};
@@ -31,8 +31,8 @@ pub(super) struct Built {
     pub(super) parts: Vec<Bytes>,
     /// Its offsets in the queues of which it has messages.
     pub(super) queues: Vec<(i32, Range<i64>)>,
-    /// How many of these offsets have no sound record.
-    pub(super) damaged: i64,
+    /// The offsets without a sound record.
+    pub(super) damaged: Vec<QueueRange>,
 }
 
 /// One queue's share of a segment.
@@ -42,6 +42,20 @@ struct Share {
     offsets: Range<i64>,
     records: Vec<u8>,
     lengths: Vec<usize>,
+    /// The offset after the last sound record.
+    sound_end: i64,
+    damaged: Vec<QueueRange>,
+}
+
+impl Share {
+    fn note_damage_before(&mut self, offset: i64) {
+        if self.sound_end < offset {
+            self.damaged.push(QueueRange {
+                queue_id: self.queue_id,
+                offsets: self.sound_end..offset,
+            });
+        }
+    }
 }
 
 impl Archiver {
@@ -75,10 +89,11 @@ impl Archiver {
             segment: None,
             parts: Vec::new(),
             queues: Vec::new(),
-            damaged: 0,
+            damaged: Vec::new(),
         };
-        for share in shares {
-            built.damaged += share.offsets.end - share.offsets.start - share.lengths.len() as i64;
+        for mut share in shares {
+            share.note_damage_before(share.offsets.end);
+            built.damaged.append(&mut share.damaged);
             let mut rest = share.records.as_slice();
             for record in share
                 .lengths
@@ -121,6 +136,8 @@ impl Archiver {
             shares.push(Share {
                 queue_id,
                 cursor,
+                sound_end: offsets.start,
+                damaged: Vec::new(),
                 offsets,
                 records: Vec::new(),
                 lengths: Vec::new(),
@@ -180,6 +197,8 @@ impl Archiver {
                 if let Some(record) = record {
                     share.records.extend_from_slice(&record);
                     share.lengths.push(length);
+                    share.note_damage_before(offset);
+                    share.sound_end = offset + 1;
                 }
             }
         }

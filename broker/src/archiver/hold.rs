@@ -14,6 +14,7 @@ use crate::base::Refusal;
 use crate::config::WhenDiskFull;
 use crate::state::{ArchiveEdit, long_hours, own_hours};
 
+use super::losses::{count, loss_edits};
 use super::{Archiver, write_edits};
 
 /// The pause after a survey is this many times as long as the survey, so that thousands of topics cost little.
@@ -256,17 +257,11 @@ impl Archiver {
             .filter(|(_, backlog)| backlog.first_at < below)
         {
             let mut writer = self.log.writer()?;
-            let messages = self.messages_in(topic, self.waits_from(topic)..below)?;
+            let dropped = self.messages_in(topic, self.waits_from(topic)..below)?;
+            let messages = count(&dropped);
             if messages > 0 {
                 let total = self.archived.look(topic, |entry| entry.lost).unwrap_or(0) + messages;
-                write_edits(
-                    &mut writer,
-                    topic,
-                    [ArchiveEdit::Lost {
-                        skipped_to: below,
-                        total,
-                    }],
-                )?;
+                write_edits(&mut writer, topic, loss_edits(&dropped, below, total))?;
                 tracing::error!(
                     topic,
                     messages,

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use minimq_archive::Segment;
+use minimq_archive::{Description, Losses, QueueRange, Segment};
 use minimq_store::internal::{Archive, Seam};
 
 use crate::archive_reads::Hole;
@@ -13,25 +13,41 @@ use crate::state::ArchiveEdit;
 use super::relist::{Queues, unlist};
 use super::{AT_ONCE, Archiver, SHORT_CALL};
 
-/// Offsets of one queue that no segment has.
-pub(super) struct Absent {
-    queue_id: i32,
-    offsets: Range<i64>,
+pub(super) fn count(ranges: &[QueueRange]) -> i64 {
+    ranges.iter().map(QueueRange::count).sum()
 }
 
-impl Absent {
-    pub(super) fn first(&self) -> Hole {
-        Hole {
-            queue_id: self.queue_id,
-            offset: self.offsets.start,
-        }
+/// The edits that let readers skip these offsets, and set the topic's count.
+pub(super) fn loss_edits(lost: &[QueueRange], skipped_to: i64, total: i64) -> Vec<ArchiveEdit> {
+    let skipped = lost.iter().cloned().map(ArchiveEdit::Skipped);
+    skipped
+        .chain([ArchiveEdit::Lost { skipped_to, total }])
+        .collect()
+}
+
+pub(super) fn lost_among(losses: &Losses, queues: &[(i32, Range<i64>)]) -> Vec<QueueRange> {
+    queues
+        .iter()
+        .flat_map(|(id, offsets)| losses.within(*id, offsets.clone()))
+        .collect()
+}
+
+/// The lost offsets that a segment brings back. None if they are only the records that it lacks itself.
+pub(super) fn regained_by(losses: &Losses, found: &Description) -> Vec<QueueRange> {
+    let others = found
+        .queues
+        .iter()
+        .map(|(id, offsets)| losses.count_others(*id, offsets.clone()));
+    if others.sum::<i64>() >= found.messages as i64 {
+        return Vec::new();
     }
+    lost_among(losses, &found.queues)
 }
 
 /// The offsets between two neighbours.
-pub(super) fn between(earlier: &Queues, later: &Queues) -> Vec<Absent> {
+pub(super) fn between(earlier: &Queues, later: &Queues) -> Vec<QueueRange> {
     let absent = earlier.iter().filter_map(|(id, offsets)| {
-        Some(Absent {
+        Some(QueueRange {
             queue_id: *id,
             offsets: offsets.end..later.get(id)?.start,
         })
@@ -89,14 +105,15 @@ impl Archiver {
                 starts,
             )
             .await?;
-        let total = entry.lost.max(tally.skipped) + tally.in_holes;
-        let edit = ArchiveEdit::Lost {
-            skipped_to: entry.skipped_to.max(tally.log_end),
-            total,
-        };
+        let total = entry.lost + tally.in_holes + (tally.skipped - entry.unlocated_losses()).max(0);
+        let edits = loss_edits(&tally.ranges, entry.skipped_to.max(tally.log_end), total);
         // Otherwise the topic was deleted meanwhile.
         self.edit(topic, move |now| {
-            Vec::from_iter((now.is_in_use() && now.segments == entry.segments).then_some(edit))
+            if now.is_in_use() && now.segments == entry.segments {
+                edits
+            } else {
+                Vec::new()
+            }
         })
         .await?;
         self.forget_closed_holes();
@@ -142,14 +159,24 @@ impl Archiver {
     async fn count(
         &self,
         topic: &str,
-        gaps: Vec<Absent>,
+        gaps: Vec<QueueRange>,
         log_end: i64,
         tally: &mut Tally,
     ) -> Result<(), Refusal> {
         for absent in gaps {
-            let messages = absent.offsets.end - absent.offsets.start;
+            let messages = self
+                .archived
+                .look(topic, |entry| {
+                    entry
+                        .losses
+                        .count_others(absent.queue_id, absent.offsets.clone())
+                })
+                .unwrap_or(0);
             match self
-                .read(SHORT_CALL, self.reads.is_hole(topic, absent.first()))
+                .read(
+                    SHORT_CALL,
+                    self.reads.is_hole(topic, Hole::first_of(&absent)),
+                )
                 .await?
             {
                 Ok(true) => tally.in_holes += messages,
@@ -158,6 +185,7 @@ impl Archiver {
                 Err(_) => continue,
             }
             tally.log_end = log_end;
+            tally.ranges.push(absent);
         }
         Ok(())
     }
@@ -166,8 +194,9 @@ impl Archiver {
 /// The offsets of a topic that no segment has.
 #[derive(Default)]
 struct Tally {
+    ranges: Vec<QueueRange>,
     in_holes: i64,
-    /// Readers skip these already, so an earlier count may include them.
+    /// Readers skip these already, so an earlier count without offsets may include them.
     skipped: i64,
     /// All of their messages were below this log offset.
     log_end: i64,

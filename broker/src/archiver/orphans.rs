@@ -4,12 +4,12 @@ use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 
-use minimq_archive::{Block, Description, Object, Reader, Segment, Topic};
+use minimq_archive::{Block, Description, Note, Object, Reader, Segment, Topic};
 
 use crate::base::Refusal;
 
 use super::marker::MARKER;
-use super::note::{ENDING, Notes};
+use super::note::Notes;
 use super::relist::with_messages;
 use super::{Archiver, CHECK_CACHE_BYTES, LONG_CALL, SHORT_CALL};
 
@@ -21,7 +21,7 @@ pub(crate) struct Unlisted {
 }
 
 fn is_marker_or_note(name: &str) -> bool {
-    name == MARKER || name.ends_with(ENDING) && !name.contains('/')
+    name == MARKER || Note::topic_of(name).is_some() && !name.contains('/')
 }
 
 /// Whether this is what a crash leaves of a write to a folder.

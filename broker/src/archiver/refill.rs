@@ -9,6 +9,7 @@ use minimq_store::PhysicalOffset;
 use crate::base::Refusal;
 use crate::state::ArchiveEdit;
 
+use super::losses::{count, loss_edits, lost_among};
 use super::relist::{precedes, widen};
 use super::{Archiver, write_edits};
 
@@ -77,7 +78,7 @@ impl Archiver {
             .blocking(move |archiver| archiver.build(&name, log, max_bytes))
             .await?;
         let Some(built) = built.filter(|built| {
-            replaced.is_none_or(|old| built.damaged == 0 && built.log.end == old.to)
+            replaced.is_none_or(|old| built.damaged.is_empty() && built.log.end == old.to)
         }) else {
             return Ok(None);
         };
@@ -97,16 +98,18 @@ impl Archiver {
                 return Ok(None);
             }
             let mut entry = archiver.entry(&topic);
+            let regained = lost_among(&entry.losses, &built.queues);
+            let total = entry.lost - count(&regained) + count(&built.damaged);
             widen(&mut entry.queues, built.queues);
             let edits = [
                 ArchiveEdit::Retired(Vec::from_iter(replaced)),
                 ArchiveEdit::Queues(entry.queues.into_iter().collect()),
                 ArchiveEdit::Added(vec![segment]),
-                ArchiveEdit::Lost {
-                    skipped_to: entry.skipped_to,
-                    total: entry.lost + built.damaged,
-                },
             ];
+            let edits = edits
+                .into_iter()
+                .chain(regained.into_iter().map(ArchiveEdit::Regained))
+                .chain(loss_edits(&built.damaged, entry.skipped_to, total));
             write_edits(&mut writer, &topic, edits)?;
             tracing::warn!(
                 object = segment.name(&topic),

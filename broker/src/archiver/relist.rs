@@ -5,13 +5,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use minimq_archive::{Description, Object, Segment};
+use minimq_archive::{Description, Object, QueueRange, Segment};
 use minimq_store::PhysicalOffset;
 use minimq_store::internal::{QueueCursor, is_topic_deleted};
 
 use crate::base::Refusal;
 use crate::state::{ArchiveEdit, Change, Tenure};
 
+use super::losses::{count, regained_by};
 use super::{AT_ONCE, Archiver, LONG_CALL, SHORT_CALL, write_edits};
 
 /// Offsets by queue id.
@@ -26,8 +27,10 @@ pub(super) struct Repair {
     pub(super) found: Vec<Segment>,
     /// The offsets of the segments that were found.
     queues: Queues,
-    /// How many of their messages had been given up.
-    regained: i64,
+    /// Those of them that had been given up.
+    regained: Vec<QueueRange>,
+    /// How many more may be among the losses without known offsets.
+    maybe_regained: i64,
 }
 
 /// The segments among these objects, by topic. They have only what a name and a length say.
@@ -115,7 +118,8 @@ impl Archiver {
             missing: Vec::new(),
             found: Vec::new(),
             queues: Queues::new(),
-            regained: 0,
+            regained: Vec::new(),
+            maybe_regained: 0,
         };
         let mut kept = Vec::new();
         for segment in entry.segments.iter() {
@@ -137,11 +141,11 @@ impl Archiver {
             for candidate in self.describe_some(topic, some).await? {
                 let was_given_up = candidate.segment.from < entry.skipped_to;
                 if self.fits(&candidate, &kept, &repair, was_given_up).await? {
-                    repair.regained += if was_given_up {
-                        candidate.messages as i64
-                    } else {
-                        0
-                    };
+                    let regained = regained_by(&entry.losses, &candidate);
+                    if was_given_up && regained.is_empty() {
+                        repair.maybe_regained += candidate.messages as i64;
+                    }
+                    repair.regained.extend(regained);
                     repair.found.push(candidate.segment);
                     widen(&mut repair.queues, with_messages(&candidate));
                 }
@@ -232,6 +236,7 @@ impl Archiver {
             found,
             mut queues,
             regained,
+            maybe_regained,
         } = repair;
         let Some(first) = found.first() else {
             return Ok(missing);
@@ -257,19 +262,23 @@ impl Archiver {
         let (replaced, missing) = missing
             .into_iter()
             .partition(|segment| overlaps(&found, segment));
+        let total = entry.lost - count(&regained) - maybe_regained.min(entry.unlocated_losses());
         widen(&mut queues, entry.queues);
         let added = [
             ArchiveEdit::Queues(queues.into_iter().collect()),
             ArchiveEdit::Added(found),
             ArchiveEdit::Lost {
                 skipped_to: entry.skipped_to,
-                total: (entry.lost - regained).max(0),
+                total: total.max(0),
             },
         ];
         write_edits(
             &mut writer,
             &topic,
-            unlist(replaced).into_iter().chain(added),
+            unlist(replaced)
+                .into_iter()
+                .chain(added)
+                .chain(regained.into_iter().map(ArchiveEdit::Regained)),
         )?;
         Ok(missing)
     }

@@ -37,7 +37,7 @@ pub(crate) struct TopicStatus {
     pub(crate) segments: usize,
     /// Further segments, in their grace period.
     pub(crate) expired_segments: usize,
-    /// Archived queue offsets above the floor.
+    /// Archived queue offsets above the floor, without the lost ones.
     pub(crate) messages: u64,
     pub(crate) bytes: u64,
     /// Store times in the first and the last segment.
@@ -91,26 +91,24 @@ impl Archiver {
     pub(super) fn topic_status(&self, topic: &str, backlog: Option<&Backlog>) -> TopicStatus {
         let listed = self.archived.segments(topic);
         let segments = self.reads.live(topic, &listed).segments;
-        let (queues, lost_messages) = self
-            .archived
-            .look(topic, |entry| (entry.queues.clone(), entry.lost))
-            .unwrap_or_default();
+        let entry = self.entry(topic);
         let floors = &self.log.tables().floors;
-        let counts = queues
-            .into_iter()
-            .map(|(id, offsets)| offsets.end - offsets.start.max(floors.first(topic, id)));
+        let counts = entry.queues.iter().map(|(&id, offsets)| {
+            let first = offsets.start.max(floors.first(topic, id));
+            entry.losses.count_others(id, first..offsets.end)
+        });
         TopicStatus {
             topic: topic.to_owned(),
             hours: self.hours(topic),
             segments: segments.len(),
             expired_segments: listed.len() - segments.len(),
-            messages: counts.map(|count| count.max(0) as u64).sum(),
+            messages: counts.sum::<i64>() as u64,
             bytes: segments.iter().map(|segment| segment.length).sum(),
             first_ms: segments.first().map(|segment| segment.first_ms),
             last_ms: segments.last().map(|segment| segment.last_ms),
             waiting_messages: backlog.map_or(0, |backlog| backlog.messages),
             waiting_since_ms: backlog.and_then(|backlog| backlog.first_ms),
-            lost_messages,
+            lost_messages: entry.lost,
         }
     }
 

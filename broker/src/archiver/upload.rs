@@ -10,10 +10,11 @@ use minimq_store::PhysicalOffset;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
-use crate::state::{ArchiveEdit, ArchivedTopic};
+use crate::state::{ArchiveEdit, ArchivedTopic, Change, Floor};
 
 use super::backlog::Backlog;
 use super::build::Built;
+use super::losses::{count, loss_edits};
 use super::rounds::{Backoff, Job};
 use super::{Archiver, HOUR_MS, SHORT_CALL, write_edits};
 
@@ -150,11 +151,36 @@ impl Archiver {
         let Some(edits) = edits.flatten().filter(|_| !may_be_deleted) else {
             return Ok(false);
         };
+        if let Some(floor) = self.floor_after_pause(topic, &built) {
+            let changes = Change::raising(&floor, topic, writer.most_queues());
+            writer.write(changes)?;
+        }
         write_edits(&mut writer, topic, edits)?;
-        if built.damaged > 0 {
-            tracing::error!(topic, messages = built.damaged, log = ?built.log, "damaged messages are left out of the archive");
+        if !built.damaged.is_empty() {
+            tracing::error!(topic, messages = count(&built.damaged), log = ?built.log, "damaged messages are left out of the archive");
         }
         Ok(true)
+    }
+
+    /// While a topic was not archived, its messages went with the log. Behind expired segments, their offsets would look like a hole.
+    fn floor_after_pause(&self, topic: &str, built: &Built) -> Option<Floor> {
+        let floor = self.log.tables().floors.get(topic)?;
+        let entry = self.entry(topic);
+        let mut firsts = BTreeMap::from_iter(
+            built
+                .queues
+                .iter()
+                .map(|(id, offsets)| (*id, offsets.start)),
+        );
+        firsts.retain(|id, start| {
+            let first = floor.first(*id);
+            entry
+                .queues
+                .get(id)
+                .is_some_and(|listed| listed.end <= first)
+                && entry.losses.skip(*id, first) < *start
+        });
+        (!firsts.is_empty()).then_some(Floor { firsts, ..floor })
     }
 
     /// If this fails, the object stays as an orphan.
@@ -183,11 +209,12 @@ fn edits_for(entry: &ArchivedTopic, built: &Built) -> Vec<ArchiveEdit> {
         ArchiveEdit::Queues(queues.collect()),
         ArchiveEdit::Added(Vec::from_iter(built.segment)),
     ];
-    if built.damaged > 0 {
-        edits.push(ArchiveEdit::Lost {
-            skipped_to: built.log.end,
-            total: entry.lost + built.damaged,
-        });
+    if !built.damaged.is_empty() {
+        edits.extend(loss_edits(
+            &built.damaged,
+            built.log.end,
+            entry.lost + count(&built.damaged),
+        ));
     }
     edits
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use minimq_archive::Segment;
 use tokio::time::Instant;
 
+use crate::archive_reads::Hole;
 use crate::base::Refusal;
 use crate::state::Change;
 
@@ -127,11 +128,14 @@ impl Archiver {
     ) -> Option<(String, String)> {
         for absent in between(earlier, later) {
             if self
-                .call(SHORT_CALL, self.reads.is_hole(topic, absent.first()))
+                .call(
+                    SHORT_CALL,
+                    self.reads.is_hole(topic, Hole::first_of(&absent)),
+                )
                 .await
                 == Ok(true)
             {
-                return Some((format!("{topic}/"), absent.first().explain(topic)));
+                return Some((format!("{topic}/"), Hole::first_of(&absent).explain(topic)));
             }
         }
         None

@@ -18,7 +18,7 @@ use minimq_protocol::header::{
 use crate::base::Refusal;
 use crate::services::Broker;
 
-use super::context::{Handled, PendingResponse, success, success_default_remark};
+use super::context::{Handled, PendingResponse, Removal, success, success_default_remark};
 
 /// How long a purge by time waits until the queues have the messages that were stored before it.
 const DISPATCH_WAIT: Duration = Duration::from_secs(5);
@@ -79,7 +79,8 @@ pub(crate) fn delete(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
         broker.positions.outdate_offsets(topic);
         broker.pulls.release_pulls_of(topic);
     })?;
-    Ok(PendingResponse::after(change, success(request)))
+    let topic = topic.to_owned();
+    Ok(PendingResponse::after(change, success(request)).and_noted(Removal::Deletion { topic }))
 }
 
 /// Code 31070.
@@ -95,10 +96,11 @@ pub(crate) fn purge(broker: &Arc<Broker>, request: &Command) -> Result<PendingRe
     let (change, count) = broker.retention.purge(header.topic, header.before)?;
     let mut answer = PurgeTopicResponse::default();
     answer.count = count;
-    Ok(PendingResponse::after(
-        change,
-        success(request).with_header(&answer),
-    ))
+    let topic = header.topic.to_owned();
+    Ok(
+        PendingResponse::after(change, success(request).with_header(&answer))
+            .and_noted(Removal::Purge { topic }),
+    )
 }
 
 /// Code 351.

@@ -20,7 +20,7 @@ use crate::base::{Mutex, Refusal};
 use crate::catalog::Catalog;
 use crate::consume::positions::Positions;
 use crate::log::{Corrections, Log, PendingChange};
-use crate::state::{Floor, Floors, TopicTable};
+use crate::state::{Change, Floor, Floors, TopicTable};
 
 pub(crate) use expiry::{Tier, log_expiry};
 
@@ -77,7 +77,7 @@ impl Retention {
             return Ok((durability.until(writer.end()), 0));
         }
         let count = count_below(&self.store, topic, &floor);
-        let changes = floor.changes(topic, writer.most_queues());
+        let changes = Change::raising(&floor, topic, writer.most_queues());
         writer.write(changes)?;
         Ok((durability.until(writer.end()), count))
     }

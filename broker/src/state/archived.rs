@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use minimq_archive::Segment;
+use minimq_archive::{Losses, Segment};
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::name;
 
@@ -26,10 +26,12 @@ pub(crate) struct ArchivedTopic {
     pub(crate) segments: Arc<Vec<Segment>>,
     /// The first and the next archived offset of each queue. The topic's floor may be above the first.
     pub(crate) queues: BTreeMap<i32, Range<i64>>,
-    /// Messages below this log offset are not uploaded any more, and readers skip the gaps that begin below it.
+    /// Messages below this log offset are not uploaded any more.
     pub(crate) skipped_to: i64,
     /// How many messages were damaged, dropped from a full disk, or given up.
     pub(crate) lost: i64,
+    /// Their offsets, which readers skip.
+    pub(crate) losses: Losses,
     /// Segments whose objects are to be deleted, by their marks. They outlast the topic.
     pub(crate) retired: BTreeMap<u64, Segment>,
     /// The part of the topic's floor that cannot be taken back. `None`: all of it, as `f8771ab` does not tell purges from expiry.
@@ -43,6 +45,11 @@ impl ArchivedTopic {
     pub(crate) fn end(&self) -> i64 {
         let listed = self.segments.last().map_or(0, |last| last.to);
         listed.max(self.skipped_to)
+    }
+
+    /// How many lost messages have no known offsets. `f8771ab` records none.
+    pub(crate) fn unlocated_losses(&self) -> i64 {
+        (self.lost - self.losses.ranges().map(|range| range.count()).sum::<i64>()).max(0)
     }
 
     /// Whether the segment is listed or retired.
@@ -81,6 +88,8 @@ impl ArchivedTopic {
             ArchiveEdit::Purged(floor) if floor.below == 0 => self.purged = None,
             ArchiveEdit::Purged(floor) => self.purged.get_or_insert_default().raise(floor),
             ArchiveEdit::Restored(log) => self.restored = Some(log),
+            ArchiveEdit::Skipped(range) => self.losses.insert(range),
+            ArchiveEdit::Regained(range) => self.losses.remove(&range),
             ArchiveEdit::Cleared => *self = Self::default(),
             ArchiveEdit::Hours(hours) => self.hours = hours,
             ArchiveEdit::Queues(queues) => self.queues.extend(queues),
@@ -131,6 +140,9 @@ impl ArchivedTopic {
             },
         ]
         .into_iter()
+        .chain(Vec::from_iter(
+            self.losses.ranges().map(ArchiveEdit::Skipped),
+        ))
         .chain(self.purged.map(ArchiveEdit::Purged))
         .chain(self.restored.map(ArchiveEdit::Restored))
     }

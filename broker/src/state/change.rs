@@ -329,10 +329,7 @@ impl Change {
                     .map(|_| read.text().zip(read.text()))
                     .collect::<Option<_>>()?,
             },
-            24 => Self::Archive {
-                topic: read.text()?,
-                edit: ArchiveEdit::decode(&mut read)?,
-            },
+            24 => ArchiveEdit::decode_change(&mut read)?,
             25 => Self::ArchiveOwner(Owner::decode(&mut read)?),
             _ => return None,
         })
@@ -453,7 +450,7 @@ impl<'b> In<'_, 'b> {
         self.0.split_off(..len)
     }
 
-    fn text(&mut self) -> Option<String> {
+    pub(super) fn text(&mut self) -> Option<String> {
         String::from_utf8(self.bytes()?.to_vec()).ok()
     }
 

@@ -1,60 +1,18 @@
 //! The floors of topics. A topic's messages below its floor are gone for every reader, because they have expired or were purged.
 
-use std::collections::BTreeMap;
+pub(crate) use minimq_archive::Floor;
 
 use crate::base::{HashMap, RwLock, rank};
 
 use super::change::Change;
 
-/// Where a topic begins.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Floor {
-    /// A log offset.
-    pub(crate) below: i64,
-    /// The store time that this stands for.
-    pub(crate) before_ms: i64,
-    /// The first queue offsets from there on, by queue id. They spare a search in the archive. A change names only queues that move.
-    pub(crate) firsts: BTreeMap<i32, i64>,
-}
-
-impl Floor {
-    /// The lowest log offset of a floor, since 0 stands for none. The journal's first record lies there, so it hides no message.
-    pub(crate) const LOWEST: i64 = 1;
-
-    /// The changes that raise a topic to this floor, each with at most `most` queues.
-    pub(crate) fn changes(&self, topic: &str, most: usize) -> Vec<Change> {
-        let parts = self.split(most).into_iter();
+impl Change {
+    /// The changes that raise a topic to a floor, each with at most `most` queues.
+    pub(crate) fn raising(floor: &Floor, topic: &str, most: usize) -> Vec<Self> {
+        let parts = floor.split(most).into_iter();
         parts
-            .map(|part| Change::Floor(topic.to_owned(), part))
+            .map(|part| Self::Floor(topic.to_owned(), part))
             .collect()
-    }
-
-    /// One or more parts, each with at most `most` queues.
-    pub(crate) fn split(&self, most: usize) -> Vec<Self> {
-        let part = |firsts: &[(i32, i64)]| Self {
-            firsts: firsts.iter().copied().collect(),
-            ..*self
-        };
-        let firsts = Vec::from_iter(self.firsts.clone());
-        if firsts.is_empty() {
-            return vec![part(&[])];
-        }
-        firsts.chunks(most).map(part).collect()
-    }
-
-    /// Also hides what `other` hides.
-    pub(crate) fn raise(&mut self, other: Self) {
-        self.below = self.below.max(other.below);
-        self.before_ms = self.before_ms.max(other.before_ms);
-        for (queue_id, first) in other.firsts {
-            let known = self.firsts.entry(queue_id).or_default();
-            *known = first.max(*known);
-        }
-    }
-
-    /// The first offset that it leaves of a queue.
-    pub(crate) fn first(&self, queue_id: i32) -> i64 {
-        self.firsts.get(&queue_id).copied().unwrap_or(0)
     }
 }
 

@@ -146,10 +146,13 @@ impl Tables {
                 self.topics.entry(&topic.topic_name)?,
             )])
         });
-        let floors =
-            self.floors.topics().into_iter().filter_map(move |topic| {
-                Some(self.floors.get(&topic)?.changes(&topic, most_queues))
-            });
+        let floors = self.floors.topics().into_iter().filter_map(move |topic| {
+            Some(Change::raising(
+                &self.floors.get(&topic)?,
+                &topic,
+                most_queues,
+            ))
+        });
         let groups = self.groups.snapshot().1.into_iter().filter_map(|group| {
             Some(vec![Change::Group(
                 self.groups.version(),

@@ -26,6 +26,8 @@ pub enum Condition {
     Slow(Duration),
     /// Writes and deletions happen, but report a failure. Reads succeed.
     LosingAnswers,
+    /// Deletions, and reads of segments, lack the permission.
+    Denied,
 }
 
 /// The objects of a simulated place. Clones share them.
@@ -41,8 +43,6 @@ struct State {
     condition: Condition,
     object_conditions: BTreeMap<String, Condition>,
     reads: u64,
-    /// Deletions and reads fail for the names that contain this.
-    forbidden: Option<String>,
 }
 
 impl fmt::Debug for Simulated {
@@ -60,23 +60,27 @@ impl Simulated {
         self.changed.notify_waiters();
     }
 
-    /// Lets the requests for one object fail, stall or work, whatever the others do.
-    pub fn set_for(&self, name: &str, condition: Condition) {
+    /// Gives the objects whose names contain a text a condition of their own.
+    pub fn set_for(&self, part: &str, condition: Condition) {
         self.state
             .lock()
             .object_conditions
-            .insert(name.to_owned(), condition);
+            .insert(part.to_owned(), condition);
         self.changed.notify_waiters();
     }
 
-    /// Refuses to read or delete the objects whose names contain a text.
-    pub fn forbid(&self, part: Option<&str>) {
-        self.state.lock().forbidden = part.map(str::to_owned);
+    fn condition_of(&self, name: &str) -> Condition {
+        let state = self.state.lock();
+        let own = state
+            .object_conditions
+            .iter()
+            .find(|(part, _)| name.contains(*part));
+        own.map_or(state.condition, |(_, condition)| *condition)
     }
 
     fn check_right(&self, name: &str) -> io::Result<()> {
-        match &self.state.lock().forbidden {
-            Some(part) if name.contains(part) => Err(io::ErrorKind::PermissionDenied.into()),
+        match self.condition_of(name) {
+            Condition::Denied => Err(io::ErrorKind::PermissionDenied.into()),
             _ => Ok(()),
         }
     }
@@ -117,9 +121,8 @@ impl Simulated {
     async fn request(&self, name: &str) -> io::Result<()> {
         loop {
             let changed = self.changed.notified();
-            let own = self.state.lock().object_conditions.get(name).copied();
-            match own.unwrap_or_else(|| self.condition()) {
-                Condition::Working | Condition::LosingAnswers => return Ok(()),
+            match self.condition_of(name) {
+                Condition::Working | Condition::LosingAnswers | Condition::Denied => return Ok(()),
                 Condition::Failing => {
                     return Err(io::Error::new(
                         io::ErrorKind::NotConnected,

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use minimq_archive::{Place, Segment};
+use minimq_archive::{Note, Place, Segment};
 
-use crate::archiver::note::{ENDING, Note};
 use crate::archiver::relist::by_topic;
 use crate::base::Refusal;
 
@@ -27,7 +26,7 @@ impl Inventory {
             topics.entry(topic).or_default().objects = segments;
         }
         for object in &objects {
-            if let Some(topic) = object.name.strip_suffix(ENDING)
+            if let Some(topic) = Note::topic_of(&object.name)
                 && let Some(bytes) = place.get(&object.name).await.map_err(failed)?
                 && let Some(note) = Note::parse(&bytes)
             {

@@ -241,10 +241,13 @@ impl Archiver {
         write_edits(
             &mut writer,
             topic,
-            unlist(outdated).into_iter().chain(edits),
+            unlist(outdated)
+                .into_iter()
+                .chain(edits)
+                .chain(note.losses.ranges().map(ArchiveEdit::Skipped)),
         )?;
         if note.floor.below > 0 {
-            let changes = note.floor.changes(topic, writer.most_queues());
+            let changes = Change::raising(&note.floor, topic, writer.most_queues());
             writer.write(changes)?;
         }
         Ok(())

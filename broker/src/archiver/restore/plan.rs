@@ -1,12 +1,13 @@
 //! Decides what a restore does with one topic. It changes nothing, and keeps no index in memory.
 
 use std::collections::HashSet;
+use std::ops::Range;
 use std::sync::Arc;
 
-use minimq_archive::{Reader, Segment, Topic};
+use minimq_archive::{Note, Reader, Segment, Topic};
 use minimq_store::internal::Seam;
 
-use crate::archiver::note::Note;
+use crate::archiver::losses::regained_by;
 use crate::archiver::relist::{Queues, overlaps, widen, with_messages};
 use crate::archiver::{AT_ONCE, Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_CALL};
 use crate::base::Refusal;
@@ -26,7 +27,7 @@ pub(super) struct Plan {
     /// In log order.
     pub(super) segments: Vec<Segment>,
     pub(super) queues: Queues,
-    /// How many offsets lie between the segments.
+    /// How many offsets lie between the segments, and are not counted as lost.
     pub(super) absent: i64,
     pub(super) hours: i64,
     /// The archive goes further than the store's queues.
@@ -36,13 +37,19 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// How many of these offsets are neither below the floor nor counted as lost.
+    fn uncounted(&self, queue_id: i32, offsets: Range<i64>) -> i64 {
+        let first = offsets.start.max(self.note.floor.first(queue_id));
+        self.note.losses.count_others(queue_id, first..offsets.end)
+    }
+
     /// The note may know of offsets before and after those of the objects.
     fn add_noted_offsets(&mut self) {
         let floor = &self.note.floor;
         for (id, noted) in &self.note.queues {
             let found = self.queues.get(id).cloned().unwrap_or(noted.end..noted.end);
-            self.absent += (found.start - noted.start.max(floor.first(*id))).max(0);
-            self.absent += (noted.end - found.end.max(floor.first(*id))).max(0);
+            self.absent += self.uncounted(*id, noted.start..found.start);
+            self.absent += self.uncounted(*id, found.end..noted.end);
         }
         widen(&mut self.queues, self.note.queues.clone());
         widen(
@@ -140,10 +147,12 @@ impl Archiver {
                         continue;
                     }
                     for (id, offsets) in &description.queues {
-                        plan.absent += (start(id).unwrap_or(0)
-                            - offsets.end.max(plan.note.floor.first(*id)))
-                        .max(0);
+                        plan.absent += plan.uncounted(*id, offsets.end..start(id).unwrap_or(0));
                     }
+                }
+                for range in regained_by(&plan.note.losses, &description) {
+                    plan.note.lost -= range.count();
+                    plan.note.losses.remove(&range);
                 }
                 plan.segments.push(description.segment);
                 widen(&mut plan.queues, description.queues);

@@ -4,6 +4,7 @@ mod audit;
 mod collected;
 mod forward;
 mod lanes;
+mod removal;
 mod session;
 mod turns;
 
@@ -22,6 +23,7 @@ use crate::services::Broker;
 
 pub(crate) use collected::SendRequest;
 pub(crate) use lanes::{Lanes, removes_messages};
+pub(crate) use removal::Removal;
 pub(crate) use session::{Queued, Session};
 
 /// One request's surroundings.
@@ -47,6 +49,7 @@ pub(crate) struct PendingResponse {
     change: PendingChange,
     tells_name_servers: bool,
     asks_other_sets: bool,
+    removal: Option<Removal>,
 }
 
 impl From<Command> for PendingResponse {
@@ -56,6 +59,7 @@ impl From<Command> for PendingResponse {
             change: PendingChange::NONE,
             tells_name_servers: false,
             asks_other_sets: false,
+            removal: None,
         }
     }
 }
@@ -85,6 +89,14 @@ impl PendingResponse {
         }
     }
 
+    /// It also waits until the archive knows of a removal. Only for [`RequestContext::slow`] work.
+    pub(crate) fn and_noted(self, removal: Removal) -> Self {
+        Self {
+            removal: Some(removal),
+            ..self
+        }
+    }
+
     pub(crate) async fn finish(self, broker: &Arc<Broker>) -> Handled {
         let durable = self.change.wait(&broker.log).await;
         if self.asks_other_sets {
@@ -98,7 +110,11 @@ impl PendingResponse {
         } else if self.tells_name_servers {
             broker.registration.soon_told(&broker.stopping).await;
         }
-        durable.map(|()| self.answer)
+        durable?;
+        if let Some(removal) = self.removal {
+            Box::pin(removal.until_noted(&broker.archiver)).await?;
+        }
+        Ok(self.answer)
     }
 
     /// Sends the answer to a request as soon as it waits for nothing.

@@ -1,5 +1,6 @@
 //! Expired segments stay for a while, and their messages can be brought back.
 
+use minimq_archive::Condition;
 use minimq_protocol::body::ArchiveRecovery;
 
 use super::super::copies::{NameServer, SLAVE};
@@ -104,7 +105,7 @@ async fn an_object_that_cannot_be_read_or_deleted_delays_only_itself() {
     let site = Site::new();
     let broker = site.broker_with_three_segments(&[]).await;
     let forbidden = site.segments().pop().unwrap();
-    site.objects.forbid(Some(&forbidden));
+    site.objects.set_for(&forbidden, Condition::Denied);
     let checked = verify(&broker).await;
     assert_eq!((checked.messages, checked.faults.len()), (2, 1));
     done(&broker, set_topic("U", MONTH)).await;
@@ -124,7 +125,7 @@ async fn an_object_that_cannot_be_read_or_deleted_delays_only_itself() {
     .await;
     send(&broker, 3..4).await;
     until_archived(&broker, 1).await;
-    site.objects.forbid(None);
+    site.objects.set_for(&forbidden, Condition::Working);
     until_async("the last deletion", async || {
         status(&broker)
             .await

@@ -60,11 +60,13 @@ async fn readers_stop_at_any_hole_until_it_is_counted_and_its_object_can_return(
         );
         assert_eq!(verify(&broker).await.faults, []);
         assert_eq!(status_of_t(&broker).await.lost_messages, 1);
+        assert_eq!(status_of_t(&broker).await.messages, 3);
 
         site.objects.replace(name, object);
         assert_eq!(orphans(&broker, true).await, 0);
         adopt(&broker).await;
         assert_eq!(numbers(&broker, "T").await, [0, 1, 2, 3]);
+        assert_eq!(status_of_t(&broker).await.messages, 4);
         assert_eq!(status_of_t(&broker).await.lost_messages, 0);
         broker.stop().await;
     }
@@ -97,5 +99,80 @@ async fn only_our_own_objects_without_a_sole_copy_are_orphans() {
     assert_eq!(adopt(&broker).await.lost_messages, 0);
     assert_eq!(numbers(&broker, "T").await, [0, 1, 2]);
     assert!(site.objects.object("C1/b0/T/read.me").is_some());
+    broker.stop().await;
+}
+
+/// A broker whose topic T has the messages 0 to 6 in the archive only, each in its own segment and ten hours after the last.
+async fn broker_with_seven_segments(site: &Site) -> Harness {
+    let broker = site.broker(&["archiveGraceMillis=86400000"]).await;
+    done(&broker, set_topic("T", MONTH)).await;
+    for number in 0..7 {
+        site.pass_hours(10);
+        send(&broker, number..number + 1).await;
+        until_archived(&broker, number + 1).await;
+    }
+    leave_log(&broker).await;
+    broker
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unlisted_hole_stops_readers_before_and_beside_a_counted_loss() {
+    for (lost, stop) in [(1, 1), (2, 2), (4, 3)] {
+        let site = Site::new();
+        let original = broker_with_seven_segments(&site).await;
+        let names = site.segments();
+        site.objects.replace(&names[3], None);
+        assert_eq!(adopt(&original).await.lost_messages, 1);
+        original.stop().await;
+        site.objects.replace(&names[lost], None);
+        let (broker, report) = restored(&site, TemporaryFolder::new().unwrap(), &[]).await;
+        assert!(
+            report.contains("T: 5 messages") && report.contains("no object has 1 more"),
+            "{report}"
+        );
+        assert_stops_at(&broker, stop).await;
+        assert_eq!(adopt(&broker).await.lost_messages, 1);
+        assert_eq!(numbers(&broker, "T").await.len(), 5);
+        let status = status_of_t(&broker).await;
+        assert_eq!((status.messages, status.lost_messages), (5, 2));
+        broker.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unlisted_hole_stops_readers_when_the_floor_reaches_it() {
+    let site = Site::new();
+    let original = broker_with_seven_segments(&site).await;
+    site.until_noted("queue 0 0 7").await;
+    original.stop().await;
+    site.objects.replace(&site.segments()[1], None);
+    let (broker, _) = restored(&site, TemporaryFolder::new().unwrap(), &[]).await;
+    site.pass_hours(665);
+    site.until_noted("floor-queue 0 1").await;
+    assert_stops_at(&broker, 1).await;
+    assert_eq!(adopt(&broker).await.lost_messages, 1);
+    assert_eq!(numbers(&broker, "T").await, [2, 3, 4, 5, 6]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_an_expired_damaged_segment_nor_a_pause_in_archiving_leaves_a_hole() {
+    let site = Site::new();
+    let broker = broker_with_seven_segments(&site).await;
+    site.objects
+        .replace(&site.segments()[0], Some("damaged".into()));
+    let broker = broker.restart().await;
+    site.pass_hours(665);
+    until_archived(&broker, 6).await;
+    assert_eq!(numbers(&broker, "T").await, [1, 2, 3, 4, 5, 6]);
+
+    done(&broker, set_topic("T", "-reserve.time")).await;
+    until_archived(&broker, 0).await;
+    send(&broker, 7..8).await;
+    leave_log(&broker).await;
+    done(&broker, set_topic("T", MONTH)).await;
+    send(&broker, 8..9).await;
+    leave_log(&broker).await;
+    assert_eq!(numbers(&broker, "T").await.last(), Some(&8));
     broker.stop().await;
 }

@@ -187,3 +187,15 @@ async fn an_upload_that_outlasts_its_topic_is_not_listed() {
     .await;
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_that_the_archive_has_not_noted_says_so_and_is_noted_later() {
+    let site = Site::new();
+    let broker = site.broker_with_archive(&[]).await;
+    site.objects.set(Condition::Failing);
+    refused(&broker, purge("T"), "the archive does not know that yet").await;
+    assert!(numbers(&broker, "T").await.is_empty());
+    site.objects.set(Condition::Working);
+    site.until_noted("purged-queue 0 3").await;
+    broker.stop().await;
+}

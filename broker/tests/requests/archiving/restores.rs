@@ -115,24 +115,24 @@ async fn a_backup_keeps_its_timers_and_fills_in_for_lost_objects() {
 async fn purges_and_deletions_hold_and_old_messages_do_not_expire_at_once() {
     let site = Site::new();
     let lost = site.broker_with_archive(&[]).await;
-    site.objects.forbid(Some("/T/"));
+    site.objects.set_for("/T/", Condition::Denied);
     done(&lost, purge("T")).await;
+    assert!(site.note().contains("purged-queue 0 3"));
     send(&lost, 3..5).await;
     until_archived(&lost, 2).await;
-    site.until_noted("purged-queue 0 3").await;
     lost.stop().await;
-    site.objects.forbid(None);
+    site.objects.set_for("/T/", Condition::Working);
     site.pass_hours(1000);
     let (broker, report) = restored(&site, empty(), &[]).await;
     assert!(report.contains("720 hours is raised"), "{report}");
     assert!(status_of_t(&broker).await.hours > 1000);
     assert_eq!(numbers(&broker, "T").await, [3, 4]);
 
-    site.objects.forbid(Some("/T/"));
+    site.objects.set_for("/T/", Condition::Denied);
     done(&broker, delete_topic("T")).await;
-    site.until_noted("hours 0").await;
+    assert!(site.note().contains("hours 0"));
     broker.stop().await;
-    site.objects.forbid(None);
+    site.objects.set_for("/T/", Condition::Working);
     let (broker, report) = restored(&site, empty(), &[]).await;
     assert!(
         report.contains("T: was deleted") && !broker.broker.topics.contains("T"),

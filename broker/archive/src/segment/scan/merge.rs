@@ -10,22 +10,37 @@ use std::ops::Range;
 use super::source::Source;
 use super::tally::{Run, Summary, Tally};
 use super::{TopicFolder, Visitor};
+use crate::place::Place;
 use crate::segment::{BlockInfo, Segment};
 
 pub(super) struct Merge<'v, V> {
     sources: Vec<Source>,
+    /// The messages below this log offset are gone for good.
+    start: i64,
     /// The messages below this log offset are done.
     position: i64,
     tally: Tally<'v, V>,
 }
 
 impl<'v, V: Visitor> Merge<'v, V> {
-    pub(super) fn new(folder: TopicFolder, visitor: &'v mut V) -> Self {
-        Self {
-            sources: Vec::new(),
-            position: 0,
-            tally: Tally::new(folder, visitor),
+    pub(super) async fn begin(
+        place: &Place,
+        folder: TopicFolder,
+        visitor: &'v mut V,
+    ) -> io::Result<Self> {
+        let note = folder.note(place).await;
+        let mut tally = Tally::new(folder, visitor);
+        match note {
+            Ok(note) => tally.note = note,
+            Err(error) => tally.unreadable(error)?,
         }
+        let start = tally.note.gone_below.max(tally.note.purged.below);
+        Ok(Self {
+            sources: Vec::new(),
+            start,
+            position: start,
+            tally,
+        })
     }
 
     pub(super) async fn add(
@@ -33,7 +48,11 @@ impl<'v, V: Visitor> Merge<'v, V> {
         segment: &Segment,
         source: io::Result<Source>,
     ) -> io::Result<()> {
-        if segment.from < self.position {
+        if segment.to <= self.start {
+            self.tally.end_segment(segment, &[]);
+            return Ok(());
+        }
+        if segment.from.max(self.start) < self.position {
             return Err(io::Error::other(
                 "the provider does not list objects in the order of their names: copy the archive to a folder",
             ));
@@ -51,7 +70,7 @@ impl<'v, V: Visitor> Merge<'v, V> {
 
     pub(super) async fn finish(mut self) -> io::Result<Summary> {
         self.advance_to(i64::MAX).await?;
-        Ok(self.tally.summary)
+        Ok(self.tally.finish())
     }
 
     async fn advance_to(&mut self, target: i64) -> io::Result<()> {

@@ -10,10 +10,10 @@ mod merge;
 mod source;
 mod tally;
 
+use std::collections::BTreeSet;
 use std::future::ready;
 use std::io;
 use std::ops::{Range, RangeInclusive};
-use std::pin::pin;
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
@@ -22,18 +22,48 @@ use self::merge::Merge;
 use self::source::Source;
 pub use self::tally::Summary;
 use super::Segment;
+use crate::note::Note;
 use crate::place::{Object, Place};
 
 /// So many indexes are read at once.
 const MAX_OPENING: usize = 8;
 
 /// The folder with the segments that one broker set has of one topic.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TopicFolder {
     /// The set's folder within the place. Empty if that is the place itself.
     pub set: String,
     /// The topic's name.
     pub topic: String,
+}
+
+impl TopicFolder {
+    fn of_note(object: &Object) -> Option<Self> {
+        let path = Note::topic_of(&object.name)?;
+        let (set, topic) = path.rsplit_once('/').unwrap_or(("", path));
+        Some(Self {
+            set: set.to_owned(),
+            topic: topic.to_owned(),
+        })
+    }
+
+    fn place_of_set(&self, whole: &Place) -> Place {
+        match self.set.as_str() {
+            "" => whole.clone(),
+            set => whole.within(set),
+        }
+    }
+
+    /// An empty note stands for a missing one.
+    async fn note(&self, whole: &Place) -> io::Result<Note> {
+        let place = self.place_of_set(whole);
+        let name = Note::name(&self.topic);
+        let Some(bytes) = place.get(&name).await? else {
+            return Ok(Note::default());
+        };
+        Note::parse(&bytes)
+            .ok_or_else(|| place.damaged(&name, "purged messages cannot be told from others"))
+    }
 }
 
 /// An object with the name of a segment.
@@ -88,13 +118,18 @@ pub trait Visitor {
 
 /// The segments at any depth of a place, by folder and log offset.
 pub fn segments(place: &Place, topic: Option<&str>) -> impl Stream<Item = io::Result<Listed>> {
-    let is_wanted = move |listed: &Listed| topic.is_none_or(|topic| topic == listed.folder.topic);
-    place
-        .objects()
-        .try_filter_map(move |object| ready(Ok(Listed::of(&object).filter(is_wanted))))
+    segments_among(place.objects(), topic)
 }
 
-/// Visits the messages of these [`segments`].
+fn segments_among(
+    objects: impl Stream<Item = io::Result<Object>>,
+    topic: Option<&str>,
+) -> impl Stream<Item = io::Result<Listed>> {
+    let is_wanted = move |listed: &Listed| topic.is_none_or(|topic| topic == listed.folder.topic);
+    objects.try_filter_map(move |object| ready(Ok(Listed::of(&object).filter(is_wanted))))
+}
+
+/// Visits the messages of these [`segments`], except those that were purged, or are gone for good in another way.
 pub async fn scan(
     place: &Place,
     topic: Option<&str>,
@@ -104,21 +139,35 @@ pub async fn scan(
         let source = Source::open(place, &listed).await;
         Ok((listed, source))
     };
-    let mut opened = pin!(
-        segments(place, topic)
+    let mut noted = BTreeSet::new();
+    let objects = place.objects().inspect_ok(|object| {
+        let folder = TopicFolder::of_note(object);
+        noted.extend(folder.filter(|folder| topic.is_none_or(|topic| topic == folder.topic)));
+    });
+    let mut opened = Box::pin(
+        segments_among(objects, topic)
             .map_ok(open)
-            .try_buffered(MAX_OPENING)
+            .try_buffered(MAX_OPENING),
     );
     let mut summaries = Vec::new();
     let mut next = opened.try_next().await?;
     while let Some((first, _)) = &next {
         let folder = first.folder.clone();
-        let mut merge = Merge::new(folder.clone(), visitor);
+        let mut merge = Merge::begin(place, folder.clone(), visitor).await?;
         while let Some((listed, source)) = next.take_if(|(listed, _)| listed.folder == folder) {
             merge.add(&listed.segment, source).await?;
             next = opened.try_next().await?;
         }
         summaries.push(merge.finish().await?);
+    }
+    drop(opened);
+    for summary in &summaries {
+        noted.remove(&summary.folder);
+    }
+    // These topics may have lost all their segments.
+    for folder in noted {
+        let summary = Merge::begin(place, folder, visitor).await?.finish().await?;
+        summaries.extend((summary.missing > 0).then_some(summary));
     }
     Ok(summaries)
 }

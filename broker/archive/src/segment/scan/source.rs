@@ -31,10 +31,7 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) async fn open(whole: &Place, listed: &Listed) -> io::Result<Self> {
-        let place = match listed.folder.set.as_str() {
-            "" => whole.clone(),
-            set => whole.within(set),
-        };
+        let place = listed.folder.place_of_set(whole);
         let mut segment = listed.segment;
         let name = segment.name(&listed.folder.topic);
         let trailer = Trailer::read(&place, &name, segment.length).await?;

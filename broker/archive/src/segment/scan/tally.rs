@@ -5,6 +5,7 @@ use std::io;
 use std::ops::{Range, RangeInclusive};
 
 use super::{Fault, TopicFolder, Visitor};
+use crate::note::Note;
 use crate::segment::Segment;
 
 /// After so many reads in a row without an answer, the whole place counts as out of reach.
@@ -45,6 +46,7 @@ pub(super) struct Run {
 pub(super) struct Tally<'v, V> {
     pub(super) visitor: &'v mut V,
     pub(super) summary: Summary,
+    pub(super) note: Note,
     /// The offset with which each queue should go on.
     next: BTreeMap<i32, i64>,
     unanswered: u32,
@@ -58,6 +60,7 @@ impl<'v, V: Visitor> Tally<'v, V> {
                 folder,
                 ..Summary::default()
             },
+            note: Note::default(),
             next: BTreeMap::new(),
             unanswered: 0,
         }
@@ -83,9 +86,16 @@ impl<'v, V: Visitor> Tally<'v, V> {
         summary.last_ms = summary.last_ms.max(Some(*run.stored_ms.end()));
     }
 
-    /// The next offset of a queue. A new queue begins at `first`: what came before may have expired.
+    /// The next offset of a queue. A new queue begins at `first`, unless the note knows of earlier messages that have not expired.
     pub(super) fn expect(&mut self, queue_id: i32, first: i64) -> i64 {
-        *self.next.entry(queue_id).or_insert(first)
+        *self.next.entry(queue_id).or_insert_with(|| {
+            let noted = self
+                .note
+                .queues
+                .get(&queue_id)
+                .map_or(first, |offsets| offsets.start);
+            noted.max(self.note.floor.first(queue_id)).min(first)
+        })
     }
 
     /// `ends` has the offset with which each queue goes on.
@@ -110,8 +120,18 @@ impl<'v, V: Visitor> Tally<'v, V> {
         Ok(())
     }
 
+    /// The note may know of messages behind the last segment.
+    pub(super) fn finish(mut self) -> Summary {
+        for (queue_id, offsets) in self.note.queues.clone() {
+            self.skip_to(queue_id, offsets.end);
+        }
+        self.summary
+    }
+
     fn skip_to(&mut self, queue_id: i32, offset: i64) {
-        let offsets = self.expect(queue_id, offset)..offset;
+        let offsets = self
+            .expect(queue_id, offset)
+            .max(self.note.floor.first(queue_id))..offset;
         if !offsets.is_empty() {
             self.next.insert(queue_id, offset);
             self.summary.missing += offset.abs_diff(offsets.start);

@@ -1,0 +1,41 @@
+//! The answer to a purge or a deletion waits for the topic's note in the archive, or else a restore would bring the messages back.
+
+use std::time::Duration;
+
+use crate::archiver::Archiver;
+use crate::base::Refusal;
+
+/// Both are shorter than the time for which tools wait for the answer.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(6);
+const DELETION_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) enum Removal {
+    Purge { topic: String },
+    Deletion { topic: String },
+}
+
+impl Removal {
+    pub(super) async fn until_noted(self, archiver: &Archiver) -> Result<(), Refusal> {
+        match self {
+            Self::Purge { topic } => {
+                let noted = archiver.note_removal(&topic, PURGE_TIMEOUT).await;
+                noted.map_err(|cause| Refusal::error(warning(&topic, &cause)))
+            }
+            // Tools stop at an error, and would leave the topic at the other brokers and the name servers.
+            Self::Deletion { topic } => {
+                if let Err(cause) = archiver.note_removal(&topic, DELETION_TIMEOUT).await {
+                    tracing::warn!("{}", warning(&topic, &cause));
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+fn warning(topic: &str, cause: &Refusal) -> String {
+    format!(
+        "the messages of topic {topic} are removed, but the archive does not know that yet, so a restore or an export would bring them \
+         back. The master tells it as soon as it can. The cause: {}",
+        cause.remark
+    )
+}
