@@ -145,7 +145,7 @@ impl Archiver {
         if !has_marker && repair.missing.iter().any(is_only_copy) {
             return Err(Refusal::error(format!(
                 "{} has neither the marker nor all segments of topic {topic}: check archiveLocation. If these messages are lost for good, \
-                 remove them with `mqadmin purgeTopic` first",
+                 remove them with `mqadmin purgeTopic` first, which will say that the archive does not know of it",
                 self.place()?
             )));
         }

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use minimq_archive::{Reader, Topic};
 use minimq_protocol::body::{ArchiveRecovery, FullTopic};
+use minimq_protocol::name::{DLQ_PREFIX, RETRY_PREFIX};
 
 use crate::base::Refusal;
 use crate::state::attributes::RESERVE_TIME;
-use crate::state::{ArchiveEdit, ArchivedTopic, Change, Floor, long_hours};
+use crate::state::{ArchiveEdit, ArchivedTopic, Change, Floor, own_hours};
 
 use super::{Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_CALL, write_edits};
 
@@ -173,18 +174,20 @@ impl Archiver {
         let Some(mut settings) = change(topics.entry(topic)) else {
             return Ok(());
         };
-        let attributes = settings.extras.attributes.get_or_insert_default();
-        attributes.insert(RESERVE_TIME.key.to_owned(), hours.to_string());
-        let listed = long_hours(&self.config.get(), &settings).unwrap_or(0);
+        let is_long = hours > self.config.get().store.file_reserved_time;
+        // An attribute would keep these from following their group's topics, or `deadLetterReserveTime`.
+        let inherits = own_hours(&settings).is_none()
+            && (topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX));
+        if !(is_long && inherits) {
+            let attributes = settings.extras.attributes.get_or_insert_default();
+            attributes.insert(RESERVE_TIME.key.to_owned(), hours.to_string());
+        }
+        let listed = if is_long { hours } else { 0 };
         writer.write([Change::Topic(
             topics.version().next(self.clock.now_ms()),
             settings,
         )])?;
-        tracing::info!(
-            topic,
-            hours,
-            "reserve.time set for the messages in the archive"
-        );
+        tracing::info!(topic, hours, "time set for the messages in the archive");
         write_edits(&mut writer, topic, [ArchiveEdit::Hours(listed)])
     }
 }

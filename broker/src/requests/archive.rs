@@ -162,6 +162,7 @@ pub(super) fn orphans(broker: &Arc<Broker>, request: &Command) -> Handled {
 /// Code 31075.
 pub(super) fn recover(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: RecoverExpiredRequest<'_> = request.header()?;
+    broker.catalog.check_name(header.topic)?;
     require_topic(broker, Some(header.topic))?;
     let body = Handle::current().block_on(broker.archiver.recover(header.topic, header.hours))?;
     Ok(success(request).with_body(body.to_wire()))

@@ -446,7 +446,9 @@ async fn messages_expire_inside_a_segment_and_a_stalled_archive_delays_no_other_
     assert_ne!(broker.call(by_offset(old)).await.code, 0);
 
     objects.set(Condition::Failing);
-    assert_eq!(number(&broker, purge("T"), "count").await, 1);
+    let answer = broker.call(purge("T")).await;
+    assert!(answer.remark().contains("are removed, but"));
+    assert_eq!(kept(&broker, 0).await, 2..2);
     broker.stop().await;
 }
 

@@ -32,6 +32,9 @@ async fn expired_messages_come_back_at_all_members_once_their_time_covers_them()
     site.pass_hours(100);
     assert!(numbers(&master, "T").await.is_empty());
     refused(&master, recover_request(719), "would be fewer").await;
+    let of_system = Command::request(request::RECOVER_EXPIRED_MESSAGES)
+        .with_ext("topic", minimq_protocol::name::SCHEDULE_TOPIC);
+    refused(&master, of_system, "system topic").await;
     let too_short = recover(&master, 720).await;
     assert_eq!(too_short.messages, 0);
     let all = recover(&master, too_short.hours_for_all.unwrap()).await;

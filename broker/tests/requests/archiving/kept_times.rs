@@ -1,11 +1,14 @@
 //! Only a request shortens a time, and retries have the time of their topic.
 
+use minimq_common::temporary::TemporaryFolder;
+
 use super::super::copies::{NameServer, SLAVE};
 use super::super::journal::{commit, set_group};
 use super::super::promotion::elect;
 use super::super::receiving::pop;
 use super::clocks::expiry_round;
 use super::members::until_copied;
+use super::restores::restored;
 use super::*;
 
 async fn hours_of(broker: &Harness, topic: &str) -> i64 {
@@ -129,5 +132,25 @@ async fn retries_outlive_the_log_for_pulls_and_receives_and_expire_with_their_to
         broker.broker.store.reader().min_offset("%RETRY%H", 0).get() == 1
     })
     .await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restored_dead_letters_still_follow_their_key() {
+    const KEY: [&str; 1] = ["deadLetterReserveTime=100"];
+    let site = Site::new();
+    let lost = site.broker(&KEY).await;
+    send_back(&lost, "-1").await;
+    leave_log(&lost).await;
+    until_async("the note", async || {
+        site.objects.object("C1/b0/%DLQ%G.topic")
+    })
+    .await;
+    lost.stop().await;
+    let (broker, _) = restored(&site, TemporaryFolder::new().unwrap(), &[]).await;
+    assert_eq!(hours_of(&broker, "%DLQ%G").await, 100);
+    done(&broker, set_key("deadLetterReserveTime=200")).await;
+    assert_eq!(hours_of(&broker, "%DLQ%G").await, 200);
+    assert_eq!(numbers(&broker, "%DLQ%G").await, [0]);
     broker.stop().await;
 }

@@ -176,11 +176,7 @@ async fn an_empty_place_is_adopted_only_after_its_messages_are_given_up() {
     until_trouble(&broker, "lacks the marker").await;
     refused(&broker, adopt_request(), "check archiveLocation").await;
     assert!(site.objects.names().is_empty());
-    done(
-        &broker,
-        Command::request(request::PURGE_TOPIC).with_ext("topic", "T"),
-    )
-    .await;
+    refused(&broker, purge("T"), "are removed, but").await;
     send(&broker, 4..5).await;
     assert!(adopt(&broker).await.dropped > 0);
     leave_log(&broker).await;
