@@ -232,6 +232,11 @@ impl Archiver {
                 total: entry.lost.max(note.lost),
             },
         ];
+        // New messages take the offsets of those that were dropped behind the archive's end.
+        let skipped = plan
+            .queues
+            .iter()
+            .flat_map(|(id, offsets)| note.losses.within(*id, 0..offsets.end));
         // Those that stay are never retired, not even until the next record.
         outdated.retain(|old| {
             segments
@@ -244,7 +249,7 @@ impl Archiver {
             unlist(outdated)
                 .into_iter()
                 .chain(edits)
-                .chain(note.losses.ranges().map(ArchiveEdit::Skipped)),
+                .chain(skipped.map(ArchiveEdit::Skipped)),
         )?;
         if note.floor.below > 0 {
             let changes = Change::raising(&note.floor, topic, writer.most_queues());
