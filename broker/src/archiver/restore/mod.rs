@@ -232,6 +232,11 @@ impl Archiver {
                 total: entry.lost.max(note.lost),
             },
         ];
+        // New messages take the offsets of those that were dropped behind the archive's end.
+        let skipped = plan
+            .queues
+            .iter()
+            .flat_map(|(id, offsets)| note.losses.within(*id, 0..offsets.end));
         // Those that stay are never retired, not even until the next record.
         outdated.retain(|old| {
             segments
@@ -241,10 +246,13 @@ impl Archiver {
         write_edits(
             &mut writer,
             topic,
-            unlist(outdated).into_iter().chain(edits),
+            unlist(outdated)
+                .into_iter()
+                .chain(edits)
+                .chain(skipped.map(ArchiveEdit::Skipped)),
         )?;
         if note.floor.below > 0 {
-            let changes = note.floor.changes(topic, writer.most_queues());
+            let changes = Change::raising(&note.floor, topic, writer.most_queues());
             writer.write(changes)?;
         }
         Ok(())
