@@ -130,8 +130,8 @@ fn fault((object, reason): (String, String)) -> ArchiveFault {
 }
 
 /// Code 31073.
-pub(super) fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let adopted = Handle::current().block_on(broker.archiver.adopt())?;
+pub(super) async fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let adopted = broker.archiver.adopt().await?;
     let mut body = ArchiveAdoption::default();
     body.added = adopted.added as i64;
     body.dropped = adopted.dropped as i64;
@@ -160,9 +160,9 @@ pub(super) fn orphans(broker: &Arc<Broker>, request: &Command) -> Handled {
 }
 
 /// Code 31075.
-pub(super) fn recover(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(super) async fn recover(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: RecoverExpiredRequest<'_> = request.header()?;
     require_topic(broker, Some(header.topic))?;
-    let body = Handle::current().block_on(broker.archiver.recover(header.topic, header.hours))?;
+    let body = broker.archiver.recover(header.topic, header.hours).await?;
     Ok(success(request).with_body(body.to_wire()))
 }

@@ -289,9 +289,15 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) {
         request::BACK_UP_USERS => cx.slow(command, admin::backup::users),
         request::GET_ARCHIVE_STATUS => cx.slow_as(command, archive::status),
         request::VERIFY_ARCHIVE => cx.slow_with(Peer::Archive, command, archive::verify),
-        request::ADOPT_ARCHIVE => cx.slow_with(Peer::Archive, command, archive::adopt),
+        request::ADOPT_ARCHIVE => cx.await_peer(Peer::Archive, command, |broker, request| {
+            Box::pin(archive::adopt(broker, request))
+        }),
         request::FIND_ARCHIVE_ORPHANS => cx.slow_with(Peer::Archive, command, archive::orphans),
-        request::RECOVER_EXPIRED_MESSAGES => cx.slow_with(Peer::Archive, command, archive::recover),
+        request::RECOVER_EXPIRED_MESSAGES => {
+            cx.await_peer(Peer::Archive, command, |broker, request| {
+                Box::pin(archive::recover(broker, request))
+            })
+        }
         request::GET_HELD_PULLS => cx.slow_as(command, admin::held_pulls),
         request::GET_QUEUE_LOCKS => cx.slow_as(command, admin::queue_locks),
         request::ELECT_MASTER => replication::elect_master(cx, command),

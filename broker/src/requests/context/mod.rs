@@ -9,6 +9,7 @@ mod turns;
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::code::response;
 use minimq_protocol::{Command, Header, RequestId, refusal};
@@ -189,6 +190,31 @@ impl RequestContext<'_, '_> {
             request,
             Box::new(|broker, request| work(broker, request).map(A::into)),
         );
+    }
+
+    /// As [`RequestContext::slow_with`], for work that needs no thread while it waits.
+    pub(crate) fn await_peer(
+        &mut self,
+        peer: Peer,
+        request: Command,
+        work: impl for<'w> FnOnce(&'w Arc<Broker>, &'w Command) -> BoxFuture<'w, Handled>
+        + Send
+        + 'static,
+    ) {
+        let admission = match admit(self.broker, &request) {
+            Ok(admission) => admission,
+            Err(refusal) => return self.reply(request.id(), Err(refusal)),
+        };
+        let responder = self.later_audited(&request);
+        let broker = self.broker.clone();
+        spawn(async move {
+            let Ok(_turn) = broker.peer_turns.of(peer).acquire_owned().await else {
+                return;
+            };
+            let handled = work(&broker, &request).await;
+            drop(admission);
+            responder.respond(handled);
+        });
     }
 
     /// Not generic: the compiler would otherwise make the code of two tasks for each of some fifty handlers.

@@ -13,9 +13,8 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::ForwardUserChangeRequest;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, frame};
-use tokio::runtime::Handle;
 
-use crate::base::{Peer, Refusal};
+use crate::base::{Peer, Refusal, may_block};
 use crate::ha::RequestHash;
 use crate::log::PendingChange;
 use crate::requests::access;
@@ -36,13 +35,13 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) {
     let address = cx.session.peer;
     if cx.broker.config.get().is_slave() {
-        return cx.slow_with(Peer::Slaves, command, move |broker, request| {
-            ClientChange {
+        return cx.await_peer(Peer::Slaves, command, move |broker, request| {
+            let change = ClientChange {
                 broker,
                 request,
                 address,
-            }
-            .make_as_slave()
+            };
+            Box::pin(change.make_as_slave())
         });
     }
     cx.slow(command, move |broker, request| {
@@ -151,11 +150,11 @@ impl ClientChange<'_> {
     }
 
     /// Returns when the change is in force here too.
-    fn make_as_slave(&self) -> Handled {
+    async fn make_as_slave(self) -> Handled {
         let ha = &self.broker.replication;
         let users = ha.users.as_ref().ok_or_else(UserError::switched_off)?;
         let mut answer = success(self.request);
-        let of_master = Handle::current().block_on(self.forward())?;
+        let of_master = self.forward().await?;
         let Some(revision) = of_master
             .ext
             .get(REVISION)
@@ -163,13 +162,15 @@ impl ClientChange<'_> {
         else {
             // The master runs an earlier release, or has ACL 2.0 off.
             let edit = self.edit()?;
-            ha.change_own_users(hash_of(self.request), |users| {
-                self.apply(&edit, users, &mut answer)
+            may_block(|| {
+                ha.change_own_users(hash_of(self.request), |users| {
+                    self.apply(&edit, users, &mut answer)
+                })
             })?;
             return Ok(answer);
         };
         let arrival = tokio::time::timeout(ARRIVAL_TIMEOUT, users.wait_for_revision(revision));
-        match Handle::current().block_on(self.broker.stopping.run_until_cancelled(arrival)) {
+        match self.broker.stopping.run_until_cancelled(arrival).await {
             Some(Ok(())) => Ok(answer.with_body(of_master.body)),
             _ => Err(Refusal::unavailable(
                 RefusalKind::Unconfirmed,
