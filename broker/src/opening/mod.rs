@@ -22,6 +22,8 @@ use crate::state::Tables;
 
 use members::Members;
 
+#[cfg(test)]
+pub(crate) use repair::repair_in;
 pub(crate) use repair::repair_journal;
 
 /// How often a start copies records and opens the store again. A copied record may point to another one that is missing.

@@ -3,7 +3,7 @@
 
 use minimq_store::{StoreConfig, StoreRole, internal};
 
-use crate::base::{Environment, StartError, client_of};
+use crate::base::{Environment, Peers, StartError, client_of};
 use crate::config::BrokerConfig;
 use crate::requests::outgoing::RemotePeers;
 
@@ -26,6 +26,15 @@ pub(crate) fn repair_journal(keys: &BrokerConfig) -> Result<Vec<String>, StartEr
             root.display()
         )));
     }
+    repair_in(keys, &environment, &RemotePeers(client_of(keys)?))
+}
+
+/// As [`repair_journal`], for a store that is known to exist.
+pub(crate) fn repair_in(
+    keys: &BrokerConfig,
+    environment: &Environment,
+    peers: &dyn Peers,
+) -> Result<Vec<String>, StartError> {
     let mut opener = Opener {
         keys,
         // Opening the store of a master would begin an epoch.
@@ -33,8 +42,8 @@ pub(crate) fn repair_journal(keys: &BrokerConfig) -> Result<Vec<String>, StartEr
             role: StoreRole::Slave,
             ..keys.store_config()
         },
-        environment: &environment,
-        peers: &RemotePeers(client_of(keys)?),
+        environment,
+        peers,
         progress: &mut |_| {},
     };
     let opened = opener.open_mended()?;
