@@ -74,10 +74,14 @@ impl Archiver {
     ) -> Result<i64, Refusal> {
         let listed = self.archived.segments(topic);
         missing.retain(|segment| listed.contains(segment));
-        if missing.is_empty() && !self.reads.holes().contains_key(topic) {
-            return Ok(0);
-        }
         let starts = self.archive_starts(topic);
+        if missing.is_empty() && !self.reads.holes().contains_key(topic) {
+            // An interrupted adoption or a repaired journal can leave a hole that no reader has met yet.
+            let live = self.reads.live(topic, &listed).segments;
+            if self.tally(topic, live, starts.clone()).await?.in_holes == 0 {
+                return Ok(0);
+            }
+        }
         self.edit(topic, |_| unlist(missing).into()).await?;
         // The log may have the end of a missing segment.
         self.refill(topic, &[]).await?;
