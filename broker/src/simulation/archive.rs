@@ -98,6 +98,23 @@ impl ArchiveAudit {
             .retain(|(of, segment)| of != topic || segment.to > below);
     }
 
+    fn folder(&self) -> String {
+        format!("DefaultCluster/{}/", self.set_name)
+    }
+
+    pub(super) fn object_name(&self, topic: &str, segment: &Segment) -> String {
+        self.folder() + &segment.name(topic)
+    }
+
+    /// What the names of a topic's objects say.
+    pub(super) fn segments_of(&self, topic: &str) -> Vec<Segment> {
+        let segment_of = |name: &String| {
+            let (of, segment) = Segment::of_name(name.strip_prefix(&self.folder())?)?;
+            (of == topic).then_some(segment)
+        };
+        self.objects.names().iter().filter_map(segment_of).collect()
+    }
+
     /// Some member has deleted its log below this offset.
     pub(super) fn check(&self, expired_below: i64) {
         assert_eq!(
@@ -106,7 +123,7 @@ impl ArchiveAudit {
             "a message is deleted before it is archived"
         );
         for (topic, segment) in &self.listed {
-            let name = format!("DefaultCluster/{}/{}", self.set_name, segment.name(topic));
+            let name = self.object_name(topic, segment);
             assert!(
                 self.objects.object(&name).is_some(),
                 "{name} is needed, and missing"
@@ -148,7 +165,7 @@ pub(super) fn finish(world: &mut World, set: usize) {
     });
 }
 
-/// Calls the service, since the handlers of these requests block their thread until the archive answers.
+/// Calls the service, since the handlers of these two requests block their thread until the archive answers.
 async fn verify(broker: Arc<Broker>, audit: Shared<ArchiveAudit>) {
     let archiver = &broker.archiver;
     let status = archiver.status();

@@ -7,12 +7,12 @@ use futures_util::future::BoxFuture;
 use minimq_protocol::code::response;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, Header, SerializeType};
-use minimq_remoting::{CallError, Connection};
+use minimq_remoting::{CallError, Connection, Credentials, RequestSigner};
 use tokio::sync::OwnedMutexGuard;
 
 use super::Shared;
 use super::model::{Model, Outcome};
-use super::scenario::Scenario;
+use super::scenario::{ACCOUNT, Access, PASSWORD, Scenario};
 
 /// Actors share so many connections to each broker, so the frames of several arrive in one read.
 const SHARED_CONNECTIONS: u64 = 2;
@@ -111,10 +111,26 @@ impl Client {
 
     /// Queues the frame at once. Calls that begin before the next `await` arrive in one read, in their order.
     pub(super) fn call(&self, request: Command) -> impl Future<Output = Answer> + use<> {
+        self.call_as(ACCOUNT, request)
+    }
+
+    fn signed(&self, user: &str, mut request: Command) -> Command {
+        if self.scenario.access == Access::Users {
+            Credentials::new(user, PASSWORD).sign(&mut request);
+        }
+        request.with_serialize(self.serialize)
+    }
+
+    pub(super) fn call_as(
+        &self,
+        user: &str,
+        request: Command,
+    ) -> impl Future<Output = Answer> + use<> {
+        let is_admin = user == ACCOUNT;
         let (code, host, model) = (request.code, self.host, self.model.clone());
         let call = self
             .connection
-            .start_call(request.with_serialize(self.serialize), TIMEOUT);
+            .start_call(self.signed(user, request), TIMEOUT);
         async move {
             let answer = async { call?.await }.await;
             assert!(
@@ -122,7 +138,9 @@ impl Client {
                 "{host} never answers request {code}"
             );
             if let Ok(answer) = &answer
-                && (answer.code == response::SYSTEM_ERROR || RefusalKind::of(answer).is_some())
+                && (answer.code == response::SYSTEM_ERROR
+                    || answer.code == response::NO_PERMISSION && is_admin
+                    || RefusalKind::of(answer).is_some())
             {
                 let remark = answer.remark();
                 // An actor whose requests are always refused would test nothing.
@@ -151,9 +169,7 @@ impl Client {
     }
 
     pub(super) fn oneway(&self, request: Command) -> Option<()> {
-        self.connection
-            .oneway(request.with_serialize(self.serialize))
-            .ok()
+        self.connection.oneway(self.signed(ACCOUNT, request)).ok()
     }
 
     /// `None` while another actor has the turn of this name.

@@ -36,7 +36,7 @@ const FILES_OF_A_USABLE_DISK: i64 = 6;
 
 impl Set {
     /// The master, as often as any other host. `None` if that host is down.
-    fn victim(&mut self) -> Option<usize> {
+    pub(super) fn victim(&mut self) -> Option<usize> {
         let any = self.rng.usize(..self.hosts.len());
         let host = self.master().filter(|_| self.rng.bool()).unwrap_or(any);
         self.hosts[host].is_up().then_some(host)
@@ -44,7 +44,14 @@ impl Set {
 
     /// A host that may lose data, since both others have all that was acknowledged.
     fn victim_with_two_copies(&mut self) -> Option<usize> {
-        let master = self.hosts[self.master()?].broker();
+        self.victim().filter(|_| self.has_three_copies())
+    }
+
+    fn has_three_copies(&self) -> bool {
+        let Some(master) = self.master() else {
+            return false;
+        };
+        let master = self.hosts[master].broker();
         let in_sync = master
             .slaves
             .connected()
@@ -61,16 +68,15 @@ impl Set {
                     .epochs()
                     .is_some_and(|own| own.intact)
         };
-        let is_safe = self.scenario.roles == Roles::Elected
+        self.scenario.roles == Roles::Elected
             && in_sync == self.hosts.len() - 1
             && self.network.get().elected_set().in_sync.len() == self.hosts.len()
             && self.network.get().is_whole()
-            && self.hosts.iter().all(is_intact);
-        self.victim().filter(|_| is_safe)
+            && self.hosts.iter().all(is_intact)
     }
 }
 
-fn kill(set: &mut Set) {
+pub(super) fn kill(set: &mut Set) {
     if let Some(host) = set.victim() {
         set.note(format!("{host} is killed"));
         set.hosts[host].kill();
@@ -90,7 +96,7 @@ fn cut_power(set: &mut Set) {
     }
 }
 
-fn replace_member(set: &mut Set) {
+pub(super) fn replace_member(set: &mut Set) {
     if let Some(host) = set.victim_with_two_copies() {
         set.note(format!("{host} is replaced by an empty member"));
         set.hosts[host].replace_by_empty();
@@ -108,7 +114,7 @@ fn divide_network(set: &mut Set) {
     }
 }
 
-fn hand_over(set: &mut Set) {
+pub(super) fn hand_over(set: &mut Set) {
     if set.scenario.roles != Roles::Elected {
         return;
     }
@@ -118,7 +124,7 @@ fn hand_over(set: &mut Set) {
 }
 
 /// Retention, as if all messages were old.
-fn delete_old_files(set: &mut Set) {
+pub(super) fn delete_old_files(set: &mut Set) {
     for host in 0..set.hosts.len() {
         if set.hosts[host].is_up() && set.rng.u8(..4) > 0 {
             set.hosts[host].broker().store.cleaner().clean_now();
@@ -176,8 +182,7 @@ fn damage_record(set: &mut Set) {
     }
     host.kill();
     let base = (end - 1) / LOG_FILE_SIZE * LOG_FILE_SIZE;
-    let path = host.root().join("commitlog").join(format!("{base:020}"));
-    let mut bytes = host.disk.content(&path).unwrap();
+    let bytes = host.disk.content(&host.log_file_at(base)).unwrap();
     let mut bodies = Vec::new();
     let mut at = 0;
     while let Verdict::Whole(record) = check(&bytes[at..], VerifyBody::Crc) {
@@ -188,8 +193,7 @@ fn damage_record(set: &mut Set) {
     }
     let last = bodies.last().filter(|_| set.rng.bool());
     if let Some(&body) = last.or(set.rng.choice(&bodies)) {
-        bytes[body + 1] ^= 1;
-        host.disk.put(&path, bytes);
+        host.damage_log(base + body as u64 + 1);
         set.note(format!(
             "{id} is killed, and its log is damaged at {}",
             base + body as u64
@@ -201,8 +205,7 @@ fn set_clock(set: &mut Set) {
     let host = set.rng.usize(..set.hosts.len());
     let skew_ms = set.rng.i64(-MOST_SKEW_MS..MOST_SKEW_MS);
     let before_ms = std::mem::replace(&mut set.hosts[host].skew_ms, skew_ms);
-    let now_ms = set.hosts[host].now_ms();
-    set.hosts[host].time.set_ms(now_ms - before_ms + skew_ms);
+    set.hosts[host].time.step_ms(skew_ms - before_ms);
     let skews_ms = set.model.get().skews_ms.clone();
     set.model.get().skews_ms = skew_ms.min(*skews_ms.start())..=skew_ms.max(*skews_ms.end());
     set.note(format!("the clock of {host} is off by {skew_ms} ms"));
@@ -271,6 +274,28 @@ pub(super) fn fill_disk_until_cleaned(world: &mut World, index: usize) {
     if set.hosts[host].is_up() {
         set.hosts[host].broker().store.cleaner().check_disks();
     }
+}
+
+/// Replaces the master by an empty member, and lets its successor hand over once that member is in sync.
+pub(super) fn renew_master(world: &mut World, index: usize) {
+    let lacks_copy = |world: &mut World| {
+        (!world.sets[index].has_three_copies()).then(|| "a member never gets in sync".to_owned())
+    };
+    world.repeat(index, lacks_copy);
+    let set = &mut world.sets[index];
+    let Some(host) = set.master() else { return };
+    set.note(format!("the master {host} is replaced by an empty member"));
+    set.hosts[host].replace_by_empty();
+    set.hosts[host].start();
+    world.repeat(index, lacks_copy);
+    let epoch_of = |world: &World| world.sets[index].network.get().elected_set().epoch;
+    let epoch = epoch_of(world);
+    hand_over(&mut world.sets[index]);
+    world.repeat(index, |world| {
+        (epoch_of(world) == epoch).then(|| "the master never hands over".to_owned())
+    });
+    let set = &world.sets[index];
+    set.note(format!("the master is now {:?}", set.master()));
 }
 
 pub(super) fn mend_all(set: &mut Set) {

@@ -1,6 +1,6 @@
 //! One broker with its own clock, disk and runtime. Killing it drops the runtime with all its tasks.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::assembly::{Others, Parts, assemble};
 use crate::base::{Environment, Identity};
 use crate::config::BrokerConfig;
 use crate::ha::{Role, RoleFiles};
-use crate::opening::Opener;
+use crate::opening::{Opener, repair_in};
 use crate::requests::access;
 use crate::requests::outgoing::RemotePeers;
 use crate::services::Broker;
@@ -30,7 +30,7 @@ use super::archive::ArchiveAudit;
 use super::filter_server::SimulatedFilterServer;
 use super::model::Model;
 use super::network::{Network, Node, SimulatedPeers, client_at};
-use super::scenario::{Roles, Scenario};
+use super::scenario::{ACCOUNT, Access, INNER_ACCOUNT, PASSWORD, Roles, Scenario};
 use super::{Shared, now_ms};
 
 /// The year 2096. The simulated disk dates its files by the real clock, so retention takes each of them for expired.
@@ -38,8 +38,8 @@ pub(super) const START_MS: i64 = 4_000_000_000_000;
 pub(super) const LOG_FILE_SIZE: u64 = 16 << 10;
 /// The delays of the levels. The last one outlasts several log files.
 pub(super) const LEVELS_MS: [i64; 3] = [1_000, 2_000, 12_000];
-/// The only account. Clients and brokers pass by their addresses.
-pub(super) const ACCOUNT: &str = "a-tenant";
+/// Stands for the day for which expired segments stay. Leaps of time do not count towards it.
+pub(super) const GRACE_MS: i64 = 5_000;
 
 const KEYS: &[(&str, &str)] = &[
     ("archiveSegmentBytes", "4096"),
@@ -172,10 +172,18 @@ impl Host {
         if self.scenario.flushes_each_change {
             sources.set_key("flushDiskType", "SYNC_FLUSH");
         }
-        if self.scenario.has_access_control {
+        if self.scenario.access == Access::Users {
+            let first = format!(r#"{{"username":"{ACCOUNT}","password":"{PASSWORD}"}}"#);
+            let inner = format!(r#"{{"accessKey":"{INNER_ACCOUNT}","secretKey":"{PASSWORD}"}}"#);
+            sources.set_key("authenticationEnabled", "true");
+            sources.set_key("authorizationEnabled", "true");
+            sources.set_key("initAuthenticationUser", &first);
+            sources.set_key("innerClientAuthenticationCredentials", &inner);
+        }
+        if self.scenario.access == Access::WhiteList {
             let file = self.root().join("plain_acl.yml");
             let rules = format!(
-                "globalWhiteRemoteAddresses: [127.0.0.*]\naccounts:\n- {{accessKey: {ACCOUNT}, secretKey: the-secret}}\n"
+                "globalWhiteRemoteAddresses: [127.0.0.*]\naccounts:\n- {{accessKey: {ACCOUNT}, secretKey: {PASSWORD}}}\n"
             );
             std::fs::write(&file, rules).unwrap();
             sources.set_key("aclEnable", "true");
@@ -192,10 +200,50 @@ impl Host {
         // With a long interval, a half message stays in its file until retention wants that.
         let interval = if self.id == 1 { "1000" } else { "12000" };
         sources.set_key("transactionCheckInterval", interval);
+        sources.set_key("archiveGraceMillis", &GRACE_MS.to_string());
         sources.set_key("brokerId", &self.id.to_string());
         sources.set_key("mappedFileSizeCommitLog", &LOG_FILE_SIZE.to_string());
         sources.set_key("storePathRootDir", self.root().to_str().unwrap());
         Config::load(&sources).unwrap()
+    }
+
+    fn environment(&self) -> Environment {
+        Environment {
+            clock: self.clock.clone(),
+            disk: Arc::new(self.disk.clone()),
+            archive: Some(Place::simulated(&self.archive.get().objects)),
+            ..Environment::default()
+        }
+    }
+
+    fn peers(&self) -> SimulatedPeers {
+        SimulatedPeers {
+            own: self.node(),
+            scenario: self.scenario,
+            remote: RemotePeers(client_at(self.node(), &self.network)),
+            network: self.network.clone(),
+        }
+    }
+
+    /// `mqbroker --repair-journal`.
+    pub(super) fn repair_journal(&mut self) {
+        let runtime = paused_runtime();
+        let _entered = runtime.enter();
+        repair_in(&self.config().to_arc(), &self.environment(), &self.peers()).unwrap();
+        self.disk = internal::disk_after_kill(&self.disk);
+    }
+
+    pub(super) fn log_file_at(&self, offset: u64) -> PathBuf {
+        let base = offset - offset % LOG_FILE_SIZE;
+        self.root().join("commitlog").join(format!("{base:020}"))
+    }
+
+    /// Changes one bit, while the broker is down.
+    pub(super) fn damage_log(&self, offset: u64) {
+        let path = self.log_file_at(offset);
+        let mut bytes = self.disk.content(&path).unwrap();
+        bytes[(offset % LOG_FILE_SIZE) as usize] ^= 1;
+        self.disk.put(&path, bytes);
     }
 
     /// As `Broker::start`, without sockets.
@@ -207,20 +255,9 @@ impl Host {
         let role_files = RoleFiles::open(&config.to_arc()).unwrap();
         Role::apply_first(&role_files, &config);
         let keys = config.to_arc();
-        let environment = Environment {
-            clock: self.clock.clone(),
-            disk: Arc::new(self.disk.clone()),
-            archive: Some(Place::simulated(&self.archive.get().objects)),
-            ..Environment::default()
-        };
+        let environment = self.environment();
         let node = self.node();
-        let client = client_at(node, &self.network);
-        let peers = Arc::new(SimulatedPeers {
-            own: node,
-            scenario: self.scenario,
-            remote: RemotePeers(client.clone()),
-            network: self.network.clone(),
-        });
+        let peers = Arc::new(self.peers());
         let mut opener = Opener {
             keys: &keys,
             store_config: keys.store_config(),
@@ -244,7 +281,7 @@ impl Host {
             delay_levels: DelayLevels::parse(&keys.store.message_delay_level).unwrap(),
             access: access::open(&keys, self.clock.clone()).unwrap(),
             archive_place: open_place(&keys, &environment).unwrap(),
-            client,
+            client: peers.remote.0.clone(),
             config,
             role_files,
         };
@@ -308,6 +345,14 @@ impl Host {
             self.disk = internal::disk_after_kill(&self.disk);
             self.start();
         }
+    }
+
+    pub(super) fn flush(&self) {
+        let Process {
+            runtime, broker, ..
+        } = self.process.as_ref().unwrap();
+        let _entered = runtime.enter();
+        internal::do_background_work(&broker.store, true).unwrap();
     }
 
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {

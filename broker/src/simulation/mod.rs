@@ -10,12 +10,14 @@
 //! | `actors`, `client` | the work, and the connections over which it is done |
 //! | `faults` | what goes wrong |
 //! | `model` | what is right, by what the actors did and were answered |
+//! | `ageing` | the end of a run: expiry, wrong clocks, and losses in the archive |
 //! | `audit`, `tables`, `floors`, `archive` | checks inside the brokers, which excuse nothing that the model demands |
 //!
 //! `MINIMQ_SEEDS=100..200` says which seeds are run, `MINIMQ_HISTORY` how many events a failure shows, and `MINIMQ_BROKER_LOG=1`
 //! prints what the brokers log.
 
 mod actors;
+mod ageing;
 mod archive;
 mod audit;
 mod client;

@@ -23,7 +23,7 @@ use minimq_protocol::header::{
     ReportMemberResponse, UnRegisterBrokerRequest,
 };
 use minimq_remoting::internal::{client_in_memory, serve_in_memory};
-use minimq_remoting::{Client, ClientConfig};
+use minimq_remoting::{Client, ClientConfig, Credentials};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::runtime::Handle;
 
@@ -35,7 +35,7 @@ use crate::requests::BrokerService;
 use crate::requests::outgoing::RemotePeers;
 use crate::services::Broker;
 
-use super::scenario::{Roles, Scenario};
+use super::scenario::{INNER_ACCOUNT, PASSWORD, Roles, Scenario};
 use super::{Shared, now_ms};
 
 const MAX_BROKERS: usize = 4;
@@ -103,6 +103,8 @@ pub(super) fn client_at(own: usize, network: &Shared<Network>) -> Client {
     };
     let config = ClientConfig {
         backoff_max: Duration::ZERO,
+        // A broker without users signs too, since the other set may have some.
+        signer: (own != CLIENTS).then(|| Arc::new(Credentials::new(INNER_ACCOUNT, PASSWORD)) as _),
         ..ClientConfig::default()
     };
     client_in_memory(config, Box::new(dial)).unwrap()

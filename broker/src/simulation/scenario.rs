@@ -24,6 +24,21 @@ impl Roles {
     }
 }
 
+/// Whom a set admits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    Open,
+    /// Clients and brokers pass by their addresses.
+    WhiteList,
+    /// Clients sign as [`ACCOUNT`], and brokers as [`INNER_ACCOUNT`].
+    Users,
+}
+
+pub(super) const ACCOUNT: &str = "a-tenant";
+pub(super) const INNER_ACCOUNT: &str = "the-brokers";
+/// Of all accounts and users.
+pub(super) const PASSWORD: &str = "the-secret";
+
 /// A subscription. Each message has a tag and the property `kind`, which follow from its number.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Selector {
@@ -71,7 +86,7 @@ pub(super) struct Scenario {
     pub(super) first_node: usize,
     pub(super) roles: Roles,
     pub(super) flushes_each_change: bool,
-    pub(super) has_access_control: bool,
+    pub(super) access: Access,
     pub(super) uses_archive: bool,
     pub(super) first_queues: i32,
     pub(super) max_queues: i32,
@@ -106,7 +121,9 @@ impl Scenario {
                 first_node: index * roles[0].members(),
                 roles: roles[index],
                 flushes_each_change: rng.bool(),
-                has_access_control: rng.u8(..3) == 0,
+                access: rng
+                    .choice([Access::WhiteList, Access::Users, Access::Open])
+                    .unwrap(),
                 uses_archive: rng.bool(),
                 first_queues: rng.i32(1..=max_queues),
                 max_queues,

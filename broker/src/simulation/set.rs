@@ -15,6 +15,7 @@ use super::{Shared, now_ms, tables};
 /// Reading all tables takes long, and a difference rarely heals.
 const TICKS_PER_COMPARISON: u32 = 25;
 const TICKS_PER_SNAPSHOT: u32 = 250;
+const MEAN_CHECKPOINT_MS: u32 = 1_500;
 
 pub(super) struct Set {
     pub(super) scenario: Scenario,
@@ -58,7 +59,10 @@ impl Set {
     pub(super) fn tick(&mut self, tick: Duration) {
         self.ticks += 1;
         for host in &mut self.hosts {
-            host.tick(tick, self.rng.u8(..30) == 0);
+            host.tick(
+                tick,
+                self.rng.u32(..MEAN_CHECKPOINT_MS) < tick.as_millis() as u32,
+            );
         }
         let mut masters = self.hosts.iter().filter(|host| host.takes_messages());
         let master = masters.next();

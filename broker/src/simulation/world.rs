@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
+use futures_util::FutureExt;
 use tokio::runtime::Runtime;
 
 use crate::base::time::{SIMULATED, boot_time};
@@ -11,9 +12,9 @@ use super::actors::{self, Actor};
 use super::client::Client;
 use super::host::paused_runtime;
 use super::network::{self, Network};
-use super::scenario::Scenario;
+use super::scenario::{Access, Roles, Scenario};
 use super::set::Set;
-use super::{HAS_PANICKED, Shared, archive, faults, note, now_ms};
+use super::{HAS_PANICKED, Shared, ageing, archive, faults, note, now_ms};
 
 /// Time passes in these steps while there are faults. What a connection sends in one step arrives in one read.
 const BUSY_TICK: Duration = Duration::from_millis(50);
@@ -81,6 +82,11 @@ impl World {
         for set in (0..self.sets.len()).rev() {
             self.finish(set);
         }
+        let with_archive = self.sets.iter().position(|set| set.scenario.uses_archive);
+        let set = with_archive.unwrap_or(0);
+        ageing::run(self, set);
+        self.complete(set, actors::log_in_all);
+        self.sets[set].check_snapshot();
     }
 
     fn finish_set_up(&mut self, set: usize) {
@@ -115,6 +121,41 @@ impl World {
         let client = Client::connect(self.pool.clone(), model, self.rng.fork(), host);
         self.runtime
             .spawn(async move { actor(client.await?).await });
+    }
+
+    /// Repeats some work at the master until it has a result.
+    #[track_caller]
+    pub(super) fn complete<T, F>(&mut self, set: usize, work: impl Fn(Client) -> F) -> T
+    where
+        T: Send + 'static,
+        F: Future<Output = Option<T>> + Send + 'static,
+    {
+        let caller = std::panic::Location::caller();
+        let mut result = None;
+        self.repeat(set, |world| {
+            result = world.attempt(set, &work);
+            result
+                .is_none()
+                .then(|| format!("the work at {caller} never succeeds"))
+        });
+        result.unwrap()
+    }
+
+    fn attempt<T, F>(&mut self, set: usize, work: impl Fn(Client) -> F) -> Option<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Option<T>> + Send + 'static,
+    {
+        let master = self.sets[set].master()?;
+        let model = self.sets[set].model.clone();
+        let client = Client::connect(self.pool.clone(), model, self.rng.fork(), master);
+        let task = self
+            .runtime
+            .block_on(async { Some(tokio::spawn(work(client.await?))) })?;
+        while !task.is_finished() {
+            self.tick();
+        }
+        task.now_or_never()?.ok()?
     }
 
     pub(super) fn tick(&mut self) {
@@ -166,6 +207,11 @@ impl World {
             let model = model.get();
             audit.missing(&model).or_else(|| model.missing())
         });
+        let Scenario { roles, access, .. } = self.sets[set].scenario;
+        if roles == Roles::Elected && access == Access::Users {
+            faults::renew_master(self, set);
+        }
+        self.complete(set, actors::log_in_all);
         archive::finish(self, set);
         self.sets[set].check_snapshot();
     }

@@ -15,7 +15,7 @@ use super::Manner;
 use super::pulls::{Pulled, Reader};
 
 /// The group in whose name operators pull.
-pub(super) const INSPECTOR: &str = "Inspector";
+pub(in crate::simulation) const INSPECTOR: &str = "Inspector";
 
 impl Client {
     async fn letters_from(&mut self, group: &'static str, offset: i64) -> Option<Pulled> {

@@ -10,6 +10,7 @@ mod producers;
 mod pulls;
 mod receives;
 mod transactions;
+mod users;
 
 use fastrand::Rng;
 use futures_util::future::BoxFuture;
@@ -18,7 +19,9 @@ use super::client::Client;
 use super::model::{CHANGING, FILTERED, GROUPS, PULLING, TOPICS};
 use super::now_ms;
 
+pub(super) use dead_letters::INSPECTOR;
 pub(super) use transactions::SimulatedProducers;
+pub(super) use users::log_in_all;
 
 pub(super) type Actor = fn(Client) -> BoxFuture<'static, Option<()>>;
 
@@ -54,6 +57,7 @@ const ALL: &[(Actor, usize)] = &[
 ];
 
 pub(super) const SEND: Actor = actor!(producers::send);
+const CHANGE_USERS: Actor = actor!(users::change);
 /// Runs until the model says that the set is set up.
 pub(super) const SET_UP: Actor = actor!(operators::set_up);
 /// These run after the faults, until nothing is missing.
@@ -67,13 +71,14 @@ pub(super) struct Notes {
     pub(super) receives: receives::Notes,
     locks: locks::Notes,
     operators: operators::Notes,
+    users: Vec<users::User>,
 }
 
 /// The actors of a seed, each as often as its weight says.
 pub(super) fn choose(rng: &mut Rng) -> Vec<Actor> {
     let used = ALL.iter().filter(|_| rng.u8(..3) > 0);
     used.flat_map(|(actor, weight)| std::iter::repeat_n(*actor, *weight))
-        .chain([SEND])
+        .chain([SEND, CHANGE_USERS, CHANGE_USERS])
         .collect()
 }
 

@@ -14,11 +14,12 @@ use minimq_protocol::{Command, name, perm};
 use tokio::sync::RwLock;
 
 use crate::simulation::client::Client;
-use crate::simulation::host::{ACCOUNT, START_MS};
+use crate::simulation::host::START_MS;
 use crate::simulation::model::{
     CHANGING, DELETED, FILTERED, GROUPS, KEPT, Outcome, RETRIES, Reach, Removal, TOPICS,
 };
 use crate::simulation::now_ms;
+use crate::simulation::scenario::{ACCOUNT, Access};
 
 use super::dead_letters::INSPECTOR;
 use super::pulls::Reader;
@@ -261,7 +262,7 @@ pub(super) async fn change_group(mut client: Client) -> Option<()> {
 }
 
 pub(super) async fn change_account_quota(client: Client) -> Option<()> {
-    client.scenario.has_access_control.then_some(())?;
+    (client.scenario.access != Access::Open).then_some(())?;
     let value_in = |body: &[u8]| {
         QuotaList::from_json(body)
             .unwrap()

@@ -18,6 +18,7 @@ use crate::simulation::model::{
     CHANGING, FILTERED, KEPT, ORDERED, RECEIVING, TOPICS, starts_at_end,
 };
 use crate::simulation::now_ms;
+use crate::simulation::scenario::Access;
 use crate::simulation::world::QUIET_TICK;
 use crate::state::MAX_QUEUES;
 
@@ -413,7 +414,7 @@ pub(super) async fn receive(mut client: Client) -> Option<()> {
         manner: Manner::Careless,
         renews: client.one_in(3),
         // The white list does not count for the clients of a proxy.
-        sdk_client: (!client.scenario.has_access_control && !client.one_in(3))
+        sdk_client: (client.scenario.access == Access::Open && !client.one_in(3))
             .then(|| client.rng.u64(..)),
     };
     client.run_consumer(consumer).await

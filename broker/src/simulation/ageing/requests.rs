@@ -1,0 +1,106 @@
+//! What producers, readers and operators ask about the ageing topic.
+
+use futures_util::future::join_all;
+use minimq_protocol::body::{ArchiveStatus, TopicRetention};
+use minimq_protocol::code::request;
+use minimq_protocol::header::{
+    CreateTopicRequest, PullMessageRequest, PullMessageResponse, SendMessageRequest,
+    SendMessageRequestV2, SendMessageResponse,
+};
+use minimq_protocol::message::split_records;
+use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_protocol::{Command, name, perm};
+
+use crate::simulation::actors::INSPECTOR;
+use crate::simulation::client::Client;
+
+use super::model::{Position, Reading};
+
+pub(super) const TOPIC: &str = "Ageing";
+/// So many messages make several segments, and fill about one log file.
+const BATCH: usize = 7;
+
+pub(super) fn create_topic(queues: i32, hours: i64) -> Command {
+    let attributes = format!("+reserve.time={hours}");
+    let header = CreateTopicRequest {
+        topic: TOPIC,
+        default_topic: name::AUTO_CREATE_TOPIC,
+        read_queue_nums: queues,
+        write_queue_nums: queues,
+        perm: perm::READ | perm::WRITE,
+        topic_filter_type: "SINGLE_TAG",
+        attributes: Some(&attributes),
+        ..Default::default()
+    };
+    Command::request_with(request::UPDATE_AND_CREATE_TOPIC, &header)
+}
+
+pub(super) fn recover(hours: i64) -> Command {
+    Command::request(request::RECOVER_EXPIRED_MESSAGES)
+        .with_ext("topic", TOPIC)
+        .with_ext("hours", &hours.to_string())
+}
+
+pub(super) async fn status(client: Client) -> Option<TopicRetention> {
+    let request = Command::request(request::GET_ARCHIVE_STATUS).with_ext("topic", TOPIC);
+    let answer = client.call(request).await.ok()?;
+    ArchiveStatus::from_json(&answer.body).unwrap().topics.pop()
+}
+
+/// Each send that has failed gives `None`.
+pub(super) async fn send_batch(mut client: Client) -> Option<Vec<Option<Position>>> {
+    Some(join_all((0..BATCH).map(|_| send(client.fork()))).await)
+}
+
+async fn send(mut client: Client) -> Option<Position> {
+    let header = SendMessageRequestV2(SendMessageRequest {
+        producer_group: "Producers",
+        topic: TOPIC,
+        default_topic: name::AUTO_CREATE_TOPIC,
+        queue_id: client.rng.i32(0..client.scenario.first_queues),
+        ..SendMessageRequest::default()
+    });
+    let body = vec![b'.'; client.rng.usize(1_000..3_500)];
+    let request = Command::request_with(request::SEND_MESSAGE_V2, &header).with_body(body);
+    let answer = client.call(request).await.ok()?;
+    let header: SendMessageResponse<'_> = answer.header().unwrap();
+    Some(Position {
+        queue_id: header.queue_id,
+        queue_offset: header.queue_offset,
+        log_offset: header.msg_id.parse::<OffsetId>().unwrap().physical_offset,
+    })
+}
+
+pub(super) async fn read_all(client: Client, positions: Vec<Position>) -> Option<Vec<Reading>> {
+    let readings = join_all(
+        positions
+            .into_iter()
+            .map(|position| read(&client, position)),
+    )
+    .await;
+    client.is_at_master().then_some(())?;
+    readings.into_iter().collect()
+}
+
+async fn read(client: &Client, position: Position) -> Option<Reading> {
+    let header = PullMessageRequest {
+        consumer_group: INSPECTOR,
+        topic: TOPIC,
+        queue_id: position.queue_id,
+        queue_offset: position.queue_offset,
+        max_msg_nums: 1,
+        sys_flag: pull_flag::SUBSCRIPTION,
+        subscription: Some("*"),
+        ..PullMessageRequest::default()
+    };
+    let answer = client.ask(request::PULL_MESSAGE, &header).await.0?;
+    let mut records = split_records(answer.body.clone());
+    if records.any(|record| record.unwrap().physical_offset() == position.log_offset) {
+        return Some(Reading::Found);
+    }
+    Some(match answer.header::<PullMessageResponse>() {
+        Ok(header) if header.next_begin_offset > position.queue_offset => Reading::Skipped,
+        _ => Reading::Stopped,
+    })
+}
