@@ -234,7 +234,7 @@ fn what_can_lose_messages_needs_a_flag() {
     File::new("topics: {T: {queues: 4}}\nfilters: {f: {module: sample.wasm}}").ok(&lab, "apply");
     for text in [
         "topics: {T: {queues: 2}}",
-        "topics: {T: {writeQueues: 3}}",
+        "topics: {T: {writeQueueNums: 3}}",
         "topics: {T: {attributes: {reserve.time: 2h}}}",
         "groups: {G: {retryQueueNums: 0}}",
         "groups: {G: {filters: {T: {filter: f, parameters: {by: 2}}}}}",

@@ -28,8 +28,8 @@ pub(crate) fn of_attributes(attributes: Option<&Attributes>) -> Settings {
 pub(crate) fn of_topic(topic: &FullTopic) -> Settings {
     let mut settings = of_attributes(topic.extras.attributes.as_ref());
     for (key, value) in [
-        ("readQueues", topic.read_queue_nums),
-        ("writeQueues", topic.write_queue_nums),
+        ("readQueueNums", topic.read_queue_nums),
+        ("writeQueueNums", topic.write_queue_nums),
         ("perm", topic.perm),
         ("topicSysFlag", topic.topic_sys_flag),
     ] {

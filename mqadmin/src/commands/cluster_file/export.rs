@@ -98,10 +98,10 @@ async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
             &format!("topic {name}"),
             copies(name).map(|(_, topic)| of_topic(topic)),
         );
-        if settings.get("readQueues") == settings.get("writeQueues")
-            && let Some(queues) = settings.remove("readQueues")
+        if settings.get("readQueueNums") == settings.get("writeQueueNums")
+            && let Some(queues) = settings.remove("readQueueNums")
         {
-            settings.remove("writeQueues");
+            settings.remove("writeQueueNums");
             settings.insert("queues".to_owned(), queues);
         }
         if let Some(order) = order? {

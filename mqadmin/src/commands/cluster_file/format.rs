@@ -25,8 +25,8 @@ pub(super) struct ClusterFile {
 )]
 pub(super) struct Topic {
     pub(super) queues: Option<i32>,
-    pub(super) read_queues: Option<i32>,
-    pub(super) write_queues: Option<i32>,
+    pub(super) read_queue_nums: Option<i32>,
+    pub(super) write_queue_nums: Option<i32>,
     pub(super) perm: Option<i32>,
     pub(super) topic_sys_flag: Option<i32>,
     pub(super) order: Option<bool>,

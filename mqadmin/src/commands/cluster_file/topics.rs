@@ -102,16 +102,16 @@ fn check(plan: &mut Plan, sets: &[SetState], name: &str, entry: &Topic) {
             "a retry or dead-letter topic takes only reserve.time",
         );
     }
-    if entry.queues.is_some() && entry.read_queues.or(entry.write_queues).is_some() {
+    if entry.queues.is_some() && entry.read_queue_nums.or(entry.write_queue_nums).is_some() {
         plan.mistake(
             &["topics", name, "queues"],
-            "give either queues, or readQueues and writeQueues",
+            "give either queues, or readQueueNums and writeQueueNums",
         );
     }
     for (key, number, max) in [
         ("queues", entry.queues, MAX_QUEUES),
-        ("readQueues", entry.read_queues, MAX_QUEUES),
-        ("writeQueues", entry.write_queues, MAX_QUEUES),
+        ("readQueueNums", entry.read_queue_nums, MAX_QUEUES),
+        ("writeQueueNums", entry.write_queue_nums, MAX_QUEUES),
         ("perm", entry.perm, MAX_PERM),
         ("topicSysFlag", entry.topic_sys_flag, MAX_SYS_FLAG),
     ] {
@@ -121,8 +121,8 @@ fn check(plan: &mut Plan, sets: &[SetState], name: &str, entry: &Topic) {
 
 fn applied(entry: &Topic, attributes: &Attributes, mut topic: FullTopic) -> FullTopic {
     let update = TopicUpdate {
-        read_queues: entry.read_queues.or(entry.queues),
-        write_queues: entry.write_queues.or(entry.queues),
+        read_queues: entry.read_queue_nums.or(entry.queues),
+        write_queues: entry.write_queue_nums.or(entry.queues),
         perm: entry.perm,
         ..TopicUpdate::default()
     };
@@ -153,7 +153,7 @@ async fn find_losses(
     };
     if unread(after) > before.map_or(0, unread) {
         plan.loss(
-            &["topics", name, "writeQueues"],
+            &["topics", name, "writeQueueNums"],
             "more queues are written than read, and nobody gets the messages of the others",
         );
     }
@@ -162,7 +162,7 @@ async fn find_losses(
         let key = if entry.queues.is_some() {
             "queues"
         } else {
-            "readQueues"
+            "readQueueNums"
         };
         plan.loss(
             &["topics", name, key],

@@ -121,7 +121,7 @@ async fn topics(cx: &Context, set: &Place) -> Table {
 /// Queue counts and permission are how operators weight and drain sets. The window has a finding of its own.
 fn shared_settings(topic: &FullTopic) -> Settings {
     let mut settings = settings::of_topic(topic);
-    for key in ["readQueues", "writeQueues", "perm", WINDOW_ATTRIBUTE] {
+    for key in ["readQueueNums", "writeQueueNums", "perm", WINDOW_ATTRIBUTE] {
         settings.remove(key);
     }
     if has_priorities(topic) {
