@@ -43,7 +43,7 @@ spec:
             matchLabels: { app: minimq-namesrv }
       containers:
         - name: namesrv
-          image: minimq:0.1.3
+          image: minimq:0.1.4
           imagePullPolicy: IfNotPresent
           command: [mqnamesrv]
           env:
