@@ -120,7 +120,7 @@ async fn retries_outlive_the_log_for_pulls_and_receives_and_expire_with_their_to
     let broker = broker.restart().await;
     assert_eq!(numbers(&broker, "%RETRY%G").await, [0]);
     let received = records(&broker.call(pop("H", "T", &[("pollTime", "20000")])).await);
-    assert_eq!(&received[0].body()[..], b"7");
+    assert_eq!(received[0].body(), b"7");
 
     for hours in [900, 800] {
         done(&broker, set_topic("T", &format!("+reserve.time={hours}"))).await;
