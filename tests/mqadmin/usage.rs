@@ -85,8 +85,10 @@ fn commands_have_the_names_that_people_try_first() {
         lab.ok(&format!("{line} -c DefaultCluster"));
     }
     assert!(lab.ok("topics").lines().any(|topic| topic == "Typed"));
-    assert_eq!(lab.ok("lag"), lab.ok("consumerProgress"));
-    assert_eq!(lab.ok("groups"), lab.ok("groupList"));
+    // Rates, and other tests in this cluster, can change the rows between two calls.
+    for (typed, meant) in [("lag", "consumerProgress"), ("groups", "groupList")] {
+        minimq_testkit::wait::until("equal tables", || lab.ok(typed) == lab.ok(meant));
+    }
     assert_eq!(bare("help create topic").out, bare("help updateTopic").out);
     assert!(bare("crateTopic").err.contains("Did you mean updateTopic?"));
 }
