@@ -106,19 +106,19 @@ async fn clean_until_sent(broker: &Harness, number: i64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn by_default_a_full_disk_refuses_sends_and_loses_nothing() {
     let mut site = Site::new();
-    let (broker, mut count) = fill_disk(&mut site, &["diskSpaceCleanForciblyRatio=50"]).await;
+    // Without the default watermark, only the reserve for the journal's next snapshot would refuse sends. That is sized by the last
+    // snapshot with any messages between its records, so it can shrink when the sends stop.
+    let watermarks = [
+        "diskSpaceCleanForciblyRatio=50",
+        "diskSpaceWarningLevelRatio=90",
+    ];
+    let (broker, count) = fill_disk(&mut site, &watermarks).await;
+    until_held(&broker).await;
+    assert!(!try_send(&broker, count).await);
     let names_both = |value: &String| {
         value.contains("no messages are taken") && value.contains("archiveWhenDiskFull=HOLD")
     };
-    // A little room can turn up after the first refusal.
-    until_async("a refusal in spite of the cleaner", async || {
-        until_held(&broker).await;
-        let is_taken = try_send(&broker, count).await;
-        count += i64::from(is_taken);
-        assert!(count * 9000 < 1 << 20, "more than the disk holds");
-        !is_taken && broker.figures().await.values().any(names_both)
-    })
-    .await;
+    assert!(broker.figures().await.values().any(names_both));
     site.objects.set(Condition::Working);
     clean_until_sent(&broker, count).await;
     assert_eq!(numbers(&broker, "T").await, Vec::from_iter(0..=count));
