@@ -73,6 +73,20 @@ async fn readers_stop_at_any_hole_until_it_is_counted_and_its_object_can_return(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_adoption_gives_up_a_hole_that_no_reader_has_met() {
+    let site = Site::new();
+    let original = site.broker_with_three_segments(&[]).await;
+    site.until_noted("queue 0 0 3").await;
+    original.stop().await;
+    // The note names only the outer segments, so the restore does not list this one.
+    site.objects.replace(&site.segments()[1], None);
+    let (broker, _) = restored(&site, TemporaryFolder::new().unwrap(), &[]).await;
+    assert_eq!(adopt(&broker).await.lost_messages, 1);
+    assert_eq!(numbers(&broker, "T").await, [0, 2]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_our_own_objects_without_a_sole_copy_are_orphans() {
     let site = Site::new();
     let broker = site.broker_with_three_segments(&[]).await;

@@ -1,6 +1,6 @@
 //! `mqbroker --restore-archive`.
 
-use minimq_archive::Condition;
+use minimq_archive::{Condition, Note, QueueRange};
 use minimq_broker::internal::restore_archive;
 use minimq_common::temporary::TemporaryFolder;
 
@@ -189,5 +189,30 @@ async fn a_restore_that_broke_off_must_be_repeated() {
     assert!(started.is_err_and(|error| error.to_string().contains("run it again")));
     let (broker, _) = restored(&site, folder, &[]).await;
     assert_eq!(numbers(&broker, "T").await, [0, 1, 2]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_messages_at_the_offsets_of_dropped_ones_do_not_count_as_lost() {
+    let site = Site::new();
+    let lost = site.broker_with_archive(&[]).await;
+    site.until_noted("queue 0 0 3").await;
+    lost.stop().await;
+    // As if a full disk had dropped the topic's last two messages.
+    let mut note = Note::parse(site.note().as_bytes()).unwrap();
+    note.lost = 2;
+    note.losses.insert(QueueRange {
+        queue_id: 0,
+        offsets: 3..5,
+    });
+    site.objects
+        .replace("C1/b0/T.topic", Some(note.encode().unwrap().into()));
+
+    let (broker, _) = restored(&site, empty(), &[]).await;
+    send(&broker, 5..8).await;
+    leave_log(&broker).await;
+    assert_eq!(numbers(&broker, "T").await, [0, 1, 2, 5, 6, 7]);
+    let status = status_of_t(&broker).await;
+    assert_eq!((status.messages, status.lost_messages), (6, 2));
     broker.stop().await;
 }
