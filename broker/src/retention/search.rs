@@ -1,7 +1,7 @@
 //! Finds the floor that stands for a time, in the local log or in the archive.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use minimq_protocol::MessageView;
 use minimq_store::{Blocking, GetRequest, NoFilter, QueueOffset};
@@ -11,6 +11,9 @@ use crate::log::Corrections;
 use crate::state::Floor;
 
 use super::Retention;
+
+/// A step of [`Retention::first_young`] skips one message for so many that it has passed. To read each would cost as much as a consumer.
+const PASSED_PER_SKIPPED: i64 = 8;
 
 impl Retention {
     /// The floor at the first message that was stored at or after a time. It names no queue if it would hide nothing.
@@ -35,6 +38,8 @@ impl Retention {
         // Read first, so that the queues have every message below it.
         let dispatched = self.store.dispatcher().position();
         let mut below = dispatched.min(self.store.log().dispatch_limit()).get();
+        // Store times that fall mislead the search, and this member may have no correction for them.
+        let young = time_ms..=self.clock.now_ms();
         let mut old = Vec::new();
         for queue in self.store.queues().of_topic(topic) {
             let id = queue.queue_id();
@@ -43,6 +48,8 @@ impl Retention {
             let mut first = self.message_from(topic, id, start)?;
             if first.as_ref().is_some_and(is_old) {
                 end = self.positions.first_since(topic, id, time_ms)?;
+                let local = start.max(queue.min_offset())..end;
+                end = self.first_young(topic, id, local, &young)?;
                 if !corrections.is_empty() {
                     end = self.partition_point(topic, id, start..end, is_old)?;
                 }
@@ -51,8 +58,6 @@ impl Retention {
             old.push((id, start..end));
             below = first.map_or(below, |kept| below.min(kept.physical_offset()));
         }
-        // Store times that fall mislead the search, and this member may have no correction for them.
-        let young = time_ms..=self.clock.now_ms();
         if let Some(passed) = segments
             .iter()
             .find(|segment| segment.to <= below && young.contains(&segment.last_ms))
@@ -79,6 +84,31 @@ impl Retention {
             before_ms: time_ms.min(self.clock.now_ms()),
             firsts,
         })
+    }
+
+    /// The first of these offsets with a `young` store time, or their end. Unlike a bisection, it walks from the start in growing steps,
+    /// so it misses young messages only if they are few compared with the old ones before them.
+    fn first_young(
+        &self,
+        topic: &str,
+        queue_id: i32,
+        mut offsets: Range<i64>,
+        young: &RangeInclusive<i64>,
+    ) -> Result<i64, Refusal> {
+        let reader = self.store.reader();
+        let mut passed = 0;
+        while !offsets.is_empty() {
+            let probe = (offsets.start + passed / PASSED_PER_SKIPPED).min(offsets.end - 1);
+            let stored_ms = reader.store_time(topic, queue_id, QueueOffset(probe))?;
+            if stored_ms.is_some_and(|stored_ms| young.contains(&stored_ms)) {
+                offsets.end = probe;
+                passed = 0;
+            } else {
+                passed += probe + 1 - offsets.start;
+                offsets.start = probe + 1;
+            }
+        }
+        Ok(offsets.end)
     }
 
     /// The offset after the last of these messages that `goes` accepts. That is their end, unless a clock was set back.

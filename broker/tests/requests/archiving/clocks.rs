@@ -29,6 +29,15 @@ pub(super) async fn expiry_round(site: &Site, broker: &Harness) {
     until_async("a deletion", async || !has_objects()).await;
 }
 
+/// Restarts a broker, which then knows as little of its log's dates as a member that has copied it later.
+async fn without_corrections(site: &Site, broker: Harness) -> Harness {
+    let forget = |config: &std::path::Path| {
+        let history = format!("seen {}", site.time.environment.clock.now_ms());
+        std::fs::write(config.join("clock.txt"), history).unwrap();
+    };
+    broker.restart_after(forget).await
+}
+
 fn is_a_log_file_due(broker: &Harness) -> bool {
     let cleaner = broker.broker.store.cleaner();
     cleaner.clean_now();
@@ -162,12 +171,30 @@ async fn without_corrections_early_dates_do_not_remove_the_segments_before_them(
     send(&broker, 2..6).await;
     site.time.manual.step_ms(YEARS);
     send(&broker, 6..7).await;
-    let forget = |config: &std::path::Path| {
-        let history = format!("seen {}", site.time.environment.clock.now_ms());
-        std::fs::write(config.join("clock.txt"), history).unwrap();
-    };
-    let broker = broker.restart_after(forget).await;
+    let broker = without_corrections(&site, broker).await;
     site.pass_hours(400);
     assert_eq!(numbers(&broker, "T").await, Vec::from_iter(1..7));
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_corrections_expiry_stops_at_young_messages_before_early_dates() {
+    for (old, young) in [(1, 1), (40, 6)] {
+        let site = Site::new();
+        let broker = site.broker(&[LOCAL]).await;
+        done(&broker, set_topic("T", "+reserve.time=10")).await;
+        send(&broker, 0..old).await;
+        site.pass_hours(5);
+        send(&broker, old..old + young).await;
+        site.time.manual.step_ms(-YEARS);
+        send(&broker, old + young..99).await;
+        site.time.manual.step_ms(YEARS);
+        send(&broker, 99..100).await;
+        let broker = without_corrections(&site, broker).await;
+        site.pass_hours(6);
+        assert_eq!(numbers(&broker, "T").await, Vec::from_iter(old..100));
+        site.pass_hours(5);
+        assert!(numbers(&broker, "T").await.is_empty());
+        broker.stop().await;
+    }
 }
