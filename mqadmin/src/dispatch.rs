@@ -12,7 +12,9 @@ use crate::parse::parse;
 /// The words that other tools have for the same verb.
 const SYNONYMS: &[&[&str]] = &[
     &["list", "ls"],
-    &["describe", "info", "show", "get", "status", "lag"],
+    &[
+        "describe", "info", "show", "get", "status", "lag", "current",
+    ],
     &["create", "add", "new", "save", "deploy"],
     &["alter", "edit", "update", "set", "alter-config"],
     &["delete", "rm", "remove", "del"],

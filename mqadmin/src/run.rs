@@ -30,14 +30,38 @@ fn main(arguments: &[String]) -> u8 {
     match words[..] {
         [] | ["help"] => show(&help::flat_commands()),
         ["-h" | "--help"] => show(&help::overview()),
-        ["-V" | "--version"] => show(concat!("mqadmin ", env!("CARGO_PKG_VERSION"), "\n")),
+        ["-V" | "--version" | "version"] => {
+            show(concat!("mqadmin ", env!("CARGO_PKG_VERSION"), "\n"))
+        }
         ["help", ..] => help_for(&arguments[1..]),
-        ["-n" | "--namesrvAddr" | "--context", _, _, ..] => call(&arguments[2..], &arguments[..2]),
-        _ => call(arguments, &[]),
+        _ => {
+            let (leading, line) = arguments.split_at(leading_len(&words));
+            call(line, leading)
+        }
     }
 }
 
-/// `leading` is an option that stood before the command.
+/// The number of words that common options take before the command.
+fn leading_len(words: &[&str]) -> usize {
+    let names_servers = |option: &str| ["-n", "--namesrvAddr", "--context"].contains(&option);
+    let mut rest = words;
+    loop {
+        rest = match rest {
+            [option, _, _, ..] if names_servers(option) => &rest[2..],
+            ["--json", _, ..] => &rest[1..],
+            [word, _, ..]
+                if word
+                    .split_once('=')
+                    .is_some_and(|(option, _)| names_servers(option)) =>
+            {
+                &rest[1..]
+            }
+            _ => return words.len() - rest.len(),
+        };
+    }
+}
+
+/// `leading` has the options that stood before the command.
 fn call(line: &[String], leading: &[String]) -> u8 {
     match resolve(line) {
         Some(Call { spec, words }) => finish(spec, perform(spec, &[leading, words].concat())),

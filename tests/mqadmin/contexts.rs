@@ -41,8 +41,10 @@ fn a_context_is_private_and_signs_only_for_its_own_name_servers() {
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0);
     }
     expect(home, "--context staging user ls", 0);
+    expect(home, "--json --context=staging user ls", 0);
     expect(home, "context use stage", 5);
     expect(home, "context use staging", 0);
+    expect(home, "context current", 0);
     expect(home, "listUser", 0);
     assert!(
         expect(home, "context ls --json", 0)

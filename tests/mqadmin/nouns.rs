@@ -8,6 +8,8 @@ use super::service::{Fault, Service};
 use super::support::{Lab, WAIT, bare, finish, register_ghost_in};
 use super::users::with_users;
 
+const ROOT: &str = "--access-key root --secret-key root-hidden";
+
 fn describe(lab: &Lab, noun: &str, name: &str) -> Value {
     serde_json::from_str(&lab.ok(&format!("{noun} describe {name} --json"))).unwrap()
 }
@@ -28,6 +30,7 @@ fn the_help_fits_one_screen_and_a_wrong_guess_is_answered() {
         "{help}"
     );
     assert!(help.contains("'mqadmin help'") && help.contains("export, diff, apply"));
+    assert_eq!(bare("version").out, bare("--version").out);
     assert!(bare("topic").out.contains("\n  alter "));
     assert!(bare("help topic create").out.contains("--queues"));
     for (guess, answer) in [
@@ -87,7 +90,7 @@ fn a_topic_changes_only_as_asked() {
     lab.fails("topic alter Noun --set no.such=1", 3);
     lab.ok("topic alter Noun --set dedup.window=120");
     lab.ok("topic alter Noun --unset dedup.window -b broker-b");
-    let topic = describe(&lab, "topic", "Noun");
+    let topic = describe(&lab, "topic", "Noun -c DefaultCluster");
     assert_eq!(values(&topic, "writeQueueNums"), ["4"]);
     assert_eq!(values(&topic, "reserve.time"), ["48"]);
     assert_eq!(values(&topic, "dedup.window"), [Value::Null, json!("120")]);
@@ -103,6 +106,11 @@ fn a_topic_changes_only_as_asked() {
     assert_eq!(messages(), 2);
     lab.ok("topic purge Noun");
     assert_eq!(messages(), 0);
+    let unread = lab.line("topic alter Noun --set writeQueueNums=5");
+    assert!(
+        unread.err.contains("5 queues are written and 4 are read"),
+        "{unread:?}"
+    );
     lab.ok("topic rm Noun");
     lab.fails("topic describe Noun", 5);
 }
@@ -114,9 +122,12 @@ fn a_group_is_changed_moved_and_described_with_its_filter() {
     lab.fails("group alter billing --retries 1", 5);
     lab.ok("group create billing --retries 3");
     lab.ok("group alter billing --set consume.rate=2000 --set consumeBroadcastEnable=false");
-    let group = describe(&lab, "group", "billing");
+    lab.ok("group create billing --set consumeMessageOrderly=false");
+    lab.ok("group alter billing --set consumeTimeoutMinute=5");
+    let group = describe(&lab, "group", "billing -c DefaultCluster");
     for (key, value) in [
         ("retryMaxTimes", "3"),
+        ("consumeTimeoutMinute", "5"),
         ("consume.rate", "2000"),
         ("consumeBroadcastEnable", "false"),
     ] {
@@ -190,7 +201,6 @@ fn brokers_are_changed_and_one_of_several_clusters_must_be_named() {
 
 #[test]
 fn a_user_is_described_with_its_policies() {
-    const ROOT: &str = "--access-key root --secret-key root-hidden";
     let lab = with_users(1, 1);
     let ok = |line: &str| lab.ok(&format!("{line} {ROOT}"));
     ok("user create app -p app-hidden");
@@ -201,4 +211,38 @@ fn a_user_is_described_with_its_policies() {
     assert_eq!(user["policies"][0]["resource"], "Topic:T");
     ok("user delete app");
     lab.fails(&format!("user describe app {ROOT}"), 5);
+}
+
+#[test]
+fn a_user_who_may_not_list_resets_no_settings() {
+    const APP: &str = "--access-key app --secret-key app-hidden";
+    let lab = with_users(1, 1);
+    let as_root = |line: &str| lab.ok(&format!("{line} {ROOT}"));
+    as_root("topic create T --queues 2");
+    as_root("group create G --retries 3");
+    as_root("user create app -p app-hidden");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "topics: {T: {}}\ngroups: {G: {}}").unwrap();
+    let apply = format!("apply -f {}", file.path().display());
+    for (actions, status) in [("Create", 3), ("Create,Get", 0)] {
+        let grant = format!(
+            "createAcl -b broker-a -s User:app -r Topic:T,Group:G -a {actions} -d Allow {ROOT}"
+        );
+        assert_eq!(lab.line(&grant).status, 0);
+        for line in [
+            "topic create T",
+            "group create G",
+            "group alter G --set consume.rate=9",
+            "updateTopic -b broker-a -t T --patch -p 6",
+            "topic describe T",
+            &apply,
+        ] {
+            let run = lab.line(&format!("{line} {APP}"));
+            assert_eq!(run.status, status, "{line}: {run:?}");
+        }
+    }
+    let topic = describe(&lab, "topic", &format!("T {ROOT}"));
+    assert_eq!(values(&topic, "writeQueueNums"), ["2"]);
+    let group = describe(&lab, "group", &format!("G {ROOT}"));
+    assert_eq!(values(&group, "retryMaxTimes"), ["3"]);
 }

@@ -155,6 +155,7 @@ async fn update(cx: &Context, args: &UpdateSubGroupArgs) -> Outcome {
         consume_message_orderly: args.consume_message_orderly,
         retry_policy: args.group_retry_policy.clone(),
         attributes: args.attributes.clone(),
+        consume_timeout_minute: None,
         patch: args.patch,
     };
     let done = update.run(cx, &args.target).await?;

@@ -49,9 +49,10 @@ pub(super) struct ConsumerProgressArgs {
 }
 
 impl ConsumerProgressArgs {
-    pub(super) fn of_group(group: &str) -> Self {
+    pub(super) fn of_group(group: &str, cluster: Option<&str>) -> Self {
         Self {
             group: Some(group.to_owned()),
+            cluster: cluster.map(str::to_owned),
             ..Self::default()
         }
     }

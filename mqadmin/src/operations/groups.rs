@@ -25,6 +25,7 @@ pub(crate) struct GroupUpdate<'u> {
     pub(crate) which_broker_when_consume_slowly: Option<i64>,
     pub(crate) notify_consumer_ids_changed: Option<bool>,
     pub(crate) consume_message_orderly: Option<bool>,
+    pub(crate) consume_timeout_minute: Option<i32>,
     pub(crate) retry_policy: Option<RetryPolicy>,
     /// Changes, whose keys have signs.
     pub(crate) attributes: Option<Attributes>,
@@ -77,16 +78,17 @@ impl GroupUpdate<'_> {
             &mut extras.group_retry_policy,
             self.retry_policy.clone().map(Some),
         );
+        set(
+            &mut extras.consume_timeout_minute,
+            self.consume_timeout_minute.map(Some),
+        );
         full
     }
 
     pub(crate) async fn run(&self, cx: &Context, target: &Target) -> Result<GroupUpdated, Failure> {
         let Self { name, patch, .. } = *self;
         let brokers = target.masters(cx).await?;
-        let copies = &Copies::read(cx, &brokers, async |addr| {
-            cx.admin.full_group(addr, name).await
-        })
-        .await;
+        let copies = &Copies::<FullGroup>::read(cx, &brokers, name).await;
         if patch {
             copies.refuse_blind_patch(&format!("group {name}"))?;
         }

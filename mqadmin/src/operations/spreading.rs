@@ -7,6 +7,7 @@ use minimq_protocol::body::Attributes;
 
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::by_name::{Entry, find};
 
 /// A topic or group as the masters have it before a change.
 pub(super) struct Copies<T> {
@@ -17,13 +18,9 @@ pub(super) struct Copies<T> {
     is_complete: bool,
 }
 
-impl<T> Copies<T> {
-    pub(super) async fn read(
-        cx: &Context,
-        targets: &[String],
-        read: impl AsyncFn(&str) -> Result<Option<T>, Error>,
-    ) -> Self {
-        let answers = cx.all(targets, |addr| read(addr)).await;
+impl<T: Entry> Copies<T> {
+    pub(super) async fn read(cx: &Context, targets: &[String], name: &str) -> Self {
+        let answers = cx.all(targets, |addr| find::<T>(cx, addr, name)).await;
         let mut copies = Self {
             is_complete: cx.reach.unreached_count() == 0 && answers.iter().all(Result::is_ok),
             at_targets: targets.iter().cloned().zip(answers).collect(),
@@ -33,7 +30,7 @@ impl<T> Copies<T> {
             let others = other_masters(cx, targets).await;
             copies.is_complete &= others.iter().all(Option::is_some);
             let others = Vec::from_iter(others.into_iter().flatten());
-            let answers = cx.all(&others, |addr| read(addr)).await;
+            let answers = cx.all(&others, |addr| find::<T>(cx, addr, name)).await;
             copies.is_complete &= answers.iter().all(Result::is_ok);
             copies.elsewhere = answers.into_iter().flatten().flatten().next();
         }

@@ -9,6 +9,7 @@ use minimq_protocol::body::{Attributes, FullTopic, TopicConfig, attribute_change
 
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::by_name::find;
 use crate::queries::topics::{has_priorities, reserve_hours};
 use crate::target::Target;
 
@@ -90,18 +91,6 @@ impl TopicUpdate<'_> {
         topic
     }
 
-    async fn copies(&self, cx: &Context, brokers: &[String]) -> Copies<FullTopic> {
-        Copies::read(cx, brokers, async |addr| {
-            Ok(cx
-                .admin
-                .full_topics(addr)
-                .await?
-                .topic_config_table
-                .remove(self.name))
-        })
-        .await
-    }
-
     /// What the broker at `addr` is to get.
     fn planned(&self, copies: &Copies<FullTopic>, addr: &str) -> Result<TopicConfig, Error> {
         let base = if self.patch {
@@ -118,7 +107,7 @@ impl TopicUpdate<'_> {
 
     /// Gives the warning of [`run`](Self::run), for a caller that patches the existing copies itself.
     pub(crate) async fn warn_of_order(&self, cx: &Context, brokers: &[String]) {
-        let copies = self.copies(cx, brokers).await;
+        let copies = Copies::<FullTopic>::read(cx, brokers, self.name).await;
         let holders = brokers
             .iter()
             .filter(|addr| matches!(copies.at(addr), Ok(Some(_))));
@@ -163,7 +152,7 @@ impl TopicUpdate<'_> {
         if !patch || self.read_queues.is_some() {
             keep_unread_queues(cx, &whole, &brokers).await?;
         }
-        let copies = &self.copies(cx, &brokers).await;
+        let copies = &Copies::<FullTopic>::read(cx, &brokers, name).await;
         if patch {
             copies.refuse_blind_patch(&format!("topic {name}"))?;
         }
@@ -316,15 +305,14 @@ async fn refuse_unlimited_time(
     let Some(hours @ (-1 | 0)) = hours else {
         return Ok(());
     };
-    let tables = cx.all(addrs, |addr| cx.admin.full_topics(addr)).await;
-    let mut known = tables
-        .iter()
-        .flatten()
-        .filter_map(|table| table.topic_config_table.get(topic));
+    let copies = cx
+        .all(addrs, |addr| find::<FullTopic>(cx, addr, topic))
+        .await;
+    let mut known = copies.iter().flatten().flatten();
     if known.any(|known| reserve_hours(known) > Some(0)) {
         return Err(Failure::Usage(format!(
             "reserve.time={hours} does not keep messages for ever, but only for fileReservedTime: give a long time such as 36500d, or \
-             remove the topic's own time with -a -reserve.time"
+             remove the topic's own time with -a -reserve.time (in `topic alter`: --unset reserve.time)"
         )));
     }
     Ok(())

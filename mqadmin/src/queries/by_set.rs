@@ -1,13 +1,15 @@
 //! The settings and attributes of one topic or group at each master, as keys and values.
 
-use std::collections::BTreeMap;
-
 use minimq_client::Error;
-use minimq_protocol::json::Flavour;
-use serde_json::Value;
+use minimq_protocol::body::FullTopic;
 
+use super::by_name::find;
+use super::settings::{Settings, of_group, of_topic};
 use crate::context::Context;
 use crate::failure::Failure;
+
+/// Flags that `--set` does not take.
+const HIDDEN: [&str; 2] = ["topicSysFlag", "groupSysFlag"];
 
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
@@ -19,10 +21,10 @@ pub(crate) struct SetSettings {
     pub(crate) addr: String,
     /// The set's name, or the address if no name server knows it.
     pub(crate) broker: String,
-    pub(crate) values: BTreeMap<String, String>,
+    pub(crate) values: Settings,
 }
 
-pub(crate) struct Settings {
+pub(crate) struct SettingsBySet {
     /// The sets that have the topic or group.
     pub(crate) sets: Vec<SetSettings>,
     pub(crate) missing: Vec<String>,
@@ -36,21 +38,24 @@ impl Kind {
         }
     }
 
-    async fn json_at(self, cx: &Context, addr: &str, name: &str) -> Result<Option<Value>, Error> {
-        let bytes = match self {
-            Self::Topic => {
-                let topics = cx.admin.full_topics(addr).await?.topic_config_table;
-                topics
-                    .get(name)
-                    .map(|topic| topic.to_json(Flavour::Standard))
-            }
-            Self::Group => cx
-                .admin
-                .full_group(addr, name)
-                .await?
-                .map(|group| group.to_json(Flavour::Standard)),
+    async fn settings_at(
+        self,
+        cx: &Context,
+        addr: &str,
+        name: &str,
+    ) -> Result<Option<Settings>, Error> {
+        let mut settings = match self {
+            Self::Topic => find(cx, addr, name).await?.map(|topic: FullTopic| {
+                let mut settings = of_topic(&topic);
+                settings.insert("order".to_owned(), topic.order.into());
+                settings
+            }),
+            Self::Group => find(cx, addr, name).await?.as_ref().map(of_group),
         };
-        Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
+        if let Some(settings) = &mut settings {
+            settings.retain(|key, _| !HIDDEN.contains(&key.as_str()));
+        }
+        Ok(settings)
     }
 
     pub(crate) async fn settings(
@@ -58,12 +63,12 @@ impl Kind {
         cx: &Context,
         name: &str,
         masters: &[String],
-    ) -> Result<Settings, Failure> {
+    ) -> Result<SettingsBySet, Failure> {
         let places = cx.places(None).await?;
         let (done, missing) = cx
-            .each(masters, |addr| self.json_at(cx, addr, name))
+            .each(masters, |addr| self.settings_at(cx, addr, name))
             .await?;
-        let sets = done.into_iter().filter_map(|(addr, json)| {
+        let sets = done.into_iter().filter_map(|(addr, values)| {
             Some(SetSettings {
                 addr: addr.to_owned(),
                 broker: places
@@ -71,10 +76,10 @@ impl Kind {
                     .find(|place| place.addr == addr)
                     .map_or(addr, |place| &place.broker)
                     .to_owned(),
-                values: flatten(&json?),
+                values: values?,
             })
         });
-        Ok(Settings {
+        Ok(SettingsBySet {
             sets: sets.collect(),
             missing,
         })
@@ -86,7 +91,7 @@ impl Kind {
         cx: &Context,
         name: &str,
         masters: &[String],
-    ) -> Result<Settings, Failure> {
+    ) -> Result<SettingsBySet, Failure> {
         let found = self.settings(cx, name, masters).await?;
         if !found.sets.is_empty() {
             return Ok(found);
@@ -101,26 +106,4 @@ impl Kind {
             failure.at_reached_sets()
         })
     }
-}
-
-fn flatten(json: &Value) -> BTreeMap<String, String> {
-    const HIDDEN: [&str; 5] = [
-        "attributes",
-        "topicName",
-        "groupName",
-        "topicFilterType",
-        "topicSysFlag",
-    ];
-    let text = |value: &Value| {
-        value
-            .as_str()
-            .map_or_else(|| value.to_string(), str::to_owned)
-    };
-    [Some(json), json.get("attributes")]
-        .into_iter()
-        .filter_map(|part| part?.as_object())
-        .flatten()
-        .filter(|(key, _)| !HIDDEN.contains(&key.as_str()))
-        .map(|(key, value)| (key.clone(), text(value)))
-        .collect()
 }

@@ -3,6 +3,7 @@
 pub(crate) mod answers;
 pub(crate) mod body;
 pub(crate) mod brokers;
+pub(crate) mod by_name;
 pub(crate) mod by_set;
 pub(crate) mod dead_letters;
 pub(crate) mod diagnosis;

@@ -33,9 +33,6 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         let before = set.groups.get(name);
         let base = before.unwrap_or(model);
         let mut after = update.applied_to(base.clone());
-        after.extras.consume_timeout_minute = entry
-            .consume_timeout_minute
-            .or(base.extras.consume_timeout_minute);
         after
             .extras
             .attributes
@@ -103,6 +100,7 @@ fn checked_update(plan: &mut Plan, name: &str, entry: &Group) -> GroupUpdate<'st
         which_broker_when_consume_slowly: entry.which_broker_when_consume_slowly.map(i64::from),
         notify_consumer_ids_changed: entry.notify_consumer_ids_changed_enable,
         consume_message_orderly: entry.consume_message_orderly,
+        consume_timeout_minute: entry.consume_timeout_minute,
         retry_policy: policy.and_then(|policy| {
             plan.check(
                 &["groups", name, "groupRetryPolicy"],

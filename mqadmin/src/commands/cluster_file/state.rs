@@ -11,6 +11,7 @@ use super::format::ClusterFile;
 use crate::context::{Context, Place};
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
+use crate::queries::by_name::list_with;
 use crate::queries::pairs;
 use crate::queries::settings::account_quotas;
 
@@ -64,10 +65,12 @@ pub(super) async fn read(
         let addr = &master.addr;
         let mut groups = BTreeMap::new();
         if file.is_none_or(|file| !file.groups.is_empty()) {
-            groups = cx.admin.full_groups(addr).await?.subscription_group_table;
+            let names = file.iter().flat_map(|file| file.groups.keys());
+            groups = list_with(cx, addr, names.map(String::as_str)).await?;
         }
+        let topics = file.iter().flat_map(|file| file.topics.keys());
         sets.push(SetState {
-            topics: cx.admin.full_topics(addr).await?.topic_config_table,
+            topics: list_with(cx, addr, topics.map(String::as_str)).await?,
             groups,
             filters: filters.remove(&master.broker).unwrap_or_default(),
             access: access(cx, addr, file).await?,

@@ -19,7 +19,7 @@ use crate::queries::by_set::Kind;
 use crate::queries::ranking::group_lags;
 use crate::report::Report;
 use crate::target::Target;
-use crate::values::{boolean, integer};
+use crate::values::{boolean, integer, within};
 use crate::when::Moment;
 
 pub(super) const NOUN: Noun = Noun {
@@ -69,6 +69,9 @@ pub(super) const NOUN: Noun = Noun {
 struct DescribeArgs {
     /// The consumer group
     group: String,
+    /// Only this cluster
+    #[arg(short, long = "clusterName", alias = "cluster")]
+    cluster: Option<String>,
 }
 
 #[derive(Args)]
@@ -161,6 +164,7 @@ async fn patch(
         which_broker_when_consume_slowly: changes.take("whichBrokerWhenConsumeSlowly", integer)?,
         notify_consumer_ids_changed: changes.take("notifyConsumerIdsChangedEnable", boolean)?,
         consume_message_orderly: changes.take("consumeMessageOrderly", boolean)?,
+        consume_timeout_minute: changes.take("consumeTimeoutMinute", within(0..=i32::MAX))?,
         retry_policy: changes.take("groupRetryPolicy", retry_policy)?,
         attributes: changes
             .attributes()?
@@ -189,10 +193,12 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
     )
 }
 
-async fn describe(cx: &Context, DescribeArgs { group }: &DescribeArgs) -> Outcome {
-    let masters = Target::default().masters_or_all(cx).await?;
+async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) -> Outcome {
+    let masters = Target::of_cluster(cluster.as_deref())
+        .masters_or_all(cx)
+        .await?;
     let found = Kind::Group.existing(cx, group, &masters).await?;
-    let of_group = ConsumerProgressArgs::of_group(group);
+    let of_group = ConsumerProgressArgs::of_group(group, cluster.as_deref());
     let (members, progress) = tokio::join!(members(cx, group), progress(cx, &of_group));
     let offline = Report::new(json!([])).line("No member is connected.");
     let unread = Report::default().line("The group has no offsets yet.");

@@ -10,6 +10,7 @@ use crate::columns::{same, shown};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::queries::by_set::{Kind, SetSettings};
+use crate::queries::settings::value_text;
 use crate::report::{Colour, Report};
 use crate::target::Target;
 use crate::values::WrongValue;
@@ -112,10 +113,10 @@ impl Changes {
         let masters = target.masters(cx).await?;
         let sets = kind.settings(cx, name, &masters).await?.sets;
         for (key, wanted) in &self.0 {
-            let canonical = |value: Option<&String>| value.map(|value| canonical(key, value));
+            let wanted = wanted.as_ref().map(|value| canonical(key, value));
             if sets
                 .iter()
-                .any(|set| canonical(set.values.get(key)) != canonical(wanted.as_ref()))
+                .any(|set| set.values.get(key) != wanted.as_ref())
             {
                 let noun = kind.noun();
                 return Err(Failure::Refused(format!(
@@ -164,7 +165,7 @@ pub(super) fn done(kind: Kind, name: &str, result: &str, brokers: &[String]) -> 
 
 struct SettingRow<'s> {
     key: &'s str,
-    value: Option<&'s str>,
+    value: Option<String>,
     brokers: Vec<&'s str>,
     differs: bool,
 }
@@ -176,7 +177,7 @@ pub(super) fn table(sets: &[SetSettings]) -> Report {
         let mut holders: BTreeMap<_, Vec<&str>> = BTreeMap::new();
         for set in sets {
             holders
-                .entry(set.values.get(key).map(String::as_str))
+                .entry(set.values.get(key).map(|value| value_text(Some(value))))
                 .or_default()
                 .push(&set.broker);
         }
@@ -194,8 +195,10 @@ pub(super) fn table(sets: &[SetSettings]) -> Report {
             ("#Setting", "key", |row| {
                 same(row.key).colour_row_if(row.differs, Colour::Yellow)
             }),
-            ("#Value", "value", |row| match row.value {
-                Some(hours) if row.key == RESERVE_TIME => shown(hours, format!("{hours}h")),
+            ("#Value", "value", |row| match row.value.as_deref() {
+                Some(hours) if row.key == RESERVE_TIME && !["-1", "0"].contains(&hours) => {
+                    shown(hours, format!("{hours}h"))
+                }
                 value => shown(value, value.unwrap_or("(not set)")),
             }),
             ("#Brokers", "brokers", |row| {

@@ -11,7 +11,8 @@ use crate::commands::retention::{PurgeTopicArgs, purge};
 use crate::commands::topics::{MAX_QUEUES, permission};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::operations::topics::{TopicUpdate, delete_topic};
+use crate::operations::order::writable_queues;
+use crate::operations::topics::{StoredTopic, TopicUpdate, delete_topic};
 use crate::queries::by_set::{Kind, SetSettings};
 use crate::queries::ranking::{Total, group_lags};
 use crate::report::Report;
@@ -69,6 +70,9 @@ pub(super) const NOUN: Noun = Noun {
 struct DescribeArgs {
     /// The topic
     topic: String,
+    /// Only this cluster
+    #[arg(short, long = "clusterName", alias = "cluster")]
+    cluster: Option<String>,
 }
 
 #[derive(Args)]
@@ -172,6 +176,14 @@ async fn patch(
         ..update
     };
     let done = update.run(cx, target).await?;
+    for StoredTopic { topic, .. } in &done.stored {
+        if writable_queues(topic) > topic.read_queue_nums {
+            cx.reach.warn(format!(
+                "{} queues are written and {} are read, so nobody gets the messages of the others: --queues sets both numbers",
+                topic.write_queue_nums, topic.read_queue_nums
+            ));
+        }
+    }
     let brokers = Vec::from_iter(done.stored.into_iter().map(|stored| stored.addr));
     Ok(settings::done(Kind::Topic, update.name, result, &brokers).missing(done.missing))
 }
@@ -194,8 +206,10 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
     )
 }
 
-async fn describe(cx: &Context, DescribeArgs { topic }: &DescribeArgs) -> Outcome {
-    let masters = Target::default().masters_or_all(cx).await?;
+async fn describe(cx: &Context, DescribeArgs { topic, cluster }: &DescribeArgs) -> Outcome {
+    let masters = Target::of_cluster(cluster.as_deref())
+        .masters_or_all(cx)
+        .await?;
     let found = Kind::Topic.existing(cx, topic, &masters).await?;
     let holders = Vec::from_iter(found.sets.iter().map(|set| set.addr.clone()));
     Ok(Report::new(json!({ "topic": topic }))

@@ -1,0 +1,110 @@
+//! Finds topics and groups at a broker by name. Its lists leave out what the account has no right to list, and a change that took such
+//! an entry for a new one would reset its settings.
+
+use std::collections::BTreeMap;
+
+use minimq_client::Error;
+use minimq_protocol::Command;
+use minimq_protocol::body::{FullGroup, FullTopic};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{GetSubscriptionGroupConfigRequest, GetTopicConfigRequest};
+
+use super::answers::is_foreign;
+use crate::context::Context;
+
+pub(crate) trait Entry: Sized {
+    /// The response code for a name that the broker does not have.
+    const NOT_FOUND: i32;
+
+    async fn list(cx: &Context, addr: &str) -> Result<BTreeMap<String, Self>, Error>;
+    fn request(name: &str) -> Command;
+    fn parse(body: &[u8]) -> Result<Self, String>;
+}
+
+impl Entry for FullTopic {
+    const NOT_FOUND: i32 = response::TOPIC_NOT_EXIST;
+
+    async fn list(cx: &Context, addr: &str) -> Result<BTreeMap<String, Self>, Error> {
+        Ok(cx.admin.full_topics(addr).await?.topic_config_table)
+    }
+
+    fn request(topic: &str) -> Command {
+        Command::request_with(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic })
+    }
+
+    fn parse(body: &[u8]) -> Result<Self, String> {
+        Self::from_json(body).map_err(|error| error.to_string())
+    }
+}
+
+impl Entry for FullGroup {
+    const NOT_FOUND: i32 = response::SUBSCRIPTION_GROUP_NOT_EXIST;
+
+    async fn list(cx: &Context, addr: &str) -> Result<BTreeMap<String, Self>, Error> {
+        Ok(cx.admin.full_groups(addr).await?.subscription_group_table)
+    }
+
+    fn request(group: &str) -> Command {
+        Command::request_with(
+            request::GET_SUBSCRIPTIONGROUP_CONFIG,
+            &GetSubscriptionGroupConfigRequest { group },
+        )
+    }
+
+    fn parse(body: &[u8]) -> Result<Self, String> {
+        Self::from_json(body).map_err(|error| error.to_string())
+    }
+}
+
+pub(crate) async fn find<T: Entry>(
+    cx: &Context,
+    addr: &str,
+    name: &str,
+) -> Result<Option<T>, Error> {
+    Ok(list_with(cx, addr, [name]).await?.remove(name))
+}
+
+/// The broker's list, together with those of `names` that it leaves out.
+pub(crate) async fn list_with<T: Entry>(
+    cx: &Context,
+    addr: &str,
+    names: impl IntoIterator<Item = &str>,
+) -> Result<BTreeMap<String, T>, Error> {
+    let mut entries = T::list(cx, addr).await?;
+    let unlisted = Vec::from_iter(
+        names
+            .into_iter()
+            .filter(|name| !entries.contains_key(*name)),
+    );
+    // RocketMQ, which has no quotas, may create a group when it is asked for one.
+    if unlisted.is_empty()
+        || cx
+            .admin
+            .quotas(addr)
+            .await
+            .is_err_and(|error| is_foreign(&error))
+    {
+        return Ok(entries);
+    }
+    let answers = cx.all(&unlisted, |name| get::<T>(cx, addr, name)).await;
+    for (&name, answer) in unlisted.iter().zip(answers) {
+        entries.extend(answer?.map(|entry| (name.to_owned(), entry)));
+    }
+    Ok(entries)
+}
+
+async fn get<T: Entry>(cx: &Context, addr: &str, name: &str) -> Result<Option<T>, Error> {
+    let answer = cx.admin.raw(addr, T::request(name)).await?;
+    let addr = addr.to_owned();
+    match answer.code {
+        response::SUCCESS => T::parse(&answer.body)
+            .map(Some)
+            .map_err(|reason| Error::BadAnswer { addr, reason }),
+        code if code == T::NOT_FOUND => Ok(None),
+        code => Err(Error::Refused {
+            addr,
+            code,
+            remark: answer.remark().to_owned(),
+        }),
+    }
+}
