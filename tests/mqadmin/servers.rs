@@ -7,16 +7,25 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
+use minimq::Cluster;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 
-use super::support::{Lab, WAIT, commit, finish, register_ghost, tool};
+use super::support::{Lab, WAIT, commit, finish, register_ghost, runtime, tool};
 
 /// The connections and requests that a test server has counted.
 #[derive(Debug, Default, Clone, Copy)]
 struct Counts {
     connections: usize,
     requests: usize,
+}
+
+/// A proxy probes every master, which would count as the tool's requests.
+fn lab_without_proxy() -> Lab {
+    let starting = Cluster::builder().without_proxy().start();
+    Lab {
+        cluster: runtime().block_on(starting).unwrap(),
+    }
 }
 
 /// Reads one frame. `None` at the end of the connection.
@@ -58,7 +67,7 @@ fn counting_proxy(target: &str) -> (String, Arc<Mutex<Counts>>) {
 
 #[test]
 fn a_command_has_one_connection_to_each_server() {
-    let lab = Lab::start(&[], 1);
+    let lab = lab_without_proxy();
     lab.topic("OneLine", 4);
     for group in 0..20 {
         lab.ok(&format!("updateSubGroup -b broker-a -g OneLineCG{group}"));
@@ -135,7 +144,7 @@ fn together(waiting: &Arc<Waiting>, wanted: usize) -> String {
 #[test]
 fn brokers_are_asked_in_parallel_up_to_the_limit() {
     for allowed in [1, 3] {
-        let lab = Lab::start(&[], 1);
+        let lab = lab_without_proxy();
         let waiting: Arc<Waiting> = Arc::default();
         for index in 0..6 {
             let addr = together(&waiting, allowed);
@@ -223,7 +232,7 @@ fn times_are_shown_in_the_requested_zone() {
 
 #[test]
 fn a_reset_for_cpp_clients_reaches_them_as_an_array() {
-    let lab = Lab::start(&[], 1);
+    let lab = lab_without_proxy();
     lab.topic("T", 1);
     commit(&lab, "G", "T", 0);
     let mut member = TcpStream::connect(lab.broker(0)).unwrap();
