@@ -19,7 +19,7 @@ use crate::in_memory::{self, Dialer};
 use crate::limits::Limits;
 use crate::registry::Registry;
 use crate::service::{ClientSide, NoServerRequests, ServerRequests};
-use crate::stream::Stream;
+use crate::stream::{SocketOrPipe, Stream, uses_tls};
 use crate::task::Task;
 use crate::tls::{ClientTls, Connector, TlsError};
 
@@ -308,7 +308,7 @@ impl Inner {
         let connecting = async {
             if let Some(pipe) = self.dialer.as_ref().and_then(|dial| dial(addr)) {
                 let peer = addr.parse().unwrap_or(in_memory::ADDRESS);
-                return Ok((Stream::Memory(pipe?), peer, in_memory::ADDRESS));
+                return Ok((SocketOrPipe::Right(pipe?), peer, in_memory::ADDRESS));
             }
             let stream = TcpStream::connect(&*lookup.resolve(addr).await?).await?;
             stream.set_nodelay(true)?;
@@ -319,10 +319,11 @@ impl Inner {
             if peer == local {
                 return Err(std::io::ErrorKind::ConnectionRefused.into());
             }
-            Ok((self.secure(addr, stream).await?, peer, local))
+            let socket = self.secure(addr, stream).await?;
+            Ok((SocketOrPipe::Left(socket), peer, local))
         };
         let timeout = self.config.connect_timeout;
-        let connected: std::io::Result<(Stream, SocketAddr, SocketAddr)> =
+        let connected: std::io::Result<(SocketOrPipe, SocketAddr, SocketAddr)> =
             match tokio::time::timeout(timeout, connecting).await {
                 Ok(connected) => connected,
                 Err(_) => {
@@ -348,7 +349,7 @@ impl Inner {
         connection
             .shared
             .secure
-            .store(stream.is_tls(), Ordering::Relaxed);
+            .store(uses_tls(&stream), Ordering::Relaxed);
         let Some(membership) = self.registry.add(&connection) else {
             return Err(format!(
                 "{} connections are open, no more are allowed",

@@ -9,10 +9,9 @@ use tokio::io::DuplexStream;
 
 use crate::connection::{Connection, Origin, RequestSerialize};
 use crate::registry::Registry;
+use crate::stream::SocketOrPipe;
 use crate::task::Task;
-use crate::{
-    Client, ClientConfig, Limits, NoServerRequests, ServerHandle, Service, Stream, TlsError,
-};
+use crate::{Client, ClientConfig, Limits, NoServerRequests, ServerHandle, Service, TlsError};
 
 /// Stands for an address that such a connection lacks.
 pub(crate) const ADDRESS: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 9));
@@ -80,7 +79,7 @@ pub async fn serve_in_memory<S: Service>(service: Arc<S>, id: u64, pipe: DuplexS
         latencies: None,
     });
     let _membership = registry.add(&connection);
-    Task::new(connection, service, Stream::Memory(pipe))
+    Task::new(connection, service, SocketOrPipe::Right(pipe))
         .run()
         .await;
 }

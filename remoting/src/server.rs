@@ -23,7 +23,7 @@ use crate::latencies::Latencies;
 use crate::limits::Limits;
 use crate::registry::{Membership, Registry};
 use crate::service::Service;
-use crate::stream::Stream;
+use crate::stream::{SocketOrPipe, Stream};
 use crate::task::Task;
 use crate::tls::{Acceptor, ServerTls};
 
@@ -309,7 +309,8 @@ impl<S: Service> Inner<S> {
     ) {
         match self.secure(&connection, stream).await {
             Ok(stream) => {
-                Task::new(connection.clone(), self.service.clone(), stream)
+                let socket = SocketOrPipe::Left(stream);
+                Task::new(connection.clone(), self.service.clone(), socket)
                     .run()
                     .await;
             }
@@ -370,7 +371,7 @@ impl<S: Service> AcceptPipe for Inner<S> {
         }
         let service = self.service.clone();
         tokio::spawn(async move {
-            Task::new(connection, service, Stream::Memory(pipe))
+            Task::new(connection, service, SocketOrPipe::Right(pipe))
                 .run()
                 .await;
             drop(membership);

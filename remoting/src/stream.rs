@@ -8,6 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::TcpStream;
 #[cfg(feature = "tls")]
 use tokio_rustls::TlsStream;
+use tokio_util::either::Either;
 
 /// A connection. What is written to it has to be flushed.
 #[derive(Debug)]
@@ -17,14 +18,19 @@ pub enum Stream {
     /// With TLS.
     #[cfg(feature = "tls")]
     Tls(Box<TlsStream<TcpStream>>),
-    /// Without a socket, within one process.
-    Memory(DuplexStream),
 }
 
 impl Stream {
     pub(crate) fn is_tls(&self) -> bool {
-        !matches!(self, Self::Plain(_) | Self::Memory(_))
+        !matches!(self, Self::Plain(_))
     }
+}
+
+/// What carries a connection: a socket, or a pipe within the process.
+pub(crate) type SocketOrPipe = Either<Stream, DuplexStream>;
+
+pub(crate) fn uses_tls(stream: &SocketOrPipe) -> bool {
+    matches!(stream, Either::Left(socket) if socket.is_tls())
 }
 
 impl AsyncRead for Stream {
@@ -35,7 +41,6 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
-            Self::Memory(stream) => Pin::new(stream).poll_read(cx, buf),
             // A peer may close without TLS's own notice. All protocols here state their lengths, so a cut is noticed anyway.
             #[cfg(feature = "tls")]
             Self::Tls(stream) => match crate::tls::reading::poll_read(stream, cx, buf) {
@@ -56,7 +61,6 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_write(cx, buf),
-            Self::Memory(stream) => Pin::new(stream).poll_write(cx, buf),
             #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).poll_write(cx, buf),
         }
@@ -69,7 +73,6 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
-            Self::Memory(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
             #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
         }
@@ -82,7 +85,6 @@ impl AsyncWrite for Stream {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Memory(stream) => Pin::new(stream).poll_flush(cx),
             #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
         }
@@ -91,7 +93,6 @@ impl AsyncWrite for Stream {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Memory(stream) => Pin::new(stream).poll_shutdown(cx),
             #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
         }

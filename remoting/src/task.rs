@@ -27,7 +27,7 @@ use crate::frame_buffer::{FrameBuffer, MAX_SLICES};
 use crate::latencies::Tally;
 use crate::reader::{NoRoom, Reader};
 use crate::service::Service;
-use crate::stream::Stream;
+use crate::stream::{SocketOrPipe, uses_tls};
 
 /// After reading this many bytes without a pause, the task lets others on its thread run.
 const BYTES_IN_A_ROW: usize = 512 << 10;
@@ -46,7 +46,7 @@ pub(crate) struct Task<S: Service> {
 
 /// The socket, its buffers, and the timer of its calls.
 struct Io {
-    stream: Stream,
+    stream: SocketOrPipe,
     reader: Reader,
     writing: FrameBuffer,
     tally: Tally,
@@ -76,7 +76,7 @@ enum Handed {
 }
 
 impl<S: Service> Task<S> {
-    pub(crate) fn new(connection: Connection, service: Arc<S>, stream: Stream) -> Self {
+    pub(crate) fn new(connection: Connection, service: Arc<S>, stream: SocketOrPipe) -> Self {
         let io = Io {
             reader: Reader::new(
                 connection.limits().max_frame_len,
@@ -460,7 +460,7 @@ impl Io {
         self.take_outbox(connection);
         poll_fn(|cx| {
             let written = self.poll_write_all(connection, cx);
-            if matches!(written, Poll::Ready(Ok(()))) && self.stream.is_tls() {
+            if matches!(written, Poll::Ready(Ok(()))) && uses_tls(&self.stream) {
                 let _ = Pin::new(&mut self.stream).poll_shutdown(cx);
             }
             let mut unread = buffer_pool::take(buffer_pool::SMALLEST);
