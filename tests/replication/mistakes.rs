@@ -29,11 +29,18 @@ fn spawn(store: &Path, name_servers: &str, settings: &str, hours: i32) -> Progra
 /// The library that shifts the clock. The program `faketime` itself would leave its broker running when it is killed.
 fn faketime() -> Option<String> {
     let arguments = ["-m", "-f", "+0", "printenv", "LD_PRELOAD"];
-    let Ok(output) = Command::new("faketime").args(arguments).output() else {
-        minimq_testkit::skip("faketime is not installed (apt-get install faketime)");
-        return None;
-    };
-    Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    loop {
+        let Ok(output) = Command::new("faketime").args(arguments).output() else {
+            minimq_testkit::skip("faketime is not installed (apt-get install faketime)");
+            return None;
+        };
+        if output.status.success() {
+            return Some(String::from_utf8_lossy(&output.stdout).trim().to_owned());
+        }
+        // In a killed process, the library leaves a semaphore that is named by the process id. The program then needs another id.
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains("File exists"), "faketime fails: {error}");
+    }
 }
 
 /// Repeats a command of `mqadmin` until it prints all of `words`.
