@@ -47,6 +47,11 @@ impl Audit {
         self.position
     }
 
+    /// A record that the simulation itself has damaged can no longer be compared.
+    pub(super) fn note_damage(&mut self, at: i64) {
+        self.last.take_if(|(place, _)| place.contains(&at));
+    }
+
     pub(super) fn read_log(&mut self, master: &Broker, confirmed: i64, model: &Model) {
         let log = master.store.log();
         if let Some((place, bytes)) = self

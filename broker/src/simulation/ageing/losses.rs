@@ -66,6 +66,7 @@ impl Ageing<'_> {
         host.damage_log(at + 1);
         host.repair_journal();
         host.start();
+        self.set().audit.note_damage(at as i64);
         self.set()
             .note(format!("the journal was damaged at {at}, and is repaired"));
         true
