@@ -558,12 +558,14 @@ impl Pass<'_, '_> {
         let mut at = from;
         while at < to {
             let len = SECTOR - (at - base) as usize % SECTOR;
-            if self
-                .scanner
-                .peek(at, len)?
-                .iter()
-                .take(len)
-                .all(|byte| *byte == 0)
+            // A record begins with its size, whose first bytes are zero even if they were written.
+            if len >= size_of::<i32>()
+                && self
+                    .scanner
+                    .peek(at, len)?
+                    .iter()
+                    .take(len)
+                    .all(|byte| *byte == 0)
             {
                 return Ok(true);
             }
