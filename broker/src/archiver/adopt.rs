@@ -85,6 +85,10 @@ impl Archiver {
         self.write_owner(id, Tenure::Marked).await?;
         self.check_owner().await?;
         for (topic, segments) in missing {
+            if self.is_in_use(&topic) {
+                let open = self.open_note(&mut notes, &topic).await?;
+                self.find_unknown_starts(&topic, &open.note).await?;
+            }
             self.refill(&topic, &segments).await?;
             adopted.lost_messages += self.give_up(&topic, segments).await?;
             if self.is_in_use(&topic) {

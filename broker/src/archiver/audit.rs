@@ -10,9 +10,10 @@ use minimq_archive::Segment;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
+use crate::state::Tenure;
 
 use super::Archiver;
-use super::rounds::Job;
+use super::rounds::{Backoff, Job};
 
 const INTERVAL: Duration = Duration::from_secs(3600);
 /// The pause after a failure is at least this long, and so many times as long as the audit, during which nothing is uploaded.
@@ -26,6 +27,9 @@ pub(super) struct Audit {
     next: Option<Instant>,
     /// The damaged objects, and the topics with holes, that the last audit knew of.
     known: BTreeSet<String>,
+    /// These two are for [`Archiver::audit_unused`].
+    has_listed: bool,
+    backoff: Backoff,
 }
 
 impl Archiver {
@@ -44,6 +48,7 @@ impl Archiver {
         let mut failures = BTreeMap::new();
         match self.list_objects().await {
             Ok(topics) => {
+                self.find_stray_notes(&topics);
                 for (topic, objects) in topics {
                     if self.is_in_use(&topic)
                         && let Err(refusal) = self.audit_topic(&topic, &objects).await
@@ -64,12 +69,42 @@ impl Archiver {
         *audit = Audit {
             next: Some(Instant::now() + pause),
             known: faults,
+            ..Audit::default()
         };
         self.retain_faults(Job::Audit, |topic| failures.contains_key(topic));
         for (topic, refusal) in failures {
             self.show_outcome(Job::Audit, &topic, Err(refusal));
         }
         Ok(())
+    }
+
+    /// With no topic archived, only stray notes are of interest, and a failure is no trouble.
+    pub(super) async fn audit_unused(&self, audit: &mut Audit) {
+        audit.next = None;
+        let is_owner = self
+            .archived
+            .owner()
+            .is_some_and(|owner| owner.tenure == Tenure::Marked);
+        if audit.has_listed || !audit.backoff.is_over() || !is_owner || !self.is_leading() {
+            return;
+        }
+        if self.check_owner().await.is_ok()
+            && let Ok(topics) = self.list_objects().await
+        {
+            self.find_stray_notes(&topics);
+            audit.has_listed = true;
+        } else {
+            audit.backoff.fail();
+        }
+    }
+
+    /// A topic with segments may be one that a restored store has never known.
+    fn find_stray_notes(&self, topics: &BTreeMap<String, Vec<Segment>>) {
+        for (topic, objects) in topics {
+            if objects.is_empty() && !self.log.tables().topics.contains(topic) {
+                self.findings.lock().stray_notes.insert(topic.clone());
+            }
+        }
     }
 
     async fn audit_topic(

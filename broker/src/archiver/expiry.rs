@@ -25,12 +25,7 @@ impl Archiver {
     pub(super) async fn keep_expiring(self: &Arc<Self>) {
         let mut deletions = Deletions::default();
         let mut pause = PAUSE;
-        while self
-            .stopping
-            .run_until_cancelled(tokio::time::sleep(pause))
-            .await
-            .is_some()
-        {
+        while self.runs_after(pause).await {
             pause = PAUSE;
             if !self.is_leading() || !self.has_seen_own_marker() {
                 // Another master may change the notes.
@@ -41,6 +36,7 @@ impl Archiver {
             } else if self.findings.lock().failure.is_none() {
                 // In this order, so that a note calls a segment gone before the list forgets it.
                 self.find_retired(&mut deletions);
+                self.open_stray_notes().await;
                 self.expire().await;
                 self.delete_objects(&mut deletions).await;
                 pause = INTERVAL;
@@ -70,7 +66,9 @@ impl Archiver {
         let open = self.open_note(&mut notes, topic).await?;
         self.retire_below(topic, self.count_grace(topic, open))
             .await?;
-        self.save_note(topic, open).await?;
+        if !open.is_current(self.log.tables()) {
+            self.save_note(topic, open).await?;
+        }
         if !is_in_use && self.archived.look(topic, |_| ()).is_none() {
             notes.0.remove(topic);
         }

@@ -3,12 +3,12 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use minimq_archive::{Description, Losses, QueueRange, Segment};
+use minimq_archive::{Description, Losses, Note, QueueRange, Segment};
 use minimq_store::internal::{Archive, Seam};
 
 use crate::archive_reads::Hole;
 use crate::base::Refusal;
-use crate::state::ArchiveEdit;
+use crate::state::{ArchiveEdit, ArchivedTopic};
 
 use super::relist::{Queues, unlist};
 use super::{AT_ONCE, Archiver, SHORT_CALL};
@@ -72,6 +72,57 @@ impl Archiver {
             (id, start..start)
         };
         self.entry(topic).queues.into_keys().map(start).collect()
+    }
+
+    /// Replaces each [`ArchivedTopic::UNKNOWN_START`] by what the note from before the loss says.
+    pub(super) async fn find_unknown_starts(
+        self: &Arc<Self>,
+        topic: &str,
+        note: &Note,
+    ) -> Result<(), Refusal> {
+        let is_unknown = |offsets: &Range<i64>| offsets.start == ArchivedTopic::UNKNOWN_START;
+        let mut starts = Vec::new();
+        for (queue_id, offsets) in self.entry(topic).queues {
+            if is_unknown(&offsets) {
+                let offset = self.noted_start(topic, queue_id, note).min(offsets.end);
+                starts.push(Hole { queue_id, offset });
+            }
+        }
+        if starts.is_empty() {
+            return Ok(());
+        }
+        let found = starts.clone();
+        self.edit(topic, move |entry| {
+            let queues = found.iter().filter_map(|start| {
+                let offsets = entry.queues.get(&start.queue_id)?;
+                is_unknown(offsets).then_some((start.queue_id, start.offset..offsets.end))
+            });
+            vec![ArchiveEdit::Queues(queues.collect())]
+        })
+        .await?;
+        // So that health tells of a hole before a reader meets it.
+        for start in starts {
+            let _ = self
+                .read(SHORT_CALL, self.reads.is_hole(topic, start))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// A queue that the note lacks had nothing archived, unless the note is too old to know.
+    fn noted_start(&self, topic: &str, queue_id: i32, note: &Note) -> i64 {
+        let floor = note.floor.first(queue_id);
+        if let Some(offsets) = note.queues.get(&queue_id) {
+            return offsets.start.max(floor);
+        }
+        let noted_end = note.outer.last().map_or(note.floor.below, |last| last.to);
+        let log_start = self.store.log().min_offset().get();
+        match self.store.queues().get(topic, queue_id) {
+            Some(queue) if noted_end > 0 && queue.physical_end().min(log_start) <= noted_end => {
+                queue.min_offset()
+            }
+            _ => floor,
+        }
     }
 
     /// What the log has of these queues.

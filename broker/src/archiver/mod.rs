@@ -36,7 +36,7 @@ mod status;
 mod upload;
 mod verify;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -108,6 +108,8 @@ pub(crate) struct Findings {
     faults: BTreeMap<(rounds::Job, String), String>,
     /// The segments that failed their last verification, each with its topic, by the name of the object.
     damaged: BTreeMap<String, (String, Segment)>,
+    /// Topics of which only a note is left. An outage may have kept their deletion from it.
+    stray_notes: BTreeSet<String>,
     uploaded_segments: u64,
     uploaded_bytes: u64,
 }

@@ -1,12 +1,15 @@
 //! The master keeps each topic's [`Note`] up to date.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_archive::Note;
+use minimq_protocol::body::DataVersion;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
+use crate::state::Tables;
 
 use super::{Archiver, SHORT_CALL};
 
@@ -20,11 +23,46 @@ pub(super) struct OpenNote {
     stored: Option<Note>,
     /// Up to when `note.expired` is counted.
     pub(super) counted_at: Instant,
+    /// The tables that `stored` reflects.
+    saved_for: Option<Revisions>,
+}
+
+/// The revisions of the tables that notes are made from.
+#[derive(Clone, Copy, PartialEq)]
+struct Revisions {
+    topics: DataVersion,
+    floors: u64,
+    archived: u64,
+}
+
+impl Revisions {
+    fn of(tables: &Tables) -> Self {
+        Self {
+            topics: tables.topics.version(),
+            floors: tables.floors.revision(),
+            archived: tables.archived.revision(),
+        }
+    }
+}
+
+impl OpenNote {
+    /// Whether neither the tables nor the grace periods have changed since it was saved.
+    pub(super) fn is_current(&self, tables: &Tables) -> bool {
+        self.saved_for == Some(Revisions::of(tables))
+            && self
+                .stored
+                .as_ref()
+                .is_some_and(|stored| stored.expired == self.note.expired)
+    }
 }
 
 impl Archiver {
     /// Stores a topic's note now, so that a restore does not undo a purge or a deletion. After a failure, expiry keeps trying.
-    pub(crate) async fn note_removal(&self, topic: &str, limit: Duration) -> Result<(), Refusal> {
+    pub(crate) async fn note_removal(
+        self: &Arc<Self>,
+        topic: &str,
+        limit: Duration,
+    ) -> Result<(), Refusal> {
         let has_objects = self.archived.look(topic, |entry| {
             !entry.segments.is_empty() || !entry.retired.is_empty()
         });
@@ -40,6 +78,24 @@ impl Archiver {
         };
         let timed_out = |_| Refusal::error("the archive is busy or does not answer");
         tokio::time::timeout(limit, save).await.map_err(timed_out)?
+    }
+
+    /// Opens the notes that still have the settings of a deleted topic, so that expiry brings them up to date.
+    pub(super) async fn open_stray_notes(&self) {
+        let topics = self.findings.lock().stray_notes.clone();
+        for topic in topics {
+            let mut notes = self.notes.lock().await;
+            if !notes.0.contains_key(&topic) {
+                match self.open_note(&mut notes, &topic).await {
+                    Ok(open) if open.note.settings.is_some() => {}
+                    Ok(_) => _ = notes.0.remove(&topic),
+                    Err(_) if self.read_marker().await.is_err() => return,
+                    // The next audit finds it again.
+                    Err(_) => {}
+                }
+            }
+            self.findings.lock().stray_notes.remove(&topic);
+        }
     }
 
     /// An empty note stands for one that is missing or damaged.
@@ -58,6 +114,7 @@ impl Archiver {
                     note: stored.clone().unwrap_or_default(),
                     stored,
                     counted_at: Instant::now(),
+                    saved_for: None,
                 }
             }
         };
@@ -65,18 +122,25 @@ impl Archiver {
     }
 
     /// Brings a note up to date with the tables, and stores it if it has changed.
-    pub(super) async fn save_note(&self, topic: &str, open: &mut OpenNote) -> Result<(), Refusal> {
+    pub(super) async fn save_note(
+        self: &Arc<Self>,
+        topic: &str,
+        open: &mut OpenNote,
+    ) -> Result<(), Refusal> {
+        open.saved_for = None;
+        self.find_unknown_starts(topic, &open.note).await?;
+        let revisions = Revisions::of(self.log.tables());
         self.update_note(topic, &mut open.note);
-        if open.stored.as_ref() == Some(&open.note) {
-            return Ok(());
+        if open.stored.as_ref() != Some(&open.note) {
+            self.check_owner().await?;
+            let text = open.note.encode().expect("a string takes any text");
+            let name = Note::name(topic);
+            open.stored = None;
+            self.call(SHORT_CALL, self.place()?.put(&name, text.into()))
+                .await?;
+            open.stored = Some(open.note.clone());
         }
-        self.check_owner().await?;
-        let text = open.note.encode().expect("a string takes any text");
-        let name = Note::name(topic);
-        open.stored = None;
-        self.call(SHORT_CALL, self.place()?.put(&name, text.into()))
-            .await?;
-        open.stored = Some(open.note.clone());
+        open.saved_for = Some(revisions);
         Ok(())
     }
 
@@ -109,5 +173,41 @@ impl Archiver {
         note.skipped_to = entry.skipped_to;
         note.lost = entry.lost;
         note.losses = entry.losses;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::filter::registered::RegisteredFilters;
+    use crate::state::{ArchiveEdit, Change, Floor};
+
+    #[test]
+    fn only_a_change_of_what_it_holds_outdates_a_note() {
+        let tables = Tables::empty(RegisteredFilters::unsaved().into());
+        let outdates = |change| {
+            let open = OpenNote {
+                note: Note::default(),
+                stored: Some(Note::default()),
+                counted_at: Instant::now(),
+                saved_for: Some(Revisions::of(&tables)),
+            };
+            tables.apply(change);
+            !open.is_current(&tables)
+        };
+        let topic = || "T".to_owned();
+        assert!(!outdates(Change::Offsets {
+            group: "G".into(),
+            topic: topic(),
+            queues: vec![(0, 1)]
+        }));
+        assert!(outdates(Change::TopicsVersion(
+            tables.topics.version().next(1)
+        )));
+        assert!(outdates(Change::FloorLowered(topic(), Floor::default())));
+        assert!(outdates(Change::Archive {
+            topic: topic(),
+            edit: ArchiveEdit::Hours(1)
+        }));
     }
 }

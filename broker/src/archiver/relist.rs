@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use minimq_archive::{Description, Object, QueueRange, Segment};
+use minimq_archive::{Description, Note, Object, QueueRange, Segment};
+use minimq_protocol::name::validate_topic;
 use minimq_store::PhysicalOffset;
 use minimq_store::internal::{QueueCursor, is_topic_deleted};
 
@@ -48,10 +49,17 @@ pub(super) fn by_topic(objects: &[Object]) -> BTreeMap<String, Vec<Segment>> {
 }
 
 impl Archiver {
-    /// As [`by_topic`], for the whole archive. Every topic of the list has an item.
+    /// As [`by_topic`], for the whole archive. Every topic of the list, or with a note, has an item.
     pub(super) async fn list_objects(&self) -> Result<BTreeMap<String, Vec<Segment>>, Refusal> {
-        let mut topics = by_topic(&self.call(LONG_CALL, self.place()?.list("")).await?);
-        for topic in self.archived.topics() {
+        let objects = self.call(LONG_CALL, self.place()?.list("")).await?;
+        let mut topics = by_topic(&objects);
+        let noted = objects
+            .iter()
+            .filter_map(|object| Note::topic_of(&object.name));
+        let noted = noted
+            .filter(|topic| validate_topic(topic).is_ok())
+            .map(str::to_owned);
+        for topic in noted.chain(self.archived.topics()) {
             topics.entry(topic).or_default();
         }
         Ok(topics)

@@ -54,16 +54,17 @@ impl Archiver {
         }
     }
 
+    /// Waits out a pause. Returns `false` as soon as the broker stops.
+    pub(super) async fn runs_after(&self, pause: Duration) -> bool {
+        let sleep = tokio::time::sleep(pause);
+        self.stopping.run_until_cancelled(sleep).await.is_some()
+    }
+
     async fn keep_uploading(self: &Arc<Self>) {
         let mut uploads = Uploads::default();
         let mut audit = Audit::default();
         let mut pause = PAUSE;
-        while self
-            .stopping
-            .run_until_cancelled(tokio::time::sleep(pause))
-            .await
-            .is_some()
-        {
+        while self.runs_after(pause).await {
             let outcome = self.round(&mut uploads, &mut audit).await;
             // A master that hands over or stops does not fail.
             let failure = outcome.err().filter(|refusal| !refusal.is_transient());
@@ -83,12 +84,15 @@ impl Archiver {
         audit: &mut Audit,
     ) -> Result<(), Refusal> {
         self.forget_closed_holes();
-        if self.config.get().is_slave() || self.archived.is_empty() {
+        if self.config.get().is_slave() {
             *audit = Audit::default();
+        }
+        if self.config.get().is_slave() || self.archived.is_empty() {
             self.retain_faults(Job::Upload, |_| false);
             self.retain_faults(Job::Audit, |_| false);
         }
         if self.archived.is_empty() {
+            self.audit_unused(audit).await;
             return Ok(());
         }
         if self.is_leading() && !self.without_purge_floor().is_empty() {

@@ -7,6 +7,7 @@
 
 mod members;
 mod repair;
+mod unlisted;
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ use members::Members;
 
 #[cfg(test)]
 pub(crate) use repair::repair_in;
-pub(crate) use repair::repair_journal;
+pub use repair::repair_journal;
 
 /// How often a start copies records and opens the store again. A copied record may point to another one that is missing.
 const MOST_ROUNDS: usize = 8;
@@ -59,6 +60,10 @@ impl Opener<'_> {
         } else if journal.log().are_accepted(&gaps) {
             for line in opened.salvage()? {
                 tracing::error!("{line}");
+            }
+            // A record that was never flushed has released no part of the log.
+            if !gaps.iter().all(|gap| opened.is_torn(gap)) {
+                unlisted::assume_archived(keys, &opened.store, journal.tables());
             }
         } else if may_follow && of_later_release(&gaps).is_none() {
             tracing::error!("{}", gaps[0].trouble());
@@ -170,19 +175,23 @@ impl Opener<'_> {
 impl Opened {
     /// A power cut may leave holes in what was not flushed. A broker without replicas has not promised to keep that.
     fn accept_loss_by_power_cut(&self) -> Result<(), StoreError> {
-        let log = self.journal.log();
         let gaps = self.journal.gaps();
-        let is_torn = |gap: &Gap| {
-            gap.cause == Cause::Damaged
-                && log
-                    .damaged_part(gap)
-                    .is_some_and(|part| internal::is_torn_by_power_cut(&self.store, &part))
-        };
-        if !gaps.is_empty() && self.store.log_store().epochs().is_none() && gaps.iter().all(is_torn)
+        if !gaps.is_empty()
+            && self.store.log_store().epochs().is_none()
+            && gaps.iter().all(|gap| self.is_torn(gap))
         {
-            log.accept(&gaps)?;
+            self.journal.log().accept(&gaps)?;
         }
         Ok(())
+    }
+
+    fn is_torn(&self, gap: &Gap) -> bool {
+        gap.cause == Cause::Damaged
+            && self
+                .journal
+                .log()
+                .damaged_part(gap)
+                .is_some_and(|part| internal::is_torn_by_power_cut(&self.store, &part))
     }
 
     /// Goes on with the readable records and the exported files. Returns what is lost and what was restored, line by line.

@@ -10,7 +10,7 @@ use crate::requests::outgoing::RemotePeers;
 use super::{Opener, of_later_release};
 
 /// Returns what it has to tell, line by line. Waits for the disk and for other brokers.
-pub(crate) fn repair_journal(keys: &BrokerConfig) -> Result<Vec<String>, StartError> {
+pub fn repair_journal(keys: &BrokerConfig) -> Result<Vec<String>, StartError> {
     let root = &keys.store.store_path_root_dir;
     if !root.join("checkpoint").exists() {
         return Err(StartError::Setting(format!(

@@ -41,6 +41,9 @@ pub(crate) struct ArchivedTopic {
 }
 
 impl ArchivedTopic {
+    /// Stands for a queue's first archived offset after a loss in the journal. Readers take the floor for it.
+    pub(crate) const UNKNOWN_START: i64 = -1;
+
     /// The log offset from which the next segment takes messages.
     pub(crate) fn end(&self) -> i64 {
         let listed = self.segments.last().map_or(0, |last| last.to);
@@ -156,6 +159,7 @@ pub(crate) struct Archived(RwLock<Content, { rank::QUEUE_START }>);
 struct Content {
     owner: Option<Owner>,
     topics: BTreeMap<String, ArchivedTopic>,
+    revision: u64,
 }
 
 impl Archived {
@@ -183,6 +187,11 @@ impl Archived {
         self.is_empty() && self.owner().is_none()
     }
 
+    /// Grows with each change of an entry, until the tables are replaced.
+    pub(crate) fn revision(&self) -> u64 {
+        self.0.read().revision
+    }
+
     pub(crate) fn owner(&self) -> Option<Owner> {
         self.0.read().owner
     }
@@ -205,7 +214,10 @@ impl Archived {
     }
 
     fn change(&self, topic: &str, change: impl FnOnce(&mut ArchivedTopic)) {
-        let topics = &mut self.0.write().topics;
+        let Content {
+            topics, revision, ..
+        } = &mut *self.0.write();
+        *revision += 1;
         let entry = topics.entry(topic.to_owned()).or_default();
         change(entry);
         if !entry.is_in_use() {

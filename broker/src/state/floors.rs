@@ -18,28 +18,53 @@ impl Change {
 
 /// The floors of the topics that have one.
 #[derive(Debug, Default)]
-pub(crate) struct Floors(RwLock<HashMap<String, Floor>, { rank::QUEUE_START }>);
+pub(crate) struct Floors(RwLock<Content, { rank::QUEUE_START }>);
+
+#[derive(Debug, Default)]
+struct Content {
+    topics: HashMap<String, Floor>,
+    revision: u64,
+}
+
+impl Content {
+    fn topics_mut(&mut self) -> &mut HashMap<String, Floor> {
+        self.revision += 1;
+        &mut self.topics
+    }
+}
 
 impl Floors {
+    /// Grows with each change, until the tables are replaced.
+    pub(crate) fn revision(&self) -> u64 {
+        self.0.read().revision
+    }
+
     /// The log offset of a topic's floor; 0 if it has none.
     pub(crate) fn below(&self, topic: &str) -> i64 {
-        self.0.read().get(topic).map_or(0, |floor| floor.below)
+        self.0
+            .read()
+            .topics
+            .get(topic)
+            .map_or(0, |floor| floor.below)
     }
 
     /// The first offset of a queue that its topic's floor leaves.
     pub(crate) fn first(&self, topic: &str, queue_id: i32) -> i64 {
         let all = self.0.read();
-        let first = all.get(topic).and_then(|floor| floor.firsts.get(&queue_id));
+        let first = all
+            .topics
+            .get(topic)
+            .and_then(|floor| floor.firsts.get(&queue_id));
         first.copied().unwrap_or(0)
     }
 
     pub(crate) fn get(&self, topic: &str) -> Option<Floor> {
-        self.0.read().get(topic).cloned()
+        self.0.read().topics.get(topic).cloned()
     }
 
     /// The topics that have a floor, sorted.
     pub(crate) fn topics(&self) -> Vec<String> {
-        let mut topics: Vec<String> = self.0.read().keys().cloned().collect();
+        let mut topics: Vec<String> = self.0.read().topics.keys().cloned().collect();
         topics.sort_unstable();
         topics
     }
@@ -48,16 +73,16 @@ impl Floors {
     pub(super) fn apply(&self, topic: String, floor: Floor) {
         let mut all = self.0.write();
         if floor.below == 0 {
-            all.remove(&topic);
+            all.topics_mut().remove(&topic);
             return;
         }
-        all.entry(topic).or_default().raise(floor);
+        all.topics_mut().entry(topic).or_default().raise(floor);
     }
 
     /// See [`Change::FloorLowered`].
     pub(super) fn lower(&self, topic: String, floor: Floor) {
         let mut all = self.0.write();
-        let known = all.entry(topic).or_default();
+        let known = all.topics_mut().entry(topic).or_default();
         known.below = floor.below;
         known.before_ms = floor.before_ms;
         known.firsts.extend(floor.firsts);
@@ -65,7 +90,7 @@ impl Floors {
 
     /// The topic's queues begin at 0 again. Its log offset stays, or else a search by id or key would find purged messages again.
     pub(super) fn topic_deleted(&self, topic: &str) {
-        if let Some(floor) = self.0.write().get_mut(topic) {
+        if let Some(floor) = self.0.write().topics_mut().get_mut(topic) {
             floor.firsts.clear();
         }
     }

@@ -8,8 +8,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use minimq_archive::Segment;
 use minimq_protocol::body::TopicConfig;
-use minimq_store::{StoreError, internal};
+use minimq_store::{PhysicalOffset, StoreError, internal};
 use tokio::time::Instant;
 
 use crate::base::{Refusal, StartError};
@@ -20,6 +21,7 @@ use super::relist::{overlaps, queue_ends, unlist, widen};
 use super::{Archiver, write_edits};
 
 pub(crate) use inventory::Inventory;
+use inventory::StoredTopic;
 use plan::Plan;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -145,6 +147,9 @@ impl Archiver {
                 Some(note) if note.hours == 0 && !has_segments(note.gone_below) => {
                     "was no longer archived, and is not restored"
                 }
+                _ if self.has_removed(&topic, &stored) => {
+                    "this store has removed its archived messages, so they are not restored"
+                }
                 _ => {
                     plans.push(self.plan_restore(topic, stored, &mut progress).await?);
                     continue;
@@ -154,6 +159,22 @@ impl Archiver {
             progress.advance(stored.objects.len());
         }
         Ok(plans)
+    }
+
+    /// Whether the store knows of a deletion or a purge that an outage has kept from the archive.
+    fn has_removed(&self, topic: &str, stored: &StoredTopic) -> bool {
+        let last = match &stored.note {
+            Some(note) => note.outer.last(),
+            None => stored.objects.last(),
+        };
+        let retired = self.entry(topic).retired;
+        let is_retired = |segment: &Segment| retired.contains_key(&segment.mark);
+        // The outage may have left uploads that were never listed.
+        last.is_some_and(is_retired)
+            && stored.objects.iter().all(|object| {
+                is_retired(object)
+                    || internal::is_topic_deleted(&self.store, topic, PhysicalOffset(object.from))
+            })
     }
 
     async fn restore_topic(self: &Arc<Self>, plan: &Plan) -> Result<(), Refusal> {
@@ -169,7 +190,7 @@ impl Archiver {
         Ok(())
     }
 
-    async fn restore_note(&self, plan: &Plan) -> Result<(), Refusal> {
+    async fn restore_note(self: &Arc<Self>, plan: &Plan) -> Result<(), Refusal> {
         let mut notes = self.notes.lock().await;
         let open = self.open_note(&mut notes, &plan.topic).await?;
         for segment in &plan.segments {

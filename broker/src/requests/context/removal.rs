@@ -1,5 +1,6 @@
 //! The answer to a purge or a deletion waits for the topic's note in the archive, or else a restore would bring the messages back.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::archiver::Archiver;
@@ -15,7 +16,7 @@ pub(crate) enum Removal {
 }
 
 impl Removal {
-    pub(super) async fn until_noted(self, archiver: &Archiver) -> Result<(), Refusal> {
+    pub(super) async fn until_noted(self, archiver: &Arc<Archiver>) -> Result<(), Refusal> {
         match self {
             Self::Purge { topic } => {
                 let noted = archiver.note_removal(&topic, PURGE_TIMEOUT).await;

@@ -1,5 +1,7 @@
 //! Lost objects: readers stop, the log fills in, and what is given up is counted.
 
+use minimq_archive::Condition;
+use minimq_broker::internal::repair_journal;
 use minimq_common::temporary::TemporaryFolder;
 
 use super::owners::adopt;
@@ -188,5 +190,51 @@ async fn neither_an_expired_damaged_segment_nor_a_pause_in_archiving_leaves_a_ho
     send(&broker, 8..9).await;
     leave_log(&broker).await;
     assert_eq!(numbers(&broker, "T").await.last(), Some(&8));
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readers_stop_where_a_queue_has_lost_its_only_segment_and_the_record_of_it() {
+    let site = Site::new();
+    let broker = site.broker(&[]).await;
+    // These were never archived, so they are no loss.
+    send(&broker, 0..2).await;
+    leave_log(&broker).await;
+    site.objects.set(Condition::Failing);
+    done(&broker, set_topic("T", MONTH)).await;
+    send(&broker, 2..5).await;
+    let written = end(&broker);
+    fill(&broker).await;
+    until_held(&broker).await;
+    site.objects.set(Condition::Working);
+    site.until_noted("queue 0 2 5").await;
+    clean(&broker, written).await;
+    // A snapshot may have the segment's mark too.
+    let name = site.segments().remove(0);
+    let mark = u64::from_str_radix(name.rsplit('-').next().unwrap(), 16).unwrap();
+    let mark = [0, 7, 14, 21, 28].map(|shift| (mark >> shift) as u8 | 0x80);
+    broker.create_topic("Later", 1).await;
+    let keys = broker.broker.config.to_arc();
+    let lose_both = |config: &std::path::Path| {
+        for file in std::fs::read_dir(config.with_file_name("commitlog")).unwrap() {
+            let path = file.unwrap().path();
+            let mut bytes = std::fs::read(&path).unwrap();
+            while let Some(at) = bytes.windows(mark.len()).position(|bytes| bytes == mark) {
+                bytes[at] ^= 1;
+            }
+            std::fs::write(path, bytes).unwrap();
+        }
+        tokio::task::block_in_place(|| repair_journal(&keys)).unwrap();
+        site.objects.replace(&name, None);
+        site.objects.set(Condition::Failing);
+    };
+    let broker = broker.restart_after(lose_both).await;
+    assert_stops_at(&broker, 2).await;
+    let broker = broker.restart().await;
+    assert_stops_at(&broker, 2).await;
+    site.objects.set(Condition::Working);
+    assert_eq!(adopt(&broker).await.lost_messages, 3);
+    send(&broker, 5..6).await;
+    assert_eq!(numbers(&broker, "T").await, [5]);
     broker.stop().await;
 }

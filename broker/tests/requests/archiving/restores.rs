@@ -216,3 +216,43 @@ async fn new_messages_at_the_offsets_of_dropped_ones_do_not_count_as_lost() {
     assert_eq!((status.messages, status.lost_messages), (6, 2));
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_during_an_outage_holds_if_the_backup_knows_of_it() {
+    for is_made_again in [false, true] {
+        let site = Site::new();
+        let lost = site.broker_with_archive(&[]).await;
+        site.until_noted("queue 0 0 3").await;
+        site.objects.set(Condition::Failing);
+        done(&lost, delete_topic("T")).await;
+        if is_made_again {
+            done(&lost, set_topic("T", MONTH)).await;
+            send(&lost, 10..11).await;
+        }
+        let folder = backup_of(&lost);
+        lost.stop().await;
+        site.objects.set(Condition::Working);
+        let (broker, report) = restored(&site, folder, &[]).await;
+        assert!(report.contains("are not restored"), "{report}");
+        assert_eq!(broker.broker.topics.contains("T"), is_made_again);
+        if is_made_again {
+            assert_eq!(numbers(&broker, "T").await, [10]);
+        }
+        broker.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_during_an_outage_is_noted_also_after_a_restart() {
+    let site = Site::new();
+    let broker = site.broker(&[]).await;
+    done(&broker, set_topic("T", MONTH)).await;
+    site.until_noted("hours 720").await;
+    site.objects.set(Condition::Failing);
+    done(&broker, delete_topic("T")).await;
+    let broker = broker.restart().await;
+    site.objects.set(Condition::Working);
+    site.until_noted("hours 0").await;
+    broker.stop().await;
+    assert!(run(&site, &empty()).unwrap().contains("T: was deleted"));
+}

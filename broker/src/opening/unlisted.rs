@@ -1,0 +1,40 @@
+//! A lost record of the journal may have listed a queue's only segment. Nothing would then stop readers from starting behind it.
+
+use minimq_store::Store;
+
+use crate::config::BrokerConfig;
+use crate::state::{ArchiveEdit, ArchivedTopic, Change, Tables, long_hours};
+
+/// Takes all that has left the log of such queues for archived. The topic's note later says where they really begin.
+pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tables) {
+    let mut topics = tables.archived.topics();
+    topics.retain(|topic| tables.listed_hours(topic) > 0);
+    if config.archive.given_location().is_some() {
+        topics.extend(
+            tables
+                .topics
+                .names_where(|topic| long_hours(config, topic).is_some()),
+        );
+    }
+    for topic in topics {
+        let entry = tables
+            .archived
+            .look(&topic, Clone::clone)
+            .unwrap_or_default();
+        let mut unlisted = Vec::new();
+        for queue in store.queues().of_topic(&topic) {
+            let id = queue.queue_id();
+            let listed = entry
+                .queues
+                .get(&id)
+                .cloned()
+                .unwrap_or(ArchivedTopic::UNKNOWN_START..0);
+            let first = listed.start.max(tables.floors.first(&topic, id));
+            if listed.end <= first && entry.losses.skip(id, first) < queue.min_offset() {
+                unlisted.push((id, listed.start..queue.min_offset()));
+            }
+        }
+        let edit = ArchiveEdit::Queues(unlisted);
+        tables.apply(Change::Archive { topic, edit });
+    }
+}
