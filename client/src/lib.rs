@@ -98,6 +98,8 @@ mod figures;
 mod filter;
 mod heartbeats;
 pub mod hooks;
+#[doc(hidden)]
+pub mod internal;
 #[cfg(feature = "json")]
 mod json;
 mod lookup;

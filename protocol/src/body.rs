@@ -247,7 +247,7 @@ macro_rules! wire_enum {
 pub(crate) use {body, body_methods, default_value, limits, wire_enum};
 
 /// True if the names are in ascending order.
-const fn in_order(names: &[&str]) -> bool {
+pub(crate) const fn in_order(names: &[&str]) -> bool {
     let mut index = 1;
     while index < names.len() {
         let (left, right) = (names[index - 1].as_bytes(), names[index].as_bytes());

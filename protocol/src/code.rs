@@ -181,6 +181,10 @@ codes! {
         PREVIEW_EXPIRY = 31080, "B, our own: what a change of a topic or a setting would let expire.";
         UPDATE_ACCOUNT_QUOTA = 31085, "B, our own: changes the quotas of an account.";
         GET_QUOTAS = 31086, "B, our own: all quotas, and how they are used.";
+        READ_CATALOG = 31100, "N, our own: a catalog or its changes, as a long poll.";
+        CHANGE_CATALOG = 31101, "N, our own: sets or removes entries of a catalog, if they still have their revisions.";
+        STAGE_CATALOG = 31102, "N, our own: a step in which a new catalog is made.";
+        GET_CATALOG_STATUS = 31103, "N, our own: the size of a catalog, and what each broker set has applied.";
         POP_MESSAGE = 200050, "B: receives messages, which are then invisible for the group, as in 5.x.";
         ACK_MESSAGE = 200051, "B: acknowledges a received message.";
         CHANGE_MESSAGE_INVISIBLETIME = 200053, "B: sets when a received message comes again.";

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use minimq_protocol::code::request;
 use minimq_protocol::header::*;
+use minimq_protocol::internal::catalog::map::CatalogHeader;
 use minimq_protocol::{Command, ExtFields, Header, HeaderError};
 
 use crate::support::frames::golden_frames;
@@ -102,6 +103,10 @@ typed! {
         31006 => HandleDeadLettersRequest,
         31007 => MoveQueueOffsetRequest,
         31085 => UpdateAccountQuotaRequest,
+        31100 => CatalogHeader,
+        31101 => CatalogHeader,
+        31102 => CatalogHeader,
+        31103 => CatalogHeader,
         1011 => RemoveMemberRequest,
         31020 => ReportMemberRequest,
         31022 => ElectMasterRequest,

@@ -42,6 +42,7 @@ mod answers;
 mod budget;
 mod buffer_pool;
 mod calls;
+mod catalog_client;
 #[doc(hidden)]
 pub mod client;
 #[doc(hidden)]

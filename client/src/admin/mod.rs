@@ -5,6 +5,7 @@
 //! themselves. Names of topics and groups are used unchanged, without the client's namespace.
 
 mod access;
+pub(crate) mod catalog;
 mod cluster;
 mod config;
 mod connections;

@@ -91,10 +91,10 @@ macro_rules! field_name {
     }};
 }
 
-pub(super) use {field_name, header, header_fields, header_impl};
+pub(crate) use {field_name, header, header_fields, header_impl};
 
 /// Joins the parts, which have `N` bytes together. Field names are short ASCII texts without quotes.
-pub(super) const fn joined<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
+pub(crate) const fn joined<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
     let (mut all, mut filled, mut part) = ([0; N], 0, 0);
     while part < parts.len() {
         let mut at = 0;
@@ -109,7 +109,7 @@ pub(super) const fn joined<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
 }
 
 /// Field names are declared as bytes, for `match`. Returns the name as text.
-pub(super) const fn key_text(key: &'static [u8]) -> &'static str {
+pub(crate) const fn key_text(key: &'static [u8]) -> &'static str {
     assert!(key.len() < 256 && key.is_ascii(), "wire names are short");
     match std::str::from_utf8(key) {
         Ok(text) => text,

@@ -19,7 +19,7 @@ mod deployed;
 mod election;
 mod expiry;
 mod filter_server;
-mod macros;
+pub(crate) mod macros;
 mod name_server;
 mod pull;
 mod quota;
@@ -51,7 +51,7 @@ pub use sdk::*;
 pub use send::*;
 pub use users::*;
 
-use macros::{header, header_fields};
+pub(crate) use macros::{header, header_fields};
 
 /// A typed header.
 pub trait Header<'a>: Sized {
@@ -142,7 +142,7 @@ impl<'a, A: Header<'a>, B: Header<'a>> Header<'a> for (A, B) {
 }
 
 /// The type of a header field.
-trait FieldValue<'a>: Sized {
+pub(crate) trait FieldValue<'a>: Sized {
     /// Parses the text of a field.
     fn read(field: &'static str, raw: Text<'a>) -> Result<Self, HeaderError>;
 

@@ -1,5 +1,6 @@
 //! What only the crates of mini-MQ need. No promise covers it.
 
+pub mod catalog;
 pub mod dedup;
 pub mod verdicts;
 

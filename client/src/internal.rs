@@ -1,0 +1,5 @@
+//! Not for users: what our own tools need. It may change in any release.
+
+pub use minimq_remoting::internal::{CatalogClient, Draft};
+
+pub use crate::admin::catalog::catalog_client;

@@ -1,0 +1,352 @@
+//! The catalog as name servers see it: a map of opaque values, with compare-and-set. Codes 31100 to 31103.
+//!
+//! Every request has a [`CatalogHeader`]. It is answered with a body, or with a [`Refusal`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use crate::Command;
+use crate::body::{body, wire_enum};
+use crate::code::response;
+use crate::header::header;
+use crate::json::{BodyError, FromValue, ToJson, Value, Writer};
+
+/// The size of all catalogs together, as [`entry_bytes`] counts.
+pub const MAX_CATALOG_BYTES: usize = 4 << 20;
+/// The last part of that size, which only deletions and [urgent](Proposal::is_urgent) changes may use.
+pub const RESERVED_BYTES: usize = 256 << 10;
+/// The size of the entries in one [`Proposal`] or [`Staging`].
+pub const MAX_COMMAND_BYTES: usize = 64 << 10;
+/// The longest time for which the leader holds a request.
+pub const MAX_WAIT_MS: i64 = 30_000;
+/// The revision of a key that has no entry.
+pub const ABSENT: i64 = 0;
+/// An ext field in every name server's answers to 103 and 106: the clusters that have a catalog, separated by `,`. It is
+/// absent if there is none.
+pub const CATALOGS_FIELD: &str = "catalogs";
+
+/// What an entry needs beside its key and value: a revision and punctuation.
+const ENTRY_OVERHEAD: usize = 32;
+/// The ext field with the [`Reason`] of a refusal.
+const REASON_FIELD: &str = "catalogRefusal";
+
+/// Whether an answer names this cluster in [`CATALOGS_FIELD`].
+pub fn announces_catalog(answer: &Command, cluster: &str) -> bool {
+    let clusters = answer.ext.get(CATALOGS_FIELD);
+    clusters.is_some_and(|clusters| clusters.split(',').any(|name| name == cluster))
+}
+
+/// The size of an entry in the name servers' snapshot, which is JSON.
+pub fn entry_bytes(key: &str, value: &str) -> usize {
+    let escaped = |byte| match byte {
+        b'"' | b'\\' => 2,
+        ..b' ' => 6,
+        _ => 1,
+    };
+    ENTRY_OVERHEAD + key.bytes().chain(value.bytes()).map(escaped).sum::<usize>()
+}
+
+/// The value of an entry. It may hold a password, so `Debug` shows only its length.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Opaque(pub String);
+
+impl fmt::Debug for Opaque {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "<{} bytes>", self.0.len())
+    }
+}
+
+impl FromValue for Opaque {
+    fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError> {
+        Ok(String::from_value(value)?.map(Self))
+    }
+}
+
+impl ToJson for Opaque {
+    fn write(&self, writer: &mut Writer) {
+        writer.text(&self.0);
+    }
+}
+
+header! {
+    /// Codes 31100 to 31103.
+    pub struct CatalogHeader<'a> {
+        /// The cluster whose catalog is meant.
+        cluster: &'a str = b"clusterName",
+        /// Whether brokers check access. A name server that does not then refuses with [`Reason::Unprotected`].
+        needs_access_control: bool = b"needsAccessControl" or false,
+    }
+}
+
+body! {
+    /// One state of one catalog.
+    #[derive(Eq)]
+    pub struct Version: Standard {
+        /// Random, and new after each `cluster init`.
+        id: String = "id";
+        /// Counts the changes. It is at least 1.
+        revision: i64 = "revision";
+    }
+}
+
+body! {
+    /// A key with its value.
+    #[derive(Eq)]
+    pub struct Entry: Standard {
+        /// The key.
+        key: String = "k";
+        /// The revision of the catalog that last set it.
+        revision: i64 = "r";
+        /// The value.
+        value: Opaque = "v";
+    }
+}
+
+impl Entry {
+    /// Its size, as limits count it.
+    pub fn bytes(&self) -> usize {
+        entry_bytes(&self.key, &self.value.0)
+    }
+}
+
+body! {
+    /// How far a broker set has followed the catalog.
+    #[derive(Eq)]
+    pub struct Progress: Standard {
+        /// What it has applied, apart from `pending`.
+        applied: Version = "applied";
+        /// What it could not apply, each in a line for operators. The leader keeps only the first lines.
+        pending: Vec<String> = "pending";
+        /// The name of the set.
+        set: String = "set";
+    }
+}
+
+body! {
+    /// Body of READ_CATALOG (31100). The answer has every change that was acknowledged before the request.
+    #[derive(Eq)]
+    pub struct Read: Standard {
+        /// Leaves all other keys out of the answer.
+        keys: Option<BTreeSet<String>> = "keys";
+        /// What the reader has already.
+        known: Option<Version> = "known";
+        /// From a master.
+        progress: Option<Progress> = "progress";
+        /// How long the leader holds the request while it has no catalog, or no later revision of `known`.
+        wait_ms: i64 = "waitMillis";
+    }
+}
+
+body! {
+    /// Answer to READ_CATALOG.
+    #[derive(Eq)]
+    pub struct Update: Standard, large {
+        /// The leader's `aclEnable`.
+        checks_access: bool = "checksAccess";
+        /// The entries that were set after [`Read::known`], in the order of their keys.
+        entries: Vec<Entry> = "entries";
+        /// Whether `entries` is the whole catalog instead. That can happen whenever `version` is not the known one.
+        is_whole: bool = "isWhole";
+        /// The keys that were removed after [`Read::known`].
+        removed: Vec<String> = "removed";
+        /// `None`: the cluster has no catalog. If name servers have lost changes, it may be below the known one.
+        version: Option<Version> = "version";
+    }
+}
+
+body! {
+    /// Body of CHANGE_CATALOG (31101), which is applied as a whole or not at all. The answer is the new [`Version`].
+    #[derive(Eq)]
+    pub struct Proposal: Standard {
+        /// The revisions that these keys must still have, or [`ABSENT`]. Every key in `remove` and `set` needs one.
+        expect: BTreeMap<String, i64> = "expect";
+        /// The catalog's id.
+        id: String = "id";
+        /// The revision that the whole catalog must still have, for a change that depends on what it lacks.
+        if_revision: Option<i64> = "ifRevision";
+        /// Whether it may use [`RESERVED_BYTES`] although it removes no entry, for instance to revoke a right.
+        is_urgent: bool = "isUrgent";
+        /// The keys to remove.
+        remove: Vec<String> = "remove";
+        /// The values to set.
+        set: BTreeMap<String, Opaque> = "set";
+    }
+}
+
+impl Proposal {
+    /// A proposal for the catalog with this id that changes nothing yet.
+    pub fn new(id: impl Into<String>) -> Self {
+        Self {
+            id: id.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Sets a key, or removes it with `None`, if it still has the revision `seen`.
+    pub fn edit(&mut self, key: impl Into<String>, seen: i64, value: Option<String>) {
+        let key = key.into();
+        self.expect.insert(key.clone(), seen);
+        match value {
+            Some(value) => drop(self.set.insert(key, Opaque(value))),
+            None => self.remove.push(key),
+        }
+    }
+
+    /// Its size, which may be up to [`MAX_COMMAND_BYTES`].
+    pub fn bytes(&self) -> usize {
+        let value = |key| self.set.get(key).map_or("", |value| &value.0);
+        self.expect
+            .keys()
+            .map(|key| entry_bytes(key, value(key)))
+            .sum()
+    }
+}
+
+wire_enum! {
+    /// A step in which a new catalog is made.
+    pub enum Step {
+        /// Begins a draft, in the place of any other.
+        Begin = "begin",
+        /// Adds entries to the draft.
+        Add = "add",
+        /// Makes the draft the cluster's catalog. No reader sees it before.
+        Publish = "publish",
+    }
+}
+
+body! {
+    /// Body of STAGE_CATALOG (31102). Each step may be repeated. The answer is `version`.
+    #[derive(Eq)]
+    pub struct Staging: Standard {
+        /// For [`Step::Add`]. An entry keeps its revision. With [`ABSENT`] it gets that of `version`.
+        entries: Vec<Entry> = "entries";
+        /// The catalog that the cluster must still have, or `None` if it must have none.
+        replaces: Option<Version> = "replaces";
+        /// The step.
+        step: Option<Step> = "step";
+        /// The id and first revision of the new catalog.
+        version: Version = "version";
+    }
+}
+
+body! {
+    /// Body of GET_CATALOG_STATUS (31103).
+    #[derive(Eq)]
+    pub struct StatusQuery: Standard {
+        /// The leader holds the request until these sets have applied the revision that was current at its arrival.
+        sets: Vec<String> = "sets";
+        /// But no longer than this.
+        wait_ms: i64 = "waitMillis";
+    }
+}
+
+body! {
+    /// The last report of a set.
+    #[derive(Eq)]
+    pub struct Follower: Standard {
+        /// The report.
+        progress: Progress = "progress";
+        /// Its age.
+        silent_ms: i64 = "silentMillis";
+    }
+}
+
+body! {
+    /// Answer to GET_CATALOG_STATUS.
+    #[derive(Eq)]
+    pub struct Status: Standard {
+        /// The size of the catalogs of all clusters.
+        bytes: i64 = "bytes";
+        /// The number of entries in this one.
+        entries: i64 = "entries";
+        /// The sets that have reported to this leader, by name.
+        followers: BTreeMap<String, Follower> = "followers";
+        /// Those of [`StatusQuery::sets`] that the leader has waited for in vain.
+        lagging: Vec<String> = "lagging";
+        /// `None`: the cluster has no catalog.
+        version: Option<Version> = "version";
+    }
+}
+
+wire_enum! {
+    /// Why a request about a catalog has failed. Only after [`Reason::Uncertain`] may it have changed something.
+    pub enum Reason {
+        /// No name server keeps catalogs: they lack `enableControllerInNamesrv`, or run an earlier release.
+        Unsupported = "unsupported",
+        /// No leader was reached.
+        NoLeader = "noLeader",
+        /// Too many requests wait at the leader.
+        Busy = "busy",
+        /// The account is no admin at the name servers.
+        Denied = "denied",
+        /// Brokers check access, and a name server does not.
+        Unprotected = "unprotected",
+        /// A member of the Raft group does not answer, or runs an earlier release.
+        MemberNotReady = "memberNotReady",
+        /// The name servers have no catalog with this id, or an older one than a broker set has.
+        Lost = "lost",
+        /// Another change came first.
+        Conflict = "conflict",
+        /// The catalogs would be too large.
+        Full = "full",
+        /// The request is malformed or too large.
+        Invalid = "invalid",
+        /// The change was not confirmed, but may still take effect.
+        Uncertain = "uncertain",
+    }
+}
+
+/// A failed request about a catalog.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{remark}")]
+pub struct Refusal {
+    /// For programs.
+    pub reason: Reason,
+    /// For operators: cause and remedy. It quotes no value.
+    pub remark: String,
+}
+
+impl Refusal {
+    /// A refusal.
+    pub fn new(reason: Reason, remark: impl Into<String>) -> Self {
+        Self {
+            reason,
+            remark: remark.into(),
+        }
+    }
+
+    /// For a change whose outcome is unknown.
+    pub fn uncertain(cause: impl fmt::Display) -> Self {
+        let remark = format!(
+            "the name servers did not confirm the change, but it may still take effect; check, or repeat it: {cause}"
+        );
+        Self::new(Reason::Uncertain, remark)
+    }
+
+    /// The answer that carries it.
+    pub fn to_answer(&self, request: &Command) -> Command {
+        let code = match self.reason {
+            Reason::NoLeader => response::CONTROLLER_NOT_LEADER,
+            Reason::Busy => response::SYSTEM_BUSY,
+            _ => response::SYSTEM_ERROR,
+        };
+        let mut answer = Command::response_to(request, code).with_remark(self.remark.clone());
+        answer.ext.set(REASON_FIELD, self.reason.as_str());
+        answer
+    }
+
+    /// The refusal in an answer, unless that is a success.
+    pub fn of_answer(answer: &Command) -> Option<Self> {
+        let reason = match answer.code {
+            response::SUCCESS => return None,
+            response::REQUEST_CODE_NOT_SUPPORTED => Reason::Unsupported,
+            response::SYSTEM_BUSY => Reason::Busy,
+            _ => answer
+                .ext
+                .get(REASON_FIELD)
+                .and_then(Reason::from_name)
+                .unwrap_or(Reason::Invalid),
+        };
+        Some(Self::new(reason, answer.remark()))
+    }
+}
