@@ -4,6 +4,7 @@ mod broker_config;
 mod broker_kill;
 mod broker_process;
 mod build;
+mod catalog;
 mod cluster;
 mod cluster_access;
 mod cluster_roles;
