@@ -97,7 +97,7 @@ async fn with_access_control_the_console_requires_and_uses_the_account() {
 
     let without = Console::start(cluster.name_server(), &[]);
     let (_, refused) = without.act("/create-topic", &fields).await;
-    assert_eq!(refused.status, 502, "{refused:?}");
+    assert_eq!(refused.status, 403, "{refused:?}");
     assert!(refused.body.contains("give an account"), "{refused:?}");
 
     let account = [

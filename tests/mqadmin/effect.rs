@@ -114,6 +114,14 @@ fn changes_of_a_topic_do_what_their_options_say() {
         run.status == 4 && run.err.contains("keeps its order"),
         "{run:?}"
     );
+    lab.ok("updateOrderConf -t T -m put -v broker-z:1;broker-a:8");
+    lab.ok("topic alter T -b broker-a --queues 9");
+    assert_eq!(
+        lab.json("updateOrderConf -t T -m get")["orderConf"],
+        "broker-z:1;broker-a:9"
+    );
+    lab.ok("topic alter T --set order=false");
+    lab.fails("updateOrderConf -t T -m get", 5);
     let wiped = lab.json(&format!("wipeWritePerm -b {}", lab.broker(0)));
     assert_ne!(wiped[0]["topics"], 0);
     lab.fails(&format!("wipeWritePerm -b {}", lab.name_server()), 5);

@@ -230,6 +230,7 @@ async fn update(cx: &Context, args: &UpdateTopicArgs) -> Outcome {
         write_queues: args.write_queues,
         perm: args.perm,
         order: args.order,
+        removes_order_config: false,
         unit: args.unit,
         has_unit_sub: args.has_unit_sub,
         attributes: args.attributes.as_deref(),

@@ -90,6 +90,7 @@ impl Page {
     /// A page with an error.
     pub(super) fn failed(failure: &Failure) -> Self {
         let (status, title) = match failure.kind() {
+            _ if failure.is_denied() => ("403 Forbidden", "The cluster refused the request"),
             FailureKind::Usage => ("400 Bad Request", "This is not possible"),
             FailureKind::Unreached => ("502 Bad Gateway", "The cluster does not answer"),
             FailureKind::NotFound => ("404 Not Found", "Not found"),

@@ -1,6 +1,7 @@
 //! Creates, changes and deletes topics.
 
 use super::order::{WritableQueues, warn_of_new_queues, writable_queues};
+use super::order_config::{self, OtherSets, WriteQueues, with_queues};
 use super::shorter_time;
 use super::spreading::Copies;
 
@@ -25,6 +26,8 @@ pub(crate) struct TopicUpdate<'u> {
     pub(crate) write_queues: Option<i32>,
     pub(crate) perm: Option<i32>,
     pub(crate) order: Option<bool>,
+    /// With `order` off, also removes the order configuration, which the stock tool leaves.
+    pub(crate) removes_order_config: bool,
     pub(crate) unit: Option<bool>,
     pub(crate) has_unit_sub: Option<bool>,
     /// Changes such as `+reserve.time=30d,-message.type`.
@@ -163,7 +166,8 @@ impl TopicUpdate<'_> {
             patch && self.order.is_none() && (self.write_queues.is_some() || spreads);
         let sets_order =
             whole.order || changes_queues && cx.admin.order_config(name).await?.is_some();
-        if sets_order {
+        let ends_order = self.order == Some(false) && cx.admin.order_config(name).await?.is_some();
+        if sets_order || ends_order && self.removes_order_config {
             cx.admin.check_name_server_access().await?;
         }
         if let Some(changes) = changes.filter(|changes| changes.contains("reserve.time")) {
@@ -212,7 +216,14 @@ impl TopicUpdate<'_> {
                 }
             }
         }
-        if self.order == Some(false) && cx.admin.order_config(name).await?.is_some() {
+        if ends_order && self.removes_order_config {
+            if let Err(error) = remove_order(cx, name, &stored).await {
+                missing.insert(
+                    0,
+                    format!("the order configuration is not removed: {error}"),
+                );
+            }
+        } else if ends_order {
             missing.insert(0, format!("the topic keeps its order configuration: `mqadmin updateOrderConf -t {name} -m delete` removes it"));
         }
         Ok(TopicUpdated {
@@ -233,14 +244,23 @@ async fn set_order(
     let parts = info.broker_addr_table.values().filter_map(|set| {
         let is_member = |addr: &str| set.broker_addrs.values().any(|own| own == addr);
         let stored = stored.iter().find(|stored| is_member(&stored.addr))?;
-        Some(format!(
-            "{}:{}",
-            set.broker_name, stored.topic.write_queue_nums
-        ))
+        Some((set.broker_name.as_str(), stored.topic.write_queue_nums))
     });
-    let value = Vec::from_iter(parts).join(";");
-    cx.admin.set_order_config(name, &value, replaces).await?;
+    let queues = WriteQueues::from_iter(parts);
+    let before = cx.admin.order_config(name).await?.unwrap_or_default();
+    let value = with_queues(&before, queues.clone(), OtherSets::Remove);
+    let merged = with_queues(&before, queues, OtherSets::Keep);
+    order_config::store(cx, name, Some(if replaces { &value } else { &merged })).await?;
     Ok(OrderChange { value, replaces })
+}
+
+async fn remove_order(cx: &Context, name: &str, stored: &[StoredTopic]) -> Result<(), Error> {
+    order_config::store(cx, name, None).await?;
+    // A broker that has registered meanwhile has turned `order` on again.
+    for StoredTopic { addr, topic, .. } in stored {
+        cx.admin.create_topic(addr, topic).await?;
+    }
+    Ok(())
 }
 
 /// Checks changes of attributes, and turns a `reserve.time` such as `30d` into the hours that brokers take.

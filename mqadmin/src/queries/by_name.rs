@@ -10,6 +10,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{GetSubscriptionGroupConfigRequest, GetTopicConfigRequest};
 
 use super::answers::is_foreign;
+use crate::cause::is_denied;
 use crate::context::Context;
 
 pub(crate) trait Entry: Sized {
@@ -61,7 +62,25 @@ pub(crate) async fn find<T: Entry>(
     addr: &str,
     name: &str,
 ) -> Result<Option<T>, Error> {
-    Ok(list_with(cx, addr, [name]).await?.remove(name))
+    if !answers_by_name(cx, addr).await? {
+        return Ok(T::list(cx, addr).await?.remove(name));
+    }
+    match get(cx, addr, name).await {
+        // Getting and listing are separate rights.
+        Err(error) if is_denied(&error) => {
+            T::list(cx, addr).await?.remove(name).map(Some).ok_or(error)
+        }
+        answer => answer,
+    }
+}
+
+/// RocketMQ, which has no quotas, may create a group when it is asked for one.
+async fn answers_by_name(cx: &Context, addr: &str) -> Result<bool, Error> {
+    match cx.admin.quotas(addr).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.code().is_some() => Ok(!is_foreign(&error)),
+        Err(error) => Err(error),
+    }
 }
 
 /// The broker's list, together with those of `names` that it leaves out.
@@ -76,14 +95,7 @@ pub(crate) async fn list_with<T: Entry>(
             .into_iter()
             .filter(|name| !entries.contains_key(*name)),
     );
-    // RocketMQ, which has no quotas, may create a group when it is asked for one.
-    if unlisted.is_empty()
-        || cx
-            .admin
-            .quotas(addr)
-            .await
-            .is_err_and(|error| is_foreign(&error))
-    {
+    if unlisted.is_empty() || !answers_by_name(cx, addr).await? {
         return Ok(entries);
     }
     let answers = cx.all(&unlisted, |name| get::<T>(cx, addr, name)).await;

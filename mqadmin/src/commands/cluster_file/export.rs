@@ -10,10 +10,10 @@ use minimq_protocol::name;
 use serde_json::{Value, json};
 
 use super::state::SetState;
-use super::topics::with_queues;
 use super::users::login_settings;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::order_config::{OtherSets, with_queues};
 use crate::operations::topics::new_topic;
 use crate::queries::settings::{Settings, differing_keys, of_attributes, of_group, of_topic};
 use crate::queries::topics::{is_of_brokers, reserve_hours};
@@ -111,6 +111,7 @@ async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
                     copies(name)
                         .map(|(set, topic)| (set, topic.write_queue_nums))
                         .collect(),
+                    OtherSets::Keep,
                 )
             {
                 settings.insert("order".to_owned(), true.into());

@@ -13,6 +13,7 @@ use minimq_protocol::refusal::RefusalKind;
 use super::plan::{Change, Request};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::order_config;
 use crate::operations::topics::changes_text;
 
 /// A broker syncs its journal and registers once for each request, so topics and groups go in lists.
@@ -133,10 +134,9 @@ async fn send_one(cx: &Context, addr: &str, request: &Request) -> Result<(), Fai
             ),
             None => admin.create_topic(addr, topic).await?,
         },
-        Request::OrderConfig { topic, value } => match value {
-            Some(value) => admin.set_order_config(topic, value, true).await?,
-            None => admin.delete_order_config(topic).await?,
-        },
+        Request::OrderConfig { topic, value } => {
+            order_config::store(cx, topic, value.as_deref()).await?
+        }
         Request::Group(group) => admin.create_full_group(addr, group).await?,
         // The client's own functions for filters change all clusters.
         Request::Deploy {

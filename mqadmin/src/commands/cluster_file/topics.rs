@@ -1,6 +1,5 @@
 //! Plans the section `topics`.
 
-use std::collections::BTreeMap;
 use std::slice;
 use std::sync::Arc;
 
@@ -16,6 +15,7 @@ use crate::commands::topics::MAX_QUEUES;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::operations::order::{WritableQueues, warn_of_new_queues, writable_queues};
+use crate::operations::order_config::{OtherSets, WriteQueues, with_queues};
 use crate::operations::shorter_time::shortened_from;
 use crate::operations::topics::{TopicUpdate, new_topic};
 use crate::queries::settings::{Settings, of_topic};
@@ -40,7 +40,7 @@ pub(super) async fn plan(
     );
     let model = sets.iter().find_map(|set| set.topics.get(name));
     let mut resized = WritableQueues::new();
-    let mut write_queues = BTreeMap::new();
+    let mut write_queues = WriteQueues::new();
     for set in plan.chosen_sets(&["topics", name, "sets"], entry.sets.as_ref(), sets) {
         let before = set.topics.get(name);
         let mut after = applied(
@@ -186,18 +186,22 @@ async fn find_losses(
     Ok(())
 }
 
-/// An order configuration follows the queues of its topic. `write_queues` is by set; other sets keep their parts.
+/// An order configuration follows the queues of its topic. Other sets keep their parts.
 async fn plan_order(
     cx: &Context,
     plan: &mut Plan,
     name: &str,
     wanted: Option<bool>,
-    write_queues: BTreeMap<&str, i32>,
+    write_queues: WriteQueues<'_>,
 ) -> Result<(), Failure> {
     let before = cx.admin.order_config(name).await?;
-    let value = wanted
-        .unwrap_or(before.is_some())
-        .then(|| with_queues(before.as_deref().unwrap_or_default(), write_queues));
+    let value = wanted.unwrap_or(before.is_some()).then(|| {
+        with_queues(
+            before.as_deref().unwrap_or_default(),
+            write_queues,
+            OtherSets::Keep,
+        )
+    });
     if value != before {
         cx.admin.check_name_server_access().await?;
     }
@@ -219,24 +223,4 @@ async fn plan_order(
         },
     );
     Ok(())
-}
-
-/// The parts keep their places, which decide the queue of a key.
-pub(super) fn with_queues(order_config: &str, mut write_queues: BTreeMap<&str, i32>) -> String {
-    let mut parts = Vec::new();
-    for (set, old) in order_config
-        .split(';')
-        .filter_map(|part| part.split_once(':'))
-    {
-        let count = write_queues
-            .remove(set)
-            .map_or_else(|| old.to_owned(), |count| count.to_string());
-        parts.push(format!("{set}:{count}"));
-    }
-    parts.extend(
-        write_queues
-            .iter()
-            .map(|(set, count)| format!("{set}:{count}")),
-    );
-    parts.join(";")
 }

@@ -173,6 +173,7 @@ async fn patch(
     let update = TopicUpdate {
         attributes: attributes.as_deref(),
         patch: true,
+        removes_order_config: true,
         ..update
     };
     let done = update.run(cx, target).await?;
