@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use futures_util::stream::{self, StreamExt};
-use minimq_client::{Admin, Client, Error};
+use minimq_client::{Admin, Client, Credentials, Error};
 use minimq_protocol::body::ClusterInfo;
 
 use crate::common_args::CommonArgs;
@@ -15,6 +15,7 @@ use crate::failure::Failure;
 use crate::reach::{Needs, Reach};
 use crate::report::{Form, Report};
 use crate::tls::TlsKeys;
+use crate::topology::Topology;
 
 /// How many servers are asked at the same time by default.
 const PARALLEL: usize = 16;
@@ -60,6 +61,22 @@ impl Context {
             builder = builder.request_timeout(timeout).connect_timeout(timeout);
         }
         Ok(Self::new(builder.build().await?, Rc::new(common)))
+    }
+
+    /// For a program that runs a command as a function.
+    pub(crate) async fn without_options(
+        name_servers: &str,
+        tls: Vec<(String, String)>,
+        account: Option<Credentials>,
+    ) -> Result<Self, String> {
+        let mut builder = Client::builder()
+            .name_servers(name_servers)
+            .tls(TlsKeys(tls.into_iter().collect()).client());
+        if let Some(account) = account {
+            builder = builder.credentials(account);
+        }
+        let client = builder.build().await.map_err(|error| error.to_string())?;
+        Ok(Self::new(client, Rc::default()))
     }
 
     pub(crate) fn new(client: Client, common: Rc<CommonArgs>) -> Self {
@@ -153,6 +170,10 @@ impl Context {
         }
     }
 
+    pub(crate) async fn topology(&self) -> Result<Topology, Error> {
+        Topology::read(&self.admin).await
+    }
+
     /// All brokers of one cluster or of all, sorted. Returns an error if the cluster is unknown.
     pub(crate) async fn places(&self, cluster: Option<&str>) -> Result<Vec<Place>, Failure> {
         let info = self.admin.cluster_info().await?;
@@ -174,7 +195,7 @@ impl Context {
         cluster: Option<&str>,
         needs: Needs,
     ) -> Result<Vec<Place>, Failure> {
-        let info = self.admin.cluster_info_with_absent_sets().await?;
+        let info = self.topology().await?.info;
         let mut places = places(&info, cluster)?;
         self.reach.note_sets(&info, cluster, needs);
         places.retain(|place| needs == Needs::AnyMember || place.id == 0);
@@ -195,7 +216,7 @@ impl Context {
             }
             route => route?,
         };
-        let info = self.admin.cluster_info_with_absent_sets().await?;
+        let info = self.topology().await?.info;
         for set in &route.data.broker_datas {
             self.reach
                 .note_sets(&info, set.cluster.as_deref(), Needs::AnyMember);

@@ -3,6 +3,7 @@
 use minimq_client::{Error, RefusalKind};
 
 use minimq_protocol::code::response;
+use minimq_protocol::internal::catalog::map::{Reason, Refusal};
 
 use crate::cause::{Cause, Item, is_denied};
 
@@ -52,6 +53,9 @@ pub(crate) enum Failure {
     /// A request to the cluster failed.
     #[error(transparent)]
     Client(#[from] Error),
+    /// A request about the catalog failed.
+    #[error(transparent)]
+    Catalog(#[from] Refusal),
     /// A file or the terminal failed.
     #[error("{what}: {source}")]
     Io {
@@ -108,7 +112,11 @@ impl Failure {
             Self::NotFound(_) | Self::UnknownCluster { .. } => FailureKind::NotFound,
             Self::NotFoundSoFar(_) => FailureKind::Incomplete,
             Self::Unreached(_) => FailureKind::Unreached,
-            Self::Refused(_) => FailureKind::Refused,
+            Self::Catalog(Refusal {
+                reason: Reason::NoLeader | Reason::Uncertain,
+                ..
+            }) => FailureKind::Unreached,
+            Self::Refused(_) | Self::Catalog(_) => FailureKind::Refused,
             Self::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound => {
                 FailureKind::NotFound
             }
@@ -125,12 +133,20 @@ impl Failure {
     /// Whether access control has refused a request.
     pub(crate) fn is_denied(&self) -> bool {
         matches!(self, Self::Client(error) if is_denied(error))
+            || matches!(self, Self::Catalog(refusal) if refusal.reason == Reason::Denied)
     }
 
     /// What the user can try, if there is a suggestion.
     pub(crate) fn advice(&self) -> Option<&'static str> {
         match self {
             Self::Client(error) => advice(error),
+            Self::Catalog(refusal) => match refusal.reason {
+                Reason::Denied => remedy(Cause::AccountDenied),
+                Reason::Unsupported => Some(
+                    "docs/catalog.md has the keys of a lone name server; `minimq` takes --catalog",
+                ),
+                _ => None,
+            },
             Self::UnknownCluster { .. } => Some("`mqadmin clusterList` shows the clusters"),
             _ => None,
         }

@@ -40,9 +40,12 @@ mod table;
 mod target;
 mod text;
 mod tls;
+mod topology;
 mod values;
 mod when;
 
+#[doc(hidden)]
+pub use commands::cluster_catalog::init_catalog;
 #[doc(hidden)]
 pub use commands::cluster_file::apply_file;
 #[doc(hidden)]

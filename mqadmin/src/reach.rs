@@ -75,6 +75,13 @@ impl Reach {
         }
     }
 
+    /// For sets that get a change from the catalog, so that the command need not be repeated for them.
+    pub(crate) fn forget<'s>(&self, sets: impl Iterator<Item = &'s String>) {
+        for set in sets {
+            self.unreached.borrow_mut().remove(set);
+        }
+    }
+
     fn note(&self, set: &str, reason: &str) {
         self.unreached
             .borrow_mut()

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use minimq_protocol::internal::catalog::sets::Standing;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::reach::Needs;
+use crate::topology::CatalogView;
 
 /// One broker, or those of a cluster.
 #[derive(Args, Clone, Default)]
@@ -79,7 +81,63 @@ impl Target {
         Ok(places.map(|place| place.addr).collect())
     }
 
-    async fn addrs(&self, cx: &Context, needs: Needs) -> Result<Vec<String>, Failure> {
+    /// The catalog that the target follows. A set that is named proposes the changes, if it has a master.
+    pub(crate) async fn catalog(&self, cx: &Context) -> Result<Option<CatalogView>, Failure> {
+        if let Some(cluster) = &self.cluster {
+            return Ok(cx.topology().await?.catalog_of(cluster).cloned());
+        }
+        let Some(broker) = &self.broker else {
+            return Ok(None);
+        };
+        // A broker that is given by its address needs no name server, and passes a change on by itself.
+        let topology = if broker.contains(':') {
+            match cx.admin.catalog_standing(broker).await {
+                Ok(report) if report.standing == Standing::Member => cx.topology().await.ok(),
+                _ => None,
+            }
+        } else {
+            Some(cx.topology().await?)
+        };
+        Ok(topology
+            .into_iter()
+            .flat_map(|topology| topology.catalogs)
+            .find_map(|catalog| {
+                let proposer = catalog
+                    .master_of(catalog.set_of(broker)?)
+                    .unwrap_or(&catalog.proposer)
+                    .clone();
+                Some(CatalogView {
+                    proposer,
+                    ..catalog
+                })
+            }))
+    }
+
+    /// The set that is named, or all.
+    pub(crate) fn sets_in<'c>(
+        &self,
+        catalog: &'c CatalogView,
+    ) -> impl Iterator<Item = &'c str> + use<'c> {
+        let only = self
+            .broker
+            .as_ref()
+            .and_then(|broker| catalog.set_of(broker));
+        catalog
+            .sets
+            .keys()
+            .map(String::as_str)
+            .filter(move |set| only.is_none_or(|only| only == *set))
+    }
+
+    /// The brokers whose settings a change has to look at. With a catalog, one stands for all.
+    pub(crate) async fn keepers(&self, cx: &Context, needs: Needs) -> Result<Vec<String>, Failure> {
+        match self.catalog(cx).await? {
+            Some(catalog) => Ok(vec![catalog.proposer]),
+            None => self.addrs(cx, needs).await,
+        }
+    }
+
+    pub(crate) async fn addrs(&self, cx: &Context, needs: Needs) -> Result<Vec<String>, Failure> {
         if let Some(broker) = &self.broker {
             return Ok(vec![cx.broker_addr(broker).await?]);
         }

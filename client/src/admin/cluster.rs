@@ -7,7 +7,7 @@ use minimq_protocol::body::{BrokerReplicasInfo, ClusterInfo, HaRuntimeInfo, KvTa
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
     AddWritePermOfBrokerRequest, AddWritePermOfBrokerResponse, ElectMemberRequest,
-    GetMetaDataResponse, RemoveMemberRequest, WITH_ABSENT_SETS, WipeWritePermOfBrokerRequest,
+    GetMetaDataResponse, RemoveMemberRequest, WipeWritePermOfBrokerRequest,
     WipeWritePermOfBrokerResponse,
 };
 
@@ -27,9 +27,7 @@ impl Admin {
     /// As [`cluster_info`](Self::cluster_info). A name server of mini-MQ adds the names of the sets that have recently left to their clusters.
     #[doc(hidden)]
     pub async fn cluster_info_with_absent_sets(&self) -> Result<ClusterInfo> {
-        let request =
-            Command::request(request::GET_BROKER_CLUSTER_INFO).with_ext(WITH_ABSENT_SETS, "true");
-        self.name_server(request, ClusterInfo::from_json).await
+        Ok(self.cluster_info_with_catalogs().await?.0)
     }
 
     /// The clusters and brokers that one name server knows.

@@ -23,6 +23,7 @@ mod quotas;
 mod receiving;
 mod remedies;
 mod retention;
+mod sets;
 mod timers;
 mod topics;
 mod traces;

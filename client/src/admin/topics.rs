@@ -18,6 +18,25 @@ use minimq_protocol::refusal::RefusalKind;
 use super::{Admin, body, dropped, masters};
 use crate::error::{Error, Result};
 
+pub(super) fn topic_request(topic: &TopicConfig, attributes: Option<&str>) -> Result<Command> {
+    name::check_topic(&topic.topic_name)?;
+    let header = CreateTopicRequest {
+        topic: &topic.topic_name,
+        default_topic: AUTO_CREATE_TOPIC,
+        read_queue_nums: topic.read_queue_nums,
+        write_queue_nums: topic.write_queue_nums,
+        perm: topic.perm,
+        topic_filter_type: topic.topic_filter_type.as_str(),
+        topic_sys_flag: Some(topic.topic_sys_flag),
+        order: topic.order,
+        attributes,
+    };
+    Ok(Command::request_with(
+        request::UPDATE_AND_CREATE_TOPIC,
+        &header,
+    ))
+}
+
 impl Admin {
     /// Creates or changes a topic at one broker (17).
     pub async fn create_topic(&self, addr: &str, topic: &TopicConfig) -> Result<()> {
@@ -101,19 +120,7 @@ impl Admin {
         topic: &TopicConfig,
         attributes: Option<&str>,
     ) -> Result<()> {
-        name::check_topic(&topic.topic_name)?;
-        let header = CreateTopicRequest {
-            topic: &topic.topic_name,
-            default_topic: AUTO_CREATE_TOPIC,
-            read_queue_nums: topic.read_queue_nums,
-            write_queue_nums: topic.write_queue_nums,
-            perm: topic.perm,
-            topic_filter_type: topic.topic_filter_type.as_str(),
-            topic_sys_flag: Some(topic.topic_sys_flag),
-            order: topic.order,
-            attributes,
-        };
-        let request = Command::request_with(request::UPDATE_AND_CREATE_TOPIC, &header);
+        let request = topic_request(topic, attributes)?;
         self.call(addr, request).await.map(drop)
     }
 

@@ -101,7 +101,7 @@ async fn check_cluster(cx: &Context, cluster: Option<&str>, set: &str) -> Result
     let Some(cluster) = cluster else {
         return Ok(());
     };
-    let info = cx.admin.cluster_info_with_absent_sets().await?;
+    let info = cx.topology().await?.info;
     if info
         .cluster_addr_table
         .get(cluster)

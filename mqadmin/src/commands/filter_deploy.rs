@@ -7,6 +7,7 @@ use clap::Args;
 use minimq_client::admin::{ClusterFilters, FilterChange};
 use minimq_common::similar::most_similar;
 use minimq_protocol::body::{FilterAttachment, FilterNote};
+use minimq_protocol::internal::catalog::setting::Kind;
 use serde_json::json;
 
 use super::wasm::{LocalFilter, read_module};
@@ -14,6 +15,7 @@ use crate::columns::{Column, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::catalog::applied::{Subject, confirm};
 use crate::queries::filter_deploy::{
     Attachment, Version, attachments, missed, parameters_text, versions,
 };
@@ -184,11 +186,36 @@ impl FromStr for OnError {
 }
 
 /// Names the brokers, because name servers forget one that has been away for long.
-fn changed(change: &FilterChange, line: &str, remedy: &str) -> Report {
+async fn changed(cx: &Context, mut change: FilterChange, line: &str, remedy: &str) -> Report {
+    let mut lagging = Vec::new();
+    for mut catalog in cx
+        .topology()
+        .await
+        .map(|topology| topology.catalogs)
+        .unwrap_or_default()
+    {
+        if let Some(master) = change.done.iter().find_map(|set| catalog.master_of(set)) {
+            catalog.proposer = master.clone();
+            // The sets that were not reached get the change from the catalog.
+            change
+                .missed
+                .retain(|(set, error)| !catalog.sets.contains_key(set) || error.code().is_some());
+            lagging.extend(
+                confirm(
+                    cx,
+                    &catalog,
+                    Subject::Kinds(&[Kind::Filter, Kind::Attachment]),
+                )
+                .await
+                .missing,
+            );
+        }
+    }
     let missed = missed(&change.missed).into_iter();
     Report::new(json!({ "version": change.version, "brokers": change.done }))
         .line(format!("{line} at {}", change.done.join(", ")))
         .missing(missed.map(|line| format!("{line}; {remedy}")))
+        .missing(lagging)
 }
 
 async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
@@ -202,10 +229,12 @@ async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
     let change = cx.admin.deploy_filter(name, module).await?;
     let line = format!("{name}@{} is deployed", change.version);
     Ok(changed(
-        &change,
+        cx,
+        change,
         &line,
         "filterAttach gives that broker the version later",
-    ))
+    )
+    .await)
 }
 
 async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
@@ -248,10 +277,12 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     );
     let parameters = Some(parameters_text(&attachment)).filter(|text| !text.is_empty());
     Ok(changed(
-        &change,
+        cx,
+        change,
         &line,
         "the group's filter is unchanged there: repeat this command",
     )
+    .await
     .line(format!(
         "parameters: {}; on an error: {}",
         parameters.as_deref().unwrap_or("none"),
@@ -292,7 +323,7 @@ async fn detach(cx: &Context, args: &FilterDetachArgs) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
     let change = cx.admin.detach_filter(group, topic).await?;
     let line = format!("the filter of group {group} for {topic} is detached");
-    Ok(changed(&change, &line, "repeat this command"))
+    Ok(changed(cx, change, &line, "repeat this command").await)
 }
 
 async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
@@ -301,10 +332,12 @@ async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
     let change = cx.admin.delete_filter(name, version).await?;
     Ok(changed(
-        &change,
+        cx,
+        change,
         &format!("{filter} is deleted"),
         "repeat this command",
-    ))
+    )
+    .await)
 }
 
 async fn list_versions(cx: &Context) -> Outcome {

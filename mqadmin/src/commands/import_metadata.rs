@@ -1,9 +1,11 @@
 //! Creates the topics and groups of a file that `exportMetadata` has written, that of the stock tool too.
 
+use std::slice;
 use std::sync::Arc;
 
 use clap::Args;
-use minimq_protocol::body::{FullGroup, FullGroupTable, FullTopic, FullTopicTable};
+use minimq_protocol::body::{Attributes, FullGroup, FullGroupTable, FullTopic, FullTopicTable};
+use minimq_protocol::internal::catalog::setting::Kind;
 use minimq_protocol::name;
 use serde_json::json;
 
@@ -11,12 +13,17 @@ use super::metadata_check::check_entries;
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::catalog::applied::{Applied, Subject, confirm};
+use crate::operations::catalog::topics::no_active_set;
 use crate::operations::order::{warn_of_new_queues, writable_queues};
 use crate::operations::shorter_time::shortened_from;
+use crate::operations::topics::changes_text;
+use crate::queries::placements::{in_catalog, of_first_use};
 use crate::queries::topics::{has_priorities, reserve_hours};
 use crate::report::Report;
 use crate::target::Target;
 use crate::text;
+use crate::topology::CatalogView;
 
 /// So many failures are named.
 const TOLD: usize = 20;
@@ -101,7 +108,7 @@ fn share(queues: &mut i32, masters: usize) {
 }
 
 /// Refuses to take queues away from a topic or to lower its `reserve.time`, because consumers would no longer get some messages.
-async fn set_topic(
+async fn check_topic(
     cx: &Context,
     addr: &str,
     topic: &FullTopic,
@@ -118,8 +125,58 @@ async fn set_topic(
     if let Some((present, hours)) = present.zip(reserve_hours(topic)) {
         refuse_shorter_time(cx, addr, present, hours).await?;
     }
+    Ok(())
+}
+
+async fn set_topic(
+    cx: &Context,
+    addr: &str,
+    topic: &FullTopic,
+    present: Option<&FullTopic>,
+) -> Result<(), String> {
+    check_topic(cx, addr, topic, present).await?;
     let set = cx.admin.create_full_topic(addr, topic).await;
     set.map_err(|error| Failure::describe_error_at(addr, &error))
+}
+
+/// As [`set_topic`], for `sets` of a catalog in one request.
+async fn place_topic(
+    cx: &Context,
+    catalog: &CatalogView,
+    sets: &[&str],
+    topic: &FullTopic,
+) -> Result<(), String> {
+    let failed = |error| Failure::describe_error_at(&catalog.proposer, &error);
+    let copies = match in_catalog(cx, catalog, &topic.topic_name)
+        .await
+        .map_err(failed)?
+    {
+        Some(copies) => copies,
+        None => of_first_use(cx, catalog, &topic.topic_name).await,
+    };
+    for (set, present) in &copies {
+        let addr = catalog.master_of(set).ok_or_else(|| {
+            format!("{set} has it, and is down: repeat the command when it is back")
+        })?;
+        if sets.contains(&set.as_str()) {
+            check_topic(cx, addr, topic, Some(present)).await?;
+        } else if let Some(hours) = reserve_hours(topic) {
+            refuse_shorter_time(cx, addr, present, hours).await?;
+        }
+    }
+    let changes = as_changes(topic.extras.attributes.clone()).map(|changes| changes_text(&changes));
+    cx.admin
+        .place_topic(&catalog.proposer, topic, changes.as_deref(), sets)
+        .await
+        .map_err(failed)
+}
+
+/// A request names the changes of attributes, each with its sign.
+fn as_changes(attributes: Option<Attributes>) -> Option<Attributes> {
+    let all = attributes
+        .filter(|attributes| !attributes.is_empty())?
+        .into_iter();
+    Some(all.map(|(key, value)| (format!("+{key}"), value)).collect())
 }
 
 async fn refuse_shorter_time(
@@ -144,8 +201,18 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
         warnings,
     } = read(&args.file)?;
     let masters = args.target.masters(cx).await?;
-    // A set that is away gets its share when the command is repeated.
-    let sets = masters.len() + cx.reach.unreached_count();
+    let catalog = &args.target.catalog(cx).await?;
+    let active = &Vec::from_iter(catalog.iter().flat_map(|catalog| {
+        args.target
+            .sets_in(catalog)
+            .filter(|set| catalog.is_active(set))
+    }));
+    let (asked, sets) = match catalog {
+        Some(_) if active.is_empty() => return Err(no_active_set()),
+        Some(catalog) => (slice::from_ref(&catalog.proposer), active.len()),
+        // A set that is away gets its share when the command is repeated.
+        None => (&masters[..], masters.len() + cx.reach.unreached_count()),
+    };
     for topic in topics
         .iter_mut()
         .filter(|topic| !has_priorities(topic))
@@ -156,17 +223,7 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     }
     for group in &mut groups {
         share(&mut Arc::make_mut(&mut group.base).retry_queue_nums, sets);
-        // A request names the changes of attributes, each with its sign.
-        let attributes = group
-            .extras
-            .attributes
-            .take()
-            .filter(|attributes| !attributes.is_empty());
-        group.extras.attributes = attributes.map(|all| {
-            all.into_iter()
-                .map(|(key, value)| (format!("+{key}"), value))
-                .collect()
-        });
+        group.extras.attributes = as_changes(group.extras.attributes.take());
     }
     let (topics, groups) = (&topics, &groups);
     cx.all(topics, |topic| async {
@@ -177,11 +234,12 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     })
     .await;
     let (done, mut missing) = cx
-        .each(&masters, |addr| async move {
+        .each(asked, |addr| async move {
             let present = &cx.admin.full_topics(addr).await?.topic_config_table;
             let set_topics = cx
-                .all(topics, |topic| {
-                    set_topic(cx, addr, topic, present.get(&topic.topic_name))
+                .all(topics, async |topic| match catalog {
+                    Some(catalog) => place_topic(cx, catalog, active, topic).await,
+                    None => set_topic(cx, addr, topic, present.get(&topic.topic_name)).await,
                 })
                 .await;
             let set_group = async |group| {
@@ -205,6 +263,12 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
         .await?;
     let (brokers, failures): (Vec<_>, Vec<_>) = done.into_iter().unzip();
     let failures = failures.concat();
+    let requests = brokers.len() * (topics.len() + groups.len());
+    let mut brokers = Vec::from_iter(brokers.into_iter().map(str::to_owned));
+    if let Some(catalog) = catalog {
+        Applied { brokers, missing } =
+            confirm(cx, catalog, Subject::Kinds(&[Kind::Topic, Kind::Group])).await;
+    }
     let json = json!({ "topics": topics.len(), "groups": groups.len(), "brokers": brokers, "failed": failures.len() });
     let (at, all) = (
         brokers.join(", "),
@@ -212,7 +276,7 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     );
     let line = match failures.len() {
         0 => format!("imported at {at}; {all}"),
-        count if count == brokers.len() * (topics.len() + groups.len()) => {
+        count if count == requests => {
             format!("nothing was imported at {at}; {all}, refusals: {count}")
         }
         count => format!("imported only in part at {at}; {all}, refusals: {count}"),

@@ -5,6 +5,7 @@ pub(crate) mod allocation;
 pub(crate) mod archive_files;
 pub(crate) mod backup;
 pub(crate) mod brokers;
+pub(crate) mod cluster_catalog;
 pub(crate) mod cluster_file;
 pub(crate) mod completion;
 pub(crate) mod configuration;

@@ -13,6 +13,7 @@ use crate::columns::{Cell, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::reach::Needs;
 use crate::report::Report;
 use crate::target::Target;
 use crate::values::List;
@@ -174,7 +175,7 @@ async fn merge(cx: &Context, args: &EntryArgs, what: &str) -> Outcome {
     let mut acl = AclInfo::default();
     acl.subject = args.subject.clone();
     acl.policies.push(policy);
-    let brokers = args.target.members(cx).await?;
+    let brokers = args.target.keepers(cx, Needs::AnyMember).await?;
     let mut warnings = BTreeSet::new();
     for before in cx
         .all(&brokers, |addr| cx.admin.acl(addr, &acl.subject))

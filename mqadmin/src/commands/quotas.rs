@@ -2,13 +2,17 @@
 
 use clap::Args;
 use minimq_protocol::body::attribute_changes;
+use minimq_protocol::internal::catalog::setting::Kind;
 use serde_json::json;
 
 use crate::columns::{Column, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::catalog::applied::{Applied, Subject};
+use crate::operations::catalog::change_setting;
 use crate::queries::quotas::{Quota, quotas_at};
+use crate::reach::Needs;
 use crate::report::Report;
 use crate::target::Target;
 
@@ -91,13 +95,12 @@ async fn update_account(cx: &Context, args: &UpdateAccountQuotaArgs) -> Outcome 
     let account = &args.account;
     let changes = &args.attributes;
     attribute_changes(changes).map_err(Failure::Usage)?;
-    let brokers = args.target.masters(cx).await?;
-    let (done, missing) = cx
-        .each(&brokers, |addr| {
-            cx.admin.update_account_quota(addr, account, changes)
-        })
-        .await?;
-    let done: Vec<&str> = done.into_iter().map(|(addr, ())| addr).collect();
+    let send = async |addr: &str| cx.admin.update_account_quota(addr, account, changes).await;
+    let subject = Subject::Kinds(&[Kind::AccountQuota]);
+    let Applied {
+        brokers: done,
+        missing,
+    } = change_setting(cx, &args.target, Needs::Master, subject, send).await?;
     Ok(Report::new(json!({ "account": account, "brokers": done }))
         .lines(
             done.iter()

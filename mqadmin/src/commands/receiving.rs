@@ -12,6 +12,9 @@ use crate::context::Context;
 use crate::target::Target;
 use crate::values::{WrongValue, refuse_without, within};
 
+use crate::operations::catalog::applied::{Applied, Subject};
+use crate::operations::catalog::change_setting;
+use crate::reach::Needs;
 use crate::report::Report;
 use crate::text;
 
@@ -71,13 +74,11 @@ async fn set_mode(cx: &Context, args: &SetConsumeModeArgs) -> Outcome {
         Mode::Pop => ("POP", Some(shared.max(0))),
         Mode::Pull => ("PULL", None),
     };
-    let brokers = args.target.masters(cx).await?;
-    let (done, missing) = cx
-        .each(&brokers, |addr| {
-            cx.admin.set_consume_mode(addr, group, topic, share)
-        })
-        .await?;
-    let done = Vec::from_iter(done.into_iter().map(|(addr, ())| addr));
+    let send = async |addr: &str| cx.admin.set_consume_mode(addr, group, topic, share).await;
+    let Applied {
+        brokers: done,
+        missing,
+    } = change_setting(cx, &args.target, Needs::Master, Subject::Group(group), send).await?;
     Ok(Report::new(json!({ "topic": topic, "group": group, "mode": mode, "brokers": done }))
         .lines(done.iter().map(|addr| format!("set consume mode to {addr} success.")))
         .line("Java consumers 5.x with setClientRebalance(false) follow at their next rebalance. Other consumers choose in their code.")

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::ranking::list_topics;
 use super::shape::value_of;
+use crate::operations::catalog::topics::PlacedTopic;
 use crate::operations::topics::{OrderChange, TopicDeleted, TopicUpdate, delete_topic};
 use crate::target::{Sets, Target};
 use crate::values::{WrongValue, choice, integer, refuse_without, within};
@@ -287,6 +288,9 @@ pub(super) fn deletion_lines(done: &TopicDeleted) -> Vec<String> {
 
 async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome {
     let (name, wanted) = (&args.topic, args.perm);
+    if let Some(before) = PlacedTopic::read(cx, &args.target, name).await? {
+        return update_permission_in_catalog(cx, args, &before).await;
+    }
     cx.admin.topic_route(name).await?;
     let brokers = args.target.masters(cx).await?;
     let update = TopicUpdate {
@@ -318,12 +322,10 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
             continue;
         };
         changed.push(json!({ "broker": addr, "before": before, "now": wanted }));
-        lines.push(if before == wanted {
-            "new perm equals to the old one!".to_owned()
-        } else {
+        lines.push(permission_line(addr, before, wanted));
+        if before != wanted {
             last = Some(format!("{}.", describe(&now, None)));
-            format!("update topic perm from {before} to {wanted} in {addr} success.")
-        });
+        }
     }
     if changed.is_empty() {
         return Err(Failure::NotFound(format!(
@@ -337,6 +339,44 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
     Ok(Report::new(json!({ "topic": name, "changed": changed }))
         .lines(lines)
         .missing(missing))
+}
+
+async fn update_permission_in_catalog(
+    cx: &Context,
+    args: &UpdateTopicPermArgs,
+    before: &PlacedTopic,
+) -> Outcome {
+    let (name, wanted) = (&args.topic, args.perm);
+    let update = TopicUpdate {
+        name,
+        perm: Some(wanted),
+        patch: true,
+        only_existing: true,
+        ..TopicUpdate::default()
+    };
+    let done = update.run(cx, &args.target).await?;
+    let (mut changed, mut lines) = (Vec::new(), Vec::new());
+    for (set, topic) in &before.copies {
+        if let Some(stored) = done
+            .stored
+            .iter()
+            .find(|stored| Some(&stored.addr) == before.master_of(set))
+        {
+            changed.push(json!({ "broker": stored.addr, "before": topic.perm, "now": wanted }));
+            lines.push(permission_line(&stored.addr, topic.perm, wanted));
+        }
+    }
+    Ok(Report::new(json!({ "topic": name, "changed": changed }))
+        .lines(lines)
+        .missing(done.missing))
+}
+
+fn permission_line(addr: &str, before: i32, now: i32) -> String {
+    if before == now {
+        "new perm equals to the old one!".to_owned()
+    } else {
+        format!("update topic perm from {before} to {now} in {addr} success.")
+    }
 }
 
 async fn route(cx: &Context, args: &TopicRouteArgs) -> Outcome {

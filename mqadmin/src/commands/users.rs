@@ -3,6 +3,7 @@
 use clap::Args;
 use minimq_client::Error;
 use minimq_protocol::body::UserInfo;
+use minimq_protocol::internal::catalog::setting::Kind;
 use serde_json::json;
 
 use super::access::read_secret;
@@ -12,7 +13,10 @@ use crate::columns::same;
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::catalog::applied::{Applied, Subject};
+use crate::operations::catalog::change_setting;
 use crate::queries::replication::absent_members;
+use crate::reach::Needs;
 use crate::report::Report;
 use crate::target::Target;
 use crate::values::List;
@@ -146,9 +150,17 @@ pub(super) async fn change_everywhere(
     what: &str,
     change: impl AsyncFn(&str) -> Result<(), Error>,
 ) -> Outcome {
-    let brokers = target.members(cx).await?;
-    let (done, missing) = cx.each(&brokers, |addr| change(addr)).await?;
-    let addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
+    let Applied {
+        brokers: addrs,
+        missing,
+    } = change_setting(
+        cx,
+        target,
+        Needs::AnyMember,
+        Subject::Kinds(&[Kind::User]),
+        change,
+    )
+    .await?;
     let lines = addrs
         .iter()
         .map(|addr| format!("{what} to {addr} success."));
@@ -159,7 +171,7 @@ pub(super) async fn change_everywhere(
 }
 
 async fn absent_warnings(cx: &Context, target: &Target) -> Vec<String> {
-    if target.broker.is_some() {
+    if target.broker.is_some() || matches!(target.catalog(cx).await, Ok(Some(_))) {
         return Vec::new();
     }
     let absent = absent_members(cx, target.cluster.as_deref()).await;
@@ -179,7 +191,7 @@ pub(super) async fn check_exists(
     what: &str,
     exists: impl AsyncFn(&str) -> Result<bool, Error>,
 ) -> Result<(), Failure> {
-    let brokers = target.members(cx).await?;
+    let brokers = target.keepers(cx, Needs::AnyMember).await?;
     for addr in &brokers {
         // An account may have the right to delete without the right to look.
         if exists(addr).await.unwrap_or(true) {

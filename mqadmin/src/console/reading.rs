@@ -89,11 +89,12 @@ pub(super) async fn update_roster(
     cx: &Context,
     roster: &RefCell<Roster>,
 ) -> Result<Vec<Place>, Failure> {
-    let info = cx.admin.cluster_info_with_absent_sets().await?;
-    let places = context::places(&info, None)?;
+    let topology = cx.topology().await?;
+    let places = context::places(&topology.info, None)?;
     let mut roster = roster.borrow_mut();
     roster.note_brokers(&places, text::now_ms());
-    roster.note_absent_sets(&info);
+    roster.note_absent_sets(&topology.info);
+    roster.forget_missing_of(|set| topology.is_retired(set));
     Ok(places)
 }
 

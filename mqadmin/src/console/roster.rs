@@ -97,6 +97,11 @@ impl Roster {
         self.forgotten_sets.clone_from(&self.absent_sets);
     }
 
+    pub(super) fn forget_missing_of(&mut self, is_retired: impl Fn(&str) -> bool) {
+        self.missing
+            .retain(|(pool, _), _| !matches!(pool, Pool::BrokerSet(set) if is_retired(set)));
+    }
+
     /// The names of the known broker sets that have no master among `places`.
     pub(super) fn sets_without_master(&self, places: &[Place]) -> BTreeSet<String> {
         let mut sets = &self.absent_sets - &self.forgotten_sets;

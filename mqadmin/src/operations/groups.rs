@@ -6,11 +6,13 @@ use minimq_client::Error;
 use minimq_protocol::body::{Attributes, FullGroup, RetryPolicy, SubscriptionGroupConfig};
 use minimq_protocol::name;
 
+use super::catalog::applied::{Applied, Subject, confirm};
 use super::order::warn_of_unordered_group;
 use super::spreading::Copies;
 use super::topics::{TopicDeleted, delete_in_cluster};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::queries::by_name::find;
 use crate::target::Target;
 
 #[derive(Default)]
@@ -87,9 +89,13 @@ impl GroupUpdate<'_> {
 
     pub(crate) async fn run(&self, cx: &Context, target: &Target) -> Result<GroupUpdated, Failure> {
         let Self { name, patch, .. } = *self;
-        let brokers = target.masters(cx).await?;
+        let catalog = target.catalog(cx).await?;
+        let brokers = match &catalog {
+            Some(catalog) => vec![catalog.proposer.clone()],
+            None => target.masters(cx).await?,
+        };
         let copies = &Copies::<FullGroup>::read(cx, &brokers, name).await;
-        if patch {
+        if patch && catalog.is_none() {
             copies.refuse_blind_patch(&format!("group {name}"))?;
         }
         let (done, missing) = cx
@@ -116,8 +122,15 @@ impl GroupUpdate<'_> {
                 Ok::<_, Error>(group)
             })
             .await?;
+        let Applied { brokers, missing } = match &catalog {
+            Some(catalog) => confirm(cx, catalog, Subject::Group(name)).await,
+            None => Applied {
+                brokers: done.iter().map(|(addr, _)| (*addr).to_owned()).collect(),
+                missing,
+            },
+        };
         Ok(GroupUpdated {
-            brokers: done.iter().map(|(addr, _)| (*addr).to_owned()).collect(),
+            brokers,
             last: done.last().map(|(_, group)| group.clone()),
             missing,
         })
@@ -140,14 +153,16 @@ pub(crate) async fn delete_group(
 ) -> Result<GroupDeleted, Failure> {
     let brokers = target.masters(cx).await?;
     let known = cx
-        .all(&brokers, |addr| cx.admin.group_config(addr, group))
+        .all(&brokers, |addr| find::<FullGroup>(cx, addr, group))
         .await;
     let is_unknown = known.iter().all(|answer| matches!(answer, Ok(None)));
     let warning = is_unknown
         .then(|| format!("no broker listed a group {group}; `mqadmin groupList` shows the groups"));
-    if target.cluster.is_some() {
+    let catalog = target.catalog(cx).await?;
+    if target.cluster.is_some() && catalog.is_none() {
         cx.admin.check_name_server_access().await?;
     }
+    // Also with a catalog each set is asked, because it keeps offsets and the groups of first use for itself.
     let (done, mut missing) = cx
         .each(&brokers, |addr| {
             cx.admin.delete_group(addr, group, with_offsets)
@@ -157,13 +172,21 @@ pub(crate) async fn delete_group(
     // If a group is deleted in a whole cluster, its topics are deleted too.
     if let Some(cluster) = &target.cluster {
         for topic in [name::retry_topic(group), name::dlq_topic(group)] {
-            match delete_in_cluster(cx, &topic, cluster, &brokers).await {
+            match delete_in_cluster(cx, &topic, cluster, &brokers, catalog.as_ref()).await {
                 Ok(mut deleted) => {
                     missing.append(&mut deleted.missing);
                     topics.push(deleted);
                 }
                 Err(failure) => missing.push(format!("topic {topic}: {}", failure.describe())),
             }
+        }
+    }
+    if let Some(catalog) = &catalog {
+        missing.extend(confirm(cx, catalog, Subject::Group(group)).await.missing);
+        missing.dedup();
+        if with_offsets {
+            // Names the sets that keep their offsets.
+            target.masters(cx).await?;
         }
     }
     Ok(GroupDeleted {

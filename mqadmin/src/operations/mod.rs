@@ -1,6 +1,7 @@
 //! Changes of a cluster that have several callers. An operation takes typed values and returns what it has done; commands and console
 //! put that into words. `missing` has a line for each part that was not done.
 
+pub(crate) mod catalog;
 pub(crate) mod dead_letters;
 pub(crate) mod groups;
 pub(crate) mod offsets;

@@ -1,5 +1,6 @@
 //! Creates, changes and deletes topics.
 
+use super::catalog::topics::{self as catalog_topics, PlacedTopic, Planned};
 use super::order::{WritableQueues, warn_of_new_queues, writable_queues};
 use super::order_config::{self, OtherSets, WriteQueues, with_queues};
 use super::shorter_time;
@@ -10,9 +11,11 @@ use minimq_protocol::body::{Attributes, FullTopic, TopicConfig, attribute_change
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::queries::by_name::find;
+use crate::queries::placements::in_catalog;
 use crate::queries::topics::{has_priorities, reserve_hours};
+use crate::question;
 use crate::target::Target;
+use crate::topology::CatalogView;
 
 const DEFAULT_QUEUES: i32 = 8;
 /// Bits of `topicSysFlag`.
@@ -104,8 +107,11 @@ impl TopicUpdate<'_> {
                 .as_ref()
                 .filter(|topic| has_priorities(topic))
         };
-        Ok(self
-            .applied_to(base.map_or_else(|| new_topic(self.name), |topic| (*topic.base).clone())))
+        Ok(self.based_on(base))
+    }
+
+    fn based_on(&self, base: Option<&FullTopic>) -> TopicConfig {
+        self.applied_to(base.map_or_else(|| new_topic(self.name), |topic| (*topic.base).clone()))
     }
 
     /// Gives the warning of [`run`](Self::run), for a caller that patches the existing copies itself.
@@ -135,10 +141,165 @@ impl TopicUpdate<'_> {
     }
 
     pub(crate) async fn run(&self, cx: &Context, target: &Target) -> Result<TopicUpdated, Failure> {
-        let Self { name, patch, .. } = *self;
-        let whole = self.applied_to(new_topic(name));
         let changes = self.attributes.map(with_hours).transpose()?;
-        let changes = changes.as_deref();
+        let update = TopicUpdate {
+            attributes: changes.as_deref(),
+            ..*self
+        };
+        match PlacedTopic::read(cx, target, self.name).await? {
+            Some(before) => update.run_in_catalog(cx, target, &before).await,
+            None => update.run_at_each_master(cx, target).await,
+        }
+    }
+
+    async fn run_in_catalog(
+        &self,
+        cx: &Context,
+        target: &Target,
+        before: &PlacedTopic,
+    ) -> Result<TopicUpdated, Failure> {
+        let Self {
+            name, attributes, ..
+        } = *self;
+        let planned = self.planned_in_catalog(before)?;
+        refuse_unlimited_time(attributes, before.copies.values())?;
+        self.keep_unread_queues(cx, &before.masters_of(planned.keys()))
+            .await?;
+        let running = || {
+            planned
+                .iter()
+                .filter_map(|(set, topic)| Some((before.master_of(set)?, topic)))
+        };
+        if let Some(model) = before.copies.values().next() {
+            let queues = running().map(|(addr, topic)| (addr.as_str(), writable_queues(topic)));
+            warn_of_new_queues(cx, model, &queues.collect()).await;
+        }
+        let spreads =
+            !before.copies.is_empty() && planned.keys().any(|set| !before.copies.contains_key(set));
+        let step = self.order_step(cx, spreads).await?;
+        // Attributes concern all sets, also with -b.
+        let holders = before.masters_of(before.copies.keys());
+        self.confirm_shorter_time(cx, &holders, holders.len() < before.copies.len())
+            .await?;
+        let applied = before.place(cx, &planned, attributes).await?;
+        let attributes = match attributes {
+            Some(_) => before.attributes_now(cx, name).await,
+            None => None,
+        };
+        let stored = running()
+            .filter(|(addr, _)| applied.brokers.contains(addr))
+            .map(|(addr, topic)| StoredTopic {
+                addr: addr.clone(),
+                topic: topic.clone(),
+                attributes: attributes.clone(),
+            });
+        let mut done = TopicUpdated {
+            stored: stored.collect(),
+            order: None,
+            missing: applied.missing,
+        };
+        done.change_order(
+            cx,
+            name,
+            step,
+            before.write_queues(&planned),
+            target.broker.is_none(),
+        )
+        .await;
+        Ok(done)
+    }
+
+    fn planned_in_catalog(&self, before: &PlacedTopic) -> Result<Planned, Failure> {
+        if let Some(denial) = before.denial.as_ref().filter(|_| self.patch) {
+            return Err(denial.clone().into());
+        }
+        let model = before.copies.values().next();
+        let sets = before
+            .sets()
+            .filter(|(_, own)| own.is_some() || !self.only_existing);
+        let planned = Planned::from_iter(sets.map(|(set, own)| {
+            let base = if self.patch {
+                own.or(model)
+            } else {
+                model.filter(|topic| {
+                    has_priorities(topic) && before.sets().all(|(_, own)| own.is_none())
+                })
+            };
+            (set.to_owned(), self.based_on(base))
+        }));
+        if planned.is_empty() && self.only_existing {
+            return Err(self.not_at_target());
+        }
+        Ok(planned)
+    }
+
+    fn not_at_target(&self) -> Failure {
+        let name = self.name;
+        Failure::NotFound(format!(
+            "none of these brokers has topic {name}: `mqadmin topicRoute -t {name} -l` shows those that do"
+        ))
+    }
+
+    async fn keep_unread_queues(&self, cx: &Context, masters: &[String]) -> Result<(), Failure> {
+        if self.patch && self.read_queues.is_none() {
+            return Ok(());
+        }
+        keep_unread_queues(cx, &self.based_on(None), masters).await
+    }
+
+    async fn confirm_shorter_time(
+        &self,
+        cx: &Context,
+        masters: &[String],
+        is_set_down: bool,
+    ) -> Result<(), Failure> {
+        let Some(changes) = self
+            .attributes
+            .filter(|changes| changes.contains("reserve.time"))
+        else {
+            return Ok(());
+        };
+        if is_set_down && question::is_wanted(&cx.common) {
+            return question::ask(
+                "A shorter time removes messages, and a set that is down cannot tell how many",
+            );
+        }
+        shorter_time::confirm(cx, masters, |addr| {
+            cx.admin.preview_attributes(addr, self.name, changes)
+        })
+        .await
+    }
+
+    /// Fails if the name servers would refuse the step.
+    async fn order_step(&self, cx: &Context, spreads: bool) -> Result<Option<OrderStep>, Failure> {
+        let step = match self.order {
+            Some(true) => OrderStep::Set,
+            Some(false) if self.removes_order_config => OrderStep::Remove,
+            Some(false) => OrderStep::Report,
+            // If the topic remains ordered, its order configuration must be changed to the new queues.
+            None if self.patch && (self.write_queues.is_some() || spreads) => OrderStep::Set,
+            None => return Ok(None),
+        };
+        if self.order != Some(true) && cx.admin.order_config(self.name).await?.is_none() {
+            return Ok(None);
+        }
+        if step != OrderStep::Report {
+            cx.admin.check_name_server_access().await?;
+        }
+        Ok(Some(step))
+    }
+
+    async fn run_at_each_master(
+        &self,
+        cx: &Context,
+        target: &Target,
+    ) -> Result<TopicUpdated, Failure> {
+        let Self {
+            name,
+            patch,
+            attributes: changes,
+            ..
+        } = *self;
         let mut brokers = target.masters(cx).await?;
         if self.only_existing {
             let route = cx.admin.topic_route(name).await?.data;
@@ -146,41 +307,31 @@ impl TopicUpdate<'_> {
             brokers
                 .retain(|addr| holders().any(|one| one.broker_addrs.values().any(|a| a == addr)));
             if brokers.is_empty() {
-                return Err(Failure::NotFound(format!(
-                    "none of these brokers has topic {name}: `mqadmin topicRoute -t {name} -l` shows those that do"
-                )));
+                return Err(self.not_at_target());
             }
         }
-        refuse_unlimited_time(cx, name, changes, &brokers).await?;
-        if !patch || self.read_queues.is_some() {
-            keep_unread_queues(cx, &whole, &brokers).await?;
-        }
         let copies = &Copies::<FullTopic>::read(cx, &brokers, name).await;
+        refuse_unlimited_time(
+            changes,
+            brokers.iter().filter_map(|addr| copies.at(addr).ok()?),
+        )?;
+        self.keep_unread_queues(cx, &brokers).await?;
         if patch {
             copies.refuse_blind_patch(&format!("topic {name}"))?;
         }
         self.warn_at(cx, copies, &brokers).await;
         let spreads = copies.is_lacking() && copies.model().is_some();
-        // If the topic remains ordered, its order configuration must be changed to the new queues.
-        let changes_queues =
-            patch && self.order.is_none() && (self.write_queues.is_some() || spreads);
-        let sets_order =
-            whole.order || changes_queues && cx.admin.order_config(name).await?.is_some();
-        let ends_order = self.order == Some(false) && cx.admin.order_config(name).await?.is_some();
-        if sets_order || ends_order && self.removes_order_config {
-            cx.admin.check_name_server_access().await?;
-        }
-        if let Some(changes) = changes.filter(|changes| changes.contains("reserve.time")) {
-            shorter_time::confirm(cx, &brokers, |addr| {
-                cx.admin.preview_attributes(addr, name, changes)
-            })
-            .await?;
-        }
+        let step = self.order_step(cx, spreads).await?;
+        self.confirm_shorter_time(cx, &brokers, false).await?;
         let requested = changes
             .map(attribute_changes)
             .transpose()
             .map_err(Failure::Usage)?;
-        let (done, mut missing) = cx
+        let places = match step {
+            Some(OrderStep::Set) => cx.places(None).await?,
+            _ => Vec::new(),
+        };
+        let (done, missing) = cx
             .each(&brokers, |addr| {
                 let changes = copies.attribute_changes(addr, requested.as_ref(), |topic| {
                     topic.extras.attributes.as_ref()
@@ -204,49 +355,66 @@ impl TopicUpdate<'_> {
             })
             .await?;
         let stored = Vec::from_iter(done.into_iter().map(|(_, stored)| stored));
-        let mut order = None;
-        if sets_order {
-            // The configuration is replaced only if the whole cluster was reached. Otherwise the other brokers keep their parts.
-            let replaces =
-                target.broker.is_none() && missing.is_empty() && cx.reach.unreached_count() == 0;
-            match set_order(cx, name, &stored, replaces).await {
-                Ok(change) => order = Some(change),
-                Err(error) => {
-                    missing.insert(0, format!("the order configuration is not set: {error}"))
-                }
-            }
-        }
-        if ends_order && self.removes_order_config {
-            if let Err(error) = remove_order(cx, name, &stored).await {
-                missing.insert(
-                    0,
-                    format!("the order configuration is not removed: {error}"),
-                );
-            }
-        } else if ends_order {
-            missing.insert(0, format!("the topic keeps its order configuration: `mqadmin updateOrderConf -t {name} -m delete` removes it"));
-        }
-        Ok(TopicUpdated {
+        // The configuration is replaced only if the whole cluster was reached. Otherwise the other brokers keep their parts.
+        let replaces =
+            target.broker.is_none() && missing.is_empty() && cx.reach.unreached_count() == 0;
+        let queues = WriteQueues::from_iter(places.iter().filter_map(|place| {
+            let stored = stored.iter().find(|stored| stored.addr == place.addr)?;
+            Some((place.broker.as_str(), stored.topic.write_queue_nums))
+        }));
+        let mut done = TopicUpdated {
             stored,
-            order,
+            order: None,
             missing,
-        })
+        };
+        done.change_order(cx, name, step, queues, replaces).await;
+        Ok(done)
+    }
+}
+
+/// What a change does about the topic's order configuration.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OrderStep {
+    Set,
+    Remove,
+    /// It stays, although `order` is turned off.
+    Report,
+}
+
+impl TopicUpdated {
+    async fn change_order(
+        &mut self,
+        cx: &Context,
+        name: &str,
+        step: Option<OrderStep>,
+        queues: WriteQueues<'_>,
+        replaces: bool,
+    ) {
+        let outcome = match step {
+            None => Ok(()),
+            Some(OrderStep::Set) => set_order(cx, name, queues, replaces)
+                .await
+                .map(|change| self.order = Some(change))
+                .map_err(|error| format!("the order configuration is not set: {error}")),
+            Some(OrderStep::Remove) => remove_order(cx, name, &self.stored)
+                .await
+                .map_err(|error| format!("the order configuration is not removed: {error}")),
+            Some(OrderStep::Report) => Err(format!(
+                "the topic keeps its order configuration: `mqadmin updateOrderConf -t {name} -m delete` removes it"
+            )),
+        };
+        if let Err(problem) = outcome {
+            self.missing.insert(0, problem);
+        }
     }
 }
 
 async fn set_order(
     cx: &Context,
     name: &str,
-    stored: &[StoredTopic],
+    queues: WriteQueues<'_>,
     replaces: bool,
-) -> Result<OrderChange, Failure> {
-    let info = cx.admin.cluster_info().await?;
-    let parts = info.broker_addr_table.values().filter_map(|set| {
-        let is_member = |addr: &str| set.broker_addrs.values().any(|own| own == addr);
-        let stored = stored.iter().find(|stored| is_member(&stored.addr))?;
-        Some((set.broker_name.as_str(), stored.topic.write_queue_nums))
-    });
-    let queues = WriteQueues::from_iter(parts);
+) -> Result<OrderChange, Error> {
     let before = cx.admin.order_config(name).await?.unwrap_or_default();
     let value = with_queues(&before, queues.clone(), OtherSets::Remove);
     let merged = with_queues(&before, queues, OtherSets::Keep);
@@ -314,21 +482,15 @@ async fn keep_unread_queues(
 }
 
 /// In Kafka a retention of -1 keeps messages for ever, and in NATS one of 0 does. Here both would delete the topic's archive.
-async fn refuse_unlimited_time(
-    cx: &Context,
-    topic: &str,
+fn refuse_unlimited_time<'t>(
     changes: Option<&str>,
-    addrs: &[String],
+    mut known: impl Iterator<Item = &'t FullTopic>,
 ) -> Result<(), Failure> {
     let changes = changes.and_then(|text| attribute_changes(text).ok());
     let hours = changes.and_then(|changes| changes.get("+reserve.time")?.parse::<i64>().ok());
     let Some(hours @ (-1 | 0)) = hours else {
         return Ok(());
     };
-    let copies = cx
-        .all(addrs, |addr| find::<FullTopic>(cx, addr, topic))
-        .await;
-    let mut known = copies.iter().flatten().flatten();
     if known.any(|known| reserve_hours(known) > Some(0)) {
         return Err(Failure::Usage(format!(
             "reserve.time={hours} does not keep messages for ever, but only for fileReservedTime: give a long time such as 36500d, or \
@@ -354,16 +516,21 @@ pub(crate) async fn delete_topic(
     topic: &str,
     cluster: &str,
 ) -> Result<TopicDeleted, Failure> {
-    let masters = Target::of_cluster(Some(cluster)).masters(cx).await?;
-    let is_unknown = matches!(
+    let target = Target::of_cluster(Some(cluster));
+    let masters = target.masters(cx).await?;
+    let catalog = target.catalog(cx).await?;
+    let mut is_unknown = matches!(
         cx.admin.topic_route(topic).await,
         Err(Error::TopicNotFound { .. })
     );
+    match &catalog {
+        Some(catalog) => is_unknown &= !matches!(in_catalog(cx, catalog, topic).await, Ok(Some(_))),
+        None => cx.admin.check_name_server_access().await?,
+    }
     let warning = is_unknown.then(|| {
         format!("no name server knew a topic {topic}; `mqadmin topicList` shows the topics")
     });
-    cx.admin.check_name_server_access().await?;
-    let deleted = delete_in_cluster(cx, topic, cluster, &masters).await?;
+    let deleted = delete_in_cluster(cx, topic, cluster, &masters, catalog.as_ref()).await?;
     Ok(TopicDeleted { warning, ..deleted })
 }
 
@@ -372,7 +539,20 @@ pub(super) async fn delete_in_cluster(
     topic: &str,
     cluster: &str,
     masters: &[String],
+    catalog: Option<&CatalogView>,
 ) -> Result<TopicDeleted, Failure> {
+    if let Some(catalog) = catalog {
+        let applied = catalog_topics::delete(cx, catalog, topic).await?;
+        let is_complete = applied.missing.is_empty();
+        return Ok(TopicDeleted {
+            topic: topic.to_owned(),
+            brokers: applied.brokers,
+            whole_cluster: is_complete.then(|| cluster.to_owned()),
+            at_name_servers: is_complete,
+            warning: None,
+            missing: applied.missing,
+        });
+    }
     let (done, mut missing) = cx
         .each(masters, |addr| cx.admin.delete_topic_at_broker(addr, topic))
         .await?;

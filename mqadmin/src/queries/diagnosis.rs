@@ -1,6 +1,7 @@
 //! Finds the problems of a cluster, and says why they matter and what to do.
 
 mod archive;
+mod catalog;
 mod dedup;
 mod deployed;
 mod drift;
@@ -114,11 +115,11 @@ pub(crate) async fn look(
     cluster: Option<&str>,
     limits: Limits,
 ) -> Result<Diagnosis, Failure> {
-    let info = cx.admin.cluster_info_with_absent_sets().await?;
-    let places = places(&info, cluster)?;
+    let topology = cx.topology().await?;
+    let places = places(&topology.info, cluster)?;
     let (mut found, of_proxies) = tokio::join!(name_servers(cx), proxies::examine(cx));
     found.extend(of_proxies);
-    replicas::without_members(&info, cluster, &mut found);
+    replicas::without_members(&topology, cluster, &mut found);
     replicas::without_master(&places, &mut found);
     let alive = brokers(cx, &places, limits.clock_apart_s, &mut found).await;
     replicas::absent(cx, cluster, &places, &mut found).await;
@@ -133,6 +134,13 @@ pub(crate) async fn look(
         .copied()
         .filter(|place| place.id == 0)
         .collect();
+    for view in topology
+        .catalogs
+        .iter()
+        .filter(|view| cluster.is_none_or(|wanted| wanted == view.cluster))
+    {
+        catalog::examine(cx, view, &mut found).await;
+    }
     dedup::examine(cx, &masters, &mut found).await;
     drift::examine(cx, &masters, &mut found).await;
     unread_queues(cx, &masters, &mut found).await;

@@ -1,7 +1,7 @@
 //! The members of replica sets, as the name servers know them.
 
 use super::answers::is_foreign;
-use crate::context::Context;
+use crate::context::{Context, places};
 use crate::failure::Failure;
 
 /// The name server that leads the others. `controllers` lists those to ask, if they are not the usual ones.
@@ -46,11 +46,14 @@ pub(crate) async fn absent_members(
         None if elects => cx.admin.in_sync_sets(&leader(cx, None).await?, &[]).await?,
         None => return Ok(Vec::new()),
     };
-    let places = cx.places(None).await?;
+    let topology = cx.topology().await?;
+    let places = places(&topology.info, None)?;
     let mut absent = Vec::new();
     for (name, set) in &sets.replicas_info_table {
         let registered = || places.iter().filter(|place| place.broker == *name);
-        if registered().any(|place| cluster.is_some_and(|wanted| wanted != place.cluster)) {
+        if topology.is_retired(name)
+            || registered().any(|place| cluster.is_some_and(|wanted| wanted != place.cluster))
+        {
             continue;
         }
         for member in set.in_sync_replicas.iter().chain(&set.not_in_sync_replicas) {

@@ -29,7 +29,13 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         .iter()
         .find_map(|set| set.groups.get(name))
         .unwrap_or(&default);
-    for set in plan.chosen_sets(&["groups", name, "sets"], entry.sets.as_ref(), sets) {
+    let mut chosen = entry.sets.as_ref();
+    if chosen.take_if(|_| plan.catalog.is_some()).is_some() {
+        cx.reach.warn(format!(
+            "`sets` of group {name} has no effect: with a catalog, a group is the same at all sets"
+        ));
+    }
+    for set in plan.chosen_sets(&["groups", name, "sets"], chosen, sets) {
         let before = set.groups.get(name);
         let base = before.unwrap_or(model);
         let mut after = update.applied_to(base.clone());

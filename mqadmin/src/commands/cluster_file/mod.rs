@@ -15,10 +15,9 @@ mod users;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 
 use clap::Args;
-use minimq_client::{Client, Credentials};
+use minimq_client::Credentials;
 use serde_json::json;
 
 use self::format::ClusterFile;
@@ -29,7 +28,6 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::report::Report;
 use crate::text;
-use crate::tls::TlsKeys;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -81,7 +79,7 @@ struct ApplyArgs {
 }
 
 async fn export(cx: &Context, cluster: &ClusterArgs) -> Outcome {
-    let sets = state::read(cx, cluster.name.as_deref(), None).await?;
+    let sets = state::read(cx, cluster.name.as_deref(), None).await?.sets;
     let document = export::document(cx, &sets).await?;
     let text = serde_yaml_ng::to_string(&document)
         .map_err(|error| Failure::Refused(format!("cannot write YAML: {error}")))?;
@@ -90,26 +88,30 @@ async fn export(cx: &Context, cluster: &ClusterArgs) -> Outcome {
 
 async fn make_plan(cx: &Context, source: &Source, cluster: &ClusterArgs) -> Result<Plan, Failure> {
     let file: ClusterFile = source.parse()?;
-    let sets = state::read(cx, cluster.name.as_deref(), Some(&file)).await?;
-    let mut plan = Plan::default();
+    let state = state::read(cx, cluster.name.as_deref(), Some(&file)).await?;
+    let sets = &state.sets;
+    let mut plan = Plan {
+        catalog: state.catalog.clone(),
+        ..Plan::default()
+    };
     // A changed topic takes several requests to plan.
     let entries = Vec::from_iter(&file.topics);
     let parts = cx.all(&entries, |(name, entry)| async {
         let mut part = Plan::default();
-        topics::plan(cx, &mut part, &sets, name, entry).await?;
+        topics::plan(cx, &mut part, &state, name, entry).await?;
         Ok::<_, Failure>(part)
     });
     for part in parts.await {
         plan.append(part?);
     }
     for (name, entry) in &file.groups {
-        groups::plan(cx, &mut plan, &sets, name, entry);
+        groups::plan(cx, &mut plan, sets, name, entry);
     }
-    filters::plan(cx, &mut plan, &sets, source, &file).await;
+    filters::plan(cx, &mut plan, sets, source, &file).await;
     for (name, entry) in &file.users {
-        users::plan(cx, &mut plan, &sets, name, entry);
+        users::plan(cx, &mut plan, sets, name, entry);
     }
-    users::plan_quotas(&mut plan, &sets, &file);
+    users::plan_quotas(&mut plan, sets, &file);
     // One of these may change the password with which the requests are signed.
     plan.changes
         .sort_by_key(|change| matches!(change.request, Request::UpdateUser(_)));
@@ -145,7 +147,7 @@ async fn apply(cx: &Context, args: &FileArgs, allow_loss: bool) -> Outcome {
     if !allow_loss {
         source.refuse(&plan.losses, "nothing is changed, because messages could be lost. If you mean that, use `mqadmin apply --allow-loss`:")?;
     }
-    let mut sent = requests::send(cx, &plan.changes).await;
+    let mut sent = requests::send(cx, &plan).await;
     if sent.failures.is_empty() && !sent.done.is_empty() {
         sent.failures = match make_plan(cx, &source, &args.cluster).await {
             Ok(left) => left
@@ -206,16 +208,7 @@ pub async fn apply_file(
     tls: Vec<(String, String)>,
     account: Option<Credentials>,
 ) -> Result<Vec<String>, String> {
-    let mut builder = Client::builder()
-        .name_servers(name_servers)
-        .tls(TlsKeys(tls.into_iter().collect()).client());
-    if let Some(account) = account {
-        builder = builder.credentials(account);
-    }
-    let cx = Context::new(
-        builder.build().await.map_err(|error| error.to_string())?,
-        Rc::default(),
-    );
+    let cx = Context::without_options(name_servers, tls, account).await?;
     let args = FileArgs {
         path: path.to_owned(),
         cluster: ClusterArgs::default(),

@@ -13,6 +13,7 @@ use super::source::Remark;
 use super::state::SetState;
 use crate::context::Place;
 use crate::queries::settings::{Settings, differing_keys, value_text};
+use crate::topology::CatalogView;
 
 #[derive(Default)]
 pub(super) struct Plan {
@@ -20,6 +21,7 @@ pub(super) struct Plan {
     pub(super) changes: Vec<Change>,
     pub(super) mistakes: Vec<Remark>,
     pub(super) losses: Vec<Remark>,
+    pub(super) catalog: Option<CatalogView>,
 }
 
 pub(super) struct Change {

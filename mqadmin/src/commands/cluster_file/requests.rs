@@ -8,13 +8,17 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{GroupsToSet, TopicsToSet};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::FilterVersionRequest;
+use minimq_protocol::internal::catalog::entries::Placement;
+use minimq_protocol::internal::catalog::sets::SETS_FIELD;
 use minimq_protocol::refusal::RefusalKind;
 
-use super::plan::{Change, Request};
+use super::plan::{Change, Plan, Request};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::catalog::applied::{Subject, confirm};
 use crate::operations::order_config;
 use crate::operations::topics::changes_text;
+use crate::queries::placements::has_placements;
 
 /// A broker syncs its journal and registers once for each request, so topics and groups go in lists.
 const MAX_BATCH: usize = 250;
@@ -29,24 +33,89 @@ pub(super) struct Sent<'c> {
     pub(super) failures: Vec<String>,
 }
 
-/// A set stops at its first failure, because later changes may depend on that one.
-pub(super) async fn send<'c>(cx: &Context, changes: &'c [Change]) -> Sent<'c> {
-    let mut by_master = BTreeMap::<_, Vec<_>>::new();
-    for change in changes {
-        by_master.entry(&change.master).or_default().push(change);
+/// One request, and the changes that it makes. With a catalog, those are the equal changes of several sets.
+struct Step<'c> {
+    change: &'c Change,
+    repeats: Vec<&'c Change>,
+    /// The sets that get a topic's placement. Empty if the request names none.
+    sets: Vec<&'c str>,
+}
+
+impl<'c> Step<'c> {
+    fn new(change: &'c Change) -> Self {
+        Self {
+            change,
+            repeats: Vec::new(),
+            sets: Vec::new(),
+        }
     }
-    let mut of_name_servers = by_master.remove(&None).unwrap_or_default();
+}
+
+/// By the address of the master that is asked.
+fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
+    let mut by_master = BTreeMap::<&str, Vec<Step<'_>>>::new();
+    let mut indexes = BTreeMap::new();
+    for change in &plan.changes {
+        let Some(master) = &change.master else {
+            continue;
+        };
+        let topic = match &change.request {
+            Request::Topic(topic) => Some(topic),
+            _ => None,
+        };
+        let Some(catalog) = plan
+            .catalog
+            .as_ref()
+            .filter(|_| topic.is_none_or(|topic| has_placements(&topic.topic_name)))
+        else {
+            by_master
+                .entry(&master.addr)
+                .or_default()
+                .push(Step::new(change));
+            continue;
+        };
+        let steps = by_master.entry(&catalog.proposer).or_default();
+        let placement = topic.map(|topic| Placement::of(topic));
+        let index = *indexes
+            .entry((&change.subject, &change.details, placement))
+            .or_insert(steps.len());
+        match steps.get_mut(index) {
+            Some(step) => step.repeats.push(change),
+            None => steps.push(Step::new(change)),
+        }
+        steps[index]
+            .sets
+            .extend(placement.map(|_| master.broker.as_str()));
+    }
+    by_master
+}
+
+/// A master stops at its first failure, because later changes may depend on that one.
+pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> Sent<'c> {
     let mut sent = Sent::default();
-    for changes in by_master.values() {
-        sent.send_in_order(cx, changes).await;
+    for (addr, steps) in steps_by_master(plan) {
+        sent.send_in_order(cx, addr, &steps).await;
     }
+    if let Some(catalog) = plan.catalog.as_ref().filter(|_| !sent.done.is_empty()) {
+        // The next plan finds the entries that stay pending.
+        sent.failures
+            .extend(confirm(cx, catalog, Subject::Kinds(&[])).await.missing);
+    }
+    let (of_sets, mut of_name_servers): (Vec<_>, Vec<_>) = plan
+        .changes
+        .iter()
+        .partition(|change| change.master.is_some());
     // An order configuration must not name queues that a set lacks.
     of_name_servers.retain(|order| {
         let is_of_topic = |change: &&&Change| change.subject == order.subject;
-        by_master.values().flatten().filter(is_of_topic).count()
-            == sent.done.iter().filter(is_of_topic).count()
+        of_sets.iter().filter(is_of_topic).count() == sent.done.iter().filter(is_of_topic).count()
     });
-    sent.send_in_order(cx, &of_name_servers).await;
+    sent.send_in_order(
+        cx,
+        "",
+        &Vec::from_iter(of_name_servers.into_iter().map(Step::new)),
+    )
+    .await;
     if tokio::time::timeout(ROUTE_TIMEOUT, wait_for_routes(cx, &sent.done))
         .await
         .is_err()
@@ -59,7 +128,13 @@ pub(super) async fn send<'c>(cx: &Context, changes: &'c [Change]) -> Sent<'c> {
 
 /// Brokers register new topics after they have answered.
 async fn wait_for_routes(cx: &Context, done: &[&Change]) {
-    let new = done.iter().filter_map(|change| match &change.request {
+    let at_running_sets = done.iter().filter(|change| {
+        change
+            .master
+            .as_ref()
+            .is_some_and(|master| !master.addr.is_empty())
+    });
+    let new = at_running_sets.filter_map(|change| match &change.request {
         Request::Topic(topic) if change.is_new => Some((change.place(), &topic.topic_name)),
         _ => None,
     });
@@ -76,20 +151,25 @@ async fn wait_for_routes(cx: &Context, done: &[&Change]) {
 }
 
 impl<'c> Sent<'c> {
-    async fn send_in_order(&mut self, cx: &Context, changes: &[&'c Change]) {
-        let master = changes.first().and_then(|change| change.master.as_ref());
-        let addr = master.map_or("", |master| &master.addr);
-        let kinds = changes.chunk_by(|a, b| discriminant(&a.request) == discriminant(&b.request));
+    fn record(&mut self, step: &Step<'c>) {
+        self.done.push(step.change);
+        self.done.extend(&step.repeats);
+    }
+
+    async fn send_in_order(&mut self, cx: &Context, addr: &str, steps: &[Step<'c>]) {
+        let kinds = steps.chunk_by(|a, b| {
+            discriminant(&a.change.request) == discriminant(&b.change.request) && a.sets == b.sets
+        });
         for batch in kinds.flat_map(|kind| kind.chunks(MAX_BATCH)) {
             if let Some(list) = as_list(batch)
                 && call(cx, addr, list).await.is_ok()
             {
-                self.done.extend(batch);
+                batch.iter().for_each(|step| self.record(step));
                 continue;
             }
             // Single requests also show which entry of a list is refused.
-            for change in batch {
-                if let Err(failure) = send_one(cx, addr, &change.request).await {
+            for step @ Step { change, .. } in batch {
+                if let Err(failure) = send_one(cx, addr, step).await {
                     self.failures.push(format!(
                         "stopped at {} with {}: {}",
                         change.place(),
@@ -98,16 +178,16 @@ impl<'c> Sent<'c> {
                     ));
                     return;
                 }
-                self.done.push(change);
+                self.record(step);
             }
         }
     }
 }
 
-fn as_list(batch: &[&Change]) -> Option<Command> {
+fn as_list(batch: &[Step<'_>]) -> Option<Command> {
     let mut topics = Vec::new();
     let mut groups = Vec::new();
-    for change in batch {
+    for Step { change, .. } in batch {
         match &change.request {
             Request::Topic(topic) => topics.push(topic.clone()),
             Request::Group(group) => groups.push(group.clone()),
@@ -115,17 +195,27 @@ fn as_list(batch: &[&Change]) -> Option<Command> {
         }
     }
     Some(if groups.is_empty() {
-        Command::request(request::UPDATE_AND_CREATE_TOPIC_LIST)
-            .with_body(TopicsToSet { topics }.to_wire())
+        let list = Command::request(request::UPDATE_AND_CREATE_TOPIC_LIST)
+            .with_body(TopicsToSet { topics }.to_wire());
+        match &batch.first()?.sets[..] {
+            [] => list,
+            sets => list.with_ext(SETS_FIELD, &sets.join(";")),
+        }
     } else {
         Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST)
             .with_body(GroupsToSet { groups }.to_wire())
     })
 }
 
-async fn send_one(cx: &Context, addr: &str, request: &Request) -> Result<(), Failure> {
+async fn send_one(cx: &Context, addr: &str, step: &Step<'_>) -> Result<(), Failure> {
     let admin = &cx.admin;
-    match request {
+    match &step.change.request {
+        Request::Topic(topic) if !step.sets.is_empty() => {
+            let changes = topic.extras.attributes.as_ref().map(changes_text);
+            admin
+                .place_topic(addr, topic, changes.as_deref(), &step.sets)
+                .await?;
+        }
         Request::Topic(topic) => match &topic.extras.attributes {
             Some(changes) => drop(
                 admin

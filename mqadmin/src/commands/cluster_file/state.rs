@@ -13,9 +13,19 @@ use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::queries::by_name::list_with;
 use crate::queries::pairs;
+use crate::queries::placements::in_catalog;
 use crate::queries::settings::account_quotas;
+use crate::target::Target;
+use crate::topology::CatalogView;
 
+pub(super) struct ClusterState {
+    pub(super) sets: Vec<SetState>,
+    pub(super) catalog: Option<CatalogView>,
+}
+
+#[derive(Clone)]
 pub(super) struct SetState {
+    /// Has no address if the set is down.
     pub(super) master: Place,
     pub(super) topics: BTreeMap<String, FullTopic>,
     pub(super) groups: BTreeMap<String, FullGroup>,
@@ -25,7 +35,7 @@ pub(super) struct SetState {
     pub(super) max_hours: Option<i64>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Access {
     pub(super) has_users: bool,
     pub(super) has_acl_file: bool,
@@ -36,7 +46,62 @@ pub(super) struct Access {
     pub(super) quotas: BTreeMap<String, Attributes>,
 }
 
+impl ClusterState {
+    /// Whether the set takes new topics.
+    pub(super) fn is_active(&self, set: &SetState) -> bool {
+        self.catalog
+            .as_ref()
+            .is_none_or(|catalog| catalog.is_active(&set.master.broker))
+    }
+
+    /// Adds the sets that are down. They will have the catalog's placements, and otherwise what any running set has.
+    async fn add_stopped_sets(&mut self, cx: &Context, file: &ClusterFile) -> Result<(), Error> {
+        let Some(catalog) = &self.catalog else {
+            return Ok(());
+        };
+        let stopped = Vec::from_iter(
+            catalog
+                .sets
+                .iter()
+                .filter(|(_, set)| set.master().is_none() && !set.is_retired()),
+        );
+        let Some(model) = self.sets.first().filter(|_| !stopped.is_empty()).cloned() else {
+            return Ok(());
+        };
+        let names = Vec::from_iter(
+            file.topics
+                .keys()
+                .chain(file.groups.values().flat_map(|group| group.filters.keys())),
+        );
+        let placed: Vec<_> = cx
+            .all(&names, |name| in_catalog(cx, catalog, name))
+            .await
+            .into_iter()
+            .collect::<Result<_, _>>()?;
+        for (set, _) in stopped {
+            let topics = placed.iter().flatten().filter_map(|copies| copies.get(set));
+            self.sets.push(SetState {
+                master: Place {
+                    broker: set.clone(),
+                    addr: String::new(),
+                    ..model.master.clone()
+                },
+                topics: topics
+                    .map(|topic| (topic.topic_name.clone(), topic.clone()))
+                    .collect(),
+                max_hours: None,
+                ..model.clone()
+            });
+        }
+        Ok(())
+    }
+}
+
 impl SetState {
+    pub(super) fn is_down(&self) -> bool {
+        self.master.addr.is_empty()
+    }
+
     pub(super) fn attachment(&self, group: &str, topic: &str) -> Option<&FilterAttachment> {
         let mut all = self
             .filters
@@ -52,8 +117,28 @@ pub(super) async fn read(
     cx: &Context,
     cluster: Option<&str>,
     file: Option<&ClusterFile>,
-) -> Result<Vec<SetState>, Failure> {
-    let masters = masters(cx, cluster).await?;
+) -> Result<ClusterState, Failure> {
+    let mut masters = masters(cx, cluster).await?;
+    let catalog = Target::of_cluster(masters.first().map(|master| &*master.cluster))
+        .catalog(cx)
+        .await?;
+    if let Some(catalog) = &catalog {
+        masters.retain(|master| {
+            catalog
+                .sets
+                .get(&master.broker)
+                .is_some_and(|set| set.state.is_some() && !set.is_retired())
+        });
+        if file.is_some() {
+            cx.reach.forget(catalog.sets.keys());
+        }
+    }
+    // What only the absent set has would seem new, and be created without its settings.
+    if masters.is_empty() || cx.reach.unreached_count() > 0 {
+        return Err(Failure::Unreached(
+            "a cluster file needs the master of every set".to_owned(),
+        ));
+    }
     let mut filters = BTreeMap::new();
     if file.is_none_or(|file| {
         !file.filters.is_empty() || file.groups.values().any(|group| !group.filters.is_empty())
@@ -78,7 +163,11 @@ pub(super) async fn read(
             master,
         });
     }
-    Ok(sets)
+    let mut state = ClusterState { sets, catalog };
+    if let Some(file) = file {
+        state.add_stopped_sets(cx, file).await?;
+    }
+    Ok(state)
 }
 
 async fn masters(cx: &Context, cluster: Option<&str>) -> Result<Vec<Place>, Failure> {
@@ -90,12 +179,6 @@ async fn masters(cx: &Context, cluster: Option<&str>) -> Result<Vec<Place>, Fail
             "choose a cluster with -c: {}",
             clusters.join(", ")
         )));
-    }
-    // What only the absent set has would seem new, and be created without its settings.
-    if masters.is_empty() || cx.reach.unreached_count() > 0 {
-        return Err(Failure::Unreached(
-            "a cluster file needs the master of every set".to_owned(),
-        ));
     }
     Ok(masters)
 }

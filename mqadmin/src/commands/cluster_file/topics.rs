@@ -10,7 +10,7 @@ use minimq_protocol::name;
 use super::attributes::OF_TOPICS;
 use super::format::Topic;
 use super::plan::{Plan, Request, signed_changes};
-use super::state::SetState;
+use super::state::{ClusterState, SetState};
 use crate::commands::topics::MAX_QUEUES;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -18,6 +18,7 @@ use crate::operations::order::{WritableQueues, warn_of_new_queues, writable_queu
 use crate::operations::order_config::{OtherSets, WriteQueues, with_queues};
 use crate::operations::shorter_time::shortened_from;
 use crate::operations::topics::{TopicUpdate, new_topic};
+use crate::queries::placements::has_placements;
 use crate::queries::settings::{Settings, of_topic};
 use crate::queries::topics::{is_of_brokers, reserve_hours};
 use crate::text;
@@ -28,10 +29,11 @@ const MAX_SYS_FLAG: i32 = 3;
 pub(super) async fn plan(
     cx: &Context,
     plan: &mut Plan,
-    sets: &[SetState],
+    state: &ClusterState,
     name: &str,
     entry: &Topic,
 ) -> Result<(), Failure> {
+    let sets = &state.sets;
     check(plan, sets, name, entry);
     let attributes = plan.checked_attributes(
         &["topics", name, "attributes"],
@@ -41,7 +43,19 @@ pub(super) async fn plan(
     let model = sets.iter().find_map(|set| set.topics.get(name));
     let mut resized = WritableQueues::new();
     let mut write_queues = WriteQueues::new();
-    for set in plan.chosen_sets(&["topics", name, "sets"], entry.sets.as_ref(), sets) {
+    let chosen = chosen_sets(plan, state, name, entry);
+    if let Some(hours) = attributes
+        .get("reserve.time")
+        .and_then(|hours| hours.parse().ok())
+    {
+        // With a catalog, attributes concern all sets.
+        for set in sets.iter().filter(|set| {
+            state.catalog.is_some() || chosen.iter().any(|other| other.master == set.master)
+        }) {
+            find_shorter_time(cx, plan, set, name, hours).await?;
+        }
+    }
+    for set in chosen {
         let before = set.topics.get(name);
         let mut after = applied(
             entry,
@@ -57,11 +71,13 @@ pub(super) async fn plan(
         {
             plan.mistake(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker));
         }
-        find_losses(cx, plan, set, entry, &after).await?;
+        find_lost_queues(plan, set, entry, &after);
         if before.map(|topic| writable_queues(topic)) != Some(writable_queues(&after)) {
             resized.insert(&set.master.addr, writable_queues(&after));
         }
-        write_queues.insert(&*set.master.broker, after.write_queue_nums);
+        if state.is_active(set) {
+            write_queues.insert(&*set.master.broker, after.write_queue_nums);
+        }
         let settings = of_topic(&after);
         after.extras.attributes = signed_changes(
             before.and_then(|topic| topic.extras.attributes.as_ref()),
@@ -83,6 +99,37 @@ pub(super) async fn plan(
         plan_order(cx, plan, name, entry.order, write_queues).await?;
     }
     Ok(())
+}
+
+/// Leaves out the sets that cannot get the topic.
+fn chosen_sets<'s>(
+    plan: &mut Plan,
+    state: &'s ClusterState,
+    name: &str,
+    entry: &Topic,
+) -> Vec<&'s SetState> {
+    let path = ["topics", name, "sets"];
+    let takes_topic = |set: &&SetState| match has_placements(name) {
+        true => state.is_active(set) || set.topics.contains_key(name),
+        false => !set.is_down(),
+    };
+    let (chosen, left_out): (Vec<_>, Vec<_>) = plan
+        .chosen_sets(&path, entry.sets.as_ref(), &state.sets)
+        .into_iter()
+        .partition(takes_topic);
+    if let Some(set) = left_out
+        .first()
+        .filter(|_| entry.sets.is_some() || chosen.is_empty())
+    {
+        plan.mistake(
+            &path,
+            format!(
+                "{} takes no new topics: `mqadmin cluster status` shows its state",
+                set.master.broker
+            ),
+        );
+    }
+    chosen
 }
 
 fn check(plan: &mut Plan, sets: &[SetState], name: &str, entry: &Topic) {
@@ -137,13 +184,7 @@ fn applied(entry: &Topic, attributes: &Attributes, mut topic: FullTopic) -> Full
     topic
 }
 
-async fn find_losses(
-    cx: &Context,
-    plan: &mut Plan,
-    set: &SetState,
-    entry: &Topic,
-    after: &FullTopic,
-) -> Result<(), Failure> {
+fn find_lost_queues(plan: &mut Plan, set: &SetState, entry: &Topic, after: &FullTopic) {
     let name = &after.topic_name;
     let before = set.topics.get(name);
     let unread = |topic: &FullTopic| {
@@ -157,7 +198,7 @@ async fn find_losses(
             "more queues are written than read, and nobody gets the messages of the others",
         );
     }
-    let Some(before) = before else { return Ok(()) };
+    let Some(before) = before else { return };
     if after.read_queue_nums < before.read_queue_nums {
         let key = if entry.queues.is_some() {
             "queues"
@@ -172,11 +213,36 @@ async fn find_losses(
             ),
         );
     }
-    if let Some(hours) = reserve_hours(after).filter(|hours| Some(*hours) != reserve_hours(before))
-        && let Some(old_hours) = shortened_from(cx, &set.master.addr, before, hours).await?
-    {
+}
+
+async fn find_shorter_time(
+    cx: &Context,
+    plan: &mut Plan,
+    set: &SetState,
+    name: &str,
+    hours: i64,
+) -> Result<(), Failure> {
+    let path = ["topics", name, "attributes", "reserve.time"];
+    let Some(before) = set
+        .topics
+        .get(name)
+        .filter(|before| reserve_hours(before) != Some(hours))
+    else {
+        return Ok(());
+    };
+    if set.is_down() {
+        if !reserve_hours(before).is_some_and(|old_hours| (1..hours).contains(&old_hours)) {
+            plan.loss(
+                &path,
+                format!(
+                    "{} is down, and may keep messages for longer now",
+                    set.master.broker
+                ),
+            );
+        }
+    } else if let Some(old_hours) = shortened_from(cx, &set.master.addr, before, hours).await? {
         plan.loss(
-            &["topics", name, "attributes", "reserve.time"],
+            &path,
             format!(
                 "messages would no longer be kept for {}",
                 text::hours(old_hours)

@@ -5,6 +5,7 @@ use clap::Args;
 use super::settings::Setting;
 use super::{Noun, Verb, broker};
 use crate::command::{CommandSpec, Outcome, Run};
+use crate::commands::cluster_catalog;
 use crate::context::Context;
 use crate::target::Target;
 
@@ -23,6 +24,9 @@ pub(super) const NOUN: Noun = Noun {
             run: &Run::<AlterArgs>(|cx, args| Box::pin(alter(cx, args))),
         }),
         Verb::Alias("wait", "clusterWait"),
+        Verb::Own(cluster_catalog::INIT),
+        Verb::Own(cluster_catalog::JOIN),
+        Verb::Own(cluster_catalog::STATUS),
     ],
 };
 

@@ -9,8 +9,9 @@ use serde_json::{Value, json};
 use crate::columns::{same, shown};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::catalog::topics::PlacedTopic;
 use crate::queries::by_set::{Kind, SetSettings};
-use crate::queries::settings::value_text;
+use crate::queries::settings::{Settings, of_topic, value_text};
 use crate::report::{Colour, Report};
 use crate::target::Target;
 use crate::values::WrongValue;
@@ -110,13 +111,13 @@ impl Changes {
         name: &str,
         target: &Target,
     ) -> Result<&'static str, Failure> {
-        let masters = target.masters(cx).await?;
-        let sets = kind.settings(cx, name, &masters).await?.sets;
+        let sets = present_settings(cx, kind, name, target).await?;
         for (key, wanted) in &self.0 {
             let wanted = wanted.as_ref().map(|value| canonical(key, value));
             if sets
                 .iter()
-                .any(|set| set.values.get(key) != wanted.as_ref())
+                .flatten()
+                .any(|values| values.get(key) != wanted.as_ref())
             {
                 let noun = kind.noun();
                 return Err(Failure::Refused(format!(
@@ -124,7 +125,7 @@ impl Changes {
                 )));
             }
         }
-        Ok(if sets.len() == masters.len() {
+        Ok(if sets.iter().all(Option::is_some) {
             "already exists"
         } else {
             "created"
@@ -144,10 +145,51 @@ impl Changes {
                 "say what to change, for example with --set KEY=VALUE".to_owned(),
             ));
         }
+        if placed_topic(cx, kind, name, target)
+            .await?
+            .is_some_and(|topic| !topic.copies.is_empty())
+        {
+            return Ok(());
+        }
         kind.existing(cx, name, &target.masters(cx).await?)
             .await
             .map(drop)
     }
+}
+
+async fn placed_topic(
+    cx: &Context,
+    kind: Kind,
+    name: &str,
+    target: &Target,
+) -> Result<Option<PlacedTopic>, Failure> {
+    match kind {
+        Kind::Topic => PlacedTopic::read(cx, target, name).await,
+        Kind::Group => Ok(None),
+    }
+}
+
+/// Those of each set that has the topic or group, and `None` for each that would get it.
+async fn present_settings(
+    cx: &Context,
+    kind: Kind,
+    name: &str,
+    target: &Target,
+) -> Result<Vec<Option<Settings>>, Failure> {
+    if let Some(topic) = placed_topic(cx, kind, name, target).await? {
+        let is_ordered = cx.admin.order_config(name).await?.is_some();
+        let with_order = |copy| {
+            let mut settings = of_topic(copy);
+            settings.insert("order".to_owned(), is_ordered.into());
+            settings
+        };
+        return Ok(topic.sets().map(|(_, copy)| copy.map(with_order)).collect());
+    }
+    let masters = target.masters(cx).await?;
+    let found = kind.settings(cx, name, &masters).await?.sets;
+    let mut sets = Vec::from_iter(found.into_iter().map(|set| Some(set.values)));
+    sets.resize(masters.len(), None);
+    Ok(sets)
 }
 
 /// Makes the spellings of one value equal.
@@ -159,8 +201,14 @@ fn canonical(key: &str, value: &str) -> Value {
 
 pub(super) fn done(kind: Kind, name: &str, result: &str, brokers: &[String]) -> Report {
     let noun = kind.noun();
+    // With a catalog, a change is made even if its only set is down.
+    let place = if brokers.is_empty() {
+        "the catalog".to_owned()
+    } else {
+        brokers.join(", ")
+    };
     Report::new(json!({ noun: name, "brokers": brokers }))
-        .line(format!("{noun} {name} {result} at {}", brokers.join(", ")))
+        .line(format!("{noun} {name} {result} at {place}"))
 }
 
 struct SettingRow<'s> {

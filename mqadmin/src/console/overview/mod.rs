@@ -2,6 +2,7 @@
 //! and the diagnosis come from the past; everything else is read for each request.
 
 mod servers;
+mod sets;
 mod snapshot;
 mod totals;
 mod verdict;
@@ -47,6 +48,7 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
         }
         h2 { "Groups with the largest lag" }
         (overview.lag_table(&samples))
+        (sets::tables(&overview.sets))
         (servers::tables(&overview.reading.brokers, &overview.servers))
         @if has_missing {
             form.actions method="post" action=(FORGET) {

@@ -6,6 +6,7 @@ use maud::{Markup, html};
 use tokio::time::timeout;
 
 use super::servers::{self, Server};
+use super::sets::{self, ClusterSets};
 use crate::console::groups;
 use crate::console::page::{Column, MAX_WAIT, empty, group_link, number, table};
 use crate::console::plot::spark;
@@ -30,6 +31,7 @@ pub(super) struct Lagging {
 pub(super) struct Overview {
     pub(super) reading: Reading,
     pub(super) topics: Vec<String>,
+    pub(super) sets: Vec<ClusterSets>,
     /// The servers that are not in the table of brokers.
     pub(super) servers: Vec<Server>,
     /// The groups with the largest lag.
@@ -57,9 +59,10 @@ async fn lagging(cx: &Context, reading: &Reading) -> Vec<Lagging> {
 impl Overview {
     pub(super) async fn read(site: &Site) -> Result<Self, Failure> {
         let cx = &site.cx;
-        let (reading, topics, mut servers, (dead_letters, uncounted)) = tokio::join!(
+        let (reading, topics, sets, mut servers, (dead_letters, uncounted)) = tokio::join!(
             Reading::take(cx, &site.roster),
             cx.admin.topics(),
+            sets::read(cx),
             servers::registered(cx),
             count_dead_letters(cx),
         );
@@ -69,6 +72,7 @@ impl Overview {
         Ok(Self {
             reading,
             topics: topics?,
+            sets,
             servers,
             lagging,
             dead_letters,

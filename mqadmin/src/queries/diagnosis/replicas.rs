@@ -12,6 +12,7 @@ use crate::context::{Context, Place};
 use crate::queries::brokers::number;
 use crate::queries::replication::absent_members;
 use crate::text;
+use crate::topology::Topology;
 
 /// `haSlaveFallbehindMax`, where a broker does not tell it.
 const FAR_BEHIND: i64 = 256 << 20;
@@ -35,19 +36,33 @@ impl Told<'_> {
 }
 
 /// Finds the sets that have left one cluster or any, and that the name server still remembers.
-pub(super) fn without_members(info: &ClusterInfo, cluster: Option<&str>, found: &mut Vec<Finding>) {
+pub(super) fn without_members(
+    topology: &Topology,
+    cluster: Option<&str>,
+    found: &mut Vec<Finding>,
+) {
+    let info = &topology.info;
     let sets = info
         .cluster_addr_table
         .iter()
         .filter(|(name, _)| cluster.is_none_or(|wanted| wanted == *name))
         .flat_map(|(_, sets)| sets);
     for set in sets.filter(|set| !info.broker_addr_table.contains_key(*set)) {
+        let remedy = if topology
+            .catalogs
+            .iter()
+            .any(|catalog| catalog.sets.contains_key(set))
+        {
+            "start its brokers; if it has left for good, use `mqadmin broker retire`"
+        } else {
+            "start its brokers; if it has left for good, the name servers forget it after absentBrokerKeepTime"
+        };
         found.push(finding(
             Severity::Error,
             "broker set away",
             format!("no broker of {set} is registered"),
             "consumers cannot get the messages that it stores",
-            "start its brokers; if it has left for good, the name servers forget it after absentBrokerKeepTime",
+            remedy,
         ));
     }
 }

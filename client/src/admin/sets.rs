@@ -1,0 +1,79 @@
+//! Requests about the broker sets of a cluster that has a catalog.
+
+use minimq_protocol::Command;
+use minimq_protocol::body::{ClusterInfo, TopicConfig};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::{DeleteTopicRequest, GetTopicConfigRequest, WITH_ABSENT_SETS};
+use minimq_protocol::internal::catalog::entries::TopicEntry;
+use minimq_protocol::internal::catalog::map::announces_catalog;
+use minimq_protocol::internal::catalog::sets::{
+    MARK_FIELD, SETS_FIELD, SetSettings, StandingReport,
+};
+use minimq_protocol::json;
+
+use super::topics::topic_request;
+use super::{Admin, body};
+use crate::error::Result;
+
+#[doc(hidden)]
+impl Admin {
+    /// [`cluster_info`](Self::cluster_info) with the names of the sets that have recently left, and the clusters that have a catalog.
+    pub async fn cluster_info_with_catalogs(&self) -> Result<(ClusterInfo, Vec<String>)> {
+        let request =
+            Command::request(request::GET_BROKER_CLUSTER_INFO).with_ext(WITH_ABSENT_SETS, "true");
+        let (addr, answer) = self.call_name_server(request).await?;
+        let info = body(&addr, &answer, ClusterInfo::from_json)?;
+        let mut clusters = Vec::from_iter(info.cluster_addr_table.keys().cloned());
+        clusters.retain(|cluster| announces_catalog(&answer, cluster));
+        Ok((info, clusters))
+    }
+
+    /// How a broker stands to the catalog (31110).
+    pub async fn catalog_standing(&self, addr: &str) -> Result<StandingReport> {
+        let answer = self
+            .call(addr, Command::request(request::GET_CATALOG_STANDING))
+            .await?;
+        body(addr, &answer, StandingReport::from_json)
+    }
+
+    /// A master's settings as entries, and its copy of the catalog (31111).
+    pub async fn settings_of_set(&self, addr: &str) -> Result<SetSettings> {
+        let answer = self
+            .call_long(addr, Command::request(request::GET_SET_SETTINGS))
+            .await?;
+        body(addr, &answer, SetSettings::from_json)
+    }
+
+    /// A topic's entry in a broker's copy of the catalog.
+    pub async fn topic_entry(&self, addr: &str, topic: &str) -> Result<Option<TopicEntry>> {
+        let request =
+            Command::request_with(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic })
+                .with_ext(SETS_FIELD, "*");
+        match self.call(addr, request).await {
+            Err(error) if error.code() == Some(response::TOPIC_NOT_EXIST) => Ok(None),
+            answer => body(addr, &answer?, json::decode).map(Some),
+        }
+    }
+
+    /// Changes a topic's attributes, and gives `sets` its queues and permission. Any master can be asked.
+    pub async fn place_topic(
+        &self,
+        addr: &str,
+        topic: &TopicConfig,
+        attributes: Option<&str>,
+        sets: &[&str],
+    ) -> Result<()> {
+        let request = topic_request(topic, attributes)?.with_ext(SETS_FIELD, &sets.join(";"));
+        self.call_long(addr, request).await.map(drop)
+    }
+
+    /// Deletes a topic at all sets, also at those that are down. Any master can be asked.
+    pub async fn delete_topic_at_all_sets(&self, addr: &str, topic: &str) -> Result<()> {
+        let request = Command::request_with(
+            request::DELETE_TOPIC_IN_BROKER,
+            &DeleteTopicRequest { topic },
+        )
+        .with_ext(MARK_FIELD, "true");
+        self.call_long(addr, request).await.map(drop)
+    }
+}

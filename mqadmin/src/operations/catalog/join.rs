@@ -1,0 +1,257 @@
+//! Makes a broker set that has settings of its own a member of the catalog.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::internal::catalog::content::{Content, Edits};
+use minimq_protocol::internal::catalog::map::{Entry, Read, Reason, Refusal, Version};
+use minimq_protocol::internal::catalog::sets::{Join, SetSettings, Standing};
+use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+use minimq_protocol::refusal::RefusalKind;
+
+use super::merge::{
+    CATALOG, Difference, Merge, Source, Values, Variant, decode_topic, merge_topic,
+};
+use super::{MAX_ATTEMPTS, change};
+use crate::context::{Context, Place};
+use crate::failure::Failure;
+use crate::queries::answers::is_foreign;
+use crate::queries::catalog::client;
+
+/// The master applies the whole catalog, and waits for its slaves.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A set, with the settings that its master had when it was asked.
+pub(crate) struct Candidate {
+    pub(crate) master: Place,
+    pub(crate) settings: SetSettings,
+}
+
+pub(crate) struct Joined {
+    pub(crate) version: Version,
+    pub(crate) differences: Vec<Difference>,
+}
+
+pub(super) fn values_of<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> Values {
+    entries
+        .into_iter()
+        .map(|entry| (entry.key.clone(), entry.value.clone()))
+        .collect()
+}
+
+impl Candidate {
+    /// `members` are the registered brokers of the set. `None` if none of them is a master.
+    pub(crate) async fn read(cx: &Context, members: &[Place]) -> Result<Option<Self>, Failure> {
+        for Place { broker, addr, .. } in members {
+            match cx.admin.catalog_standing(addr).await {
+                Err(error) if is_foreign(&error) => {
+                    return Err(Failure::Refused(format!(
+                        "{broker} at {addr} knows no catalog: upgrade all brokers to mini-MQ 0.1.4 or later first"
+                    )));
+                }
+                answer => answer?,
+            };
+        }
+        let Some(master) = members.iter().find(|place| place.id == 0) else {
+            return Ok(None);
+        };
+        let settings = cx.admin.settings_of_set(&master.addr).await?;
+        Ok(Some(Self {
+            master: master.clone(),
+            settings,
+        }))
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.master.broker
+    }
+
+    pub(super) fn source(&self) -> Source<'_> {
+        Source {
+            name: self.name(),
+            values: &self.settings.own,
+        }
+    }
+
+    pub(super) fn applied(&self) -> Option<&Version> {
+        self.settings.report.applied.as_ref()
+    }
+
+    pub(crate) fn is_member(&self) -> bool {
+        matches!(
+            self.settings.report.standing,
+            Standing::Member | Standing::CatchingUp
+        )
+    }
+
+    pub(super) fn has_copy_of(&self, catalog: &Version) -> bool {
+        self.applied()
+            .is_some_and(|applied| applied.id == catalog.id)
+    }
+
+    /// Whether it has changes of this catalog that the name servers have lost.
+    pub(super) fn is_ahead_of(&self, catalog: &Version) -> bool {
+        self.has_copy_of(catalog) && self.settings.report.standing == Standing::Lost
+    }
+
+    /// Merges its settings into the catalog, and admits it. A member only skips the deletions that it has not dared to apply.
+    pub(crate) async fn join(&self, cx: &Context, prefer: &[String]) -> Result<Joined, Failure> {
+        let cluster = &self.master.cluster;
+        if self.settings.report.checks_access {
+            let nothing = Read {
+                keys: Some(BTreeSet::new()),
+                ..Read::default()
+            };
+            client(cx, cluster)
+                .needs_access_control(true)
+                .read(&nothing)
+                .await?;
+        }
+        let mut differences = Vec::new();
+        let version = change(cx, cluster, |content, edits| {
+            let merge = self.merged_into(content, prefer)?;
+            let changed = merge.values.into_iter().filter(|(key, value)| {
+                content
+                    .entries
+                    .get(key)
+                    .is_none_or(|entry| entry.value != *value)
+            });
+            edits
+                .values
+                .extend(changed.map(|(key, value)| (key, Some(value))));
+            differences = merge.differences;
+            Ok(())
+        })
+        .await?;
+        if !cx.dry_run {
+            self.admit(cx, &self.settings.own, &version).await?;
+        }
+        Ok(Joined {
+            version,
+            differences,
+        })
+    }
+
+    fn merged_into(&self, content: &Content, prefer: &[String]) -> Result<Merge, Failure> {
+        let name = self.name();
+        if self.is_ahead_of(&content.version) {
+            return Err(Failure::Refused(format!(
+                "{name} has changes that the name servers have lost: `mqadmin cluster init` rebuilds the catalog"
+            )));
+        }
+        let mut merge = Merge {
+            values: values_of(content.entries.values()),
+            ..Merge::default()
+        };
+        if self.is_member() {
+            for key in self.settings.report.pending.keys() {
+                if let Some((Kind::Mark, topic)) = Kind::split(key) {
+                    merge.note(
+                        &Kind::Topic.key(topic),
+                        format!("deleted, but {name} has later messages"),
+                        Some("the set keeps it"),
+                    );
+                }
+            }
+        } else {
+            merge.add(self.source(), prefer)?;
+        }
+        merge.refuse_conflicts(&format!("--prefer {CATALOG} or --prefer {name}"))?;
+        Ok(merge)
+    }
+
+    /// Tells the master that this version of the catalog has its settings. It refuses if they are no longer `own`.
+    pub(super) async fn admit(
+        &self,
+        cx: &Context,
+        own: &Values,
+        version: &Version,
+    ) -> Result<(), Failure> {
+        let join = Join {
+            own: own.clone(),
+            version: version.clone(),
+        };
+        let admin = cx
+            .admin
+            .clone()
+            .timeout(cx.common.timeout.unwrap_or(JOIN_TIMEOUT));
+        let answer = admin
+            .raw(
+                &self.master.addr,
+                Command::request(request::JOIN_CATALOG).with_body(join.to_wire()),
+            )
+            .await?;
+        match Refusal::of_answer(&answer) {
+            Some(_) if RefusalKind::of(&answer) == Some(RefusalKind::NoSlave) => {
+                cx.reach.warn(format!(
+                    "{} has no slave in sync, so only its master has joined so far",
+                    self.name()
+                ));
+                Ok(())
+            }
+            Some(refusal) => Err(refusal.into()),
+            None => Ok(()),
+        }
+    }
+
+    /// As [`admit`](Self::admit), to a first catalog. A set takes changes until it learns of that one, and they must not be lost.
+    pub(super) async fn admit_with_late_changes(
+        &self,
+        cx: &Context,
+        version: &Version,
+    ) -> Result<(), Failure> {
+        let mut own = self.settings.own.clone();
+        let mut version = version.clone();
+        for _ in 0..MAX_ATTEMPTS {
+            match self.admit(cx, &own, &version).await {
+                Err(Failure::Catalog(refusal)) if refusal.reason == Reason::Conflict => {}
+                outcome => return outcome,
+            }
+            let now = cx.admin.settings_of_set(&self.master.addr).await?.own;
+            let set = Source {
+                name: self.name(),
+                values: &now,
+            };
+            version = change(cx, &self.master.cluster, |content, edits| {
+                carry_over(&own, set, content, edits)
+            })
+            .await?;
+            own = now;
+        }
+        Err(Failure::Refused("its settings keep changing".to_owned()))
+    }
+}
+
+/// Edits the catalog as the set's settings have changed since `before`.
+fn carry_over(
+    before: &Values,
+    set: Source<'_>,
+    content: &Content,
+    edits: &mut Edits,
+) -> Result<(), Failure> {
+    for key in before.keys().chain(set.values.keys()) {
+        let (old, new) = (before.get(key), set.values.get(key));
+        if old == new
+            || old.is_none() && Variant::at(set, key).is_some_and(|group| group.is_default_group())
+        {
+            continue;
+        }
+        let mut value = new.cloned();
+        if let (Some((Kind::Topic, _)), Some(entry)) = (Kind::split(key), content.entries.get(key))
+        {
+            let mut topic = decode_topic(key, &entry.value)?;
+            match new.map(|new| decode_topic(key, new)).transpose()? {
+                Some(own) => {
+                    let is_first_use = old.is_none() && own.attributes.is_empty();
+                    merge_topic(&mut topic, own, set.name, !is_first_use);
+                }
+                None => drop(topic.sets.remove(set.name)),
+            }
+            value = (new.is_some() || !topic.sets.is_empty()).then(|| topic.encode());
+        }
+        edits.values.insert(key.clone(), value);
+    }
+    Ok(())
+}

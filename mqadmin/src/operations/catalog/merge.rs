@@ -1,0 +1,341 @@
+//! Merges the settings of broker sets into the entries of a catalog, and lists where they differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use minimq_protocol::internal::catalog::entries::{GroupEntry, Placement, TopicEntry};
+use minimq_protocol::internal::catalog::map::Opaque;
+use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+use serde_json::Value;
+
+use crate::failure::Failure;
+use crate::queries::placements::has_placements;
+use crate::queries::settings::{Settings, differing_keys, of_group, value_text};
+
+/// Stands for the catalog in `--prefer`.
+pub(crate) const CATALOG: &str = "catalog";
+
+/// By key.
+pub(super) type Values = BTreeMap<String, Opaque>;
+
+/// The settings of a set, or the entries of the catalog.
+#[derive(Clone, Copy)]
+pub(super) struct Source<'s> {
+    pub(super) name: &'s str,
+    pub(super) values: &'s Values,
+}
+
+pub(crate) struct Difference {
+    pub(crate) key: String,
+    pub(crate) detail: String,
+    /// `None` for a conflict that `--prefer` does not decide.
+    pub(crate) outcome: Option<String>,
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            out,
+            "{}: {} ({})",
+            self.key.replacen('/', " ", 1),
+            self.detail,
+            self.outcome.as_deref().unwrap_or("conflict")
+        )
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Merge {
+    pub(super) values: Values,
+    pub(super) differences: Vec<Difference>,
+}
+
+impl Merge {
+    /// For a first catalog, which gets whatever any set has. Of several values, that of the first set in `prefer` wins.
+    pub(super) fn of_sets(sets: &[Source<'_>], prefer: &[String]) -> Result<Self, Failure> {
+        let mut merge = Self::default();
+        for key in BTreeSet::from_iter(sets.iter().flat_map(|set| set.values.keys())) {
+            let mut holders = Vec::from_iter(sets.iter().filter_map(|set| Variant::at(*set, key)));
+            if holders.iter().any(|holder| !holder.is_default_group()) {
+                holders.retain(|holder| !holder.is_default_group());
+            }
+            let Some(winner) = merge.choose(&holders, prefer) else {
+                continue;
+            };
+            let mut value = winner.value.clone();
+            if winner.is_placed_topic() {
+                let mut topic = winner.topic()?;
+                for holder in &holders {
+                    let own = holder.topic()?;
+                    topic.sets.extend(own.sets.0);
+                    topic.left.extend(own.left);
+                }
+                value = topic.encode();
+            } else if holders.len() < sets.len() && !winner.is_default_group() {
+                let names = Vec::from_iter(holders.iter().map(|holder| holder.source));
+                merge.note(
+                    key,
+                    format!("only at {}", names.join(", ")),
+                    Some("all sets get it"),
+                );
+            }
+            merge.values.insert(key.clone(), value);
+        }
+        Ok(merge)
+    }
+
+    /// Adds a set to the entries so far. Its store may come from an old backup, so it never brings users in.
+    pub(super) fn add(&mut self, set: Source<'_>, prefer: &[String]) -> Result<(), Failure> {
+        let before = self.values.clone();
+        let catalog = Source {
+            name: CATALOG,
+            values: &before,
+        };
+        for key in BTreeSet::from_iter(before.keys().chain(set.values.keys())) {
+            match (Variant::at(catalog, key), Variant::at(set, key)) {
+                (Some(shared), Some(own)) if own.kind() == Some(Kind::User) => {
+                    if let Some(detail) = shared.compare(&own) {
+                        self.note(key, detail, Some("the catalog's users stay"));
+                    }
+                }
+                (Some(shared), Some(own)) => self.add_to_entry(shared, own, prefer)?,
+                (None, Some(own)) => self.add_entry(own, prefer),
+                (Some(shared), None) if shared.concerns(set.name)? => {
+                    self.note(key, format!("not at {}", set.name), Some("the set gets it"))
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn add_entry(&mut self, own: Variant<'_>, prefer: &[String]) {
+        // It gets an entry when an operator changes it.
+        if own.is_default_group() {
+            return;
+        }
+        let preferred = prefer
+            .iter()
+            .find(|name| [CATALOG, own.source].contains(&name.as_str()));
+        let outcome = match (own.kind(), preferred) {
+            (Some(Kind::User), _) => Some("left out: create it again if it is needed"),
+            // A filter that was detached would drop messages again, at all sets.
+            (Some(Kind::Attachment), None) => None,
+            (Some(Kind::Attachment), Some(name)) if name == CATALOG => Some("left out"),
+            _ => {
+                self.values.insert(own.key.to_owned(), own.value.clone());
+                Some("added")
+            }
+        };
+        self.note(own.key, format!("only at {}", own.source), outcome);
+    }
+
+    fn add_to_entry(
+        &mut self,
+        shared: Variant<'_>,
+        own: Variant<'_>,
+        prefer: &[String],
+    ) -> Result<(), Failure> {
+        if own.is_default_group() {
+            if let Some(detail) = shared.compare(&own) {
+                self.note(own.key, detail, Some("taken from catalog"));
+            }
+            return Ok(());
+        }
+        let mut variants = [shared, own];
+        if own.is_placed_topic() && shared.topic()?.sets.contains_key(own.source) {
+            variants = variants.map(|variant| Variant {
+                compared_set: Some(own.source),
+                ..variant
+            });
+        }
+        let Some(winner) = self.choose(&variants, prefer) else {
+            return Ok(());
+        };
+        let value = if own.is_placed_topic() {
+            let mut topic = shared.topic()?;
+            merge_topic(
+                &mut topic,
+                own.topic()?,
+                own.source,
+                winner.source == own.source,
+            );
+            topic.encode()
+        } else {
+            winner.value.clone()
+        };
+        self.values.insert(own.key.to_owned(), value);
+        Ok(())
+    }
+
+    /// The first variant if all are equal, and otherwise the preferred one.
+    fn choose<'v>(&mut self, variants: &[Variant<'v>], prefer: &[String]) -> Option<Variant<'v>> {
+        let (first, others) = variants.split_first()?;
+        let details = Vec::from_iter(others.iter().filter_map(|other| first.compare(other)));
+        if details.is_empty() {
+            return Some(*first);
+        }
+        let winner = prefer
+            .iter()
+            .find_map(|name| variants.iter().find(|variant| variant.source == name));
+        let outcome = winner.map(|winner| format!("taken from {}", winner.source));
+        self.note(first.key, details.join("; "), outcome.as_deref());
+        winner.copied()
+    }
+
+    pub(super) fn note(&mut self, key: &str, detail: String, outcome: Option<&str>) {
+        self.differences.push(Difference {
+            key: key.to_owned(),
+            detail,
+            outcome: outcome.map(str::to_owned),
+        });
+    }
+
+    /// `choices` are the values of `--prefer` that help.
+    pub(super) fn refuse_conflicts(&self, choices: &str) -> Result<(), Failure> {
+        if self
+            .differences
+            .iter()
+            .all(|difference| difference.outcome.is_some())
+        {
+            return Ok(());
+        }
+        let lines = Vec::from_iter(self.differences.iter().map(Difference::to_string));
+        Err(Failure::Refused(format!(
+            "nothing is changed, because settings conflict. Choose with {choices}:\n{}",
+            lines.join("\n")
+        )))
+    }
+}
+
+/// Gives the set a placement if it has none. If it wins, its placement and attributes replace those of the entry.
+pub(super) fn merge_topic(entry: &mut TopicEntry, own: TopicEntry, set: &str, set_wins: bool) {
+    let is_new = !entry.sets.contains_key(set) && !entry.left.contains(set);
+    // A resize relies on the placements that it has found.
+    if let Some(placement) = own
+        .sets
+        .get(set)
+        .filter(|_| (is_new || set_wins) && !entry.is_paused())
+    {
+        entry.place(set, *placement);
+    }
+    if set_wins {
+        entry.attributes = own.attributes;
+        entry.multi_tag = own.multi_tag;
+        entry.sys_flag = own.sys_flag;
+    }
+}
+
+pub(super) fn decode_topic(key: &str, value: &Opaque) -> Result<TopicEntry, Failure> {
+    TopicEntry::decode(value).map_err(|error| {
+        Failure::Refused(format!("cannot read {key}, so upgrade mqadmin: {error}"))
+    })
+}
+
+/// The value that one source has for a key.
+#[derive(Clone, Copy)]
+pub(super) struct Variant<'v> {
+    source: &'v str,
+    key: &'v str,
+    value: &'v Opaque,
+    /// The set whose placement counts in a comparison of topics.
+    compared_set: Option<&'v str>,
+}
+
+impl<'v> Variant<'v> {
+    pub(super) fn at(source: Source<'v>, key: &'v str) -> Option<Self> {
+        Some(Self {
+            source: source.name,
+            key,
+            value: source.values.get(key)?,
+            compared_set: None,
+        })
+    }
+
+    fn kind(&self) -> Option<Kind> {
+        Kind::split(self.key).map(|(kind, _)| kind)
+    }
+
+    fn topic(&self) -> Result<TopicEntry, Failure> {
+        decode_topic(self.key, self.value)
+    }
+
+    pub(super) fn is_placed_topic(&self) -> bool {
+        matches!(Kind::split(self.key), Some((Kind::Topic, name)) if has_placements(name))
+    }
+
+    /// First use creates such a group, so it says nothing about what an operator wants.
+    pub(super) fn is_default_group(&self) -> bool {
+        self.kind() == Some(Kind::Group) && *self.value == GroupEntry::default().encode()
+    }
+
+    /// Whether this entry of the catalog changes a set that lacks it.
+    fn concerns(&self, set: &str) -> Result<bool, Failure> {
+        Ok(match self.kind() {
+            Some(Kind::Topic) => self.topic()?.sets.contains_key(set),
+            Some(Kind::Group) => !self.is_default_group(),
+            Some(Kind::User | Kind::AccountQuota | Kind::Filter | Kind::Attachment) => true,
+            _ => false,
+        })
+    }
+
+    /// How the two differ, if they do.
+    pub(super) fn compare(&self, other: &Self) -> Option<String> {
+        if self.value == other.value {
+            return None;
+        }
+        let (left, right) = (self.settings(), other.settings());
+        let has_secrets = !matches!(
+            self.kind(),
+            Some(Kind::Topic | Kind::Group | Kind::AccountQuota | Kind::Filter)
+        );
+        let parts = differing_keys(&left, &right)
+            .into_iter()
+            .map(|key| match has_secrets {
+                true => format!("{} and {} differ in {key}", self.source, other.source),
+                false => format!(
+                    "{key} is {} at {} and {} at {}",
+                    value_text(left.get(key)),
+                    self.source,
+                    value_text(right.get(key)),
+                    other.source
+                ),
+            });
+        Some(Vec::from_iter(parts).join("; ")).filter(|text| !text.is_empty())
+    }
+
+    fn settings(&self) -> Settings {
+        let mut settings: Settings = serde_json::from_str(&self.value.0).unwrap_or_default();
+        if let Some(Value::Object(attributes)) = settings.remove("attributes") {
+            settings.extend(attributes);
+        }
+        match self.kind() {
+            Some(Kind::Topic) => {
+                settings.retain(|key, _| {
+                    !["sets", "left", "resize", "deletedAt"].contains(&key.as_str())
+                });
+                if let Some(Placement { read, write, perm }) = self
+                    .compared_set
+                    .and_then(|set| self.topic().ok()?.sets.remove(set))
+                {
+                    let numbers = [
+                        ("readQueueNums", read),
+                        ("writeQueueNums", write),
+                        ("perm", perm),
+                    ];
+                    settings.extend(numbers.map(|(key, number)| (key.to_owned(), number.into())));
+                }
+            }
+            Some(Kind::Group) => {
+                if let Ok(group) =
+                    GroupEntry::decode(self.value).and_then(|entry| entry.settings(""))
+                {
+                    settings.retain(|key, _| key == "modes");
+                    settings.extend(of_group(&group));
+                }
+            }
+            _ => {}
+        }
+        settings
+    }
+}

@@ -1,0 +1,69 @@
+//! Changes of a cluster that has a catalog. Most go through one master, which checks them: [`change_setting`] and `topics`. `applied`
+//! then waits for the other sets. `init` and `join` write to the name servers themselves, with the result of `merge`.
+
+pub(crate) mod applied;
+pub(crate) mod init;
+pub(crate) mod join;
+pub(crate) mod merge;
+pub(crate) mod topics;
+
+use minimq_client::Error;
+use minimq_protocol::internal::catalog::content::{Content, Edits};
+use minimq_protocol::internal::catalog::map::{Reason, Version};
+
+use self::applied::{Applied, Subject, confirm};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::queries::catalog::{client, read};
+use crate::reach::Needs;
+use crate::target::Target;
+
+const MAX_ATTEMPTS: usize = 20;
+
+/// Changes a setting that a catalog shares between all sets. Without a catalog, each broker of the target is asked.
+pub(crate) async fn change_setting(
+    cx: &Context,
+    target: &Target,
+    needs: Needs,
+    subject: Subject<'_>,
+    send: impl AsyncFn(&str) -> Result<(), Error>,
+) -> Result<Applied, Failure> {
+    if let Some(catalog) = target.catalog(cx).await? {
+        send(&catalog.proposer).await?;
+        return Ok(confirm(cx, &catalog, subject).await);
+    }
+    let brokers = target.addrs(cx, needs).await?;
+    let (done, missing) = cx.each(&brokers, |addr| send(addr)).await?;
+    Ok(Applied {
+        brokers: done.into_iter().map(|(addr, ())| addr.to_owned()).collect(),
+        missing,
+    })
+}
+
+/// Reads the catalog and makes the edits, unless this is a dry run. Starts again if another change comes first.
+pub(crate) async fn change(
+    cx: &Context,
+    cluster: &str,
+    mut edit: impl FnMut(&Content, &mut Edits) -> Result<(), Failure>,
+) -> Result<Version, Failure> {
+    let client = client(cx, cluster);
+    'attempts: for _ in 0..MAX_ATTEMPTS {
+        let content = read(cx, cluster).await?;
+        let mut edits = Edits::default();
+        edit(&content, &mut edits)?;
+        if cx.dry_run {
+            return Ok(content.version);
+        }
+        let mut version = content.version.clone();
+        for proposal in content.proposals(edits) {
+            match client.propose(&proposal).await {
+                Err(refusal) if refusal.reason == Reason::Conflict => continue 'attempts,
+                answer => version = answer?,
+            }
+        }
+        return Ok(version);
+    }
+    Err(Failure::Refused(
+        "others keep changing the same entries of the catalog: repeat the command".to_owned(),
+    ))
+}

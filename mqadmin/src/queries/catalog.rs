@@ -1,0 +1,113 @@
+//! Reads a cluster's catalog, and how far each broker set has followed it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use minimq_client::internal::{CatalogClient, catalog_client};
+use minimq_protocol::internal::catalog::content::Content;
+use minimq_protocol::internal::catalog::entries::SetState;
+use minimq_protocol::internal::catalog::map::Read;
+use minimq_protocol::internal::catalog::sets::{Standing, StandingReport};
+
+use crate::context::{Context, places};
+use crate::failure::Failure;
+
+/// Long enough for the name servers to elect a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// It makes changes also in a dry run.
+pub(crate) fn client(cx: &Context, cluster: &str) -> CatalogClient {
+    catalog_client(&cx.admin, cluster).retrying_for(cx.common.timeout.unwrap_or(LEADER_TIMEOUT))
+}
+
+pub(crate) async fn read_if_any(client: &CatalogClient) -> Result<Option<Content>, Failure> {
+    let update = client.read(&Read::default()).await?;
+    Ok(update.version.is_some().then(|| {
+        let mut content = Content::default();
+        content.update(update);
+        content
+    }))
+}
+
+pub(crate) async fn read(cx: &Context, cluster: &str) -> Result<Content, Failure> {
+    read_if_any(&client(cx, cluster)).await?.ok_or_else(|| {
+        Failure::Refused(format!(
+            "cluster {cluster} has no catalog: `mqadmin cluster init` makes one"
+        ))
+    })
+}
+
+pub(crate) struct SetStatus {
+    pub(crate) name: String,
+    /// `None` if the catalog does not have the set.
+    pub(crate) state: Option<SetState>,
+    /// What its master says, or why that is unknown.
+    pub(crate) report: Result<StandingReport, String>,
+}
+
+/// Asks only brokers, so it also works while the catalog is lost.
+pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetStatus>, Failure> {
+    let (info, _) = cx.admin.cluster_info_with_catalogs().await?;
+    let mut masters = places(&info, Some(cluster))?;
+    masters.retain(|place| place.id == 0);
+    let answers = cx.all(&masters, async |master| {
+        let report = cx.admin.catalog_standing(&master.addr).await;
+        (
+            &master.broker,
+            report.map_err(|error| Failure::describe_error_at(&master.addr, &error)),
+        )
+    });
+    let mut reports = BTreeMap::from_iter(answers.await);
+    let newest = reports
+        .values()
+        .flatten()
+        .max_by_key(|report| (report.standing == Standing::Member, revision(report)));
+    let entries = newest.map(|report| report.sets.clone()).unwrap_or_default();
+    let names = info
+        .cluster_addr_table
+        .get(cluster)
+        .into_iter()
+        .flatten()
+        .chain(entries.keys());
+    let statuses = BTreeSet::from_iter(names)
+        .into_iter()
+        .map(|name| SetStatus {
+            name: name.clone(),
+            state: entries.get(name).map(|entry| entry.state),
+            report: reports
+                .remove(name)
+                .unwrap_or_else(|| Err("it has no master".to_owned())),
+        });
+    Ok(statuses.collect())
+}
+
+/// Of the broker's copy, whichever catalog that is from.
+pub(crate) fn revision(report: &StandingReport) -> Option<i64> {
+    report.applied.as_ref().map(|version| version.revision)
+}
+
+impl SetStatus {
+    pub(crate) fn revision(&self) -> Option<i64> {
+        self.report.as_ref().ok().and_then(revision)
+    }
+
+    pub(crate) fn standing(&self) -> &'static str {
+        self.report
+            .as_ref()
+            .map_or("away", |report| report.standing.as_str())
+    }
+
+    pub(crate) fn problems(&self) -> Vec<String> {
+        match &self.report {
+            Ok(report) => {
+                let pending = report
+                    .pending
+                    .iter()
+                    .map(|(key, reason)| format!("{key} is pending: {reason}"));
+                report.trouble.iter().cloned().chain(pending).collect()
+            }
+            Err(_) if self.state == Some(SetState::Retired) => Vec::new(),
+            Err(reason) => vec![reason.clone()],
+        }
+    }
+}

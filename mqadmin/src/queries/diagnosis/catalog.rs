@@ -1,0 +1,107 @@
+//! Examines a cluster's catalog. What keeps a broker from following it is part of that broker's health.
+
+use minimq_client::internal::catalog_client;
+use minimq_protocol::internal::catalog::content::Content;
+use minimq_protocol::internal::catalog::entries::TopicEntry;
+use minimq_protocol::internal::catalog::map::{MAX_CATALOG_BYTES, StatusQuery};
+use minimq_protocol::internal::catalog::setting::Kind;
+
+use super::{Finding, Severity, finding};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::queries::catalog::read_if_any;
+use crate::text;
+use crate::topology::CatalogView;
+
+const NEARLY_FULL_BYTES: usize = MAX_CATALOG_BYTES / 5 * 4;
+/// A set that follows reports a change within this time, also to a new leader.
+const LAG_TIMEOUT_MS: i64 = 5_000;
+
+pub(super) async fn examine(cx: &Context, catalog: &CatalogView, found: &mut Vec<Finding>) {
+    if let Err(failure) = examine_at_leader(cx, catalog, found).await {
+        let (severity, kind, remedy) = if failure.is_denied() {
+            (
+                Severity::Warning,
+                "not examined",
+                "run the command again with an admin account of the name servers",
+            )
+        } else {
+            (
+                Severity::Error,
+                "catalog away",
+                "start the name servers; until then messages flow, but no setting can change",
+            )
+        };
+        found.push(finding(
+            severity,
+            kind,
+            format!("the catalog of {}", catalog.cluster),
+            failure.describe(),
+            remedy,
+        ));
+    }
+}
+
+async fn examine_at_leader(
+    cx: &Context,
+    catalog: &CatalogView,
+    found: &mut Vec<Finding>,
+) -> Result<(), Failure> {
+    let client = catalog_client(&cx.admin, &catalog.cluster);
+    let running = catalog
+        .sets
+        .iter()
+        .filter(|(_, set)| set.state.is_some() && set.master().is_some());
+    let sets = running.map(|(name, _)| name.clone()).collect();
+    let status = client
+        .status(&StatusQuery {
+            sets,
+            wait_ms: LAG_TIMEOUT_MS,
+        })
+        .await?;
+    for set in status.lagging {
+        found.push(finding(
+            Severity::Error,
+            "set behind the catalog",
+            format!("{set} has not applied the latest change"),
+            "it may admit deleted users, and use old filters and times",
+            "`mqadmin cluster status` shows what its master says",
+        ));
+    }
+    if status.bytes >= NEARLY_FULL_BYTES as i64 {
+        found.push(finding(
+            Severity::Warning,
+            "catalog near its limit",
+            format!(
+                "the catalogs take {} of {}",
+                text::size(status.bytes.unsigned_abs()),
+                text::size(MAX_CATALOG_BYTES as u64)
+            ),
+            "a full catalog takes no new topics, groups or users",
+            "delete those that are no longer used",
+        ));
+    }
+    partly_deleted_topics(&read_if_any(&client).await?.unwrap_or_default(), found);
+    Ok(())
+}
+
+/// A stock tool deletes a topic only at the sets that it reaches.
+fn partly_deleted_topics(content: &Content, found: &mut Vec<Finding>) {
+    for entry in content.of_kind(Kind::Topic) {
+        let Some(topic) = entry
+            .decode::<TopicEntry>()
+            .ok()
+            .filter(|topic| !topic.deleted_at.is_empty())
+        else {
+            continue;
+        };
+        let name = entry.name();
+        found.push(finding(
+            Severity::Warning,
+            "topic partly deleted",
+            format!("topic {name} was deleted at {}, and is still at {}", Vec::from_iter(topic.deleted_at).join(", "), Vec::from_iter(topic.sets.0.into_keys()).join(", ")),
+            "clients can still send to it, and read its old messages",
+            format!("`mqadmin topic delete {name}` deletes it everywhere; `mqadmin updateTopic -c CLUSTER -t {name} --patch --existing` keeps it"),
+        ));
+    }
+}

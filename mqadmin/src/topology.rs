@@ -1,0 +1,147 @@
+//! The clusters and their broker sets. Name servers soon forget a set that is down, so a catalog decides which sets its cluster has.
+//! Brokers are asked for their copy of it, because only administrators may read it at the name servers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use minimq_client::{Admin, Error};
+use minimq_protocol::body::ClusterInfo;
+use minimq_protocol::internal::catalog::entries::SetState;
+use minimq_protocol::internal::catalog::sets::Standing;
+
+pub(crate) struct Topology {
+    /// Its clusters also name the sets that are down, unless they are retired.
+    pub(crate) info: ClusterInfo,
+    pub(crate) catalogs: Vec<CatalogView>,
+}
+
+/// A cluster of which at least one master follows a catalog.
+#[derive(Clone)]
+pub(crate) struct CatalogView {
+    pub(crate) cluster: String,
+    /// The address of the master that is asked for changes.
+    pub(crate) proposer: String,
+    pub(crate) sets: BTreeMap<String, SetView>,
+}
+
+#[derive(Clone)]
+pub(crate) struct SetView {
+    /// `None` for a running set that has not joined.
+    pub(crate) state: Option<SetState>,
+    /// Addresses by `brokerId`.
+    pub(crate) brokers: BTreeMap<i64, String>,
+}
+
+impl Topology {
+    pub(crate) async fn read(admin: &Admin) -> Result<Self, Error> {
+        let (mut info, clusters) = admin.cluster_info_with_catalogs().await?;
+        let mut catalogs = Vec::new();
+        for cluster in clusters {
+            catalogs.extend(CatalogView::read(admin, &info, cluster).await);
+        }
+        for catalog in &catalogs {
+            let names = info
+                .cluster_addr_table
+                .entry(catalog.cluster.clone())
+                .or_default();
+            let mut all = BTreeSet::from_iter(names.drain(..).chain(catalog.sets.keys().cloned()));
+            all.retain(|name| {
+                catalog
+                    .sets
+                    .get(name)
+                    .is_none_or(|set| !set.is_retired() || set.master().is_some())
+            });
+            names.extend(all);
+        }
+        Ok(Self { info, catalogs })
+    }
+
+    pub(crate) fn catalog_of(&self, cluster: &str) -> Option<&CatalogView> {
+        self.catalogs
+            .iter()
+            .find(|catalog| catalog.cluster == cluster)
+    }
+
+    pub(crate) fn is_retired(&self, set: &str) -> bool {
+        self.catalogs
+            .iter()
+            .any(|catalog| catalog.state_of(set) == Some(SetState::Retired))
+    }
+}
+
+impl CatalogView {
+    /// Takes the first answer of a master that is in touch with the name servers, so that a silent one delays nothing.
+    async fn read(admin: &Admin, info: &ClusterInfo, cluster: String) -> Option<Self> {
+        let brokers_of =
+            |set: &String| info.broker_addr_table.get(set).map(|set| &set.broker_addrs);
+        let masters = info
+            .cluster_addr_table
+            .get(&cluster)?
+            .iter()
+            .filter_map(|set| brokers_of(set)?.get(&0));
+        let mut answers = FuturesUnordered::from_iter(
+            masters.map(async |addr| (addr, admin.catalog_standing(addr).await)),
+        );
+        let mut chosen = None;
+        while let Some((addr, answer)) = answers.next().await {
+            let Ok(report) = answer else { continue };
+            if report.is_master
+                && matches!(report.standing, Standing::Member | Standing::CatchingUp)
+            {
+                chosen = Some((addr, report.sets));
+                if report.standing == Standing::Member && report.trouble.is_none() {
+                    break;
+                }
+            }
+        }
+        let (proposer, entries) = chosen?;
+        let running = info
+            .cluster_addr_table
+            .get(&cluster)?
+            .iter()
+            .filter(|set| brokers_of(set).is_some());
+        let sets = entries.keys().chain(running).map(|name| {
+            let state = entries.get(name).map(|entry| entry.state);
+            let brokers = brokers_of(name).cloned().unwrap_or_default();
+            (name.clone(), SetView { state, brokers })
+        });
+        Some(Self {
+            cluster,
+            proposer: proposer.clone(),
+            sets: sets.collect(),
+        })
+    }
+
+    pub(crate) fn state_of(&self, set: &str) -> Option<SetState> {
+        self.sets.get(set)?.state
+    }
+
+    /// Whether the set takes new topics.
+    pub(crate) fn is_active(&self, set: &str) -> bool {
+        self.state_of(set) == Some(SetState::Active)
+    }
+
+    pub(crate) fn master_of(&self, set: &str) -> Option<&String> {
+        self.sets.get(set)?.master()
+    }
+
+    /// The set of a broker, which is given by name or address.
+    pub(crate) fn set_of(&self, broker: &str) -> Option<&str> {
+        let found = self
+            .sets
+            .iter()
+            .find(|(name, set)| *name == broker || set.brokers.values().any(|addr| addr == broker));
+        found.map(|(name, _)| name.as_str())
+    }
+}
+
+impl SetView {
+    pub(crate) fn is_retired(&self) -> bool {
+        self.state == Some(SetState::Retired)
+    }
+
+    pub(crate) fn master(&self) -> Option<&String> {
+        self.brokers.get(&0)
+    }
+}
