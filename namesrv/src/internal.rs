@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use minimq_common::config::Config;
 
+pub use crate::catalog::LocalCatalogs;
 use crate::{NameServer, NamesrvConfig, Running, StartError};
 
 /// As [`NameServer::start`], but elections count a broker as lost when it has been silent for this long.

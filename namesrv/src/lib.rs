@@ -1,13 +1,15 @@
 //! The name server. Brokers register here with their topics, and clients ask where a topic is. Routes are only in
 //! memory, and brokers register them again after a restart; the KV configuration and changed settings are on disk.
-//! Name servers exchange no routes. With `enableControllerInNamesrv` they agree on the masters of broker sets.
+//! Name servers exchange no routes. With `enableControllerInNamesrv` they agree on the masters of broker sets,
+//! and keep the catalogs of clusters.
 //!
 //! To read the code, begin with `registry`, the state without sockets and clocks. Continue with `handler`, which
-//! answers requests, and `server`, which starts and stops everything. `kv_config`, `config` and `consensus` are
-//! independent of these. `run` is the program `mqnamesrv`.
+//! answers requests, and `server`, which starts and stops everything. `kv_config`, `config`, `catalog` and
+//! `consensus` are independent of these. `run` is the program `mqnamesrv`.
 #![forbid(unsafe_code)]
 #![recursion_limit = "256"]
 
+mod catalog;
 mod command_line;
 #[doc(hidden)]
 pub mod config;

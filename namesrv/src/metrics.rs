@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use minimq_common::monitoring::{Monitored, Series, Trouble};
 
+use crate::catalog::CommandLog;
 use crate::handler::State;
 
 impl Monitored for State {
@@ -43,6 +44,13 @@ impl Monitored for State {
         let leaderless = consensus.is_some_and(|consensus| consensus.leader().is_none());
         let help = "1 while this name server should elect masters with others, but knows no leader";
         series.one("minimq_nameserver_leaderless", help, i64::from(leaderless))?;
+        let bytes = consensus.map_or(0, |consensus| consensus.catalogs().borrow().bytes());
+        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
+        series.one(
+            "minimq_nameserver_catalog_bytes",
+            "Size of the catalogs of all clusters",
+            bytes,
+        )?;
         let help = "1 for each registered broker";
         let mut family = series.family("minimq_nameserver_broker", help)?;
         for (name, broker) in self.view.cluster_info().broker_addr_table {

@@ -102,11 +102,7 @@ impl NameServer {
             Some((id, peers)) => {
                 let client = consensus::client(&keys);
                 let client = client.map_err(|error| StartError::Listen(io::Error::other(error)))?;
-                let folder = &keys.controller_store_path;
-                let unclean = keys.enable_elect_unclean_master;
-                Some(Consensus::open(
-                    id, peers, folder, client, unclean, silence_ms,
-                )?)
+                Some(Consensus::open(id, peers, &keys, client, silence_ms)?)
             }
             None => None,
         };

@@ -64,7 +64,11 @@ impl Consensus {
         answers: &mut Answers<'_>,
     ) {
         let later = answers.later(request.id());
-        let Ok(turn) = self.turns.clone().try_acquire_owned() else {
+        let turns = match request.ext.get("step") {
+            Some(step::APPEND) => &self.append_turns,
+            _ => &self.turns,
+        };
+        let Ok(turn) = turns.clone().try_acquire_owned() else {
             return later.refuse(response::SYSTEM_BUSY, crate::handler::OVERLOAD);
         };
         let own = self.clone();
@@ -223,7 +227,9 @@ impl Consensus {
                 json(&answer)
             }
             step::SNAPSHOT => {
-                let (vote, meta, snapshot) = serde_json::from_slice(&request.body)?;
+                let body = request.body.clone();
+                let decoding = tokio::task::spawn_blocking(move || serde_json::from_slice(&body));
+                let (vote, meta, snapshot) = decoding.await??;
                 let snapshot = Snapshot { meta, snapshot };
                 json(&raft.install_full_snapshot(vote, snapshot).await?)
             }
@@ -242,6 +248,8 @@ impl Consensus {
             run: self.run,
             peers: self.peers.to_string(),
             members,
+            keeps_catalogs: true,
+            checks_access: self.catalog_server.checks_access,
         }
     }
 

@@ -3,13 +3,16 @@
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// A folder that one process uses at a time.
 pub(super) trait Folder: Debug + Send + Sync {
     /// Opens a file for reading and writing; makes it if it is missing.
     fn open(&self, name: &str) -> io::Result<Box<dyn LogFile>>;
+
+    /// Makes a file that only its owner can read, in the place of any other with this name.
+    fn create_private(&self, name: &str) -> io::Result<Box<dyn LogFile>>;
 
     /// Renames a file, replacing the target.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
@@ -60,6 +63,16 @@ impl Folder for RealFolder {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
         Ok(Box::new(options.open(self.path.join(name))?))
+    }
+
+    fn create_private(&self, name: &str) -> io::Result<Box<dyn LogFile>> {
+        let path = self.path.join(name);
+        if path.exists() {
+            fs::remove_file(&path)?;
+        }
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create_new(true).mode(0o600);
+        Ok(Box::new(options.open(path)?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -2,6 +2,7 @@
 //! prevents two separate groups, and a second vote by a name server that lost its store.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,16 +11,18 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::answers::{Refusal, refuse};
+use super::log::Content;
 use super::network::Hello;
+use super::payload::AnyCommand;
 use super::peers::ServerId;
 use super::state::{Change, Command};
 use super::storage::Storage;
 use super::{Consensus, Server, Types, timing};
 
 /// Interval at which the leader commits changes and each name server checks the membership.
-const ROUND: Duration = Duration::from_millis(500);
+pub(super) const ROUND: Duration = Duration::from_millis(500);
 /// Timeout for committing one change.
-const CHANGE_TIME: Duration = Duration::from_secs(5);
+pub(super) const CHANGE_TIME: Duration = Duration::from_secs(5);
 /// Time for a new name server to copy the log.
 const JOIN_TIME: Duration = Duration::from_secs(30);
 
@@ -83,12 +86,23 @@ impl Consensus {
             Err(error) => return error.to_string(),
         };
         tokio::select! {
-            reason = self.make_rounds(raft, told) => reason,
+            reason = self.make_rounds(raft) => reason,
+            never = self.keep_membership(raft, told) => match never {},
+            never = self.limit_log_size(raft) => match never {},
             never = self.campaign(raft) => match never {},
         }
     }
 
-    async fn make_rounds(&self, raft: &Raft<Types>, mut told: Told) -> String {
+    /// Runs beside the rounds, because masters must be elected while a new name server copies the log.
+    async fn keep_membership(&self, raft: &Raft<Types>, mut told: Told) -> Infallible {
+        loop {
+            let now = raft.metrics().borrow().clone();
+            told.tell(self.form(raft, &now).await.err());
+            tokio::time::sleep(ROUND).await;
+        }
+    }
+
+    async fn make_rounds(&self, raft: &Raft<Types>) -> String {
         let (mut metrics, mut leader) = (raft.metrics(), None);
         loop {
             let now = metrics.borrow_and_update().clone();
@@ -102,7 +116,6 @@ impl Consensus {
                     None => tracing::warn!("no name server leads the others"),
                 }
             }
-            told.tell(self.form(raft, &now).await.err());
             if leader == Some(self.id.0) {
                 self.write_news(raft).await;
             } else {
@@ -211,6 +224,15 @@ impl Consensus {
         servers: BTreeMap<u64, Server>,
     ) -> Result<(), String> {
         let members = now.membership_config.membership();
+        // No catalog may begin between this check and the admission.
+        let paused = self.catalog_server.pause_changes().await;
+        if self.log.read(Content::has_catalog) {
+            for (id, hello) in hellos {
+                let checked =
+                    hello.check_keeps_catalogs(ServerId(*id), self.catalog_server.checks_access);
+                checked.map_err(|refusal| refusal.remark)?;
+            }
+        }
         for (id, server) in &servers {
             if members.get_node(id) == Some(server) {
                 continue;
@@ -222,10 +244,17 @@ impl Consensus {
                     ServerId(*id)
                 ));
             }
-            let joined = timeout(JOIN_TIME, raft.add_learner(*id, server.clone(), true)).await;
+            let joined = timeout(JOIN_TIME, raft.add_learner(*id, server.clone(), false)).await;
             joined
                 .map_err(|late| late.to_string())?
                 .map_err(|error| error.to_string())?;
+        }
+        drop(paused);
+        for id in servers
+            .keys()
+            .filter(|id| !members.voter_ids().any(|voter| voter == **id))
+        {
+            self.wait_for_copy(raft, *id).await?;
         }
         let voters = ChangeMembers::ReplaceAllVoters(servers.into_keys().collect());
         let changed = timeout(JOIN_TIME, raft.change_membership(voters, false)).await;
@@ -234,6 +263,24 @@ impl Consensus {
             .map_err(|error| error.to_string())?;
         tracing::info!("the name servers {} agree from now on", self.peers);
         Ok(())
+    }
+
+    /// A voter that lacks the log would hold up all commits. To openraft, a short log is copied at once, whatever its size.
+    async fn wait_for_copy(&self, raft: &Raft<Types>, learner: u64) -> Result<(), String> {
+        let last = self.log.read(Content::last);
+        let has_log = |now: &Metrics| {
+            // Without the lead there is nothing to wait for, and the next step fails.
+            now.replication
+                .as_ref()
+                .is_none_or(|copied| copied.get(&learner) >= Some(&last))
+        };
+        let copied = raft
+            .wait(Some(JOIN_TIME))
+            .metrics(has_log, "a learner")
+            .await;
+        copied
+            .map(drop)
+            .map_err(|_| format!("{} has not copied the log yet", ServerId(learner)))
     }
 
     fn news(&self) -> Vec<Command> {
@@ -248,7 +295,7 @@ impl Consensus {
             return refuse("this name server is starting");
         };
         let text = describe(&command);
-        let written = timeout(CHANGE_TIME, raft.client_write(command)).await??;
+        let written = timeout(CHANGE_TIME, raft.client_write(AnyCommand::Set(command))).await??;
         written.data?;
         tracing::info!("{text}");
         Ok(())
@@ -258,7 +305,7 @@ impl Consensus {
     async fn write_news(&self, raft: &Raft<Types>) {
         for command in self.news() {
             let text = describe(&command);
-            match timeout(CHANGE_TIME, raft.client_write(command)).await {
+            match timeout(CHANGE_TIME, raft.client_write(AnyCommand::Set(command))).await {
                 Ok(Ok(written)) => match written.data {
                     Ok(()) => tracing::info!("{text}"),
                     // The next round sees the state that made it void.

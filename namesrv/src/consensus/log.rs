@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::disk::{Folder, LogFile};
-use super::state::Sets;
+use super::payload::{Agreed, catalog_command};
 use super::{Server, Types};
 
 const NAME: &str = "log";
@@ -45,7 +45,17 @@ pub(super) enum Record {
     /// The log is committed up to this entry.
     Committed(Option<LogId<u64>>),
     /// The state after an entry.
-    Snapshot(SnapshotMeta<u64, Server>, Sets),
+    Snapshot(SnapshotMeta<u64, Server>, Agreed),
+}
+
+impl Record {
+    fn has_catalog(&self) -> bool {
+        match self {
+            Self::Entry(entry) => catalog_command(entry).is_some(),
+            Self::Snapshot(_, agreed) => agreed.catalogs.is_used(),
+            _ => false,
+        }
+    }
 }
 
 /// All records together.
@@ -56,7 +66,7 @@ pub(super) struct Content {
     pub(super) entries: BTreeMap<u64, Entry<Types>>,
     pub(super) purged: Option<LogId<u64>>,
     pub(super) committed: Option<LogId<u64>>,
-    pub(super) snapshot: Option<(SnapshotMeta<u64, Server>, Sets)>,
+    pub(super) snapshot: Option<(SnapshotMeta<u64, Server>, Agreed)>,
 }
 
 impl Content {
@@ -75,7 +85,7 @@ impl Content {
             Record::Committed(to) => self.committed = to,
             // The leader's snapshot may overtake one that was being built here.
             Record::Snapshot(meta, _) if meta.last_log_id < self.snapshot_end() => {}
-            Record::Snapshot(meta, sets) => self.snapshot = Some((meta, sets)),
+            Record::Snapshot(meta, agreed) => self.snapshot = Some((meta, agreed)),
         }
     }
 
@@ -90,6 +100,17 @@ impl Content {
         self.snapshot.as_ref()?.0.last_log_id
     }
 
+    /// Whether anything in it is about a catalog.
+    pub(super) fn has_catalog(&self) -> bool {
+        self.snapshot
+            .as_ref()
+            .is_some_and(|(_, agreed)| agreed.catalogs.is_used())
+            || self
+                .entries
+                .values()
+                .any(|entry| catalog_command(entry).is_some())
+    }
+
     /// The fewest records that have this content.
     fn records(&self) -> Vec<Record> {
         let owner = self
@@ -97,7 +118,7 @@ impl Content {
             .clone()
             .map(|(id, server)| Record::Owner(id, server));
         let snapshot = self.snapshot.clone();
-        let snapshot = snapshot.map(|(meta, sets)| Record::Snapshot(meta, sets));
+        let snapshot = snapshot.map(|(meta, agreed)| Record::Snapshot(meta, agreed));
         let mut records: Vec<Record> = owner.into_iter().chain(snapshot).collect();
         records.extend(self.vote.map(Record::Vote));
         records.extend(self.purged.map(Record::Purge));
@@ -169,6 +190,8 @@ struct Writer {
     synced: u64,
     /// At this length the file is replaced.
     limit: u64,
+    /// Whether only its owner can read the file. Catalogs hold passwords.
+    is_private: bool,
     /// After a failed write or sync, the content on disk is unknown.
     failure: Option<String>,
 }
@@ -192,6 +215,7 @@ impl Log {
             end: end as u64,
             synced: 0,
             limit: 0,
+            is_private: content.has_catalog(),
             failure: None,
         };
         match &content.owner {
@@ -205,7 +229,7 @@ impl Log {
             Some(_) => {}
         }
         // This also drops torn records.
-        writer.replace(&content).map_err(io_error)?;
+        writer.replace(&content.records()).map_err(io_error)?;
         Ok(Self {
             content: Mutex::new(content),
             writer: Mutex::new(writer),
@@ -223,37 +247,46 @@ impl Log {
         self.writer.is_locked()
     }
 
-    /// How long the last write with a sync took.
+    /// How long the last write with a sync took. Snapshots do not count: a vote is much smaller.
     pub(super) fn sync_time(&self) -> Duration {
         *self.sync_time.lock()
     }
 
     /// Writes records. With `sync` they are on disk when this returns; it waits for the disk.
     pub(super) fn write(&self, records: Vec<Record>, sync: bool) -> io::Result<()> {
+        // Votes need the lock, and a snapshot takes long to encode.
+        let texts: Vec<Vec<u8>> = records
+            .iter()
+            .map(serde_json::to_vec)
+            .collect::<Result<_, _>>()?;
         let mut writer = self.writer.lock();
+        if let Some(failure) = &writer.failure {
+            return Err(io::Error::other(failure.clone()));
+        }
+        if !writer.is_private && records.iter().any(Record::has_catalog) {
+            writer.is_private = true;
+            writer.replace(&self.read(Content::records))?;
+        }
         let begun = Instant::now();
-        writer.write(&records, sync)?;
-        if sync {
+        writer.write(&texts, sync)?;
+        if sync && !matches!(records[..], [Record::Snapshot(..)]) {
             *self.sync_time.lock() = begun.elapsed();
         }
         let mut content = self.content.lock();
         records.into_iter().for_each(|record| content.apply(record));
+        drop(content);
         if writer.end > writer.limit {
-            let content = content.clone();
-            writer.replace(&content)?;
+            writer.replace(&self.read(Content::records))?;
         }
         Ok(())
     }
 }
 
 impl Writer {
-    fn write(&mut self, records: &[Record], sync: bool) -> io::Result<()> {
-        if let Some(failure) = &self.failure {
-            return Err(io::Error::other(failure.clone()));
-        }
+    fn write(&mut self, texts: &[Vec<u8>], sync: bool) -> io::Result<()> {
         let mut bytes = Vec::new();
-        for record in records {
-            encode(record, self.synced, &mut bytes)?;
+        for json in texts {
+            encode(json, self.synced, &mut bytes)?;
         }
         let written = self.file.write_at(&bytes, self.end);
         let synced = written.and_then(|()| if sync { self.file.sync() } else { Ok(()) });
@@ -270,15 +303,19 @@ impl Writer {
         error
     }
 
-    /// Replaces the file with one that has this content.
-    fn replace(&mut self, content: &Content) -> io::Result<()> {
+    /// Replaces the file with one that has these records.
+    fn replace(&mut self, records: &[Record]) -> io::Result<()> {
         let mut bytes = Vec::new();
-        for record in content.records() {
+        for record in records {
             // The whole file is synced before it is renamed.
             let before = bytes.len() as u64;
-            encode(&record, before, &mut bytes)?;
+            encode(&serde_json::to_vec(record)?, before, &mut bytes)?;
         }
-        let replaced = self.folder.open(NEXT_NAME).and_then(|file| {
+        let next = match self.is_private {
+            true => self.folder.create_private(NEXT_NAME),
+            false => self.folder.open(NEXT_NAME),
+        };
+        let replaced = next.and_then(|file| {
             file.cut(0)?;
             file.write_at(&bytes, 0)?;
             file.sync()?;
@@ -294,14 +331,13 @@ impl Writer {
     }
 }
 
-fn encode(record: &Record, synced: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
-    let json = serde_json::to_vec(record)?;
+fn encode(json: &[u8], synced: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
     let len = u32::try_from(json.len()).map_err(io::Error::other)?;
     bytes.extend(MAGIC);
     let summed = bytes.len();
     bytes.extend(len.to_be_bytes());
     bytes.extend(synced.to_be_bytes());
-    let crc = checksum(bytes.get(summed..).unwrap_or_default(), &json);
+    let crc = checksum(bytes.get(summed..).unwrap_or_default(), json);
     bytes.extend(crc.to_be_bytes());
     bytes.extend(json);
     Ok(())

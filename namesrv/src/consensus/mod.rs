@@ -7,11 +7,13 @@
 //! * `log` on a `disk`, `storage`: what a name server must not forget, and how openraft writes it
 //! * `network`: requests to other name servers · `formation`: who takes part · `answers`: requests from others
 //! * `campaign`: when this name server asks to lead · `routes`: when its routes cannot be trusted
+//! * `payload`: what the log carries · `catalog`: how the catalogs of clusters use it
 //!
 //! Nothing outside of this folder knows openraft.
 
 mod answers;
 mod campaign;
+mod catalog;
 mod decide;
 mod disk;
 mod formation;
@@ -19,6 +21,7 @@ mod heard;
 mod log;
 mod network;
 mod news;
+mod payload;
 pub mod peers;
 mod routes;
 pub mod state;
@@ -27,7 +30,6 @@ mod storage;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -38,11 +40,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 pub(crate) use decide::SILENCE_MS;
 pub use heard::{Brokers, Refused};
 pub use log::LogError;
 
+use crate::catalog::CatalogServer;
 use crate::config::NamesrvConfig;
 use disk::RealFolder;
 use log::Log;
@@ -53,11 +57,11 @@ use storage::Machine;
 openraft::declare_raft_types!(
     /// The types of the name servers' log.
     pub(crate) Types:
-        D = state::Command,
-        R = Result<(), state::Void>,
+        D = payload::AnyCommand,
+        R = Result<(), payload::NotApplied>,
         NodeId = u64,
         Node = Server,
-        SnapshotData = state::Sets,
+        SnapshotData = payload::Agreed,
 );
 
 /// A member of the Raft group.
@@ -87,6 +91,11 @@ pub(crate) struct Consensus {
     unclean: bool,
     started: Instant,
     turns: Arc<Semaphore>,
+    /// Reads of a catalog cause heartbeats. While the disk is slow, those must not take the turns of votes and reports.
+    append_turns: Arc<Semaphore>,
+    catalog_server: CatalogServer,
+    confirmation: tokio::sync::Mutex<Option<catalog::Confirmation>>,
+    stopped: CancellationToken,
     /// When a leader was last heard, or a candidate got this name server's vote.
     led_at: Mutex<Instant>,
     /// The broker sets that may have another master than this name server knows.
@@ -103,15 +112,14 @@ impl Consensus {
     pub(crate) fn open(
         id: ServerId,
         peers: Peers,
-        folder: &Path,
+        keys: &NamesrvConfig,
         client: Client,
-        unclean: bool,
         silence_ms: i64,
     ) -> Result<Arc<Self>, LogError> {
         if let Some(advice) = peers.advice() {
             tracing::warn!("{advice}");
         }
-        let path = folder.join(id.to_string());
+        let path = keys.controller_store_path.join(id.to_string());
         let real = RealFolder::open(&path).map_err(|source| match source.kind() {
             std::io::ErrorKind::WouldBlock => LogError::InUse { path: path.clone() },
             _ => LogError::Io {
@@ -132,9 +140,13 @@ impl Consensus {
             log,
             raft: OnceLock::new(),
             brokers: Mutex::new(Brokers::with_silence(silence_ms)),
-            unclean,
+            unclean: keys.enable_elect_unclean_master,
             started: Instant::now(),
             turns: Arc::new(Semaphore::new(TURNS)),
+            append_turns: Arc::new(Semaphore::new(TURNS)),
+            catalog_server: CatalogServer::new(keys.acl_enable),
+            confirmation: tokio::sync::Mutex::default(),
+            stopped: CancellationToken::new(),
             led_at: Mutex::new(Instant::now()),
             in_doubt: ArcSwap::default(),
             failure: watch::Sender::new(None),
@@ -160,6 +172,7 @@ impl Consensus {
 
     /// Stops this member. The rest of the group continues.
     pub(crate) async fn stop(&self) {
+        self.stopped.cancel();
         if let Some(raft) = self.raft.get()
             && let Err(error) = raft.shutdown().await
         {

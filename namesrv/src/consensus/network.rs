@@ -51,6 +51,12 @@ pub(super) struct Hello {
     pub(super) peers: String,
     /// The members of the group that it knows; `None` while it starts.
     pub(super) members: Option<BTreeMap<u64, Server>>,
+    /// Whether its release can read the commands of catalogs.
+    #[serde(default)]
+    pub(super) keeps_catalogs: bool,
+    /// Its `aclEnable`.
+    #[serde(default)]
+    pub(super) checks_access: bool,
 }
 
 /// Why a name server gave no useful answer.
@@ -68,6 +74,9 @@ pub(super) enum Trouble {
     /// The JSON of a request or an answer is wrong.
     #[error("{0}")]
     Json(#[from] serde_json::Error),
+    /// The request was not encoded.
+    #[error("{0}")]
+    Task(#[from] tokio::task::JoinError),
 }
 
 /// Reaches the other name servers.
@@ -98,7 +107,8 @@ impl Network {
 
     /// Asks a peer for its identity.
     pub(super) async fn hello(&self, to: ServerId) -> Result<Hello, Trouble> {
-        self.call(to, None, step::HELLO, &(), HELLO_TIME).await
+        self.call(to, None, step::HELLO, serde_json::to_vec(&())?, HELLO_TIME)
+            .await
     }
 
     async fn call<T: DeserializeOwned>(
@@ -106,7 +116,7 @@ impl Network {
         to: ServerId,
         store: Option<&str>,
         step: &str,
-        body: &impl Serialize,
+        body: Vec<u8>,
         time: Duration,
     ) -> Result<T, Trouble> {
         let addr = self.peers.addr(to).ok_or(Trouble::Unknown(to))?;
@@ -116,7 +126,7 @@ impl Network {
             store,
         };
         let request = Command::request_with(request::AGREE, &header);
-        let request = request.with_body(serde_json::to_vec(body)?);
+        let request = request.with_body(body);
         let answer = self.client.call(addr, request, time).await?;
         if answer.code != response::SUCCESS {
             return Err(Trouble::Refused(answer.remark().to_owned()));
@@ -167,6 +177,29 @@ impl Peer {
         body: &impl Serialize,
         time: Duration,
     ) -> Result<T, Trouble> {
+        self.send(step, serde_json::to_vec(body)?, time).await
+    }
+
+    async fn send_snapshot(
+        &self,
+        vote: Vote<u64>,
+        snapshot: Snapshot<Types>,
+        time: Duration,
+    ) -> Result<SnapshotResponse<u64>, Trouble> {
+        // openraft tries twice a second. Megabytes are not encoded for a name server that is down.
+        let hello = self.network.hello(self.id).await;
+        hello.inspect_err(|trouble| self.network.note(self.id, Some(trouble)))?;
+        let body = (vote, snapshot.meta, snapshot.snapshot);
+        let body = tokio::task::spawn_blocking(move || serde_json::to_vec(&body)).await??;
+        self.send(step::SNAPSHOT, body, time).await
+    }
+
+    async fn send<T: DeserializeOwned>(
+        &self,
+        step: &str,
+        body: Vec<u8>,
+        time: Duration,
+    ) -> Result<T, Trouble> {
         let store = Some(self.store.as_str());
         let answer = self.network.call(self.id, store, step, body, time).await;
         self.network.note(self.id, answer.as_ref().err());
@@ -211,10 +244,9 @@ impl RaftNetwork<Types> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
-        let body = (vote, snapshot.meta, snapshot.snapshot);
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            answer = self.call(step::SNAPSHOT, &body, option.soft_ttl()) => {
+            answer = self.send_snapshot(vote, snapshot, option.soft_ttl()) => {
                 answer.map_err(|trouble| Unreachable::new(&trouble).into())
             }
         }

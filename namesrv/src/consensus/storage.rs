@@ -1,4 +1,4 @@
-//! Adapts the [`Log`] to openraft, and provides the state machine that applies its commands to the [`Sets`].
+//! Adapts the [`Log`] to openraft, and provides the state machine that applies its commands to the [`Sets`] and [`Catalogs`].
 
 use std::fmt::Debug;
 use std::io;
@@ -14,12 +14,18 @@ use openraft::{
     StorageIOError, StoredMembership, Vote,
 };
 use parking_lot::RwLock;
+use tokio::sync::watch;
 
 use super::log::{Content, Log, Record};
-use super::state::{Sets, Void};
+use super::payload::{Agreed, AnyCommand, NotApplied, catalog_bytes};
+use super::state::Sets;
 use super::{Server, Types};
+use crate::catalog::Catalogs;
 
 type Failed = StorageError<u64>;
+
+/// A follower has 375 ms to store an append. One takes no further entry once it is this large.
+const FULL_APPEND_BYTES: usize = 64 << 10;
 
 /// The log, for writing and reading.
 #[derive(Clone, Debug)]
@@ -53,6 +59,23 @@ impl RaftLogReader<Types> for Storage {
             entries.map(|(_, entry)| entry.clone()).collect()
         };
         Ok(self.log.read(entries))
+    }
+
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry<Types>>, Failed> {
+        let mut bytes = 0;
+        let fits = |entry: &&Entry<Types>| {
+            let has_room = bytes < FULL_APPEND_BYTES;
+            bytes += catalog_bytes(entry);
+            has_room
+        };
+        Ok(self.log.read(|content| {
+            let entries = content.entries.range(start..end).map(|(_, entry)| entry);
+            entries.take_while(fits).cloned().collect()
+        }))
     }
 }
 
@@ -126,21 +149,56 @@ struct Applied {
 pub(super) struct Machine {
     log: Arc<Log>,
     applied: Arc<RwLock<Applied>>,
+    /// Apart from `applied`, so that polls and brokers' reports need different locks.
+    pub(super) catalogs: watch::Sender<Catalogs>,
 }
 
 impl Machine {
     /// Begins with the last snapshot.
     pub(super) fn new(log: Arc<Log>) -> Self {
         let snapshot = log.read(|content| content.snapshot.clone());
-        let applied = snapshot.map(|(meta, sets)| Applied {
+        let machine = Self {
+            log,
+            applied: Arc::default(),
+            catalogs: watch::Sender::default(),
+        };
+        if let Some((meta, agreed)) = snapshot {
+            machine.restore(meta, agreed);
+        }
+        machine
+    }
+
+    fn restore(&self, meta: SnapshotMeta<u64, Server>, agreed: Agreed) {
+        self.catalogs.send_replace(agreed.catalogs);
+        *self.applied.write() = Applied {
             last: meta.last_log_id,
             membership: meta.last_membership,
-            sets,
-        });
-        Self {
-            log,
-            applied: Arc::new(RwLock::new(applied.unwrap_or_default())),
+            sets: agreed.sets,
+        };
+    }
+
+    pub(super) fn last_applied(&self) -> Option<LogId<u64>> {
+        self.applied.read().last
+    }
+
+    fn apply_entry(&self, entry: Entry<Types>) -> Result<(), NotApplied> {
+        let mut outcome = Ok(());
+        match entry.payload {
+            EntryPayload::Blank => {}
+            EntryPayload::Normal(AnyCommand::Set(command)) => {
+                outcome = self.applied.write().sets.apply(command).map_err(Into::into);
+            }
+            EntryPayload::Normal(AnyCommand::Catalog(command)) => {
+                self.catalogs
+                    .send_modify(|catalogs| outcome = catalogs.apply(command).map_err(Into::into));
+            }
+            EntryPayload::Membership(membership) => {
+                self.applied.write().membership =
+                    StoredMembership::new(Some(entry.log_id), membership);
+            }
         }
+        self.applied.write().last = Some(entry.log_id);
+        outcome
     }
 
     /// Reads what the name servers agree on, as far as it was applied.
@@ -148,8 +206,8 @@ impl Machine {
         read(&self.applied.read().sets)
     }
 
-    async fn save(&self, meta: SnapshotMeta<u64, Server>, sets: Sets) -> Result<(), Failed> {
-        let written = write(&self.log, vec![Record::Snapshot(meta, sets)], true).await;
+    async fn save(&self, meta: SnapshotMeta<u64, Server>, agreed: Agreed) -> Result<(), Failed> {
+        let written = write(&self.log, vec![Record::Snapshot(meta, agreed)], true).await;
         written.map_err(|error| StorageIOError::write_snapshot(None, &error).into())
     }
 }
@@ -164,23 +222,12 @@ impl RaftStateMachine<Types> for Machine {
         Ok((applied.last, applied.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Result<(), Void>>, Failed>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Result<(), NotApplied>>, Failed>
     where
         I: IntoIterator<Item = Entry<Types>> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut applied = self.applied.write();
-        let apply = |entry: Entry<Types>| {
-            applied.last = Some(entry.log_id);
-            match entry.payload {
-                EntryPayload::Blank => Ok(()),
-                EntryPayload::Normal(command) => applied.sets.apply(command),
-                EntryPayload::Membership(membership) => {
-                    applied.membership = StoredMembership::new(Some(entry.log_id), membership);
-                    Ok(())
-                }
-            }
-        };
+        let apply = |entry| self.apply_entry(entry);
         Ok(entries.into_iter().map(apply).collect())
     }
 
@@ -190,32 +237,29 @@ impl RaftStateMachine<Types> for Machine {
         Self {
             log: self.log.clone(),
             applied: Arc::new(RwLock::new(applied)),
+            catalogs: watch::Sender::new(self.catalogs.borrow().clone()),
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Sets>, Failed> {
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Agreed>, Failed> {
         Ok(Box::default())
     }
 
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta<u64, Server>,
-        sets: Box<Sets>,
+        agreed: Box<Agreed>,
     ) -> Result<(), Failed> {
-        self.save(meta.clone(), (*sets).clone()).await?;
-        *self.applied.write() = Applied {
-            last: meta.last_log_id,
-            membership: meta.last_membership.clone(),
-            sets: *sets,
-        };
+        self.save(meta.clone(), (*agreed).clone()).await?;
+        self.restore(meta.clone(), *agreed);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, Failed> {
         let snapshot = self.log.read(|content| content.snapshot.clone());
-        Ok(snapshot.map(|(meta, sets)| Snapshot {
+        Ok(snapshot.map(|(meta, agreed)| Snapshot {
             meta,
-            snapshot: Box::new(sets),
+            snapshot: Box::new(agreed),
         }))
     }
 }
@@ -232,10 +276,12 @@ impl RaftSnapshotBuilder<Types> for Machine {
             last_membership: membership,
             snapshot_id: last.map(|last| last.to_string()).unwrap_or_default(),
         };
-        self.save(meta.clone(), sets.clone()).await?;
+        let catalogs = self.catalogs.borrow().clone();
+        let agreed = Agreed { sets, catalogs };
+        self.save(meta.clone(), agreed.clone()).await?;
         Ok(Snapshot {
             meta,
-            snapshot: Box::new(sets),
+            snapshot: Box::new(agreed),
         })
     }
 }

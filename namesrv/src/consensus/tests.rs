@@ -31,6 +31,10 @@ impl Folder for SimulatedFolder {
         Ok(Box::new(self.0.create(&path(name))?))
     }
 
+    fn create_private(&self, name: &str) -> io::Result<Box<dyn LogFile>> {
+        self.open(name)
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.0.rename(&path(from), &path(to))
     }
@@ -285,7 +289,7 @@ fn snapshot(index: u64) -> Record {
         last_log_id: Some(log_id(index)),
         ..Default::default()
     };
-    Record::Snapshot(meta, super::state::Sets::default())
+    Record::Snapshot(meta, super::payload::Agreed::default())
 }
 
 #[tokio::test]

@@ -1,13 +1,16 @@
 //! Access control (`aclEnable`). Requests that change something must be signed by an admin account; registrations may
-//! also be signed by one of `brokerAccessKeys`. A code that is in neither [`OPEN`] nor [`CHANGING`] is not served.
+//! also be signed by one of `brokerAccessKeys`. Only admin accounts may read a catalog. Any other code that is in
+//! neither [`OPEN`] nor [`CHANGING`] is not served.
 
 use minimq_common::acl::internal::AuditedChange;
-use minimq_common::acl::{AclError, AclSettings, Need, Request};
+use minimq_common::acl::{AccessControl, AclError, AclSettings, Need, Request};
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
+use minimq_protocol::internal::catalog::map::{self, Reason};
 use minimq_remoting::Connection;
 
 use super::{Refusal, State, kv};
+use crate::catalog;
 use crate::config::NamesrvConfig;
 
 /// Requests that need no account: those that only read, and the report of a proxy, which has none.
@@ -65,9 +68,24 @@ pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
     AclSettings {
         default_file: config.acl_file.clone(),
         folder: None,
-        admin_codes: CHANGING.to_vec(),
+        admin_codes: [CHANGING, &catalog::REQUEST_CODES].concat(),
         grants,
     }
+}
+
+fn check(
+    access: &AccessControl,
+    request: &Command,
+    connection: &Connection,
+) -> Result<(), AclError> {
+    let checked = Request {
+        code: request.code,
+        fields: || request.ext.iter(),
+        body: &request.body,
+        peer: connection.peer().ip(),
+    };
+    let needs: [Need<'_>; 0] = [];
+    access.check(&checked, needs).map(drop)
 }
 
 impl State {
@@ -85,17 +103,28 @@ impl State {
         if !CHANGING.contains(&request.code) {
             return Err(Refusal::not_supported(request.code));
         }
-        let checked = Request {
-            code: request.code,
-            fields: || request.ext.iter(),
-            body: &request.body,
-            peer: connection.peer().ip(),
+        check(access, request, connection)
+            .map_err(|error| Refusal::With(AclError::CODE, error.remark()))
+    }
+
+    /// A catalog holds passwords, so no white list stands in for the signature.
+    pub(super) fn check_catalog_access(
+        &self,
+        request: &Command,
+        connection: &Connection,
+    ) -> Result<(), map::Refusal> {
+        let Some(access) = &self.access else {
+            return Ok(());
         };
-        let needs: [Need<'_>; 0] = [];
-        match access.check(&checked, needs) {
-            Ok(_) => Ok(()),
-            Err(error) => Err(Refusal::With(AclError::CODE, error.remark())),
-        }
+        let cause = match check(access, request, connection) {
+            Ok(()) if access.is_signed_by_admin(request) => return Ok(()),
+            Ok(()) => "a white list is not enough".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        let remark = format!(
+            "the catalog needs an account with `admin: true` in the aclFile of the name servers: {cause}"
+        );
+        Err(map::Refusal::new(Reason::Denied, remark))
     }
 
     /// Begins the audit line of a change by an operator. What servers send all the time has none.
@@ -106,7 +135,8 @@ impl State {
     ) -> Option<AuditedChange> {
         let access = self.access.as_ref()?;
         let is_routine = OF_BROKERS.contains(&request.code) || request.code == request::AGREE;
-        if is_routine || !CHANGING.contains(&request.code) {
+        let is_change = CHANGING.contains(&request.code) || catalog::is_change(request.code);
+        if is_routine || !is_change {
             return None;
         }
         let mut change = access.audit_change(request, connection.peer().ip());

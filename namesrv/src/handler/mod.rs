@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 pub(crate) use access::settings as access_settings;
 
+use crate::catalog;
 use crate::config::NamesrvConfig;
 use crate::consensus::Consensus;
 use crate::kv_config::KvConfig;
@@ -226,13 +227,24 @@ impl State {
         Some(answer)
     }
 
+    fn announce_catalogs(&self, answer: Command) -> Command {
+        match &self.consensus {
+            Some(consensus) => catalog::announce(answer, consensus.clusters_with_catalog()),
+            None => answer,
+        }
+    }
+
     fn handle(&self, request: &Command, connection: &Connection, patience: Patience) -> Answered {
         match request.code {
             request::GET_ROUTEINFO_BY_TOPIC => Ok(done(request).with_body(self.route(request)?)),
-            request::REGISTER_BROKER => self.register(request, connection, patience),
+            request::REGISTER_BROKER => {
+                Ok(self.announce_catalogs(self.register(request, connection, patience)?))
+            }
             request::UNREGISTER_BROKER => self.unregister(request, connection, patience),
             request::QUERY_DATA_VERSION => self.query_data_version(request, patience),
-            request::GET_BROKER_CLUSTER_INFO => Ok(self.cluster_info(request)),
+            request::GET_BROKER_CLUSTER_INFO => {
+                Ok(self.announce_catalogs(self.cluster_info(request)))
+            }
             request::WIPE_WRITE_PERM_OF_BROKER => self.wipe_write_permission(request, patience),
             request::ADD_WRITE_PERM_OF_BROKER => self.add_write_permission(request, patience),
             request::DELETE_TOPIC_IN_NAMESRV => self.delete_topic(request, patience),
@@ -329,6 +341,16 @@ impl Service for Handler {
                     consensus.take(request, change, answers);
                 }
             };
+        }
+        if let Some(consensus) = &state.consensus
+            && catalog::REQUEST_CODES.contains(&request.code)
+        {
+            if let Err(refusal) = state.check_catalog_access(&request, answers.connection()) {
+                return answers.answer(request.id(), refusal.to_answer(&request));
+            }
+            let change = state.audit(&request, answers.connection());
+            let responder = answers.later(request.id());
+            return consensus.serve_catalog(request, change, responder);
         }
         if state.sends_away(&request, answers.connection()) {
             // A stock client stays with a name server that answers, even with an error.

@@ -1,0 +1,87 @@
+//! What each broker set has reported in its last poll. It is only in the leader's memory.
+
+use std::collections::BTreeMap;
+
+use minimq_protocol::internal::catalog::map::{Follower, Progress, Reason, Refusal, Version};
+use tokio::time::Instant;
+
+/// In one cluster. Beyond it, the set that has been silent longest is forgotten.
+pub(super) const MAX_SETS: usize = 1024;
+const MAX_PENDING_LINES: usize = 8;
+const MAX_LINE_CHARS: usize = 500;
+
+#[derive(Debug, Default)]
+pub(super) struct Followers {
+    by_cluster: BTreeMap<String, BTreeMap<String, Report>>,
+}
+
+#[derive(Debug)]
+struct Report {
+    progress: Progress,
+    at: Instant,
+}
+
+impl Followers {
+    pub(super) fn record(&mut self, cluster: &str, mut progress: Progress) {
+        let lines = progress.pending.iter().take(MAX_PENDING_LINES);
+        progress.pending = lines
+            .map(|line| line.chars().take(MAX_LINE_CHARS).collect())
+            .collect();
+        let sets = self.by_cluster.entry(cluster.to_owned()).or_default();
+        sets.insert(
+            progress.set.clone(),
+            Report {
+                progress,
+                at: Instant::now(),
+            },
+        );
+        if sets.len() > MAX_SETS
+            && let Some(oldest) = sets.values().min_by_key(|report| report.at)
+        {
+            let name = oldest.progress.set.clone();
+            sets.remove(&name);
+        }
+    }
+
+    fn reports(&self, cluster: &str) -> impl Iterator<Item = &Report> {
+        self.by_cluster
+            .get(cluster)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+    }
+
+    pub(super) fn list(&self, cluster: &str) -> BTreeMap<String, Follower> {
+        let follower = |report: &Report| Follower {
+            progress: report.progress.clone(),
+            silent_ms: i64::try_from(report.at.elapsed().as_millis()).unwrap_or(i64::MAX),
+        };
+        self.reports(cluster)
+            .map(|report| (report.progress.set.clone(), follower(report)))
+            .collect()
+    }
+
+    pub(super) fn has_applied(&self, cluster: &str, set: &str, version: &Version) -> bool {
+        let report = self.by_cluster.get(cluster).and_then(|sets| sets.get(set));
+        let applied = report.map(|report| &report.progress.applied);
+        applied
+            .is_some_and(|applied| applied.id == version.id && applied.revision >= version.revision)
+    }
+
+    /// Name servers that were restored from an old copy must not give a second meaning to revisions that a set has.
+    pub(super) fn check_none_is_ahead(
+        &self,
+        cluster: &str,
+        version: &Version,
+    ) -> Result<(), Refusal> {
+        for Progress { set, applied, .. } in self.reports(cluster).map(|report| &report.progress) {
+            if applied.id == version.id && applied.revision > version.revision {
+                let remark = format!(
+                    "the name servers have revision {} of the catalog, but {set} has {}; rebuild it with `mqadmin cluster init`",
+                    version.revision, applied.revision
+                );
+                return Err(Refusal::new(Reason::Lost, remark));
+            }
+        }
+        Ok(())
+    }
+}

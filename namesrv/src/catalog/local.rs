@@ -1,0 +1,86 @@
+//! The catalogs of a name server that always leads, and keeps them in memory.
+
+use minimq_protocol::Command;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::GetMetaDataResponse;
+use minimq_protocol::internal::catalog::map::{Reason, Refusal};
+use tokio::sync::watch;
+
+use super::server::{CatalogServer, CommandLog, REQUEST_CODES, announce};
+use super::state::{CatalogCommand, Catalogs};
+
+/// The name servers' handling of catalogs, without Raft, disk and sockets. Every sender counts as an admin.
+#[derive(Debug)]
+pub struct LocalCatalogs {
+    catalogs: watch::Sender<Catalogs>,
+    server: CatalogServer,
+}
+
+impl Default for LocalCatalogs {
+    fn default() -> Self {
+        Self::with(Catalogs::default())
+    }
+}
+
+impl LocalCatalogs {
+    fn with(catalogs: Catalogs) -> Self {
+        Self {
+            catalogs: watch::Sender::new(catalogs),
+            server: CatalogServer::new(true),
+        }
+    }
+
+    /// A name server that starts from a copy of this one's disk.
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        Self::with(self.catalogs.borrow().clone())
+    }
+
+    /// Answers the requests of a `CatalogClient`, and all others with code 3.
+    pub async fn answer(&self, request: &Command) -> Command {
+        match request.code {
+            request::CONTROLLER_GET_METADATA_INFO => {
+                let header = GetMetaDataResponse {
+                    is_leader: true,
+                    ..GetMetaDataResponse::default()
+                };
+                Command::response_to(request, response::SUCCESS).with_header(&header)
+            }
+            code if REQUEST_CODES.contains(&code) => self.server.answer(self, request).await,
+            _ => Command::response_to(request, response::REQUEST_CODE_NOT_SUPPORTED),
+        }
+    }
+
+    /// Names the clusters with a catalog in an answer to 103 or 106.
+    pub fn announce(&self, answer: Command) -> Command {
+        announce(
+            answer,
+            self.catalogs
+                .borrow()
+                .clusters()
+                .map(String::from)
+                .collect(),
+        )
+    }
+}
+
+impl CommandLog for LocalCatalogs {
+    fn catalogs(&self) -> &watch::Sender<Catalogs> {
+        &self.catalogs
+    }
+
+    async fn catch_up(&self) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    async fn check_members(&self, _: bool) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    async fn append(&self, command: CatalogCommand) -> Result<(), Refusal> {
+        let mut outcome = Ok(());
+        self.catalogs
+            .send_modify(|catalogs| outcome = catalogs.apply(command));
+        outcome.map_err(|overtaken| Refusal::new(Reason::Busy, overtaken.to_string()))
+    }
+}

@@ -1,0 +1,20 @@
+//! The catalogs of clusters. To a name server, each is a map of opaque values.
+//!
+//! * `state`: the maps, and the commands that change them · `rules`: which requests become commands
+//! * `server`: answers requests at the leader · `updates`: what readers get · `followers`: what broker sets have applied
+//! * `local`: the same server without Raft, for simulations
+//!
+//! `consensus` replicates the commands.
+
+mod followers;
+mod local;
+mod rules;
+mod server;
+mod state;
+#[cfg(test)]
+mod tests;
+mod updates;
+
+pub use local::LocalCatalogs;
+pub(crate) use server::{CatalogServer, CommandLog, REQUEST_CODES, announce, is_change};
+pub(crate) use state::{CatalogCommand, Catalogs, Overtaken};

@@ -1,0 +1,264 @@
+//! Answers requests about catalogs at the leader: codes 31100 to 31103.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use minimq_protocol::Command;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::catalog::map::{
+    CATALOGS_FIELD, CatalogHeader, MAX_WAIT_MS, Proposal, Read, Reason, Refusal, Staging, Status,
+    StatusQuery, Step, Version,
+};
+use minimq_protocol::json::{self, FromValue};
+use tokio::sync::{Mutex, MutexGuard, Semaphore, watch};
+use tokio::time::timeout;
+
+use super::followers::Followers;
+use super::rules::{self, Accepted, invalid};
+use super::state::{CatalogCommand, Catalogs};
+use super::updates::Updates;
+
+pub(crate) const REQUEST_CODES: [i32; 4] = [
+    request::READ_CATALOG,
+    request::CHANGE_CATALOG,
+    request::STAGE_CATALOG,
+    request::GET_CATALOG_STATUS,
+];
+
+pub(super) const MAX_OPEN_READS: usize = 4096;
+const MAX_OPEN_CHANGES: usize = 256;
+const MAX_BODY_BYTES: usize = 1 << 20;
+/// How long a change may wait for those before it. Its sender must still be waiting when it is written.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Puts commands in one order, and applies them.
+pub(crate) trait CommandLog {
+    /// What has been applied.
+    fn catalogs(&self) -> &watch::Sender<Catalogs>;
+
+    /// Succeeds if this name server leads, and has applied all that was written before the call.
+    async fn catch_up(&self) -> Result<(), Refusal>;
+
+    /// Succeeds if every name server that gets the log can keep a catalog.
+    async fn check_members(&self, needs_access_control: bool) -> Result<(), Refusal>;
+
+    /// Returns when the command is applied.
+    async fn append(&self, command: CatalogCommand) -> Result<(), Refusal>;
+}
+
+/// The leader's state beside the catalogs.
+#[derive(Debug)]
+pub(crate) struct CatalogServer {
+    /// `aclEnable`.
+    pub(crate) checks_access: bool,
+    open_reads: Semaphore,
+    open_changes: Semaphore,
+    /// One command is written at a time, so an election waits behind one at most.
+    writing: Mutex<()>,
+    followers: watch::Sender<Followers>,
+    updates: Updates,
+}
+
+pub(crate) fn is_change(code: i32) -> bool {
+    [request::CHANGE_CATALOG, request::STAGE_CATALOG].contains(&code)
+}
+
+/// Names the clusters with a catalog in an answer to 103 or 106.
+pub(crate) fn announce(answer: Command, clusters: BTreeSet<String>) -> Command {
+    if clusters.is_empty() {
+        return answer;
+    }
+    answer.with_ext(CATALOGS_FIELD, &Vec::from_iter(clusters).join(","))
+}
+
+impl CatalogServer {
+    pub(crate) fn new(checks_access: bool) -> Self {
+        Self {
+            checks_access,
+            open_reads: Semaphore::new(MAX_OPEN_READS),
+            open_changes: Semaphore::new(MAX_OPEN_CHANGES),
+            writing: Mutex::default(),
+            followers: watch::Sender::default(),
+            updates: Updates::new(checks_access),
+        }
+    }
+
+    /// No command is written until the guard is dropped.
+    pub(crate) async fn pause_changes(&self) -> MutexGuard<'_, ()> {
+        self.writing.lock().await
+    }
+
+    /// The caller has checked the sender's rights.
+    pub(crate) async fn answer(&self, log: &impl CommandLog, request: &Command) -> Command {
+        match self.handle(log, request).await {
+            Ok(body) => Command::response_to(request, response::SUCCESS).with_body(body),
+            Err(refusal) => refusal.to_answer(request),
+        }
+    }
+
+    async fn handle(&self, log: &impl CommandLog, request: &Command) -> Result<Bytes, Refusal> {
+        let open = if is_change(request.code) {
+            &self.open_changes
+        } else {
+            &self.open_reads
+        };
+        let _permit = open.try_acquire().map_err(|_| busy())?;
+        let header: CatalogHeader<'_> = request
+            .header()
+            .map_err(|error| invalid(error.to_string()))?;
+        if request.body.len() > MAX_BODY_BYTES {
+            return Err(invalid(format!(
+                "a request about the catalog may have {MAX_BODY_BYTES} bytes; make it smaller"
+            )));
+        }
+        let body = match request.code {
+            request::READ_CATALOG => return self.read(log, &header, decode(request)?).await,
+            request::GET_CATALOG_STATUS => self
+                .status(log, header.cluster, decode(request)?)
+                .await?
+                .to_wire(),
+            _ => self.change(log, &header, request).await?.to_wire(),
+        };
+        Ok(body.into())
+    }
+
+    fn check_protection(&self, header: &CatalogHeader<'_>) -> Result<(), Refusal> {
+        if header.needs_access_control && !self.checks_access {
+            let remark = "the brokers check access, but the leading name server does not, and a catalog holds passwords; set aclEnable=true at all name servers";
+            return Err(Refusal::new(Reason::Unprotected, remark));
+        }
+        Ok(())
+    }
+
+    async fn read(
+        &self,
+        log: &impl CommandLog,
+        header: &CatalogHeader<'_>,
+        mut read: Read,
+    ) -> Result<Bytes, Refusal> {
+        let cluster = header.cluster;
+        let exists = || log.catalogs().borrow().get(cluster).is_some();
+        log.catch_up().await?;
+        if let Some(progress) = read.progress.take().filter(|_| exists()) {
+            rules::check_name("the name of a set", &progress.set)?;
+            self.followers
+                .send_modify(|followers| followers.record(cluster, progress));
+        }
+        let has_news = |catalogs: &Catalogs| match (catalogs.get(cluster), &read.known) {
+            (Some(catalog), Some(known)) => {
+                catalog.id != known.id || catalog.revision > known.revision
+            }
+            (catalog, _) => catalog.is_some(),
+        };
+        hold(log.catalogs(), read.wait_ms, has_news).await;
+        let body = self.updates.encode(log.catalogs(), cluster, &read).await?;
+        if exists() {
+            self.check_protection(header)?;
+        }
+        Ok(body)
+    }
+
+    async fn status(
+        &self,
+        log: &impl CommandLog,
+        cluster: &str,
+        query: StatusQuery,
+    ) -> Result<Status, Refusal> {
+        log.catch_up().await?;
+        let mut lagging = query.sets;
+        let awaited = log.catalogs().borrow().version(cluster);
+        if let Some(version) = awaited {
+            let none_lags = |followers: &Followers| {
+                lagging.retain(|set| !followers.has_applied(cluster, set, &version));
+                lagging.is_empty()
+            };
+            hold(&self.followers, query.wait_ms, none_lags).await;
+        }
+        let followers = self.followers.borrow().list(cluster);
+        let catalogs = log.catalogs().borrow();
+        let entries = catalogs
+            .get(cluster)
+            .map_or(0, |catalog| catalog.entries.len());
+        Ok(Status {
+            bytes: i64::try_from(catalogs.bytes()).unwrap_or(i64::MAX),
+            entries: i64::try_from(entries).unwrap_or(i64::MAX),
+            followers,
+            lagging,
+            version: catalogs.version(cluster),
+        })
+    }
+
+    async fn change(
+        &self,
+        log: &impl CommandLog,
+        header: &CatalogHeader<'_>,
+        request: &Command,
+    ) -> Result<Version, Refusal> {
+        let _writing = timeout(QUEUE_TIMEOUT, self.writing.lock())
+            .await
+            .map_err(|_| busy())?;
+        log.catch_up().await?;
+        self.check_protection(header)?;
+        let Accepted { command, version } = match request.code {
+            request::CHANGE_CATALOG => {
+                self.check_proposal(log, header.cluster, &decode(request)?)?
+            }
+            _ => {
+                let staging: Staging = decode(request)?;
+                if staging.step == Some(Step::Begin) {
+                    log.check_members(header.needs_access_control).await?;
+                }
+                rules::check_staging(&log.catalogs().borrow(), header.cluster, &staging)?
+            }
+        };
+        if let Some(command) = command {
+            let publishes = command.published_cluster().is_some();
+            log.append(command).await?;
+            if publishes {
+                tracing::info!(
+                    "cluster {} has the catalog {} from now on",
+                    header.cluster,
+                    version.id
+                );
+            }
+        }
+        Ok(version)
+    }
+
+    fn check_proposal(
+        &self,
+        log: &impl CommandLog,
+        cluster: &str,
+        proposal: &Proposal,
+    ) -> Result<Accepted, Refusal> {
+        let catalogs = log.catalogs().borrow();
+        if let Some(version) = catalogs.version(cluster) {
+            self.followers
+                .borrow()
+                .check_none_is_ahead(cluster, &version)?;
+        }
+        rules::check_proposal(&catalogs, cluster, proposal)
+    }
+}
+
+/// Waits for a condition, which is tested at least once. The answer is due either way.
+async fn hold<T>(state: &watch::Sender<T>, wait_ms: i64, mut is_due: impl FnMut(&T) -> bool) {
+    if !is_due(&state.borrow()) && wait_ms > 0 {
+        let wait = Duration::from_millis(wait_ms.min(MAX_WAIT_MS).unsigned_abs());
+        let _ = timeout(wait, state.subscribe().wait_for(is_due)).await;
+    }
+}
+
+fn decode<T: FromValue>(request: &Command) -> Result<T, Refusal> {
+    // The error could quote a password, and remarks are logged.
+    json::decode(&request.body)
+        .map_err(|_| invalid(format!("the body of request {} is malformed", request.code)))
+}
+
+fn busy() -> Refusal {
+    Refusal::new(
+        Reason::Busy,
+        "too many requests about the catalog wait at the leading name server; repeat this one later",
+    )
+}

@@ -1,0 +1,218 @@
+//! The replicated state of all catalogs. Its serialized form is part of the Raft log.
+//!
+//! The leader checks revisions and limits before it writes a command, and the command applies only to the state that was
+//! checked. So name servers whose releases have different rules still reach the same state.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+use std::sync::Arc;
+
+use minimq_protocol::internal::catalog::map::{Version, entry_bytes};
+use serde::{Deserialize, Serialize};
+
+/// A reader that is more revisions behind gets the whole catalog.
+pub(super) const MAX_HISTORY: usize = 256;
+
+pub(super) type Key = Arc<str>;
+
+/// The catalogs of all clusters. A clone is cheap.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Catalogs {
+    /// Counts the commands that were applied.
+    sequence: u64,
+    by_cluster: BTreeMap<String, Arc<Catalog>>,
+    /// One for all clusters, so that interrupted attempts do not add up.
+    draft: Option<Draft>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Draft {
+    cluster: String,
+    catalog: Arc<Catalog>,
+}
+
+/// The catalog of one cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Catalog {
+    pub(super) id: String,
+    pub(super) revision: i64,
+    pub(super) entries: BTreeMap<Key, Stored>,
+    /// The size of the entries.
+    pub(super) bytes: usize,
+    /// The keys that each of the latest revisions has changed, newest first.
+    #[serde(skip)]
+    history: VecDeque<Vec<Key>>,
+}
+
+/// The value of a key. It may hold a password, so `Debug` leaves it out.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stored {
+    #[serde(rename = "r")]
+    pub(super) revision: i64,
+    #[serde(rename = "v")]
+    pub(super) value: Arc<str>,
+}
+
+impl fmt::Debug for Stored {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "<revision {}>", self.revision)
+    }
+}
+
+/// New values by key. `None` removes a key.
+pub(super) type Writes = BTreeMap<Key, Option<Stored>>;
+
+/// A change of one cluster's catalog or draft.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CatalogCommand {
+    /// The [`Catalogs::sequence`] against which it was checked.
+    sequence: u64,
+    cluster: String,
+    change: Change,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Change {
+    /// Makes the next revision.
+    Edit(Writes),
+    BeginDraft {
+        id: String,
+        revision: i64,
+    },
+    AddToDraft(Writes),
+    PublishDraft,
+}
+
+/// A command changed nothing, because another was applied after it had been checked.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[error("another change of the catalog came first; repeat this one")]
+pub(crate) struct Overtaken;
+
+impl CatalogCommand {
+    /// A lower bound of its size in the log, which is quick to compute.
+    pub(crate) fn bytes(&self) -> usize {
+        let (Change::Edit(writes) | Change::AddToDraft(writes)) = &self.change else {
+            return 0;
+        };
+        let values = writes.values().flatten().map(|stored| &stored.value);
+        writes.keys().chain(values).map(|text| text.len()).sum()
+    }
+
+    /// The cluster to which it gives a catalog.
+    pub(crate) fn published_cluster(&self) -> Option<&str> {
+        (self.change == Change::PublishDraft).then_some(&self.cluster)
+    }
+}
+
+impl Catalogs {
+    /// Whether any command was ever applied.
+    pub(crate) fn is_used(&self) -> bool {
+        self.sequence > 0
+    }
+
+    /// The clusters that have a catalog.
+    pub(crate) fn clusters(&self) -> impl Iterator<Item = &str> {
+        self.by_cluster.keys().map(String::as_str)
+    }
+
+    /// The size of all catalogs, without the draft.
+    pub(crate) fn bytes(&self) -> usize {
+        self.by_cluster.values().map(|catalog| catalog.bytes).sum()
+    }
+
+    pub(super) fn get(&self, cluster: &str) -> Option<&Arc<Catalog>> {
+        self.by_cluster.get(cluster)
+    }
+
+    pub(super) fn version(&self, cluster: &str) -> Option<Version> {
+        self.get(cluster).map(|catalog| catalog.version())
+    }
+
+    pub(super) fn draft(&self, cluster: &str) -> Option<&Catalog> {
+        let draft = self.draft.as_ref()?;
+        (draft.cluster == cluster).then_some(&draft.catalog)
+    }
+
+    /// A command that applies only to the present state.
+    pub(super) fn command(&self, cluster: &str, change: Change) -> CatalogCommand {
+        CatalogCommand {
+            sequence: self.sequence,
+            cluster: cluster.to_owned(),
+            change,
+        }
+    }
+
+    pub(crate) fn apply(&mut self, command: CatalogCommand) -> Result<(), Overtaken> {
+        let CatalogCommand {
+            sequence,
+            cluster,
+            change,
+        } = command;
+        if sequence != self.sequence {
+            return Err(Overtaken);
+        }
+        match change {
+            Change::Edit(writes) => {
+                let catalog = Arc::make_mut(self.by_cluster.get_mut(&cluster).ok_or(Overtaken)?);
+                catalog.revision += 1;
+                catalog.history.push_front(writes.keys().cloned().collect());
+                catalog.history.truncate(MAX_HISTORY);
+                catalog.write(writes);
+            }
+            Change::BeginDraft { id, revision } => {
+                let catalog = Arc::new(Catalog {
+                    id,
+                    revision,
+                    ..Catalog::default()
+                });
+                self.draft = Some(Draft { cluster, catalog });
+            }
+            Change::AddToDraft(writes) => {
+                let draft = self.draft.as_mut().ok_or(Overtaken)?;
+                Arc::make_mut(&mut draft.catalog).write(writes);
+            }
+            Change::PublishDraft => {
+                let draft = self.draft.take().ok_or(Overtaken)?;
+                self.by_cluster.insert(cluster, draft.catalog);
+            }
+        }
+        self.sequence += 1;
+        Ok(())
+    }
+}
+
+impl Catalog {
+    pub(super) fn version(&self) -> Version {
+        Version {
+            id: self.id.clone(),
+            revision: self.revision,
+        }
+    }
+
+    /// The keys that were set or removed after a version, if that is still known.
+    pub(super) fn changed_since(&self, known: &Version) -> Option<BTreeSet<&str>> {
+        let behind = usize::try_from(self.revision.checked_sub(known.revision)?).ok()?;
+        let keys = self.history.iter().take(behind).flatten();
+        (known.id == self.id && behind <= self.history.len())
+            .then(|| keys.map(|key| &**key).collect())
+    }
+
+    pub(super) fn bytes_after(&self, writes: &Writes) -> usize {
+        let size = |key, stored: Option<&Stored>| {
+            stored.map_or(0, |stored| entry_bytes(key, &stored.value))
+        };
+        writes.iter().fold(self.bytes, |bytes, (key, new)| {
+            (bytes + size(key, new.as_ref())).saturating_sub(size(key, self.entries.get(key)))
+        })
+    }
+
+    fn write(&mut self, writes: Writes) {
+        self.bytes = self.bytes_after(&writes);
+        for (key, stored) in writes {
+            match stored {
+                Some(stored) => self.entries.insert(key, stored),
+                None => self.entries.remove(&key),
+            };
+        }
+    }
+}

@@ -1,0 +1,1 @@
+//! The map, its limits and the long poll.

@@ -1,0 +1,218 @@
+//! Replicates the [catalogs](crate::catalog) with Raft.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minimq_common::acl::internal::AuditedChange;
+use minimq_protocol::Command;
+use minimq_protocol::internal::catalog::map::{MAX_CATALOG_BYTES, Reason, Refusal};
+use minimq_remoting::Responder;
+use openraft::{LogIdOptionExt, Raft};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::formation::{CHANGE_TIME, ROUND};
+use super::log::Content;
+use super::network::Hello;
+use super::payload::{AnyCommand, catalog_bytes, catalog_command};
+use super::peers::ServerId;
+use super::{Consensus, Types};
+use crate::catalog::{self, CatalogCommand, Catalogs, CommandLog};
+
+/// For one confirmation of the lead. A request waits for two at most, and its sender for 3 s.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1_400);
+const CONFIRM_PAUSE: Duration = Duration::from_millis(100);
+/// A snapshot is made when the commands since the last one are this large.
+const SNAPSHOT_AFTER_BYTES: usize = MAX_CATALOG_BYTES / 2;
+/// Of the commands in a snapshot, this much stays in the log for name servers that lag a little.
+const KEPT_BYTES: usize = 512 << 10;
+
+/// The last attempt to confirm the lead. It serves all requests that arrived before it began.
+pub(super) struct Confirmation {
+    begun: Instant,
+    outcome: Result<(), Refusal>,
+}
+
+impl Hello {
+    pub(super) fn check_keeps_catalogs(
+        &self,
+        id: ServerId,
+        needs_access_control: bool,
+    ) -> Result<(), Refusal> {
+        if !self.keeps_catalogs {
+            let remark = format!(
+                "name server {id} cannot keep a catalog; upgrade it to mini-MQ 0.1.4 or later"
+            );
+            return Err(Refusal::new(Reason::MemberNotReady, remark));
+        }
+        if needs_access_control && !self.checks_access {
+            let remark = format!(
+                "name server {id} does not check access, and a catalog holds passwords; set aclEnable=true there"
+            );
+            return Err(Refusal::new(Reason::Unprotected, remark));
+        }
+        Ok(())
+    }
+}
+
+impl Consensus {
+    /// Answers a request about a catalog, without taking a turn from votes and reports.
+    pub(crate) fn serve_catalog(
+        self: &Arc<Self>,
+        request: Command,
+        audit: Option<AuditedChange>,
+        responder: Responder,
+    ) {
+        let own = self.clone();
+        tokio::spawn(async move {
+            let is_read = !catalog::is_change(request.code);
+            let responder = if is_read { responder.held() } else { responder };
+            let answer = tokio::select! {
+                answer = own.catalog_server.answer(&*own, &request) => answer,
+                () = own.stopped.cancelled(), if is_read => own.no_leader().to_answer(&request),
+                _ = responder.connection().closed(), if is_read => return,
+            };
+            if let Some(audit) = audit {
+                audit.answered(&answer);
+            }
+            responder.respond(answer);
+        });
+    }
+
+    /// The clusters that have a catalog. Right after a start, some may be only in the log.
+    pub(crate) fn clusters_with_catalog(&self) -> BTreeSet<String> {
+        let unapplied = self.machine.last_applied().next_index()..;
+        let mut clusters: BTreeSet<String> = self.log.read(|content| {
+            let entries = content.entries.range(unapplied);
+            let published =
+                entries.filter_map(|(_, entry)| catalog_command(entry)?.published_cluster());
+            published.map(String::from).collect()
+        });
+        clusters.extend(self.catalogs().borrow().clusters().map(String::from));
+        clusters
+    }
+
+    /// Makes snapshots and purges the log by its size. openraft does so only by the number of entries.
+    pub(super) async fn limit_log_size(&self, raft: &Raft<Types>) -> Infallible {
+        loop {
+            tokio::time::sleep(ROUND).await;
+            // These fail only if Raft has ended, which `take_part` reports.
+            if self.log.read(needs_snapshot) {
+                let _ = raft.trigger().snapshot().await;
+            }
+            if let Some(index) = self.log.read(last_to_purge) {
+                let _ = raft.trigger().purge_log(index).await;
+            }
+        }
+    }
+
+    fn no_leader(&self) -> Refusal {
+        let remark = format!(
+            "name server {} does not lead a majority; more than half of controllerDLegerPeers must run",
+            self.id
+        );
+        Refusal::new(Reason::NoLeader, remark)
+    }
+
+    fn started_raft(&self) -> Result<&Raft<Types>, Refusal> {
+        self.raft.get().ok_or_else(|| self.no_leader())
+    }
+
+    async fn confirm_and_apply_log(&self) -> Result<(), Refusal> {
+        let raft = self.started_raft()?;
+        // A follower that is syncing misses a heartbeat.
+        while raft.ensure_linearizable().await.is_err() {
+            if self.leader() != Some(self.id) {
+                return Err(self.no_leader());
+            }
+            tokio::time::sleep(CONFIRM_PAUSE).await;
+        }
+        // After a power cut a leader resumes its term, but may have forgotten how much of its log is committed.
+        let last = self.log.read(Content::last).index();
+        let applied = raft
+            .wait(None)
+            .applied_index_at_least(last, "the whole log")
+            .await;
+        applied.map(drop).map_err(|_| self.no_leader())
+    }
+}
+
+impl CommandLog for Consensus {
+    fn catalogs(&self) -> &watch::Sender<Catalogs> {
+        &self.machine.catalogs
+    }
+
+    async fn catch_up(&self) -> Result<(), Refusal> {
+        let arrived = Instant::now();
+        let mut last = self.confirmation.lock().await;
+        if let Some(last) = last.as_ref().filter(|last| last.begun > arrived) {
+            return last.outcome.clone();
+        }
+        let begun = Instant::now();
+        let outcome = timeout(CONFIRM_TIMEOUT, self.confirm_and_apply_log()).await;
+        let outcome = outcome.unwrap_or_else(|_| Err(self.no_leader()));
+        last.insert(Confirmation { begun, outcome }).outcome.clone()
+    }
+
+    async fn check_members(&self, needs_access_control: bool) -> Result<(), Refusal> {
+        let membership = self
+            .started_raft()?
+            .metrics()
+            .borrow()
+            .membership_config
+            .clone();
+        let mut ids: BTreeSet<ServerId> = self.peers.ids().collect();
+        ids.extend(membership.nodes().map(|(id, _)| ServerId(*id)));
+        ids.remove(&self.id);
+        for id in ids {
+            let hello = self.network.hello(id).await.map_err(|error| {
+                let remark = format!("all name servers must run when a catalog is created, but {id} does not answer: {error}");
+                Refusal::new(Reason::MemberNotReady, remark)
+            })?;
+            hello.check_keeps_catalogs(id, needs_access_control)?;
+        }
+        Ok(())
+    }
+
+    async fn append(&self, command: CatalogCommand) -> Result<(), Refusal> {
+        let writing = self
+            .started_raft()?
+            .client_write(AnyCommand::Catalog(command));
+        match timeout(CHANGE_TIME, writing).await {
+            Ok(Ok(written)) => written
+                .data
+                .map_err(|overtaken| Refusal::new(Reason::Busy, overtaken.to_string())),
+            // A later leader may have the command.
+            Ok(Err(_)) => Err(Refusal::uncertain(format!("{} has lost the lead", self.id))),
+            Err(_) => Err(Refusal::uncertain(format!(
+                "no majority has stored it within {CHANGE_TIME:?}"
+            ))),
+        }
+    }
+}
+
+fn needs_snapshot(content: &Content) -> bool {
+    let later = content.entries.range(content.snapshot_end().next_index()..);
+    let committed = later.take_while(|(_, entry)| Some(entry.log_id) <= content.committed);
+    committed
+        .map(|(_, entry)| catalog_bytes(entry))
+        .sum::<usize>()
+        > SNAPSHOT_AFTER_BYTES
+}
+
+fn last_to_purge(content: &Content) -> Option<u64> {
+    let mut kept = 0;
+    for (index, entry) in content
+        .entries
+        .range(..=content.snapshot_end()?.index)
+        .rev()
+    {
+        kept += catalog_bytes(entry);
+        if kept > KEPT_BYTES {
+            return Some(*index);
+        }
+    }
+    None
+}
