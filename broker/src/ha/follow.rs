@@ -36,9 +36,8 @@ const ELECTION: Duration = Duration::from_secs(3);
 /// While nothing is copied, the slave asks the name servers at this interval where the master is.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Marks the log to be cut at the next start, before the record that contains the byte at `at`. Refuses to remove more than
-/// `most` bytes.
-fn cut_at_next_start(store: &Store, at: i64, most: i64) -> Result<(), CopyError> {
+/// The start of the record that contains the byte at `at`.
+fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
     let log = store.log();
     let mut scanner = LogScanner::over(log.clone(), at - at.rem_euclid(log.file_size()));
     loop {
@@ -49,11 +48,27 @@ fn cut_at_next_start(store: &Store, at: i64, most: i64) -> Result<(), CopyError>
         };
         scanner.seek(scanner.position() + next);
     }
-    let point = scanner.position().min(at);
+    Ok(scanner.position().min(at))
+}
+
+/// Cuts what the master lacks. Refuses to remove the whole log, or more than `most` bytes.
+fn cut_other_records(store: &Store, at: i64, most: i64) -> Result<(), CopyError> {
+    let log = store.log();
+    let point = record_start(store, at)?;
     let len = log.max_offset().get() - point;
     if point <= log.min_offset().get() || len > most {
         return Err(LogMismatch::TooMuch { at: point, len }.into());
     }
+    cut_at_next_start(store, point)
+}
+
+/// Cuts what has to be copied again. Until then the slave lacks messages that it has acknowledged, which an election must know.
+fn cut_damaged_records(store: &Store, at: i64) -> Result<(), CopyError> {
+    store.log_store().update_epochs(|own| own.intact = false)?;
+    cut_at_next_start(store, record_start(store, at)?)
+}
+
+fn cut_at_next_start(store: &Store, point: i64) -> Result<(), CopyError> {
     let kept = store.log_store().cut(PhysicalOffset(point))?;
     let kept = kept.unwrap_or_default();
     tracing::warn!(
@@ -345,15 +360,18 @@ impl Follower<'_> {
 
     /// Removes from the slave's log what the master's does not have, which takes a restart of the broker. Starts that restart.
     async fn cut_log(&self, mismatch: LogMismatch) -> Result<(), CopyError> {
-        if let (Some(users), LogMismatch::Differs(at) | LogMismatch::Lost(at)) =
-            (&self.ha.users, &mismatch)
+        if let (
+            Some(users),
+            LogMismatch::Differs(at) | LogMismatch::Damaged(at) | LogMismatch::Lost(at),
+        ) = (&self.ha.users, &mismatch)
         {
             may_block(|| users.log_is_lost_from(*at));
         }
         let store = self.ha.store.clone();
         let cut = move || match mismatch {
-            LogMismatch::Differs(at) => cut_at_next_start(&store, at, store.log().file_size()),
-            LogMismatch::Lost(at) => cut_at_next_start(&store, at, i64::MAX),
+            LogMismatch::Differs(at) => cut_other_records(&store, at, store.log().file_size()),
+            LogMismatch::Lost(at) => cut_other_records(&store, at, i64::MAX),
+            LogMismatch::Damaged(at) => cut_damaged_records(&store, at),
             LogMismatch::Deleted { first, end } => {
                 tracing::warn!(
                     "the slave was away for longer than its master keeps messages (the slave's log ends at {end}, the master's begins \

@@ -29,6 +29,9 @@ pub(super) enum LogMismatch {
     /// Both logs are equal before this offset.
     #[error("its log differs from this slave's from offset {0} on")]
     Differs(i64),
+    /// The epochs show that both logs once had the same bytes here.
+    #[error("its log or this slave's is damaged at offset {0}")]
+    Damaged(i64),
     /// The epochs show that the master lost the end of its log.
     #[error("it lost its log from offset {0} on, which this slave still has")]
     Lost(i64),
@@ -92,6 +95,8 @@ pub(super) struct CopyStart {
     pub(super) from: i64,
     /// How many bytes that both logs have are to be compared.
     pub(super) compared: i64,
+    /// Where the master's log begins, if the epochs show that the slave's log is a copy of it.
+    same_log_from: Option<i64>,
 }
 
 impl CopyStart {
@@ -102,6 +107,7 @@ impl CopyStart {
             own,
             from,
             compared,
+            same_log_from: None,
         })
     }
 
@@ -124,7 +130,11 @@ impl CopyStart {
         let end = PhysicalOffset(end);
         match common_point((epochs, own_end), (&master.epochs, end)) {
             Some(point) if point < own_end => Err(LogMismatch::Lost(point.get())),
-            _ => Ok(begin),
+            Some(_) => Ok(Self {
+                same_log_from: Some(first),
+                ..begin
+            }),
+            None => Ok(begin),
         }
     }
 
@@ -144,9 +154,12 @@ impl CopyStart {
         }
         let equal = own.iter().zip(theirs).take_while(|(a, b)| a == b).count();
         let at = at + equal as i64;
+        let lowest = self.own.first.max(self.same_log_from.unwrap_or(0)).max(1);
         // A few equal bytes may be chance: the logs may differ before the compared part too.
-        if at - self.from < self.compared / 2 && self.from > self.own.first.max(1) {
+        if at - self.from < self.compared / 2 && self.from > lowest {
             Err(LogMismatch::CompareMore(self.from))
+        } else if self.same_log_from.is_some() {
+            Err(LogMismatch::Damaged(at))
         } else {
             Err(LogMismatch::Differs(at))
         }
@@ -243,6 +256,7 @@ mod tests {
                 own,
                 from,
                 compared,
+                same_log_from: None,
             };
             assert_eq!(begin.compare(at, ours, ours), Ok(()));
             begin.compare(at, ours, theirs).unwrap_err()

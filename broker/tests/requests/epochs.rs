@@ -57,6 +57,44 @@ async fn a_slave_follows_a_master_that_lost_more_than_one_log_file() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_copies_again_what_is_damaged_in_the_first_file_that_it_shares_with_its_master() {
+    const FILE_SIZE: i64 = 65_536;
+    let (_server, name_server) = NameServer::default().start();
+    let master = Harness::start(&[FILES, &name_server]).await;
+    let mut slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, &name_server]).await;
+    while end(&master) < FILE_SIZE + 10_000 {
+        master.send("T", &[], &"x".repeat(9_000)).await;
+    }
+    has_all(&slave, &master).await;
+    let second_file = format!("store/commitlog/{FILE_SIZE:020}");
+    for is_own_first_file in [false, true] {
+        let deleting = if is_own_first_file { &slave } else { &master };
+        deleting
+            .broker
+            .store
+            .log()
+            .delete_oldest_file()
+            .unwrap()
+            .unwrap();
+        let path = slave.folder.path().join(&second_file);
+        let damage = |_: &std::path::Path| {
+            let mut bytes = std::fs::read(&path).unwrap();
+            bytes[1_000] ^= 1;
+            std::fs::write(&path, bytes).unwrap();
+        };
+        slave = slave.restart_after(damage).await;
+        let differs = slave.broker.start_again.cancelled();
+        tokio::time::timeout(TIMEOUT, differs).await.unwrap();
+        assert!(!slave.broker.store.log_store().epochs().unwrap().intact);
+        slave = slave.restart().await;
+        until_async("the copy", async || end(&slave) == end(&master)).await;
+        assert_eq!(std::fs::read(&path).unwrap()[1_000], b'x');
+    }
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_gets_acknowledged_messages_back_from_its_slave_after_a_power_cut() {
     let (first, other) = (NameServer::default(), NameServer::default());
     let (_server, name_server) = first.start();
