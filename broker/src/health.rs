@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use minimq_common::monitoring::Trouble;
 use minimq_protocol::perm;
 use minimq_store::Shut;
+use minimq_store::internal::stranded_records;
 
 use crate::base::name_servers_of;
 use crate::ha::rival_text;
@@ -69,6 +70,7 @@ impl Broker {
             .or_else(|| Some(Trouble::new(self.archive_reads.cache_shortage()?).waiting()))
             .or_else(|| Some(self.proxy.get()?.as_ref()?.trouble()?.waiting()))
             .or_else(|| Some(Trouble::new(self.replication.users_warning()?).waiting()))
+            .or_else(|| Some(Trouble::new(stranded_records(&self.store)?).waiting()))
     }
 
     /// Why this broker takes no messages: from producers, or as a slave from its master.

@@ -3,7 +3,9 @@
 pub use crate::consume_queue::cursor::QueueCursor;
 pub use crate::heap::release_free_memory;
 pub use crate::io::simulated::{disk_after_kill, disk_without_threads};
-pub use crate::mend::{Patch, cut_at_first_hole, is_torn_by_power_cut, lost_journal_end, mend};
+pub use crate::mend::{
+    Patch, cut_at_first_hole, is_torn_by_power_cut, lost_journal_end, mend, stranded_records,
+};
 pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, numbered_topics};
 pub use crate::padding::{PADDING_TOPIC, begin_log_above, pad_log};
 pub use crate::read::archived::{Archive, ArchivedRecord, Seam, attach_archive, is_topic_deleted};

@@ -137,6 +137,17 @@ pub fn cut_at_first_hole(store: &Store) -> Result<Option<PhysicalOffset>, StoreE
     Ok(Some(hole.from))
 }
 
+/// What an operator has to know while the store has a copy of records that a start has cut, and that may have been acknowledged.
+#[must_use]
+pub fn stranded_records(store: &Store) -> Option<String> {
+    let copy = store.log_store().stranded_copies().into_iter().min()?;
+    Some(format!(
+        "after a crash the log ended at damage, and the records behind it were moved to {}. If the power failed during their flush, \
+         none was acknowledged. Otherwise check the disk, and send those again that are missing. Then remove the file",
+        copy.display()
+    ))
+}
+
 /// Whole records, and where in the log they belong.
 #[derive(Clone, Debug)]
 pub struct Patch {

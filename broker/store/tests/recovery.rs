@@ -148,6 +148,62 @@ fn with_sync_flush_the_log_ends_at_an_unwritten_sector_unless_a_queue_shows_that
 }
 
 #[test]
+fn with_sync_flush_records_behind_damage_that_looks_torn_are_put_aside_and_reported() {
+    // In the body, in the size, and in the magic number.
+    for damaged_byte in [100, 2, 5] {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut config, _) = cases_store(folder.path());
+        config.flush_disk_type = FlushDiskType::SyncFlush;
+        let [damaged, last] = crash_before_flush(&config, |store| {
+            store
+                .log_store()
+                .update_epochs(|own| own.intact = true)
+                .unwrap();
+            [0, 2].map(|byte| append(store, "New", 0, &[byte; 1_200]))
+        });
+        let at = damaged.physical_offset.get();
+        damage(folder.path(), at, |bytes| bytes[damaged_byte] ^= 16);
+        std::fs::remove_dir_all(folder.path().join("consumequeue/New")).unwrap();
+        let log = std::fs::read(log_file(folder.path(), at)).unwrap();
+        open(&config).close().unwrap();
+
+        let store = open(&config);
+        let copy = folder.path().join(format!("cut/{at:020}.stranded"));
+        assert_eq!(
+            std::fs::read(&copy).unwrap(),
+            log[at as usize..last.end().get() as usize]
+        );
+        assert!(!store.log_store().epochs().unwrap().intact);
+        assert!(
+            internal::stranded_records(&store)
+                .unwrap()
+                .contains(copy.to_str().unwrap())
+        );
+        std::fs::remove_file(copy).unwrap();
+        assert_eq!(internal::stranded_records(&store), None);
+    }
+}
+
+#[test]
+fn the_zeros_with_which_a_size_begins_are_no_unwritten_sector() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut config, _) = cases_store(folder.path());
+    config.flush_disk_type = FlushDiskType::SyncFlush;
+    let [damaged, last] = crash_before_flush(&config, |store| {
+        let first = append(store, "New", 0, b"x");
+        let next_end = 2 * first.end().get() - first.physical_offset.get();
+        let filler = vec![1; 1 + (510 - next_end).rem_euclid(512) as usize];
+        append(store, "New", 0, &filler);
+        [1, 2].map(|byte| append(store, "New", 0, &[byte; 200]))
+    });
+    let at = damaged.physical_offset.get();
+    assert_eq!(at % 512, 510);
+    damage(folder.path(), at, |bytes| bytes[100] ^= 16);
+    std::fs::remove_dir_all(folder.path().join("consumequeue/New")).unwrap();
+    assert_eq!(open(&config).log().max_offset(), last.end());
+}
+
+#[test]
 fn a_last_record_with_a_torn_body_or_properties_is_cut_and_its_offsets_are_reused() {
     for abort in [false, true] {
         for torn_at in [88 + 10, 88 + 17 + 1 + 3 + 2 + PROPERTIES.len() as i64 - 20] {

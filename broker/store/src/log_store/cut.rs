@@ -4,18 +4,23 @@
 //! Consumers may be reading the log, so it is not cut at once. The messages after the cut are copied to a file, the file `epochs`
 //! notes the offset, and the next start cuts the log there, as it does after a power cut ([`super::open`]).
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use minimq_protocol::message::VerifyBody;
+
 use super::LogStore;
-use crate::commit_log::LogRead;
 use crate::commit_log::file::LogFile;
+use crate::commit_log::scanner::LogScanner;
 use crate::error::StoreError;
-use crate::io::Disk;
+use crate::io::{Disk, DiskFile};
 use crate::offset::PhysicalOffset;
 
 /// Folder for the copies of what was cut, in the store's root folder.
 const FOLDER: &str = "cut";
+/// Ends the name of a copy of stranded records; see [`crate::recovery`].
+const STRANDED: &str = ".stranded";
 /// Bytes copied at once.
 const COPY_LEN: usize = 1 << 20;
 /// Folders and files in the root folder that a start rebuilds from the log.
@@ -36,7 +41,9 @@ impl LogStore {
         // An error means that a preallocated file could not be removed, which does no harm.
         let _ = self.stop_appends();
         // `point` may lie in a file that is deleted by now: then the whole log is cut.
-        let copy = self.copy_from(point.max(start))?;
+        let range = point.max(start).get()..end.get();
+        let log = LogScanner::over(self.log().clone(), range.start);
+        let copy = put_aside(&*self.disk, &self.root, log, range, "")?;
         self.cut_without_copy(point)?;
         Ok(Some(copy))
     }
@@ -62,55 +69,78 @@ impl LogStore {
         })
     }
 
-    /// Copies the log from `from` on to a new file.
-    fn copy_from(&self, from: PhysicalOffset) -> Result<PathBuf, StoreError> {
+    /// The copies of stranded records that no operator has removed yet.
+    pub(crate) fn stranded_copies(&self) -> Vec<PathBuf> {
         let folder = self.root.join(FOLDER);
-        let temporary = folder.join("tmp");
-        let copied = self.write_copy(from, &folder, &temporary);
-        if copied.is_err() {
-            let _ = self.disk.remove_file(&temporary);
-        }
-        copied
+        let entries = self.disk.list(&folder).unwrap_or_default().into_iter();
+        let stranded = entries.filter(|entry| entry.name.ends_with(STRANDED));
+        stranded.map(|entry| folder.join(entry.name)).collect()
     }
+}
 
-    fn write_copy(
-        &self,
-        from: PhysicalOffset,
-        folder: &Path,
-        temporary: &Path,
-    ) -> Result<PathBuf, StoreError> {
-        let failed = |error| StoreError::io(temporary, "copying the end of the log", error);
-        let end = self.log().max_offset();
-        self.disk.create_folder(folder).map_err(failed)?;
-        let file = self.disk.create(temporary).map_err(failed)?;
-        let len = u64::try_from(end.get() - from.get()).unwrap_or(0);
-        file.set_len(0).map_err(failed)?;
-        file.allocate(0, len).map_err(failed)?;
-        let mut at = from;
-        while at < end {
-            let left = end.min(self.log().next_file_start(at)).get() - at.get();
-            let piece = COPY_LEN.min(usize::try_from(left).unwrap_or(0));
-            let LogRead::Found(bytes) = self.log().read(at, piece, true)? else {
-                return Err(failed(std::io::ErrorKind::UnexpectedEof.into()));
-            };
-            let place = u64::try_from(at.get() - from.get()).unwrap_or(0);
-            file.write_all_at(&bytes, place).map_err(failed)?;
-            at = at.plus(bytes.len() as i64);
-        }
-        file.sync_data().map_err(failed)?;
-        let name = format!("{from:020}");
-        let (mut path, mut number) = (folder.join(&name), 1);
-        // The log may have been cut at the same offset before.
-        while self.disk.exists(&path) {
-            number += 1;
-            path = folder.join(format!("{name}-{number}"));
-        }
-        self.disk.rename(temporary, &path).map_err(failed)?;
-        for folder in [folder, &self.root] {
-            self.disk.sync_folder(folder).map_err(failed)?;
-        }
-        Ok(path)
+/// Copies the records that recovery is about to cut, although they may have been acknowledged.
+pub(super) fn put_aside_stranded(
+    disk: &dyn Disk,
+    root: &Path,
+    files: &Arc<Vec<Arc<LogFile>>>,
+    range: Range<i64>,
+) -> Result<(), StoreError> {
+    let at = range.start;
+    let log = LogScanner::over_files(Arc::clone(files), at, VerifyBody::Skip);
+    let copy = put_aside(disk, root, log, range, STRANDED)?;
+    tracing::error!(at, copy = %copy.display(), "the log ends at damage, and the records behind it are put aside");
+    Ok(())
+}
+
+/// Copies a range of the log to a new file, whose name ends with `suffix`.
+fn put_aside(
+    disk: &dyn Disk,
+    root: &Path,
+    log: LogScanner,
+    range: Range<i64>,
+    suffix: &str,
+) -> Result<PathBuf, StoreError> {
+    let folder = root.join(FOLDER);
+    let temporary = folder.join("tmp");
+    let name = format!("{:020}", range.start);
+    let (mut path, mut number) = (folder.join(format!("{name}{suffix}")), 1);
+    // The log may have been cut at the same offset before.
+    while disk.exists(&path) {
+        number += 1;
+        path = folder.join(format!("{name}-{number}{suffix}"));
     }
+    let copy = || {
+        disk.create_folder(&folder)?;
+        write_copy(&*disk.create(&temporary)?, log, range)?;
+        disk.rename(&temporary, &path)?;
+        disk.sync_folder(&folder)?;
+        disk.sync_folder(root)
+    };
+    if let Err(error) = copy() {
+        let _ = disk.remove_file(&temporary);
+        return Err(StoreError::io(
+            &temporary,
+            "copying the end of the log",
+            error,
+        ));
+    }
+    Ok(path)
+}
+
+fn write_copy(file: &dyn DiskFile, mut log: LogScanner, range: Range<i64>) -> std::io::Result<()> {
+    file.set_len(0)?;
+    file.allocate(0, range.end.abs_diff(range.start))?;
+    let mut at = range.start;
+    while at < range.end {
+        let len = COPY_LEN.min(usize::try_from(range.end - at).unwrap_or(usize::MAX));
+        let bytes = log.peek(at, len).map_err(std::io::Error::other)?;
+        if bytes.is_empty() {
+            return Err(std::io::ErrorKind::UnexpectedEof.into());
+        }
+        file.write_all_at(bytes, at.abs_diff(range.start))?;
+        at += bytes.len() as i64;
+    }
+    file.sync_data()
 }
 
 /// Deletes the log and everything that is rebuilt from it.

@@ -139,6 +139,12 @@ fn recover(
     scanned.report.extended = extended;
 
     let end = scanned.report.end.get();
+    if let Some(stranded_end) = scanned.stranded_end {
+        cut::put_aside_stranded(disk, root, &files, end..stranded_end)?;
+        if epochs.content().is_some() {
+            epochs.update(|content| content.intact = false)?;
+        }
+    }
     let (files, current) = end_log(disk, &files, end, &mut scanned.report)?;
     let min = files.first().map_or(0, |file| file.base);
     let scanned_from = scanned.report.scanned_from.get();

@@ -16,6 +16,9 @@
 //!
 //! With `SYNC_FLUSH`, the log also ends at damage with an unwritten sector that lies beyond the checkpoint and all queue entries.
 //! The disk may have got later sectors first, but their flush never returned.
+//! Keeping them would do harm: they may say that a delayed message or a transaction is done whose copy was in the hole. But a flushed
+//! record that has zeros of its own and was damaged later looks the same. So records behind such an end are *stranded*: they are
+//! copied to `cut/`, and a member of a set counts as one that may have lost messages.
 //!
 //! A part in which no record was found once stays without records (the file `damaged`). If there are whole records in
 //! it nevertheless, their numbers have been given to other messages since.

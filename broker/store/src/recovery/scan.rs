@@ -40,6 +40,8 @@ pub(crate) struct Scanned {
     pub(crate) last_store_timestamp: i64,
     /// Records from here on were passed to [`Derived::accept`].
     pub(crate) dispatched_from: i64,
+    /// With `SYNC_FLUSH` after a crash: the end of the records that follow the damage at which the log ends, if any do.
+    pub(crate) stranded_end: Option<i64>,
 }
 
 /// Input of the scan.
@@ -112,6 +114,7 @@ impl Scan<'_> {
                 queues: QueueOffsets::default(),
                 last_store_timestamp: 0,
                 dispatched_from: 0,
+                stranded_end: None,
             });
         };
         let needed = derived.needed_from(PhysicalOffset(min)).get().max(min);
@@ -197,6 +200,13 @@ impl Scan<'_> {
             .first()
             .map_or(pass.end, |suspect| suspect.range.from.get());
         let anything_behind = !pass.suspects.is_empty() || pass.anything_at(end)?;
+        let may_strand =
+            anything_behind && self.unacknowledged_from.is_some() && reason != CUT_HERE;
+        let stranded_end = if may_strand {
+            pass.end_of_records_behind(end)?
+        } else {
+            None
+        };
         let cut = anything_behind.then(|| Cut {
             at: PhysicalOffset(end),
             records: pass
@@ -227,6 +237,7 @@ impl Scan<'_> {
             queues: pass.queues,
             last_store_timestamp: pass.last_store_timestamp,
             dispatched_from: dispatch_from,
+            stranded_end,
         }))
     }
 
@@ -544,7 +555,7 @@ impl Pass<'_, '_> {
         }
     }
 
-    /// Whether a flush was cut short in this damaged part, so that nothing from here on was acknowledged.
+    /// Whether this damaged part looks as if a flush was cut short in it.
     fn is_torn_end(&mut self, from: i64, to: i64) -> Result<bool, StoreError> {
         if self
             .scan
@@ -639,6 +650,32 @@ impl Pass<'_, '_> {
         }
         self.scanner.seek(at);
         Ok(None)
+    }
+
+    /// The end of the last record behind the damage at `from`. The size of a damaged record may be wrong, so heads are searched.
+    fn end_of_records_behind(&mut self, from: i64) -> Result<Option<i64>, StoreError> {
+        let max_gap = CUT_LOOK + self.scan.config.max_message_size as i64;
+        let mut end = None;
+        let mut at = from + 1;
+        while at < self.end_of_files.min(end.unwrap_or(from) + max_gap) {
+            if self.may_begin_at(at, at)?
+                && let Some(size) = self.scanner.peek(at, size_of::<i32>())?.first_chunk()
+            {
+                at += i64::from(i32::from_be_bytes(*size));
+                end = Some(at);
+                continue;
+            }
+            // The next head has the first byte of a magic number.
+            let bytes = self.scanner.peek(at, 1 << 16)?;
+            if bytes.is_empty() {
+                break;
+            }
+            let rest = bytes.get(MAGIC_AT + 1..).unwrap_or_default();
+            let skipped =
+                memchr::memchr2(MAGIC_V1.to_be_bytes()[0], MAGIC_V2.to_be_bytes()[0], rest);
+            at += 1 + skipped.unwrap_or(rest.len()) as i64;
+        }
+        Ok(end)
     }
 
     /// Whether there is anything but zeros after the end. Searches only a few megabytes.
