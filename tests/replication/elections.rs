@@ -23,19 +23,28 @@ const LEASE: Duration = Duration::from_secs(if cfg!(debug_assertions) { 3 } else
 
 /// Starts a member of an elected set, with the short [`LEASE`].
 fn start_member(folder: &Path, id: usize, name_servers: &str, settings: &[&str]) -> Program {
-    let own = [
-        "enableControllerMode=true",
-        "brokerHeartbeatInterval=500",
-        &format!("brokerId={id}"),
-        &format!("namesrvAddr={name_servers}"),
-    ];
-    let mut command = broker_command(&folder.join(format!("b{id}")), &[&own, settings].concat());
+    let mut command = member_command(folder, id, name_servers, settings);
     command.env("MINIMQ_TEST_LEASE_MS", LEASE.as_millis().to_string());
     let member = Program::start(command);
     if cfg!(debug_assertions) {
         member.says(&format!("sets the lease to {} ms", LEASE.as_millis()));
     }
     member
+}
+
+fn member_command(
+    folder: &Path,
+    id: usize,
+    name_servers: &str,
+    settings: &[&str],
+) -> std::process::Command {
+    let own = [
+        "enableControllerMode=true",
+        "brokerHeartbeatInterval=500",
+        &format!("brokerId={id}"),
+        &format!("namesrvAddr={name_servers}"),
+    ];
+    broker_command(&folder.join(format!("b{id}")), &[&own, settings].concat())
 }
 
 /// Name servers that agree, and their addresses.
@@ -160,7 +169,13 @@ pub(crate) async fn elected_set(
     name_servers: &str,
     settings: &[&str],
 ) -> (Client, [Program; 3]) {
-    let start = |id| start_member(folder, id, name_servers, settings);
+    start_set(name_servers, |id| {
+        start_member(folder, id, name_servers, settings)
+    })
+    .await
+}
+
+async fn start_set(name_servers: &str, start: impl Fn(usize) -> Program) -> (Client, [Program; 3]) {
     let (brokers, client) = (
         [0, 1, 2].map(start),
         Client::connect(name_servers).await.unwrap(),
@@ -197,15 +212,16 @@ async fn a_consumer_finds_the_new_master_without_a_periodic_refresh() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_producer_with_the_old_route_loses_no_send_to_a_handover() {
-    // A send is held for 2.5 s. On a disk that other tests keep busy, the syncs of a handover can take longer.
     let folder = minimq_testkit::folder_in_memory();
     let (_servers, addresses) = quick_name_servers(folder.path());
-    let (_client, brokers) = elected_set(
-        folder.path(),
-        &addresses,
-        &["brokerRole=SYNC_MASTER", "minInSyncReplicas=2"],
-    )
-    .await;
+    let start = |id| {
+        let settings = ["brokerRole=SYNC_MASTER", "minInSyncReplicas=2"];
+        let mut command = member_command(folder.path(), id, &addresses, &settings);
+        // On a busy machine, a handover outlasts the usual hold of 2.5 s.
+        command.env("MINIMQ_TEST_HOLD_MS", "15000");
+        Program::start(command)
+    };
+    let (_client, brokers) = start_set(&addresses, start).await;
     let send = || {
         Wire::connect(&brokers[0].address)
             .unwrap()

@@ -36,23 +36,26 @@ pub struct Timings {
     pub shortest_registration: Duration,
     /// A slave does not become master within this time after an acknowledgement.
     pub(crate) lease: Duration,
+    /// How long a request waits for the successor of a master that hands over.
+    pub(crate) hold: Duration,
 }
 
 /// All members of a set must have the same lease, or two of them could be master at once. So it is no configuration key.
 pub(crate) const LEASE: Duration = Duration::from_secs(6);
 
-/// Tests shorten the lease of their broker processes with a variable, which only a debug build reads.
-fn lease() -> Duration {
-    if cfg!(debug_assertions)
-        && let Ok(text) = std::env::var("MINIMQ_TEST_LEASE_MS")
-        && let Ok(ms) = text.parse::<u64>()
-    {
-        tracing::warn!(
-            "MINIMQ_TEST_LEASE_MS sets the lease to {ms} ms: remove the variable unless this is a test"
-        );
-        return Duration::from_millis(ms);
-    }
-    LEASE
+/// Stock producers give up after 3 s.
+const HOLD: Duration = Duration::from_millis(2_500);
+
+/// Tests change a time of their broker processes with a variable, which only a debug build reads.
+fn time_of_test(variable: &str, what: &str) -> Option<Duration> {
+    let text = std::env::var(variable)
+        .ok()
+        .filter(|_| cfg!(debug_assertions))?;
+    let ms = text.parse().ok()?;
+    tracing::warn!(
+        "{variable} sets the {what} to {ms} ms: remove the variable unless this is a test"
+    );
+    Some(Duration::from_millis(ms))
 }
 
 impl Default for Environment {
@@ -66,7 +69,8 @@ impl Default for Environment {
                 handshake_step: Duration::from_secs(5),
                 table_copy: Duration::from_secs(10),
                 shortest_registration: Duration::from_secs(10),
-                lease: lease(),
+                lease: time_of_test("MINIMQ_TEST_LEASE_MS", "lease").unwrap_or(LEASE),
+                hold: time_of_test("MINIMQ_TEST_HOLD_MS", "hold").unwrap_or(HOLD),
             },
         }
     }

@@ -15,10 +15,8 @@ use crate::services::Broker;
 
 use super::lanes::removes_messages;
 
-/// How long a request waits for the successor. Stock producers give up after 3 s.
-const HOLD: Duration = Duration::from_millis(2_500);
-/// After this time a handover has failed. Requests are then refused at once, so that producers have time for another broker.
-const HANDOVER: Duration = Duration::from_secs(5);
+/// After so many holds a handover has failed. Requests are then refused at once, so that producers have time for another broker.
+const HOLDS_PER_HANDOVER: u32 = 2;
 const RETRY: Duration = Duration::from_millis(20);
 const CONNECT: Duration = Duration::from_millis(500);
 /// How long the successor may take. It may have to wait for its slaves.
@@ -70,7 +68,8 @@ impl Forwarded {
             .extract_if(.., |request| request.ext.contains(FORWARDED))
             .collect();
         let since = broker.forwarding.last_since();
-        let until = (boot_time() + HOLD).min(since + HANDOVER);
+        let hold = broker.timings.hold;
+        let until = (boot_time() + hold).min(since + hold * HOLDS_PER_HANDOVER);
         while !left.is_empty() {
             let is_last = boot_time() >= until || broker.stopping.is_cancelled();
             if let Some(master) = master_of(broker).await {
