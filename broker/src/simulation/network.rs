@@ -327,8 +327,8 @@ impl Peers for SimulatedPeers {
         self.ask_name_servers(|_| false)
     }
 
-    fn runtime_info(&self, _: Target<'_>) -> Call<BTreeMap<String, String>> {
-        at_once(Err(no_answer()))
+    fn runtime_info(&self, broker: Target<'_>) -> Call<BTreeMap<String, String>> {
+        self.if_reached(broker, self.remote.runtime_info(broker))
     }
 
     fn table(&self, _: Target<'_>, _: MasterTable) -> Call<Bytes> {

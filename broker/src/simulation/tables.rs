@@ -15,6 +15,7 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
         groups,
         account_quotas,
         offsets,
+        late_starts,
         locks,
         delay,
         ended,
@@ -47,6 +48,7 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
     let changes = archived
         .items(usize::MAX)
         .chain(account_quotas.items())
+        .chain(late_starts.items())
         .chain(received.items(usize::MAX))
         .flatten()
         .chain(timers.changes())

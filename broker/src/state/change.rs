@@ -13,6 +13,7 @@ use super::archive_change::{ArchiveEdit, Owner};
 use super::finished_timers::BLOCK;
 use super::floors::Floor;
 use super::in_flight_queue::{Run, Step};
+use super::late_starts::{LATE_START, LateStart};
 
 /// The ends of queues are written as the offsets of this group, a name that no group can have. Releases up to `5dcdc27` give up a
 /// journal with an unknown kind of change. They apply these offsets, and forget them with the snapshot's last change.
@@ -59,6 +60,7 @@ pub(crate) enum Change {
         group: String,
         topic: Option<String>,
     },
+    LateStart(LateStart),
     /// A queue gets a lock holder, or loses it.
     Lock {
         group: String,
@@ -163,6 +165,10 @@ impl Change {
             } => out.offsets(group, topic, queues),
             Self::QueueEnds { topic, ends } => out.offsets(QUEUE_ENDS, topic, ends),
             Self::OffsetsDeleted { group, topic } => out.kind(7).text(group).optional(topic),
+            Self::LateStart(start) => out
+                .kind(7)
+                .text(LATE_START)
+                .optional(&Some(start.to_text())),
             Self::Lock {
                 group,
                 queue,
@@ -251,10 +257,14 @@ impl Change {
                     }
                 }
             }
-            7 => Self::OffsetsDeleted {
-                group: read.text()?,
-                topic: read.optional()?,
-            },
+            7 => {
+                let (group, topic) = (read.text()?, read.optional()?);
+                let start = topic
+                    .as_deref()
+                    .filter(|_| group == LATE_START)
+                    .and_then(LateStart::parse);
+                start.map_or(Self::OffsetsDeleted { group, topic }, Self::LateStart)
+            }
             8 => Self::Lock {
                 group: read.text()?,
                 queue: MessageQueue::new(read.text()?, read.text()?, read.small()?),

@@ -17,6 +17,7 @@ use super::floors::Floors;
 use super::groups::GroupTable;
 use super::in_flight::Received;
 use super::in_flight_queue::Queue;
+use super::late_starts::LateStarts;
 use super::locks::{QueueLock, QueueLocks};
 use super::offsets::{OffsetTable, Queues};
 use super::topics::TopicTable;
@@ -30,6 +31,7 @@ pub(crate) struct Tables {
     pub(crate) groups: Arc<GroupTable>,
     pub(crate) account_quotas: AccountQuotas,
     pub(crate) offsets: Arc<OffsetTable>,
+    pub(crate) late_starts: LateStarts,
     pub(crate) locks: Arc<QueueLocks>,
     pub(crate) delay: Arc<DelayQueue>,
     pub(crate) ended: Ended,
@@ -49,6 +51,7 @@ impl Tables {
             groups: Arc::default(),
             account_quotas: AccountQuotas::default(),
             offsets: Arc::default(),
+            late_starts: LateStarts::default(),
             locks: Arc::default(),
             delay: Arc::default(),
             ended: Ended::default(),
@@ -66,6 +69,7 @@ impl Tables {
                 self.topics.remove(version, &topic);
                 // A new topic starts at offset 0. Offsets of the old one would be beyond its end.
                 self.offsets.remove_topic(&topic);
+                self.late_starts.remove_topic(&topic);
                 self.floors.topic_deleted(&topic);
                 self.archived.delete_topic(&topic);
                 self.received.forget(None, Some(&topic));
@@ -92,8 +96,10 @@ impl Tables {
             } => self.offsets.set(&group, &topic, &queues),
             Change::OffsetsDeleted { group, topic } => {
                 self.offsets.remove(&group, topic.as_deref());
+                self.late_starts.remove(&group, topic.as_deref());
                 self.received.forget(Some(&group), topic.as_deref());
             }
+            Change::LateStart(start) => self.late_starts.set(start),
             Change::Lock {
                 group,
                 queue,
@@ -189,6 +195,7 @@ impl Tables {
             // These set offsets too. If a group has gone back to pulling, its own must come later.
             .chain(self.received.items(most_queues))
             .chain(offsets)
+            .chain(self.late_starts.items())
             .chain(locks)
             .chain(self.account_quotas.items())
             .chain(filters.map(|change| vec![change]))
@@ -239,6 +246,7 @@ impl Tables {
         self.account_quotas.swap(&other.account_quotas);
         self.offsets.swap(&other.offsets);
         self.received.swap(&other.received);
+        self.late_starts.swap(&other.late_starts);
         self.locks.swap(&other.locks);
         self.delay.replace(other.delay.to_wrapper());
         self.ended.swap(&other.ended);

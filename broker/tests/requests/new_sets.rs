@@ -132,6 +132,14 @@ async fn a_restarted_master_adopts_a_group_that_has_consumed_since_its_first_mes
     assert_eq!(new.broker.offsets.get("Another", "T", 0), Some(0));
 }
 
+/// Waits until the group may choose its own start.
+async fn until_new(set: &Harness, group: &str) {
+    until_async("the start at the end", async || {
+        set.call(query_offset(group, "T")).await.code == response::QUERY_NOT_FOUND
+    })
+    .await;
+}
+
 async fn trouble(set: &Harness) -> Option<String> {
     let mut figures = set.figures().await.into_values();
     figures.find(|text| text.contains("which groups read its topics"))
@@ -167,10 +175,7 @@ async fn groups_that_have_skipped_go_back_when_an_unknown_set_returns() {
     let new = sets.new.restart().await;
     send(&new, 3).await;
     new.register_consumer("G", "T", ("TAG", "*"), 1).await;
-    until_async("the start at the end", async || {
-        new.call(query_offset("G", "T")).await.code == response::QUERY_NOT_FOUND
-    })
-    .await;
+    until_new(&new, "G").await;
     done(&new, commit("G", "T", 3)).await;
     let receive = || pop("Receiving", "T", &[("initMode", "1")]);
     assert_eq!(records(&new.call(receive()).await).len(), 0);
@@ -183,6 +188,35 @@ async fn groups_that_have_skipped_go_back_when_an_unknown_set_returns() {
     assert_eq!(answer.ext.get("nextBeginOffset"), Some("0"));
     assert_eq!(new.broker.offsets.get("G", "T", 0), Some(0));
     assert_eq!(records(&new.call(receive()).await).len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_had_consumed_nothing_goes_back_after_a_restart_and_a_new_group_never_does() {
+    let sets = Sets::start().await;
+    done(&sets.old, commit("G", "T", 0)).await;
+    let old = sets.old.restart_as(&[APART]).await;
+    let new = sets.new.restart().await;
+    send(&new, 3).await;
+    new.register_consumer("G", "T", ("TAG", "*"), 1).await;
+    until_new(&new, "G").await;
+    done(&new, commit("G", "T", 3)).await;
+    let new = new.restart().await;
+    let old = old.restart_as(&[&sets.joined]).await;
+    until_adopted(&new).await;
+    let new = new.restart().await;
+
+    // This group starts when both sets are known. `G` has gone back once, which is enough.
+    new.register_consumer("Later", "T", ("TAG", "*"), 1).await;
+    until_new(&new, "Later").await;
+    for group in ["G", "Later"] {
+        done(&new, commit(group, "T", 3)).await;
+        done(&old, commit(group, "T", 1)).await;
+    }
+    let new = new.restart().await;
+    until_new(&new, "Probe").await;
+    for group in ["G", "Later"] {
+        assert_eq!(new.broker.offsets.get(group, "T", 0), Some(3), "{group}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,15 +3,16 @@
 //!
 //! Until the other sets have answered, any group may be one of them, and so starts at the beginning. Nobody can ask a set that the
 //! name servers do not list. If it returns and names a group that has skipped messages here, that group goes back.
+//! So the journal has each start behind the first message, with the sets that cannot undo it any more.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 
 use tokio::sync::{Notify, watch};
 
-use crate::base::{Mutex, Refusal, name_servers_of};
+use crate::base::{Mutex, Refusal, may_block, name_servers_of};
 use crate::catalog::PATIENCE;
 use crate::log::journal::{StoreLog, Writer};
-use crate::state::{MAX_QUEUES, Queues, offset_changes};
+use crate::state::{Change, LateStart, LateStarts, MAX_QUEUES, Queues, offset_changes};
 
 use super::Positions;
 
@@ -38,8 +39,10 @@ pub(crate) struct NewSets {
     pub(crate) known: Mutex<KnownReaders>,
     /// Why the last round has left topics in doubt.
     pub(crate) failure: Mutex<Option<String>>,
-    /// When groups that counted as new have started behind the first message, in ms. By topic, then by group.
-    pub(crate) late_starts: Mutex<HashMap<String, HashMap<String, i64>>>,
+    /// The other sets that have answered about the known topics.
+    pub(crate) asked_sets: Mutex<BTreeSet<String>>,
+    /// The late starts that the journal has refused, as a slave's does.
+    pub(crate) unwritten_starts: LateStarts,
 }
 
 impl NewSets {
@@ -49,10 +52,6 @@ impl NewSets {
             "this broker cannot find out which groups read its topics at other sets, so new groups start at the first message here, \
              and the lag of stopped ones is too low: {failure}"
         ))
-    }
-
-    pub(crate) fn late_start_ms(&self, group: &str, topic: &str) -> Option<i64> {
-        self.late_starts.lock().get(topic)?.get(group).copied()
     }
 
     /// Waits a short time for the round that covers a registration. So a group that starts after a topic's creation counts as new.
@@ -80,13 +79,57 @@ impl Positions {
         if begin <= self.first_offset(topic, queue_id) {
             return;
         }
-        let (now_ms, limit) = (self.clock.now_ms(), self.config.get().max_offsets);
-        let is_known = self.groups.contains(group);
-        let mut starts = self.new_sets.late_starts.lock();
-        if is_known && starts.values().map(HashMap::len).sum::<usize>() < limit {
-            let groups = starts.entry(topic.to_owned()).or_default();
-            groups.entry(group.to_owned()).or_insert(now_ms);
+        let unwritten = &self.new_sets.unwritten_starts;
+        if self.late_start(group, topic).is_some()
+            || !self.groups.contains(group)
+            || self.log.tables().late_starts.len() + unwritten.len()
+                >= self.config.get().max_offsets
+        {
+            return;
         }
+        let start = LateStart {
+            topic: topic.to_owned(),
+            group: group.to_owned(),
+            at_ms: Some(self.clock.now_ms()),
+            asked_sets: self.new_sets.asked_sets.lock().clone(),
+        };
+        let change = Change::LateStart(start.clone());
+        if self
+            .log
+            .writer()
+            .and_then(|mut writer| writer.write([change]))
+            .is_err()
+        {
+            unwritten.set(start);
+        }
+    }
+
+    pub(crate) fn late_start(&self, group: &str, topic: &str) -> Option<LateStart> {
+        let written = self.log.tables().late_starts.get(group, topic);
+        written.or_else(|| self.new_sets.unwritten_starts.get(group, topic))
+    }
+
+    /// Another set has answered about a topic. The groups that it has not sent back keep their starts, whatever they do there later.
+    pub(crate) fn confirm_starts(&self, topic: &str, set: &str) -> Result<(), Refusal> {
+        let unwritten = &self.new_sets.unwritten_starts;
+        let confirmed = || {
+            let mut starts = self.log.tables().late_starts.of_topic(topic);
+            starts.extend(unwritten.of_topic(topic));
+            starts.retain_mut(|start| start.asked_sets.insert(set.to_owned()));
+            starts
+        };
+        if confirmed().is_empty() {
+            return Ok(());
+        }
+        may_block(|| {
+            let mut writer = self.log.writer()?;
+            let starts = confirmed();
+            writer.write(starts.iter().cloned().map(Change::LateStart))?;
+            for start in starts {
+                unwritten.remove(&start.group, Some(topic));
+            }
+            Ok(())
+        })
     }
 
     /// Puts a group at the beginning of a topic's queues, unless it has started there.
@@ -115,9 +158,12 @@ impl Positions {
         self.write_starts(&mut writer, group, topic, |queue_id| {
             self.first_offset(topic, queue_id)
         })?;
-        if let Some(groups) = self.new_sets.late_starts.lock().get_mut(topic) {
-            groups.remove(group);
-        }
+        let undone = self.late_start(group, topic).map(|start| LateStart {
+            at_ms: None,
+            ..start
+        });
+        writer.write(undone.map(Change::LateStart))?;
+        self.new_sets.unwritten_starts.remove(group, Some(topic));
         tracing::warn!(
             group,
             topic,

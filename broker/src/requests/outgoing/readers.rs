@@ -165,6 +165,8 @@ impl Survey<'_> {
             sets,
         } = self;
         if topics.is_empty() {
+            let sets = sets.iter_mut().flat_map(BTreeMap::values_mut);
+            join_all(Vec::from_iter(sets.map(|set| set.greet(*asker)))).await;
             return Ok(());
         }
         let sets = sets
@@ -174,7 +176,7 @@ impl Survey<'_> {
         let mut questions = Vec::new();
         for (name, set) in sets.iter_mut().filter(|(_, set)| set.counts()) {
             questions.push(async move {
-                let Err(error) = set.ask(asker, topics).await else {
+                let Err(error) = set.ask(asker, name, topics).await else {
                     return Ok(());
                 };
                 set.settle_by_routes(asker, name, topics).await;
@@ -214,7 +216,7 @@ impl Survey<'_> {
                 for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
                     set.settled.remove(&name);
                 }
-                shared.late_starts.lock().remove(&name);
+                shared.unwritten_starts.remove_topic(&name);
                 if let KnownReaders::Of(topics) = &mut *shared.known.lock() {
                     topics.remove(&name);
                 }
@@ -229,6 +231,11 @@ impl Survey<'_> {
     fn publish(&self) {
         let Some(sets) = &self.sets else { return };
         let broker = self.asker.broker;
+        let names = sets
+            .iter()
+            .filter(|(_, set)| set.counts())
+            .map(|(name, _)| name.clone())
+            .collect();
         let sets = Vec::from_iter(sets.values().filter(|set| set.counts()));
         let known = if sets.is_empty() {
             KnownReaders::OfAllTopics
@@ -245,6 +252,7 @@ impl Survey<'_> {
             )
         };
         *broker.positions.new_sets.known.lock() = known;
+        *broker.positions.new_sets.asked_sets.lock() = names;
     }
 }
 
@@ -260,17 +268,33 @@ impl OtherSet {
             .collect()
     }
 
+    /// A master without topics makes itself known too. Otherwise it could later be taken for a set that was away.
+    async fn greet(&mut self, asker: Asker<'_>) {
+        if !self.is_greeted
+            && !asker.broker.config.get().is_slave()
+            && let Some(master) = self.addresses.get(&MASTER_ID)
+        {
+            let answer = asker
+                .peers
+                .readers(Target::new(master, TIMEOUT), &[], true)
+                .await;
+            self.is_greeted = !matches!(answer, Err(PeerError::Call(_)));
+        }
+    }
+
     /// Asks about the topics that are not settled.
     async fn ask(
         &mut self,
         asker: Asker<'_>,
+        name: &str,
         topics: &BTreeMap<String, bool>,
     ) -> Result<(), AdoptionError> {
         let (&id, address) = self
             .addresses
             .first_key_value()
             .ok_or(AdoptionError::NoMaster)?;
-        let member = Target::new(address, TIMEOUT);
+        let address = address.clone();
+        let member = Target::new(&address, TIMEOUT);
         let mut outcome = Ok(());
         for asked in self.open(topics).chunks(MAX_TOPICS_PER_REQUEST) {
             let readers = asker.peers.readers(member, asked, !self.is_greeted).await?;
@@ -280,7 +304,7 @@ impl OtherSet {
                 if !asked.contains(&&*reader.topic) {
                     continue;
                 }
-                match asker.adopt(member, reader).await {
+                match asker.adopt(name, member, reader).await {
                     Ok(()) => {}
                     Err(error @ AdoptionError::Peer(PeerError::Call(_))) => return Err(error),
                     // One group must not keep the others from their offsets.
@@ -296,7 +320,9 @@ impl OtherSet {
                 // A slave may lack offsets that its master has.
                 outcome = Err(AdoptionError::NoMaster);
             } else {
-                self.settled.extend(done.into_iter().map(str::to_owned));
+                for topic in done {
+                    self.settle(asker, name, topic)?;
+                }
             }
         }
         outcome
@@ -327,8 +353,21 @@ impl OtherSet {
                 .await
                 .is_some_and(|sets| sets.contains_key(name))
         {
-            self.settled.extend(absent);
+            for topic in absent {
+                // A topic that stays open is reported, and asked about again.
+                let _ = self.settle(asker, name, &topic);
+            }
         }
+    }
+
+    fn settle(&mut self, asker: Asker<'_>, name: &str, topic: &str) -> Result<(), AdoptionError> {
+        asker
+            .broker
+            .positions
+            .confirm_starts(topic, name)
+            .map_err(AdoptionError::Refused)?;
+        self.settled.insert(topic.to_owned());
+        Ok(())
     }
 }
 
@@ -338,13 +377,18 @@ impl Asker<'_> {
         !topic.starts_with(name::RETRY_PREFIX) && self.broker.catalog.check_name(topic).is_ok()
     }
 
-    async fn adopt(self, member: Target<'_>, reader: &TopicReader) -> Result<(), AdoptionError> {
+    async fn adopt(
+        self,
+        set: &str,
+        member: Target<'_>,
+        reader: &TopicReader,
+    ) -> Result<(), AdoptionError> {
         let (group, topic) = (reader.group.clone(), reader.topic.clone());
         if name::is_system_group(&group) || name::BUILT_IN_GROUPS.contains(&&*group) {
             return Ok(());
         }
         let broker = self.broker.clone();
-        let has_skipped = self.has_skipped(member, reader).await?;
+        let has_skipped = self.has_skipped(set, member, reader).await?;
         if !has_skipped && broker.offsets.reads(&group, &topic) {
             return Ok(());
         }
@@ -375,17 +419,30 @@ impl Asker<'_> {
         in_thread(store).await?.map_err(AdoptionError::Refused)
     }
 
-    /// Whether a group has started here as a new one, though it had consumed at the other set before. If that set is the newer
-    /// one, all its messages are younger than the group's start here.
+    /// Whether a group has started here as a new one while the other set existed and was unknown. If that set is the newer
+    /// one, all its records are younger than the group's start here.
     async fn has_skipped(
         self,
+        set: &str,
         member: Target<'_>,
         reader: &TopicReader,
     ) -> Result<bool, PeerError> {
-        let shared = &self.broker.positions.new_sets;
-        let Some(start_ms) = shared.late_start_ms(&reader.group, &reader.topic) else {
+        let start = self
+            .broker
+            .positions
+            .late_start(&reader.group, &reader.topic);
+        let unconfirmed = start.filter(|start| !start.asked_sets.contains(set));
+        let Some(start_ms) = unconfirmed.and_then(|start| start.at_ms) else {
             return Ok(false);
         };
+        let figures = self.peers.runtime_info(member).await?;
+        let earliest_ms = figures
+            .get("earliestMessageTimeStamp")
+            .and_then(|ms| ms.parse().ok());
+        if earliest_ms.is_some_and(|ms| (0..start_ms).contains(&ms)) {
+            return Ok(true);
+        }
+        // Its older log files may have expired.
         let progress = self.peers.progress(member, reader).await?;
         let mut queues = progress.offset_table.values();
         Ok(queues.any(|queue| queue.consumer_offset > 0 && queue.last_timestamp < start_ms))
