@@ -7,18 +7,20 @@ use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::internal::catalog::map::{
     MAX_CATALOG_BYTES, Reason, Status, StatusQuery, Version,
 };
+use minimq_protocol::internal::catalog::setting::Kind;
 use serde_json::json;
 
 use crate::columns::{Column, same, shown};
 use crate::command::{CommandSpec, Outcome, Run};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::operations::catalog::applied::{Subject, confirm};
 use crate::operations::catalog::init::{Init, Origin};
 use crate::operations::catalog::join::Candidate;
 use crate::operations::catalog::merge::{CATALOG, Difference};
 use crate::queries::catalog::{SetStatus, set_statuses};
 use crate::report::{Colour, Report};
-use crate::target::only_cluster;
+use crate::target::{Target, only_cluster};
 use crate::text;
 
 pub(super) const INIT: CommandSpec = CommandSpec {
@@ -126,6 +128,18 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
         Failure::NotFound(format!("no master of {set} is registered: start it first. `mqadmin cluster status` shows the sets"))
     })?;
     let done = candidate.join(cx, prefer.as_slice()).await?;
+    let target = Target {
+        broker: Some(set.clone()),
+        cluster: None,
+    };
+    let lagging = match target.catalog(cx).await? {
+        Some(catalog) => {
+            confirm(cx, &catalog, Subject::Kinds(Kind::ALL))
+                .await
+                .missing
+        }
+        None => Vec::new(),
+    };
     let result = match (candidate.is_member(), cx.dry_run) {
         (true, _) => "is a member of",
         (false, true) => "would join",
@@ -137,6 +151,7 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
         &done.differences,
         std::slice::from_ref(set),
     )
+    .missing(lagging)
     .line(format!(
         "{set} {result} the catalog of {}",
         candidate.master.cluster

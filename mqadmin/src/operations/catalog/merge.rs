@@ -339,3 +339,90 @@ impl<'v> Variant<'v> {
         settings
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn values(entries: &[(&str, &str)]) -> Values {
+        entries
+            .iter()
+            .map(|&(key, value)| (key.to_owned(), Opaque(value.to_owned())))
+            .collect()
+    }
+
+    /// The entries after the set `b` has joined, unless there is a conflict.
+    fn joined(catalog: &Values, own: &Values, prefer: Option<&str>) -> Option<Values> {
+        let mut merge = Merge {
+            values: catalog.clone(),
+            ..Merge::default()
+        };
+        merge
+            .add(
+                Source {
+                    name: "b",
+                    values: own,
+                },
+                prefer.map(str::to_owned).as_slice(),
+            )
+            .unwrap();
+        merge.refuse_conflicts("").ok().map(|()| merge.values)
+    }
+
+    #[test]
+    fn first_use_and_the_defaults_of_stock_tools_are_no_conflict() {
+        let groups = [
+            "{}",
+            r#"{"retryMaxTimes":3}"#,
+            r#"{"consumeTimeoutMinute":15,"retryMaxTimes":3}"#,
+        ]
+        .map(|value| values(&[("group/G", value)]));
+        let merge = Merge::of_sets(
+            &groups.each_ref().map(|values| Source {
+                name: "set",
+                values,
+            }),
+            &[],
+        )
+        .unwrap();
+        assert_eq!(merge.values, groups[1]);
+        assert_eq!(
+            joined(&groups[1], &groups[0], Some("b")).as_ref(),
+            Some(&groups[1])
+        );
+    }
+
+    #[test]
+    fn a_joining_set_attaches_a_filter_only_on_request_and_changes_no_user() {
+        let attachment = ("attachment/T@G", r#"{"filter":"f"}"#);
+        let user = ("user/kept", r#"{"password":"new"}"#);
+        let catalog = values(&[user]);
+        let own = values(&[
+            attachment,
+            ("user/kept", r#"{"password":"old"}"#),
+            ("user/deleted", "{}"),
+        ]);
+        assert_eq!(joined(&catalog, &own, None), None);
+        assert_eq!(
+            joined(&catalog, &own, Some("b")),
+            Some(values(&[attachment, user]))
+        );
+        assert_eq!(joined(&catalog, &own, Some(CATALOG)), Some(catalog));
+    }
+
+    #[test]
+    fn a_joining_set_changes_only_its_own_placement() {
+        let topic = |value| values(&[("topic/T", value)]);
+        let own = topic(r#"{"sets":{"4,4,6":"b"}}"#);
+        let merged = Some(topic(r#"{"sets":{"4,4,6":"b","8,8,6":"a"}}"#));
+        assert_eq!(
+            joined(&topic(r#"{"sets":{"8,8,6":"a"}}"#), &own, None),
+            merged
+        );
+        let at_both = topic(r#"{"sets":{"8,8,6":"a b"}}"#);
+        assert_eq!(joined(&at_both, &own, None), None);
+        assert_eq!(joined(&at_both, &own, Some("b")), merged);
+        let moved = topic(r#"{"left":["b"],"sets":{"8,8,6":"a"}}"#);
+        assert_eq!(joined(&moved, &own, None), Some(moved));
+    }
+}

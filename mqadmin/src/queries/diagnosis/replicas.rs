@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_common::acl::DIGEST_FIELD;
 use minimq_protocol::Command;
-use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::code::{request, response};
 
 use super::{Finding, Severity, finding};
